@@ -1,7 +1,8 @@
-//! Punctual: a distributed job scheduler in one binary.
+//! Punctual is a distributed job scheduler in one binary.
 //!
-//! Data goes one way: HTTP or CLI → command → Raft log → deterministic apply → store; effects after commit,
-//! by the leader, as hints. `ARCHITECTURE.md` is the map; `STORAGE.md` lists every stored key.
+//! Each write request becomes a command in the Raft log, and every node applies it deterministically to its store. The
+//! leader then acts on the resulting effects, which are only hints. `ARCHITECTURE.md` describes the design, and
+//! `STORAGE.md` lists every stored key.
 
 pub use punctual_backup as backup;
 pub use punctual_cli as cli;
@@ -12,7 +13,7 @@ pub use punctual_import as import;
 pub use punctual_node as node;
 pub use punctual_provider as provider;
 
-/// For programs in Rust that talk to Punctual: the typed client, the worker loop, the JSON types, and conversions from the
-/// types of `cron`, `chrono-tz` and `chrono`. The crate `punctual-client` alone is a smaller dependency.
+/// The Rust client library: the typed client, the worker loop, the JSON types, and conversions from the types of
+/// `cron`, `chrono-tz` and `chrono`. For a smaller dependency, use the crate `punctual-client` directly.
 pub use punctual_client::{self as client, worker};
 pub use punctual_wire as wire;

@@ -1,4 +1,4 @@
-//! The `punctual` binary: everything is in the library.
+//! The entry point of the `punctual` binary selects the allocator and runs the command line.
 
 #[cfg(feature = "jemalloc")]
 #[global_allocator]

@@ -14,7 +14,7 @@ use punctual::client::task::Task;
 use punctual::client::{ApiToken, Client, ExecutionFilter, Options};
 
 /// Generous because the machine may be loaded. Only a failing test waits this long.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const COUNT: Task<u64> = Task::new("count");
 
 /// Three nodes on loopback, killed when dropped.
@@ -64,7 +64,7 @@ impl Cluster {
         let token = std::fs::read_to_string(self.directory.path().join("cluster/admin-token"));
         let options = Options {
             token: Some(ApiToken::read(&token.expect("a token file")).expect("a token")),
-            deadline: PATIENCE,
+            deadline: TIMEOUT,
             ..Options::default()
         };
         let servers = [1, 2, 3].map(|node| format!("127.0.0.1:{}", self.base + node));

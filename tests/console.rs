@@ -13,9 +13,9 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 mod batches;
-mod teams;
+mod tenants;
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 /// An HTTP response: status, headers and body.
 struct Page {
@@ -132,7 +132,7 @@ fn started(data: &tempfile::TempDir, words: &[&str]) -> (Process, Browser) {
         .ask("GET", "/readyz", "", "")
         .is_none_or(|page| page.status != 200)
     {
-        assert!(began.elapsed() < PATIENCE, "the node is not ready");
+        assert!(began.elapsed() < TIMEOUT, "the node is not ready");
         std::thread::sleep(Duration::from_millis(50));
     }
     (node, browser)
@@ -224,7 +224,7 @@ fn a_schedule_is_tried_made_run_and_edited_with_forms() {
 }
 
 #[test]
-fn of_two_who_edit_the_second_sees_what_the_first_changed() {
+fn a_conflicting_edit_shows_the_other_users_change() {
     let data = tempfile::tempdir().expect("a directory");
     let (_node, browser) = started(&data, &["--dev"]);
     let made = browser.post(
@@ -276,7 +276,7 @@ fn of_two_who_edit_the_second_sees_what_the_first_changed() {
 }
 
 #[test]
-fn whoever_signs_in_sees_and_does_what_their_token_may() {
+fn a_session_has_the_permissions_of_its_token() {
     let data = tempfile::tempdir().expect("a directory");
     let token = format!("punctual_{}", "0123456789abcdef".repeat(4));
     let file = data.path().join("token");

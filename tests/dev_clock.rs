@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 const DAILY: &str = "/v1/tenants/default/schedules/daily";
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
@@ -51,7 +51,7 @@ impl Node {
         let node = self.run(&[&words[..], &place].concat());
         let began = Instant::now();
         while self.ask("GET", "/readyz", &Value::Null).is_none() {
-            assert!(began.elapsed() < PATIENCE, "the node is not ready");
+            assert!(began.elapsed() < TIMEOUT, "the node is not ready");
             std::thread::sleep(Duration::from_millis(20));
         }
         node
@@ -77,13 +77,13 @@ impl Node {
         is_good.then(|| serde_json::from_str(body).unwrap_or_default())
     }
 
-    fn good(&self, method: &str, path: &str, body: &Value) -> Value {
+    fn request_ok(&self, method: &str, path: &str, body: &Value) -> Value {
         self.ask(method, path, body).expect("a success")
     }
 
     /// Advances the clock, and returns the new time.
     fn advance(&self, body: &Value) -> String {
-        let now = self.good("POST", "/v1/dev/clock:advance", body);
+        let now = self.request_ok("POST", "/v1/dev/clock:advance", body);
         assert_eq!(now["left_ms"], 0);
         now["now"].as_str().expect("an instant").to_owned()
     }
@@ -94,22 +94,22 @@ fn a_month_of_a_daily_job_runs_in_seconds() {
     let node = Node::prepare();
     let _server = node.start();
     let body = json!({"rule": {"cron": "0 9 * * *"}, "queue": "q"});
-    node.good("PUT", DAILY, &body);
+    node.request_ok("PUT", DAILY, &body);
     let _worker = node.run(&["worker", "--queue", "q", "--", "true"]);
     let began = Instant::now();
     let is_there = || {
-        let workers = node.good("GET", "/v1/workers", &Value::Null);
+        let workers = node.request_ok("GET", "/v1/workers", &Value::Null);
         let workers = workers["items"].as_array().expect("a list").clone();
         workers
             .iter()
             .any(|worker| worker["queues"] == json!(["q"]))
     };
     while !is_there() {
-        assert!(began.elapsed() < PATIENCE, "no worker");
+        assert!(began.elapsed() < TIMEOUT, "no worker");
         std::thread::sleep(Duration::from_millis(20));
     }
     node.advance(&json!({"by": "30d", "until_idle": true}));
-    let totals = &node.good("GET", DAILY, &Value::Null)["status"]["totals"];
+    let totals = &node.request_ok("GET", DAILY, &Value::Null)["status"]["totals"];
     assert_eq!(
         (&totals["succeeded"], &totals["skipped"]),
         (&json!(30), &json!({}))
@@ -117,23 +117,23 @@ fn a_month_of_a_daily_job_runs_in_seconds() {
 
     // Advancing in a single jump acts like an outage of that length.
     node.advance(&json!({"by": "30d"}));
-    let totals = &node.good("GET", DAILY, &Value::Null)["status"]["totals"];
+    let totals = &node.request_ok("GET", DAILY, &Value::Null)["status"]["totals"];
     assert_eq!(totals["skipped"], json!({"misfire": 29}));
 }
 
 #[test]
-fn what_is_due_when_the_clock_stops_has_happened() {
+fn due_work_is_processed_before_an_advance_returns() {
     let node = Node::prepare();
     let _server = node.start();
     let submit = |delay: &str| {
         let body = json!({"kind": "k", "queue": "q", "delay": delay});
-        let made = node.good("POST", EXECUTIONS, &body);
+        let made = node.request_ok("POST", EXECUTIONS, &body);
         format!(
             "{EXECUTIONS}/{}",
             made["execution_id"].as_str().expect("an id")
         )
     };
-    let state = |path: &str| node.good("GET", path, &Value::Null)["state"].clone();
+    let state = |path: &str| node.request_ok("GET", path, &Value::Null)["state"].clone();
     // A job becomes ready at its exact millisecond, whatever the clock's current time.
     for by in ["3ms", "1234ms", "6ms", "1h"] {
         let path = submit(by);
@@ -142,7 +142,7 @@ fn what_is_due_when_the_clock_stops_has_happened() {
         assert_eq!(state(&path), "ready", "{by}");
     }
     let claim = json!({"worker_id": "w", "max": 1, "wait_ms": 0, "lease_ms": 30_000});
-    let claimed = node.good("POST", "/v1/queues/q/leases:claim", &claim);
+    let claimed = node.request_ok("POST", "/v1/queues/q/leases:claim", &claim);
     let id = claimed["leases"][0]["execution_id"]
         .as_str()
         .expect("a lease");
@@ -152,11 +152,11 @@ fn what_is_due_when_the_clock_stops_has_happened() {
         "backing_off",
         "its lease is over"
     );
-    let done = &node.good("POST", "/v1/queues/q/leases:claim", &claim)["leases"][0];
+    let done = &node.request_ok("POST", "/v1/queues/q/leases:claim", &claim)["leases"][0];
     let word = json!({"worker_id": "w", "leases": [{
         "execution_id": done["execution_id"], "attempt": done["attempt"], "fencing_token": done["fencing_token"],
     }]});
-    node.good("POST", "/v1/leases:complete", &word);
+    node.request_ok("POST", "/v1/leases:complete", &word);
     let path = format!(
         "{EXECUTIONS}/{}",
         done["execution_id"].as_str().expect("an id")
@@ -171,28 +171,31 @@ fn what_is_due_when_the_clock_stops_has_happened() {
 }
 
 #[test]
-fn a_walk_passes_the_end_of_a_dead_workers_lease_and_its_retry() {
+fn advancing_until_idle_passes_a_lease_expiry_and_its_retry() {
     let node = Node::prepare();
     let _server = node.start();
-    let made = node.good("POST", EXECUTIONS, &json!({"kind": "k", "queue": "q"}));
+    let made = node.request_ok("POST", EXECUTIONS, &json!({"kind": "k", "queue": "q"}));
     let claim = json!({"worker_id": "w", "wait_ms": 5_000, "lease_ms": 1_000});
-    let claimed = node.good("POST", "/v1/queues/q/leases:claim", &claim);
+    let claimed = node.request_ok("POST", "/v1/queues/q/leases:claim", &claim);
     assert_eq!(claimed["leases"][0]["attempt"], 1);
     node.advance(&json!({"by": "1h", "until_idle": true}));
     let path = format!(
         "{EXECUTIONS}/{}",
         made["execution_id"].as_str().expect("an id")
     );
-    assert_eq!(node.good("GET", &path, &Value::Null)["state"], "ready");
+    assert_eq!(
+        node.request_ok("GET", &path, &Value::Null)["state"],
+        "ready"
+    );
 }
 
 /// After the crash, the Raft log contains a later time than the flushed state.
 #[test]
-fn time_goes_on_where_it_stood_when_the_node_was_killed() {
+fn the_clock_keeps_its_time_after_a_crash() {
     let node = Node::prepare();
     let server = node.start();
     let submit = || {
-        let made = node.good("POST", EXECUTIONS, &json!({"kind": "k"}));
+        let made = node.request_ok("POST", EXECUTIONS, &json!({"kind": "k"}));
         made["created_at"].as_str().expect("an instant").to_owned()
     };
     let before = node.advance(&json!({"by": "5h"}));
@@ -218,8 +221,8 @@ fn a_kill_moves_the_clock_neither_to_the_machines_time_nor_by_what_is_replayed()
         let before = node.advance(&json!({"by": by}));
         drop(server);
         server = node.start();
-        let made = node.good("POST", EXECUTIONS, &json!({"kind": "k"}));
+        let made = node.request_ok("POST", EXECUTIONS, &json!({"kind": "k"}));
         assert_eq!(made["created_at"], before, "after {by}");
-        node.good("POST", "/v1/cluster:snapshot", &Value::Null);
+        node.request_ok("POST", "/v1/cluster:snapshot", &Value::Null);
     }
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 /// Runs `cluster status` with the extra flags `words`. Returns the exit code and stderr.
 fn status(dir: &Path, words: &[&str]) -> (Option<i32>, String) {
@@ -26,7 +26,7 @@ fn status(dir: &Path, words: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn the_command_line_speaks_https_with_whom_it_trusts() {
+fn the_command_line_accepts_only_trusted_certificates() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]);
@@ -57,7 +57,7 @@ fn the_command_line_speaks_https_with_whom_it_trusts() {
         if code == Some(0) {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "{errors}");
+        assert!(began.elapsed() < TIMEOUT, "{errors}");
         std::thread::sleep(Duration::from_millis(50));
     }
     for (server, hint) in [

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 use crate::skip;
 
 struct Node {
@@ -65,7 +65,7 @@ impl Node {
             if holds(&answer) {
                 return answer;
             }
-            assert!(began.elapsed() < PATIENCE, "{line}: {answer}");
+            assert!(began.elapsed() < TIMEOUT, "{line}: {answer}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -93,7 +93,7 @@ fn of_jobs<'a>(import: &'a Value, pointer: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn every_source_is_written_once_and_taken_back_but_not_by_a_failed_export() {
+fn every_source_is_imported_once_and_pruned_but_not_after_a_failed_export() {
     let node = Node::start();
     for (source, text, count) in [
         (

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 fn start(url: &str, words: &[&str]) -> Process {
     let started = punctual(words).env("PUNCTUAL_SERVER", url).spawn();
@@ -24,7 +24,7 @@ fn until<T>(what: &str, mut seen: impl FnMut() -> Option<T>) -> T {
         if let Some(value) = seen() {
             return value;
         }
-        assert!(began.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(began.elapsed() < TIMEOUT, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

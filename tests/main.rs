@@ -1,16 +1,16 @@
 //! Combines the binary's integration tests into one program, so that they are linked only once.
 
+mod cli_workflows;
 mod client_failover;
 mod command_line;
 mod console;
 mod dev_clock;
 mod docs;
-mod http_calls;
+mod http_jobs;
 mod https;
 mod import;
 mod killed_worker;
 mod licences;
-mod people;
 mod processes;
 mod released_library;
 mod running_nodes;
@@ -18,7 +18,7 @@ mod schedule_round_trip;
 mod scheduled_backups;
 mod settings;
 mod tidy;
-mod worker_kit;
+mod worker_conformance;
 
 #[allow(unreachable_pub, reason = "it is public in the crate that owns it")]
 #[path = "../jepsen/src/port.rs"]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::port;
 
 /// The timeout for a test's waits. It is generous, because the machine may be busy.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A child process that is killed when dropped.
 pub(crate) struct Process(pub(crate) Child);

@@ -15,7 +15,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 const SECRET_FILE: &str = "peer_secret_file = \"secret\"";
 
@@ -105,7 +105,7 @@ fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
     loop {
         match attempt() {
             Ok(value) => return value,
-            Err(why) => assert!(began.elapsed() < 2 * PATIENCE, "{why}"),
+            Err(why) => assert!(began.elapsed() < 2 * TIMEOUT, "{why}"),
         }
         std::thread::sleep(Duration::from_millis(200));
     }

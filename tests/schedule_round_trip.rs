@@ -7,7 +7,7 @@ use punctual::client::{Client, Options, PutCondition};
 use punctual::wire::{self, v1};
 use serde_json::json;
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 const NAME: &str = "nightly";
 const ANY: &PutCondition = &PutCondition::None;
@@ -45,7 +45,7 @@ async fn writing_back_keeps_every_field_and_writing_without_a_revision_replaces(
     ]);
     let _node = Process(serve.arg("--data-dir").arg(data.path()).spawn().unwrap());
     let options = Options {
-        deadline: PATIENCE,
+        deadline: TIMEOUT,
         ..Options::default()
     };
     let client = &Client::connect(&listen, options).unwrap();

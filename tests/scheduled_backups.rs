@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 struct Node {
     process: Option<Process>,
@@ -78,7 +78,7 @@ impl Node {
             if is_wanted(&status) {
                 return status;
             }
-            assert!(began.elapsed() < 2 * PATIENCE, "{status}");
+            assert!(began.elapsed() < 2 * TIMEOUT, "{status}");
             std::thread::sleep(Duration::from_millis(200));
         }
     }

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
 
 struct Node {
     _process: Process,
@@ -39,7 +39,7 @@ impl Node {
         };
         let began = std::time::Instant::now();
         while node.run("queue list").0 != Some(0) {
-            assert!(began.elapsed() < PATIENCE, "the node does not start");
+            assert!(began.elapsed() < TIMEOUT, "the node does not start");
         }
         node
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 ///
 /// A module may import only modules listed before it, which prevents cycles. An allowed import that is unused also
 /// fails the test.
-const ROOMS: &[(&str, &[&str])] = &[
+const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("src/base/time", &[]),
     ("src/base/http_job", &["src/base/time"]),
     ("src/base/width", &[]),
@@ -107,12 +107,15 @@ fn product(text: &str) -> &str {
 }
 
 /// The listed module that a file belongs to, such as `src/base/time` for `src/base/time/instant.rs`.
-fn room_of(path: &str) -> Option<&'static str> {
-    let room = |name: &str| {
+fn module_of(path: &str) -> Option<&'static str> {
+    let space_left = |name: &str| {
         path.strip_prefix(name)
             .is_some_and(|rest| rest.starts_with(['/', '.']))
     };
-    ROOMS.iter().map(|(name, _)| *name).find(|name| room(name))
+    ALLOWED_IMPORTS
+        .iter()
+        .map(|(name, _)| *name)
+        .find(|name| space_left(name))
 }
 
 /// The names that follow `prefix` in code.
@@ -129,19 +132,19 @@ fn uses(text: &str, prefix: &str) -> BTreeSet<String> {
 }
 
 /// Every import of one listed module by another, with a file that contains the import.
-fn arrows() -> BTreeMap<(&'static str, String), String> {
+fn module_imports() -> BTreeMap<(&'static str, String), String> {
     let mut found = BTreeMap::new();
     for (path, text) in sources() {
-        let Some(room) = room_of(&path).filter(|_| !is_test_file(&path)) else {
+        let Some(space_left) = module_of(&path).filter(|_| !is_test_file(&path)) else {
             continue;
         };
-        let Some((home, _)) = room.rsplit_once('/') else {
+        let Some((home, _)) = space_left.rsplit_once('/') else {
             continue;
         };
         for used in uses(product(&text), "crate::") {
             let used = format!("{home}/{used}");
-            if used != room && ROOMS.iter().any(|(name, _)| *name == used) {
-                found.insert((room, used), path.clone());
+            if used != space_left && ALLOWED_IMPORTS.iter().any(|(name, _)| *name == used) {
+                found.insert((space_left, used), path.clone());
             }
         }
     }
@@ -149,28 +152,28 @@ fn arrows() -> BTreeMap<(&'static str, String), String> {
 }
 
 #[test]
-fn rooms_use_exactly_what_the_table_allows() {
-    let found = arrows();
+fn modules_import_exactly_what_the_table_allows() {
+    let found = module_imports();
     let mut broken = Vec::new();
-    for ((room, used), path) in &found {
-        let allowed = ROOMS.iter().find(|(name, _)| name == room);
+    for ((space_left, used), path) in &found {
+        let allowed = ALLOWED_IMPORTS.iter().find(|(name, _)| name == space_left);
         if !allowed.is_some_and(|(_, may)| may.contains(&used.as_str())) {
-            broken.push(format!("{path}: {room} may not use {used}"));
+            broken.push(format!("{path}: {space_left} may not use {used}"));
         }
     }
     let mut above = BTreeSet::new();
-    for (room, may) in ROOMS {
+    for (space_left, may) in ALLOWED_IMPORTS {
         for used in *may {
-            if !found.contains_key(&(*room, (*used).to_owned())) {
+            if !found.contains_key(&(*space_left, (*used).to_owned())) {
                 broken.push(format!(
-                    "{room} does not use {used}: take it out of the table"
+                    "{space_left} does not use {used}: take it out of the table"
                 ));
             }
             if !above.contains(used) {
-                broken.push(format!("{room} uses {used}, which is not above it"));
+                broken.push(format!("{space_left} uses {used}, which is not above it"));
             }
         }
-        above.insert(*room);
+        above.insert(*space_left);
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
@@ -269,16 +272,16 @@ fn validation_does_not_depend_on_the_server() {
     }
 }
 
-/// The `desired` module must compute its results from its arguments alone, although its crate has access to the store.
+/// The `desired_state` module must compute its results from its arguments alone, although its crate has access to the store.
 #[test]
-fn desired_state_is_judged_with_nothing_but_the_model() {
+fn desired_state_depends_only_on_the_model() {
     let is_pure = |path: &str| path.starts_with("src/state/desired") && !is_test_file(path);
     let mut used = BTreeSet::new();
     for (_, text) in sources().iter().filter(|(path, _)| is_pure(path)) {
         used.extend(uses(text, "crate::"));
         used.extend(uses(text, "punctual_"));
     }
-    assert_eq!(Vec::from_iter(used), ["base", "desired", "model"]);
+    assert_eq!(Vec::from_iter(used), ["base", "desired_state", "model"]);
 }
 
 /// The types and methods in the `compat` modules lack the newer fields, so code that used them would drop those silently.
@@ -330,8 +333,8 @@ fn only_the_libraries_use_their_compatibility_modules() {
 }
 
 #[test]
-fn the_room_test_sees_a_forbidden_import() {
-    assert_eq!(room_of("src/base/time/instant.rs"), Some("src/base/time"));
+fn the_import_check_detects_a_forbidden_import() {
+    assert_eq!(module_of("src/base/time/instant.rs"), Some("src/base/time"));
     assert!(uses("use crate::cli::Claim; // crate::api", "crate::").contains("cli"));
     assert!(!uses("// crate::api is named in a comment only", "crate::").contains("api"));
 }
@@ -484,7 +487,7 @@ fn every_function_of_the_reading_lists_exists() {
 }
 
 #[test]
-fn every_promise_and_every_fault_of_others_has_a_test_that_exists() {
+fn every_listed_guarantee_and_known_pitfall_has_a_test() {
     let text = [include_str!("promises.md"), include_str!("elsewhere.md")].concat();
     let all: String = sources().into_values().collect();
     let mut broken = Vec::new();
@@ -503,7 +506,7 @@ fn every_promise_and_every_fault_of_others_has_a_test_that_exists() {
 
 /// Compares metric names with the docs. If Prometheus is installed, `scripts/check-metrics` also checks real nodes.
 #[test]
-fn alerts_and_the_board_name_metrics_that_exist() {
+fn alerts_and_the_dashboard_name_metrics_that_exist() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);
     let all = read("docs/reference/metrics.md");
     for path in [

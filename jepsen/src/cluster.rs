@@ -15,7 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::http::Api;
-use crate::links::Links;
+use crate::peer_proxies::PeerProxies;
 use crate::port::Port;
 use crate::process::NodeProcess;
 use crate::procfs::{self, Usage};
@@ -56,7 +56,7 @@ struct Node {
 /// A cluster of one, three or five processes.
 pub struct Cluster {
     nodes: Vec<Node>,
-    links: Option<Links>,
+    links: Option<PeerProxies>,
     // Declared last, so that the directory is deleted after the processes are killed.
     dir: TempDir,
 }
@@ -67,7 +67,7 @@ impl Cluster {
     /// # Errors
     /// Returns the cause of the failure, with the last lines of the node's log.
     pub async fn start(size: usize, extra: &str) -> Result<Self, String> {
-        Self::found(size, extra, None, &[]).await
+        Self::bootstrap(size, extra, None, &[]).await
     }
 
     /// Like [`Self::start`], but passes extra `serve` flags at each node's first start.
@@ -75,7 +75,7 @@ impl Cluster {
     /// # Errors
     /// See [`Self::start`].
     pub async fn start_with(size: usize, flags: &[&str]) -> Result<Self, String> {
-        Self::found(size, "", None, flags).await
+        Self::bootstrap(size, "", None, flags).await
     }
 
     /// Like [`Self::start`], but routes peer traffic through proxies that the test controls with [`Self::links`].
@@ -83,13 +83,13 @@ impl Cluster {
     /// # Errors
     /// See [`Self::start`].
     pub async fn linked(size: usize, extra: &str) -> Result<Self, String> {
-        Self::found(size, extra, Some(Links::default()), &[]).await
+        Self::bootstrap(size, extra, Some(PeerProxies::default()), &[]).await
     }
 
-    async fn found(
+    async fn bootstrap(
         size: usize,
         extra: &str,
-        links: Option<Links>,
+        links: Option<PeerProxies>,
         flags: &[&str],
     ) -> Result<Self, String> {
         let dir = tempfile::Builder::new()
@@ -98,7 +98,7 @@ impl Cluster {
             .map_err(|e| format!("temporary directory: {e}"))?;
         let mut places = Vec::new();
         for id in 1..=size as u64 {
-            places.push(Place::find(id, links.as_ref()).await?);
+            places.push(NodeAddresses::find(id, links.as_ref()).await?);
         }
         let mut nodes = Vec::new();
         for own in &places {
@@ -108,7 +108,7 @@ impl Cluster {
         for i in 0..size {
             cluster.spawn_with(i, flags)?;
         }
-        cluster.ready(wait::WIDE).await?;
+        cluster.ready(wait::TIMEOUT).await?;
         Ok(cluster)
     }
 
@@ -183,7 +183,7 @@ impl Cluster {
     /// # Errors
     /// Fails if its files cannot be written.
     pub async fn prepare_joining(&mut self, id: u64, extra: &str) -> Result<usize, String> {
-        let own = Place::find(id, self.links.as_ref()).await?;
+        let own = NodeAddresses::find(id, self.links.as_ref()).await?;
         let extra = format!("join = true\n{extra}");
         let node = prepare(self.dir.path(), &own, &[], &extra)?;
         self.nodes.push(node);
@@ -194,7 +194,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the cluster was not started by [`Self::linked`].
-    pub fn links(&self) -> Result<&Links, String> {
+    pub fn links(&self) -> Result<&PeerProxies, String> {
         self.links
             .as_ref()
             .ok_or_else(|| "started without links".to_owned())
@@ -353,7 +353,7 @@ impl Cluster {
             }
             None
         };
-        let ((), took) = wait::until("a leader in office", deadline, in_office).await?;
+        let ((), took) = wait::until("a ready leader", deadline, in_office).await?;
         Ok(longest.max(took))
     }
 
@@ -373,7 +373,7 @@ impl Cluster {
     /// # Errors
     /// Fails if no leader is found in time.
     pub async fn leader_of(&self, nodes: &[usize], deadline: Duration) -> Result<usize, String> {
-        let api = self.api()?.with_patience(Duration::from_secs(2));
+        let api = self.api()?.with_timeout(Duration::from_secs(2));
         let (id, _) = wait::until("a leader", deadline, || async {
             for i in nodes {
                 let path = "/v1/cluster?consistency=stale";
@@ -427,7 +427,7 @@ impl Drop for Cluster {
 }
 
 /// Where a node listens, and where its peers reach it.
-struct Place {
+struct NodeAddresses {
     id: u64,
     api: u16,
     listens: SocketAddr,
@@ -435,12 +435,12 @@ struct Place {
     ports: Arc<[Port; 2]>,
 }
 
-impl Place {
-    async fn find(id: u64, links: Option<&Links>) -> Result<Self, String> {
+impl NodeAddresses {
+    async fn find(id: u64, links: Option<&PeerProxies>) -> Result<Self, String> {
         let ports = Arc::new([Port::reserve()?, Port::reserve()?]);
         let (api, listens) = (ports[0].address.port(), ports[1].address);
         let reached = match links {
-            Some(links) => links.before(id, listens).await?,
+            Some(links) => links.start_proxy(id, listens).await?,
             None => listens,
         };
         Ok(Self {
@@ -454,7 +454,12 @@ impl Place {
 }
 
 /// Writes a node's configuration file. The node of a one-node cluster gets no peer listener.
-fn prepare(dir: &Path, own: &Place, founders: &[Place], extra: &str) -> Result<Node, String> {
+fn prepare(
+    dir: &Path,
+    own: &NodeAddresses,
+    founders: &[NodeAddresses],
+    extra: &str,
+) -> Result<Node, String> {
     let home = dir.join(format!("node-{}", own.id));
     fs::create_dir_all(&home).map_err(|e| format!("{}: {e}", home.display()))?;
     let (data, config) = (home.join("data"), home.join("node.toml"));

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::chaos::dice::Dice;
+use crate::chaos::seeded_rng::SeededRng;
 
 const PAGE: usize = 10;
 
@@ -67,7 +67,7 @@ pub enum Outage {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Faults {
+pub struct FaultConfig {
     pub seed: u64,
     /// Percentage of writes that get a fault.
     pub percent: usize,
@@ -77,7 +77,7 @@ pub struct Faults {
     pub outage: Option<Outage>,
 }
 
-impl Default for Faults {
+impl Default for FaultConfig {
     fn default() -> Self {
         Self {
             seed: 0,
@@ -91,7 +91,7 @@ impl Default for Faults {
 
 /// The point at which [`FaultServer::trap`] blocks a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum RequestPhase {
     /// After reading a single job, before responding.
     Read,
     BeforeCommit,
@@ -99,18 +99,18 @@ pub enum Phase {
 }
 
 /// A guard that blocks a trapped request until it is dropped.
-pub type Caught = oneshot::Sender<()>;
+pub type BlockedRequest = oneshot::Sender<()>;
 
 /// The record of a write request that the server received.
 #[derive(Clone, Debug)]
-pub struct Write {
+pub struct RecordedWrite {
     pub name: String,
     pub at: Instant,
     pub fault: Option<Fault>,
 }
 
 #[derive(Default)]
-struct Slot {
+struct StoredJob {
     fence: u64,
     /// The job's definition, or `null` if it was deleted.
     job: Value,
@@ -120,7 +120,7 @@ struct Slot {
     runs: Vec<i64>,
 }
 
-impl Slot {
+impl StoredJob {
     fn run_until(&mut self, now: i64) {
         let seconds = match self.job["spec"]["cron"]
             .as_str()
@@ -151,21 +151,21 @@ impl Slot {
 }
 
 #[derive(Default)]
-struct Record {
-    faults: Faults,
-    slots: BTreeMap<String, Slot>,
+struct ServerState {
+    faults: FaultConfig,
+    slots: BTreeMap<String, StoredJob>,
     tokens: BTreeMap<String, (String, Value)>,
     violations: Vec<String>,
-    writes: Vec<Write>,
+    writes: Vec<RecordedWrite>,
     requests: usize,
     superseded: usize,
     in_flight: usize,
     most_in_flight: usize,
-    trap: Option<(Phase, oneshot::Sender<Caught>)>,
+    trap: Option<(RequestPhase, oneshot::Sender<BlockedRequest>)>,
 }
 
 #[derive(Clone)]
-struct Service(Arc<Mutex<Record>>);
+struct Service(Arc<Mutex<ServerState>>);
 
 /// A running fake provider. It stops listening when dropped.
 pub struct FaultServer {
@@ -185,7 +185,7 @@ impl FaultServer {
     ///
     /// # Errors
     /// Fails if the port is in use.
-    pub async fn start(port: u16, faults: Faults) -> Result<Self, String> {
+    pub async fn start(port: u16, faults: FaultConfig) -> Result<Self, String> {
         let listener = tokio::net::TcpListener::bind(("127.0.0.1", port))
             .await
             .map_err(|e| e.to_string())?;
@@ -193,9 +193,9 @@ impl FaultServer {
             "http://{}",
             listener.local_addr().map_err(|e| e.to_string())?
         );
-        let service = Service(Arc::new(Mutex::new(Record {
+        let service = Service(Arc::new(Mutex::new(ServerState {
             faults,
-            ..Record::default()
+            ..ServerState::default()
         })));
         let routes = Router::new()
             .route("/jobs", routing::get(list))
@@ -211,13 +211,13 @@ impl FaultServer {
         self.url.clone()
     }
 
-    pub fn set(&self, faults: Faults) {
+    pub fn set(&self, faults: FaultConfig) {
         self.service.record().faults = faults;
     }
 
     /// Blocks the next request that reaches `phase`.
     #[must_use]
-    pub fn trap(&self, phase: Phase) -> oneshot::Receiver<Caught> {
+    pub fn trap(&self, phase: RequestPhase) -> oneshot::Receiver<BlockedRequest> {
         let (sender, caught) = oneshot::channel();
         self.service.record().trap = Some((phase, sender));
         caught
@@ -260,7 +260,7 @@ impl FaultServer {
     }
 
     #[must_use]
-    pub fn writes(&self) -> Vec<Write> {
+    pub fn writes(&self) -> Vec<RecordedWrite> {
         self.service.record().writes.clone()
     }
 
@@ -284,11 +284,11 @@ impl FaultServer {
 }
 
 impl Service {
-    fn record(&self) -> MutexGuard<'_, Record> {
+    fn record(&self) -> MutexGuard<'_, ServerState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn admit(&self) -> Result<Faults, StatusCode> {
+    async fn admit(&self) -> Result<FaultConfig, StatusCode> {
         self.record().requests += 1;
         loop {
             let faults = self.record().faults;
@@ -300,7 +300,7 @@ impl Service {
         }
     }
 
-    async fn pass(&self, phase: Phase) {
+    async fn pass(&self, phase: RequestPhase) {
         let trap = self.record().trap.take_if(|(at, _)| *at == phase);
         if let Some((_, hunter)) = trap {
             let (caught, released) = oneshot::channel();
@@ -327,9 +327,9 @@ impl Service {
             .iter()
             .filter(|write| write.name == name)
             .count();
-        let mut dice = Dice::new(record.faults.seed, &format!("{name} {earlier}"));
+        let mut dice = SeededRng::new(record.faults.seed, &format!("{name} {earlier}"));
         let fault = (dice.below(100) < record.faults.percent).then(|| dice.pick(&Fault::ALL));
-        record.writes.push(Write {
+        record.writes.push(RecordedWrite {
             name: name.into(),
             at: Instant::now(),
             fault,
@@ -387,12 +387,12 @@ impl Service {
         StatusCode::OK
     }
 
-    async fn carry_out(
+    async fn apply_write(
         self,
         name: String,
         body: Value,
         fault: Option<Fault>,
-        faults: Faults,
+        faults: FaultConfig,
     ) -> Response {
         let unit = faults.unit;
         sleep(faults.latency).await;
@@ -421,7 +421,7 @@ impl Service {
             &body,
             unit * 3 * u32::from(fault == Some(Fault::StaleReads)),
         );
-        self.pass(Phase::AfterCommit).await;
+        self.pass(RequestPhase::AfterCommit).await;
         match fault {
             Some(Fault::ErrorAfterCommit) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
             Some(Fault::SilenceAfterCommit) => {
@@ -440,11 +440,11 @@ impl Service {
     }
 }
 
-type Words = Query<BTreeMap<String, String>>;
+type QueryParams = Query<BTreeMap<String, String>>;
 
 async fn list(
     State(service): State<Service>,
-    Query(query): Words,
+    Query(query): QueryParams,
 ) -> Result<Json<Value>, StatusCode> {
     let cursor = query.get("cursor").map(String::as_str);
     let percent = match service.admit().await?.outage {
@@ -471,8 +471,8 @@ async fn read(
     Path(name): Path<String>,
 ) -> Result<(StatusCode, Json<Value>), StatusCode> {
     service.admit().await?;
-    let job = service.record().slots.get(&name).and_then(Slot::shown);
-    service.pass(Phase::Read).await;
+    let job = service.record().slots.get(&name).and_then(StoredJob::shown);
+    service.pass(RequestPhase::Read).await;
     Ok(job.map_or(
         (StatusCode::NOT_FOUND, Json(json!({"absent": true}))),
         |job| (StatusCode::OK, Json(job)),
@@ -482,7 +482,7 @@ async fn read(
 async fn write(
     State(service): State<Service>,
     Path(name): Path<String>,
-    Query(query): Words,
+    Query(query): QueryParams,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, StatusCode> {
@@ -497,9 +497,9 @@ async fn write(
     let token = token
         .filter(|_| body["fence"].is_u64())
         .ok_or(StatusCode::BAD_REQUEST)?;
-    service.pass(Phase::BeforeCommit).await;
+    service.pass(RequestPhase::BeforeCommit).await;
     let fault = service.arrive(&name, token, &body);
     // Use a separate task, so that the write completes even if the client disconnects.
-    let answer = crate::spawn(service.carry_out(name, body, fault, faults)).await;
+    let answer = crate::spawn(service.apply_write(name, body, fault, faults)).await;
     answer.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)
 }

@@ -12,23 +12,23 @@ use crate::cluster::TOKEN;
 
 /// An HTTP response. The JSON body is `Null` if there is none.
 #[derive(Clone, Debug)]
-pub struct Answer<B = Value> {
+pub struct HttpResponse<B = Value> {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: B,
 }
 
-impl Answer<Vec<u8>> {
+impl HttpResponse<Vec<u8>> {
     fn describe(&self) -> String {
         format!("{}: {}", self.status, String::from_utf8_lossy(&self.body))
     }
 
-    fn parsed(self) -> Answer {
+    fn parsed(self) -> HttpResponse {
         // `parse` is compiled inside `serde_json`, so it is optimised in every build profile.
         let body = str::from_utf8(&self.body)
             .ok()
             .and_then(|text| text.parse().ok());
-        Answer {
+        HttpResponse {
             status: self.status,
             headers: self.headers,
             body: body.unwrap_or(Value::Null),
@@ -36,7 +36,7 @@ impl Answer<Vec<u8>> {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     /// Whether the status is 2xx.
     #[must_use]
     pub fn ok(&self) -> bool {
@@ -76,7 +76,7 @@ pub(crate) fn install_tls() {
 pub struct Api {
     client: Client,
     urls: Vec<String>,
-    patience: Duration,
+    timeout: Duration,
     token: Option<String>,
 }
 
@@ -97,15 +97,15 @@ impl Api {
         Ok(Self {
             client,
             urls,
-            patience: Duration::from_secs(70),
+            timeout: Duration::from_secs(70),
             token: Some(TOKEN.to_owned()),
         })
     }
 
     /// Sets the timeout for each request.
     #[must_use]
-    pub fn with_patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn with_timeout(mut self, patience: Duration) -> Self {
+        self.timeout = patience;
         self
     }
 
@@ -140,7 +140,7 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         self.at_with(node, method, path, body, &[]).await
     }
 
@@ -155,30 +155,26 @@ impl Api {
         path: &str,
         body: Option<&Value>,
         headers: &[(&str, &str)],
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         let base = self
             .urls
             .get(node % self.urls.len().max(1))
             .ok_or("no node to talk to")?;
-        let sent = self.send(
-            (method, format!("{base}{path}")),
-            body,
-            headers,
-            self.patience,
-        );
+        let sent = self.send(method, format!("{base}{path}"), body, headers, self.timeout);
         sent.await.map_err(|e| format!("{base}{path}: {e}"))
     }
 
     /// Sends one request. An error shows whether the request may have reached the node.
     pub(crate) async fn send(
         &self,
-        (method, url): (Method, String),
+        method: Method,
+        url: String,
         body: Option<&Value>,
         headers: &[(&str, &str)],
         timeout: Duration,
-    ) -> reqwest::Result<Answer> {
+    ) -> reqwest::Result<HttpResponse> {
         let sent = self.send_unparsed((method, url), body, headers, timeout);
-        sent.await.map(Answer::parsed)
+        sent.await.map(HttpResponse::parsed)
     }
 
     async fn send_unparsed(
@@ -187,7 +183,7 @@ impl Api {
         body: Option<&impl Serialize>,
         headers: &[(&str, &str)],
         timeout: Duration,
-    ) -> reqwest::Result<Answer<Vec<u8>>> {
+    ) -> reqwest::Result<HttpResponse<Vec<u8>>> {
         let mut request = self.client.request(method, url).timeout(timeout);
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
@@ -201,7 +197,7 @@ impl Api {
         let response = request.send().await?;
         let (status, headers) = (response.status(), response.headers().clone());
         let body = response.bytes().await?.into();
-        Ok(Answer {
+        Ok(HttpResponse {
             status,
             headers,
             body,
@@ -219,9 +215,9 @@ impl Api {
         path: &str,
         body: Option<&Value>,
         deadline: Duration,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         let sent = self.retry_unparsed(method, path, body, deadline);
-        sent.await.map(Answer::parsed)
+        sent.await.map(HttpResponse::parsed)
     }
 
     /// Sends a POST with retries and typed bodies. These use much less CPU than `Value`, which matters because a
@@ -250,11 +246,11 @@ impl Api {
         path: &str,
         body: Option<&impl Serialize>,
         deadline: Duration,
-    ) -> Result<Answer<Vec<u8>>, String> {
+    ) -> Result<HttpResponse<Vec<u8>>, String> {
         let end = tokio::time::Instant::now() + deadline;
         for base in self.urls.iter().cycle() {
             let target = (method.clone(), format!("{base}{path}"));
-            let last = match self.send_unparsed(target, body, &[], self.patience).await {
+            let last = match self.send_unparsed(target, body, &[], self.timeout).await {
                 Ok(answer) if !matches!(answer.status.as_u16(), 429 | 503) => return Ok(answer),
                 Ok(answer) => answer.describe(),
                 Err(error) => format!("{base}{path}: {error}"),
@@ -271,7 +267,7 @@ impl Api {
     ///
     /// # Errors
     /// Fails if no response arrives.
-    pub async fn get(&self, path: &str) -> Result<Answer, String> {
+    pub async fn get(&self, path: &str) -> Result<HttpResponse, String> {
         self.at(0, Method::GET, path, None).await
     }
 
@@ -279,7 +275,7 @@ impl Api {
     ///
     /// # Errors
     /// Fails if no response arrives.
-    pub async fn post(&self, path: &str, body: &Value) -> Result<Answer, String> {
+    pub async fn post(&self, path: &str, body: &Value) -> Result<HttpResponse, String> {
         self.at(0, Method::POST, path, Some(body)).await
     }
 
@@ -287,7 +283,7 @@ impl Api {
     ///
     /// # Errors
     /// Fails if no response arrives.
-    pub async fn put(&self, path: &str, body: &Value) -> Result<Answer, String> {
+    pub async fn put(&self, path: &str, body: &Value) -> Result<HttpResponse, String> {
         self.at(0, Method::PUT, path, Some(body)).await
     }
 

@@ -6,20 +6,20 @@
 //!    it times out.
 //! 2. Every process is killed when its [`cluster::Cluster`] is dropped.
 
+pub mod api_requests;
 pub mod bench;
 pub mod chaos;
 pub mod cluster;
 pub mod fault_server;
-pub mod history;
 pub mod http;
-pub mod links;
-pub mod observe;
+pub mod lease_checks;
+pub mod peer_proxies;
 pub mod port;
 mod process;
 pub mod procfs;
+pub mod recording_workers;
 pub mod skip;
 pub mod wait;
-pub mod watcher;
 
 #[allow(
     clippy::disallowed_methods,

@@ -139,7 +139,7 @@ mod tests {
         };
         tokio::select! {
             biased;
-            status = process.wait(wait::WIDE) => assert_eq!(status.unwrap().code(), Some(3)),
+            status = process.wait(wait::TIMEOUT) => assert_eq!(status.unwrap().code(), Some(3)),
             () = reaper => panic!("the exit was taken from the caller that waits for it"),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The default timeout for a test's waits. It is generous, because the machine may be busy.
-pub const WIDE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls `condition` until it returns a value. Returns that value and the elapsed time.
 ///

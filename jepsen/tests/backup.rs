@@ -4,20 +4,20 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use jepsen::bench::load::spread;
-use jepsen::cluster::{Cluster, TOKEN, binary};
-use jepsen::http::Api;
-use jepsen::observe::{
+use jepsen::api_requests::{
     EXECUTIONS, SCHEDULES, agree, claim, complete, put_schedule, stop_and_verify, submit,
 };
-use jepsen::wait::{self, WIDE};
+use jepsen::bench::load::run_parallel;
+use jepsen::cluster::{Cluster, TOKEN, binary};
+use jepsen::http::Api;
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -30,18 +30,18 @@ fn cli(words: &[&str]) -> (i32, Value, String) {
 /// How many executions the schedule `tick` made.
 async fn created(api: &Api) -> u64 {
     let path = format!("{SCHEDULES}/tick");
-    let answer = api.retry(Method::GET, &path, None, WIDE).await;
+    let answer = api.retry(Method::GET, &path, None, TIMEOUT).await;
     let found = answer.expect("an answer").success().expect("the schedule");
     found["status"]["created_count"].as_u64().unwrap_or(0)
 }
 
 /// The acknowledged submissions: each execution as returned by the API, and the log index of its write.
-type Acked = Arc<Mutex<Vec<(Value, u64)>>>;
+type AcknowledgedWrites = Arc<Mutex<Vec<(Value, u64)>>>;
 
 /// Submits until the nodes are gone. Nobody claims the queue, so each execution stays as it is.
-async fn load(api: &Api, acked: &Acked) {
+async fn load(api: &Api, acked: &AcknowledgedWrites) {
     let (api, acked) = (api.clone(), Arc::clone(acked));
-    let _ends_when_the_nodes_are_gone = spread(100_000, 8, move |i| {
+    let _ends_when_the_nodes_are_gone = run_parallel(100_000, 8, move |i| {
         let (api, acked) = (api.clone(), Arc::clone(&acked));
         async move {
             let body = json!({"kind": "k", "queue": "kept", "payload": {"n": i}});
@@ -59,10 +59,14 @@ async fn load(api: &Api, acked: &Acked) {
 }
 
 /// Takes a backup under load, and then destroys every node. Returns the backup's path and log index.
-async fn back_up_and_destroy(cluster: &mut Cluster, shelf: &Path, acked: &Acked) -> (String, u64) {
+async fn back_up_and_destroy(
+    cluster: &mut Cluster,
+    shelf: &Path,
+    acked: &AcknowledgedWrites,
+) -> (String, u64) {
     let enough =
         |count: usize| move || async move { (acked.lock().ok()?.len() > count).then_some(()) };
-    wait::until("200 submissions", WIDE, enough(200))
+    wait::until("200 submissions", TIMEOUT, enough(200))
         .await
         .expect("progress");
     let (server, shelf) = (cluster.url(1), shelf.to_string_lossy().into_owned());
@@ -72,7 +76,7 @@ async fn back_up_and_destroy(cluster: &mut Cluster, shelf: &Path, acked: &Acked)
     let (code, made, errors) = taking.await.expect("no panic");
     assert_eq!(code, 0, "{errors}");
     let now = acked.lock().expect("no panic").len();
-    wait::until("200 more", WIDE, enough(now + 200))
+    wait::until("200 more", TIMEOUT, enough(now + 200))
         .await
         .expect("progress");
     for i in 0..3 {
@@ -113,7 +117,7 @@ async fn grow(cluster: &mut Cluster) -> Vec<usize> {
         let node = cluster.prepare_joining(id, "").await.expect("prepared");
         cluster.spawn(node).expect("a process");
         let added = || async { (add(cluster, node).0 == 0).then_some(()) };
-        wait::until("a node to be added", WIDE, added)
+        wait::until("a node to be added", TIMEOUT, added)
             .await
             .expect("added");
         nodes.push(node);
@@ -151,7 +155,7 @@ async fn a_cluster_that_was_destroyed_goes_on_from_its_backup() {
         .expect("a lease")
         .remove(0);
 
-    let acked = Acked::default();
+    let acked = AcknowledgedWrites::default();
     let shelf = cluster.dir().join("backups");
     let ((), (backup, index)) = tokio::join!(
         load(&api, &acked),
@@ -167,7 +171,7 @@ async fn a_cluster_that_was_destroyed_goes_on_from_its_backup() {
     let (again, _, errors) = cli(&["backup", "restore", &backup, "--config", &config]);
     assert!(again == 1 && errors.contains("not empty"), "{errors}");
     cluster.spawn(0).expect("a process");
-    cluster.ready(WIDE).await.expect("a node that serves");
+    cluster.ready(TIMEOUT).await.expect("a node that serves");
     let acked = acked.lock().expect("no panic").clone();
     assert_exact(&api, &acked, index).await;
 
@@ -188,7 +192,7 @@ async fn a_cluster_that_was_destroyed_goes_on_from_its_backup() {
     assert!(token(&new) > highest.max(token(&old)), "{new}");
     let before = created(&api).await;
     let fires = || async { (created(&api).await > before + 1).then_some(()) };
-    wait::until("the schedule to fire on", WIDE, fires)
+    wait::until("the schedule to fire on", TIMEOUT, fires)
         .await
         .expect("fired");
 
@@ -197,7 +201,7 @@ async fn a_cluster_that_was_destroyed_goes_on_from_its_backup() {
     let deleted = api.at(0, Method::DELETE, &path, None).await;
     assert!(deleted.expect("an answer").ok(), "nothing is written now");
     let api = cluster.api().expect("a client");
-    agree(&api, &nodes, WIDE).await.expect("equal indexes");
+    agree(&api, &nodes, TIMEOUT).await.expect("equal indexes");
     stop_and_verify(&mut cluster, &nodes)
         .await
         .expect("sound data on every node");

@@ -23,7 +23,7 @@ fn chaos(words: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_the_users_is_broken_healed_and_judged_and_a_lost_run_is_found() {
+async fn chaos_checks_an_existing_cluster_and_detects_a_lost_run() {
     let cluster = Cluster::start(3, "").await.unwrap();
     let urls: Vec<_> = (0..3).map(|node| cluster.url(node)).collect();
     let pids: Vec<_> = (0..3)

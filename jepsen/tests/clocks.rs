@@ -5,10 +5,10 @@
 
 use std::fs;
 
+use jepsen::api_requests::submit;
 use jepsen::cluster::{Cluster, command};
 use jepsen::http::Api;
-use jepsen::observe::submit;
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ async fn clock(api: &Api, confirmed: bool) -> Value {
         let answer = api.at(0, Method::GET, "/v1/cluster", None).await.ok()?;
         Some(answer.body["clock"].clone()).filter(|clock| clock["confirmed"] == confirmed)
     };
-    wait::until("the clock to be judged", WIDE, look)
+    wait::until("the clock to be judged", TIMEOUT, look)
         .await
         .expect("judged")
         .0
@@ -34,7 +34,7 @@ async fn clock(api: &Api, confirmed: bool) -> Value {
 
 async fn accept(api: &Api) -> Value {
     clock(api, false).await;
-    api.retry(Method::POST, "/v1/cluster:accept-clock", None, WIDE)
+    api.retry(Method::POST, "/v1/cluster:accept-clock", None, TIMEOUT)
         .await
         .expect("an answer");
     clock(api, true).await
@@ -53,7 +53,9 @@ async fn a_crash_makes_a_node_forget_neither_its_time_nor_a_correction() {
             .exists()
             .then_some(())
     };
-    wait::until("trusted time", WIDE, kept).await.expect("kept");
+    wait::until("trusted time", TIMEOUT, kept)
+        .await
+        .expect("kept");
     let ahead = cluster.dir().join("ahead");
     fs::write(&ahead, [0; 7_200]).expect("written");
     crash(&mut cluster);
@@ -65,7 +67,7 @@ async fn a_crash_makes_a_node_forget_neither_its_time_nor_a_correction() {
     assert!(by.abs_diff(-7_200_000) < 60_000, "{by}");
     crash(&mut cluster);
     // The time saved just before the crash may be from before or after the correction. `accept-clock` handles both.
-    api.retry(Method::POST, "/v1/cluster:accept-clock", None, WIDE)
+    api.retry(Method::POST, "/v1/cluster:accept-clock", None, TIMEOUT)
         .await
         .expect("an answer");
     assert_eq!(clock(&api, true).await["corrected_ms"], by);

@@ -3,13 +3,13 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
+use jepsen::api_requests::{EXECUTIONS, SCHEDULES, agree, claim, complete, local_state};
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, SCHEDULES, agree, claim, complete, holdings};
-use jepsen::wait::WIDE;
+use jepsen::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::json;
 use tokio::time::Instant;
@@ -84,12 +84,14 @@ async fn what_is_written_on_one_node_is_read_on_every_node() {
             .await;
         assert_eq!(read.expect("an answer").body["state"], "succeeded");
     }
-    agree(&api, &[0, 1, 2], WIDE).await.expect("equal indexes");
-    let first = holdings(&api, 0).await.expect("lists");
+    agree(&api, &[0, 1, 2], TIMEOUT)
+        .await
+        .expect("equal indexes");
+    let first = local_state(&api, 0).await.expect("lists");
     assert!(first.len() >= 60, "{}", first.len());
     for node in 1..3 {
         assert!(
-            first == holdings(&api, node).await.expect("lists"),
+            first == local_state(&api, node).await.expect("lists"),
             "node {node}"
         );
     }

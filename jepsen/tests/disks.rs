@@ -10,10 +10,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use futures::StreamExt;
+use jepsen::api_requests::{EXECUTIONS, agree, submit};
 use jepsen::cluster::{Cluster, binary};
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, agree, submit};
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -64,20 +64,20 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_copy_of_a_data_directory_is_refused_before_it_takes_part() {
+async fn an_old_copy_of_a_data_directory_is_rejected_before_it_takes_part() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     write(&api, "before", 5).await;
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     let (restored, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let data = cluster.data_dir(restored);
     let backup = cluster.dir().join("backup");
     cluster.kill(restored);
     copy(&data, &backup);
     cluster.spawn(restored).expect("a process");
-    cluster.ready(WIDE).await.expect("ready");
+    cluster.ready(TIMEOUT).await.expect("ready");
     write(&api, "after", 50).await;
-    agree(&api, &[0, 1, 2], WIDE).await.expect("all have it");
+    agree(&api, &[0, 1, 2], TIMEOUT).await.expect("all have it");
 
     cluster.kill(restored);
     fs::remove_dir_all(&data).expect("removed");
@@ -90,15 +90,15 @@ async fn an_old_copy_of_a_data_directory_is_refused_before_it_takes_part() {
     assert_kept(&api, other, "after", 50).await;
 }
 
-async fn says(cluster: &Cluster, node: usize, words: &str) {
-    let said = wait::until(words, WIDE, || async {
+async fn wait_for_log(cluster: &Cluster, node: usize, words: &str) {
+    let said = wait::until(words, TIMEOUT, || async {
         cluster.log_has(node, words).then_some(())
     });
     assert!(said.await.is_ok(), "{words}: {}", cluster.log_tail(node));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_elects_nobody_while_the_only_node_that_has_more_is_down() {
+async fn a_restored_node_does_not_vote_while_the_only_newer_node_is_down() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     let (data, backup) = (cluster.data_dir(1), cluster.dir().join("backup"));
@@ -113,7 +113,7 @@ async fn a_copy_elects_nobody_while_the_only_node_that_has_more_is_down() {
     copy(&backup, &data);
     cluster.spawn(1).expect("a process");
     cluster.spawn(2).expect("a process");
-    says(&cluster, 1, "is a copy").await;
+    wait_for_log(&cluster, 1, "is a copy").await;
     assert!(
         cluster
             .leader_of(&[1, 2], Duration::from_secs(2))
@@ -126,7 +126,7 @@ async fn a_copy_elects_nobody_while_the_only_node_that_has_more_is_down() {
 
 async fn assert_last_kept(api: &Api, id: &str) {
     let kept = api
-        .retry(Method::GET, &format!("{EXECUTIONS}/{id}"), None, WIDE)
+        .retry(Method::GET, &format!("{EXECUTIONS}/{id}"), None, TIMEOUT)
         .await;
     assert!(kept.is_ok_and(|answer| answer.ok()), "{id} is lost");
 }
@@ -163,7 +163,7 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
         node.arg(binary());
         cluster.spawn_as(i, node, &[]).expect("a process");
     }
-    cluster.ready(WIDE).await.expect("ready");
+    cluster.ready(TIMEOUT).await.expect("ready");
     let api = cluster.api().expect("a client");
     write(&api, "e", 20).await;
     let fillers = [0, 1, 2].map(|i| {
@@ -189,14 +189,14 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
             >= 2)
             .then_some(())
     };
-    wait::until("full disks", WIDE, fill)
+    wait::until("full disks", TIMEOUT, fill)
         .await
         .expect("noticed");
     for filler in fillers {
         fs::remove_file(filler).expect("room");
     }
     cluster
-        .ready(WIDE)
+        .ready(TIMEOUT)
         .await
         .expect("the same processes are ready again");
     assert_last_kept(&api, "e-19").await;
@@ -214,10 +214,10 @@ async fn a_small_disk_rejects_new_work_in_time_to_finish_and_delete_all_of_it() 
     let mut node = on_a_small_disk(&cluster.data_dir(0), "300m");
     node.arg(binary());
     cluster.spawn_as(0, node, &[]).expect("a process");
-    cluster.ready(WIDE).await.expect("ready");
+    cluster.ready(TIMEOUT).await.expect("ready");
     let api = cluster.api().expect("a client");
     let send = async |method, path: &str, body: Option<&Value>| {
-        api.retry(method, path, body, WIDE)
+        api.retry(method, path, body, TIMEOUT)
             .await
             .expect("a response")
     };
@@ -234,7 +234,7 @@ async fn a_small_disk_rejects_new_work_in_time_to_finish_and_delete_all_of_it() 
         accepted += 1;
     }
     assert!(accepted > 300, "only {accepted} payloads of 200 KB fit");
-    says(&cluster, 0, "disk_reserve").await;
+    wait_for_log(&cluster, 0, "disk_reserve").await;
     for n in 0..accepted {
         let cancelled = send(
             Method::POST,
@@ -256,16 +256,16 @@ async fn a_small_disk_rejects_new_work_in_time_to_finish_and_delete_all_of_it() 
 }
 
 /// Whether a compaction hit the corruption before any read did, which makes the next write or flush fail.
-fn compaction_met_it(cluster: &Cluster, node: usize) -> bool {
+fn compaction_failed(cluster: &Cluster, node: usize) -> bool {
     cluster.log_has(node, "corrupt data: write") || cluster.log_has(node, "corrupt data: flush")
 }
 
 /// Stops a node, and flips a bit in its largest SST file.
-async fn damage(cluster: &mut Cluster, ill: usize) {
+async fn damage(cluster: &mut Cluster, fault: usize) {
     // A graceful shutdown flushes all data to SST files.
-    cluster.signal(ill, "TERM").expect("a signal");
-    cluster.exited(ill, WIDE).await.expect("a stop");
-    let table = largest_table(&cluster.data_dir(ill));
+    cluster.signal(fault, "TERM").expect("a signal");
+    cluster.exited(fault, TIMEOUT).await.expect("a stop");
+    let table = largest_table(&cluster.data_dir(fault));
     let file = fs::File::options().read(true).write(true).open(&table);
     let (file, mut byte) = (file.expect("the table"), [0]);
     let middle = fs::metadata(&table).expect("its size").len() / 3;
@@ -294,7 +294,7 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
     damage(&mut cluster, 0).await;
     cluster.spawn(0).expect("a process");
     let says_so = || async {
-        if compaction_met_it(&cluster, 0) {
+        if compaction_failed(&cluster, 0) {
             return Some(());
         }
         let _read = api
@@ -308,14 +308,14 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
         let ready = api.at(0, Method::GET, "/readyz", None).await.ok()?;
         (!ready.ok() && ready.body.to_string().contains("cannot be read")).then_some(())
     };
-    wait::until("readiness to say it", WIDE, says_so)
+    wait::until("readiness to say it", TIMEOUT, says_so)
         .await
         .expect("said");
     let _it_may_be_gone = api.post(&format!("{operation}:resume"), &json!({})).await;
     let said = stopped(&mut cluster, 0).await;
     println!("{}", said.lines().last().unwrap_or_default());
     assert!(
-        said.contains("punctual backup restore") || compaction_met_it(&cluster, 0),
+        said.contains("punctual backup restore") || compaction_failed(&cluster, 0),
         "{said}"
     );
 }
@@ -338,18 +338,18 @@ async fn a_node_that_cannot_read_its_state_leaves_the_work_to_the_others() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     write(&api, "e", 300).await;
-    let leader = cluster.leader(WIDE).await.expect("a leader");
-    let (ill, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    damage(&mut cluster, ill).await;
-    cluster.spawn(ill).expect("a process");
-    assert!(cluster.ready(WIDE).await.is_ok() || compaction_met_it(&cluster, ill));
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
+    let (fault, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    damage(&mut cluster, fault).await;
+    cluster.spawn(fault).expect("a process");
+    assert!(cluster.ready(TIMEOUT).await.is_ok() || compaction_failed(&cluster, fault));
     for i in 0..300 {
         let path = format!("{EXECUTIONS}/e-{i}");
-        let _gone_after_the_bad_one = api.at(ill, Method::GET, &path, None).await;
+        let _gone_after_the_bad_one = api.at(fault, Method::GET, &path, None).await;
     }
-    let said = stopped(&mut cluster, ill).await;
+    let said = stopped(&mut cluster, fault).await;
     assert!(
-        said.contains("cannot read its own state") || compaction_met_it(&cluster, ill),
+        said.contains("cannot read its own state") || compaction_failed(&cluster, fault),
         "{said}"
     );
     assert_kept(&api, other, "e", 300).await;
@@ -361,10 +361,10 @@ async fn a_lone_node_without_its_log_goes_on_from_its_state_when_told_to() {
     let api = cluster.api().expect("a client");
     write(&api, "e", 50).await;
     cluster.signal(0, "TERM").expect("a signal");
-    cluster.exited(0, WIDE).await.expect("a stop");
+    cluster.exited(0, TIMEOUT).await.expect("a stop");
     fs::remove_dir_all(cluster.data_dir(0).join("log")).expect("removed");
     cluster.spawn(0).expect("a process");
-    let code = cluster.exited(0, WIDE).await.expect("it does not start");
+    let code = cluster.exited(0, TIMEOUT).await.expect("it does not start");
     let said = cluster.log_tail(0);
     assert!(
         code != 0 && said.contains("--accept-data-loss"),
@@ -374,12 +374,15 @@ async fn a_lone_node_without_its_log_goes_on_from_its_state_when_told_to() {
     cluster
         .spawn_with(0, &["--accept-data-loss"])
         .expect("a process");
-    cluster.ready(WIDE).await.expect("ready");
+    cluster.ready(TIMEOUT).await.expect("ready");
     assert_kept(&api, 0, "e", 50).await;
     write(&api, "new", 5).await;
     cluster.kill(0);
     cluster.spawn(0).expect("a process");
-    cluster.ready(WIDE).await.expect("ready without the flag");
+    cluster
+        .ready(TIMEOUT)
+        .await
+        .expect("ready without the flag");
     assert_kept(&api, 0, "new", 5).await;
 }
 
@@ -389,13 +392,16 @@ async fn a_node_whose_state_differed_does_not_start_again() {
     cluster.kill(0);
     fs::write(cluster.data_dir(0).join("diverged"), "at log index 7").expect("written");
     cluster.spawn(0).expect("a process");
-    assert_ne!(cluster.exited(0, WIDE).await.expect("it does not start"), 0);
+    assert_ne!(
+        cluster.exited(0, TIMEOUT).await.expect("it does not start"),
+        0
+    );
     assert!(cluster.log_has(0, "from starting: at log index 7"));
 }
 
 async fn stop(cluster: &mut Cluster, i: usize) {
     cluster.signal(i, "TERM").expect("a signal");
-    cluster.exited(i, WIDE).await.expect("a stop");
+    cluster.exited(i, TIMEOUT).await.expect("a stop");
 }
 
 /// Exit code and output of `store verify --peer`.
@@ -410,7 +416,7 @@ fn compared(own: &Path, peer: &Path) -> (i32, String) {
 async fn nodes_that_stopped_at_different_entries_compare_as_equal() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     let early = (leader + 1) % 3;
     write(&api, "before", 5).await;
     stop(&mut cluster, early).await;

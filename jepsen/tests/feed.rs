@@ -3,19 +3,19 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use jepsen::api_requests::{EXECUTIONS, SCHEDULES};
 use jepsen::bench::load::submit_batches;
 use jepsen::bench::workloads::put_schedules;
-use jepsen::chaos::dice::Dice;
+use jepsen::chaos::seeded_rng::SeededRng;
 use jepsen::cluster::{Cluster, TOKEN};
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, SCHEDULES};
-use jepsen::wait::{WIDE, until};
+use jepsen::wait::{TIMEOUT, until};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -25,7 +25,9 @@ const ITEMS: usize = 10;
 
 async fn enable(api: &Api) {
     let put = async || api.put("/v1/feed", &json!({})).await.ok()?.success().ok();
-    until("the feed is on", WIDE, put).await.expect("in time");
+    until("the feed is on", TIMEOUT, put)
+        .await
+        .expect("in time");
 }
 
 /// Runs one consumer connection. It reads up to `most` events, and discards any others that have arrived.
@@ -71,7 +73,7 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
     let writing = async {
         for batch in 0..BATCHES {
             if batch % 10 == 5 {
-                let leader = cluster.leader(WIDE).await.expect("a leader");
+                let leader = cluster.leader(TIMEOUT).await.expect("a leader");
                 cluster.kill(leader);
                 cluster.spawn(leader).expect("it starts again");
             }
@@ -80,12 +82,12 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
             let path = format!("{EXECUTIONS}:batch");
             let submit = async || {
                 let answer = api
-                    .retry(Method::POST, &path, Some(&body), WIDE)
+                    .retry(Method::POST, &path, Some(&body), TIMEOUT)
                     .await
                     .ok()?;
                 jepsen::bench::load::check_batch(&answer.body, ITEMS).ok()
             };
-            until("a batch is taken", WIDE, submit)
+            until("a batch is taken", TIMEOUT, submit)
                 .await
                 .expect("in time");
             sleep(Duration::from_millis(30)).await;
@@ -97,7 +99,7 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
         .expect("a client");
     let (mut seen, mut lives) = (Vec::new(), 0);
     let seed = std::env::var_os("PROPTEST_RNG_SEED").and_then(|text| text.to_str()?.parse().ok());
-    let mut dice = Dice::new(seed.unwrap_or(1), "consumer");
+    let mut dice = SeededRng::new(seed.unwrap_or(1), "consumer");
     let reading = async {
         while seen.len() < BATCHES * ITEMS {
             lives += 1;
@@ -107,7 +109,7 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
             sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::join!(writing, timeout(4 * WIDE, reading))
+    tokio::join!(writing, timeout(4 * TIMEOUT, reading))
         .1
         .expect("all events");
     let ids: Vec<_> = seen
@@ -125,7 +127,9 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
                 .success()
                 .ok()
         };
-        let (page, _) = until("the node's feed", WIDE, read).await.expect("in time");
+        let (page, _) = until("the node's feed", TIMEOUT, read)
+            .await
+            .expect("in time");
         assert_eq!(page["events"], json!(seen), "node {node}");
     }
     eprintln!("{lives} lives, over 3 killed leaders");
@@ -133,7 +137,7 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "loads a million schedules and executions (or ROWS); part of scripts/acceptance"]
-async fn every_list_answers_in_bounded_time_with_a_million_rows() {
+async fn every_list_responds_quickly_with_a_million_rows() {
     let rows = std::env::var_os("ROWS")
         .and_then(|text| text.to_str()?.parse().ok())
         .unwrap_or(1_000_000);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -42,7 +42,9 @@ async fn send(
             })
         }
     };
-    let (response, _) = wait::until(path, WIDE, attempt).await.expect("a response");
+    let (response, _) = wait::until(path, TIMEOUT, attempt)
+        .await
+        .expect("a response");
     response.success().expect(path)
 }
 
@@ -106,8 +108,8 @@ async fn report(api: &Api, action: &str, leases: &[Value], more: &Value) {
 
 /// Kills the leader with SIGKILL, and starts it again.
 async fn kill_leader(cluster: &mut Cluster) {
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     cluster.kill(leader);
     cluster.spawn(leader).expect("a process");
-    cluster.ready(WIDE).await.expect("a new leader");
+    cluster.ready(TIMEOUT).await.expect("a new leader");
 }

@@ -3,17 +3,17 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jepsen::bench::load::spread;
+use jepsen::api_requests::{EXECUTIONS, SCHEDULES, claim, complete, put_schedule, report, submit};
+use jepsen::bench::load::run_parallel;
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, SCHEDULES, claim, complete, put_schedule, report, submit};
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ async fn kill_and_start_all(cluster: &mut Cluster) {
     for i in 0..3 {
         cluster.spawn(i).expect("a node that starts again");
     }
-    cluster.ready(WIDE).await.expect("ready again");
+    cluster.ready(TIMEOUT).await.expect("ready again");
     eprintln!(
         "three nodes killed at once serve again after {:?}",
         killed.elapsed()
@@ -53,7 +53,7 @@ async fn acknowledged_writes_survive_the_death_of_all_nodes() {
         let api = cluster.api().expect("a client");
         let acked: Arc<Mutex<Vec<(String, String)>>> = Arc::default();
         let (caller, log) = (api.clone(), Arc::clone(&acked));
-        let load = spread(100_000, 16, move |i| {
+        let load = run_parallel(100_000, 16, move |i| {
             let (api, log) = (caller.clone(), Arc::clone(&log));
             async move {
                 let key = format!("key-{round}-{i}");
@@ -64,7 +64,7 @@ async fn acknowledged_writes_survive_the_death_of_all_nodes() {
         });
         let killer = async {
             let enough = || async { (acked.lock().ok()?.len() > 400).then_some(()) };
-            wait::until("400 acknowledged submissions", WIDE, enough)
+            wait::until("400 acknowledged submissions", TIMEOUT, enough)
                 .await
                 .expect("progress");
             kill_and_start_all(&mut cluster).await;
@@ -95,14 +95,14 @@ async fn acknowledged_writes_survive_the_death_of_all_nodes() {
 /// The backlog counts from the statistics of `queue`.
 async fn backlog(api: &Api, queue: &str) -> Value {
     let path = format!("/v1/queues/{queue}/stats");
-    let answer = api.retry(Method::GET, &path, None, WIDE).await;
+    let answer = api.retry(Method::GET, &path, None, TIMEOUT).await;
     answer.expect("an answer").success().expect("statistics")["backlog"].clone()
 }
 
 /// The numbers of created and overlap-skipped occurrences of the schedule `tick`.
 async fn decided(api: &Api) -> (u64, u64) {
     let path = format!("{SCHEDULES}/tick");
-    let answer = api.retry(Method::GET, &path, None, WIDE).await;
+    let answer = api.retry(Method::GET, &path, None, TIMEOUT).await;
     let found = answer.expect("an answer").success().expect("the schedule");
     let status = &found["status"];
     let skipped = status["totals"]["skipped"]["overlap"].as_u64();
@@ -123,11 +123,11 @@ async fn set_up(api: &Api) -> (Value, Vec<Value>, Vec<Value>) {
         ("/v1/queues/narrow", json!({"max_leased": 3})),
         ("/v1/queues/halted", json!({})),
     ] {
-        let put = api.retry(Method::PUT, path, Some(&body), WIDE).await;
+        let put = api.retry(Method::PUT, path, Some(&body), TIMEOUT).await;
         put.expect("an answer").success().expect("a limit");
     }
     let pause = api
-        .retry(Method::POST, "/v1/queues/halted:pause", None, WIDE)
+        .retry(Method::POST, "/v1/queues/halted:pause", None, TIMEOUT)
         .await;
     pause.expect("an answer").success().expect("a pause");
     submit(
@@ -176,7 +176,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
         let now = decided(&api).await;
         (now.1 >= before.1 + 3).then_some(now)
     };
-    let (after, _) = wait::until("three skipped occurrences", WIDE, skips)
+    let (after, _) = wait::until("three skipped occurrences", TIMEOUT, skips)
         .await
         .expect("skips");
     assert_eq!(after.0, before.0, "overlap counts what was running before");
@@ -203,11 +203,11 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
     );
     // The schedule creates executions again.
     let goes_on = || async { (decided(&api).await.0 > before.0).then_some(()) };
-    wait::until("the next occurrence", WIDE, goes_on)
+    wait::until("the next occurrence", TIMEOUT, goes_on)
         .await
         .expect("firing");
     let resumed = api
-        .retry(Method::POST, "/v1/queues/halted:resume", None, WIDE)
+        .retry(Method::POST, "/v1/queues/halted:resume", None, TIMEOUT)
         .await;
     resumed.expect("an answer").success().expect("resumed");
     let halted = claim(&api, "halted", "next", (1, 5_000, 10_000)).await;
@@ -240,7 +240,7 @@ async fn an_offline_check_after_a_kill_names_what_is_only_in_the_log() {
         "{text}"
     );
     cluster.spawn(0).expect("a node that starts again");
-    cluster.ready(WIDE).await.expect("ready again");
+    cluster.ready(TIMEOUT).await.expect("ready again");
     let read = api.get(&format!("{EXECUTIONS}/e39")).await;
     assert!(read.is_ok_and(|a| a.ok()), "the node replayed it");
     cluster.signal(0, "TERM").expect("a signal");

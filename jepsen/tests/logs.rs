@@ -5,11 +5,11 @@
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use jepsen::api_requests::{EXECUTIONS, put_schedule, stop_and_verify, submit};
 use jepsen::cluster::{Cluster, TOKEN, command};
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, put_schedule, stop_and_verify, submit};
 use jepsen::port::Port;
-use jepsen::wait::{WIDE, until};
+use jepsen::wait::{TIMEOUT, until};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -51,12 +51,12 @@ impl Process {
 
     async fn prints(&self, text: &str) {
         let has = async || self.printed().contains(text).then_some(());
-        until(text, WIDE, has).await.expect("in time");
+        until(text, TIMEOUT, has).await.expect("in time");
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
         let ended = || std::future::ready(self.0.try_wait().expect("a child"));
-        until("its end", WIDE, ended)
+        until("its end", TIMEOUT, ended)
             .await
             .expect("in time")
             .0
@@ -76,7 +76,7 @@ async fn stores_logs(api: &Api) {
         let answer = api.post("/v1/leases:claim", &claim).await.ok()?;
         (answer.body["accepts_logs"] == true).then_some(())
     };
-    until("the cluster stores logs", WIDE, accepts)
+    until("the cluster stores logs", TIMEOUT, accepts)
         .await
         .expect("in time");
 }
@@ -84,7 +84,7 @@ async fn stores_logs(api: &Api) {
 async fn open(url: &str) -> reqwest::Response {
     let client = reqwest::Client::builder()
         .no_proxy()
-        .timeout(3 * WIDE)
+        .timeout(3 * TIMEOUT)
         .build();
     let response = client
         .expect("a client")
@@ -98,13 +98,13 @@ async fn open(url: &str) -> reqwest::Response {
 }
 
 /// A stream of server-sent events, and the log text received so far.
-struct Events {
+struct LogEventStream {
     response: reqwest::Response,
     unread: String,
     text: String,
 }
 
-impl Events {
+impl LogEventStream {
     async fn open(url: &str) -> Self {
         Self {
             response: open(url).await,
@@ -153,7 +153,7 @@ async fn a_followed_log_has_no_gap_or_repeat_across_a_leader_kill() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let (api, dir) = (cluster.api().expect("a client"), cluster.dir().to_owned());
     stores_logs(&api).await;
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     let [first, second, third] = [0, 1, 2].map(|step| cluster.url((leader + step) % 3));
     let servers = format!("{first},{second},{third}");
     // The job prints before, during and after the election.
@@ -169,7 +169,7 @@ async fn a_followed_log_has_no_gap_or_repeat_across_a_leader_kill() {
         &servers,
         &["execution", "logs", "e", "--follow"],
     );
-    let mut events = Events::open(&format!("{second}{EXECUTIONS}/e/logs:stream")).await;
+    let mut events = LogEventStream::open(&format!("{second}{EXECUTIONS}/e/logs:stream")).await;
     cli.prints("line 20\n").await;
     cluster.kill(leader);
     let later = format!("line {}\n", cli.printed().lines().count() + 100);
@@ -191,7 +191,7 @@ async fn a_followed_log_has_no_gap_or_repeat_across_a_leader_kill() {
             .success()
             .ok()
     };
-    let (page, _) = until("the restarted node's log", WIDE, read)
+    let (page, _) = until("the restarted node's log", TIMEOUT, read)
         .await
         .expect("in time");
     assert_eq!(page["entries"][0]["text"], expected);
@@ -261,7 +261,7 @@ async fn output_passes_nginx_while_the_job_runs() {
         return jepsen::skip::skip("logs through nginx: nginx is not installed");
     };
     let listens = async || tokio::net::TcpStream::connect(port.address).await.ok();
-    until("nginx listens", WIDE, listens)
+    until("nginx listens", TIMEOUT, listens)
         .await
         .expect("in time");
     stores_logs(&api).await;
@@ -278,11 +278,11 @@ async fn output_passes_nginx_while_the_job_runs() {
         &url,
         &["execution", "logs", "e", "--follow"],
     );
-    let mut events = Events::open(&format!("{url}{EXECUTIONS}/e/logs:stream")).await;
-    for (text, gate) in [("started\n", "more"), ("line 80000\n", "end")] {
+    let mut events = LogEventStream::open(&format!("{url}{EXECUTIONS}/e/logs:stream")).await;
+    for (text, condition) in [("started\n", "more"), ("line 80000\n", "end")] {
         events.read_until(Some(text)).await;
         cli.prints(text).await;
-        std::fs::write(dir.join(gate), "").expect("a file");
+        std::fs::write(dir.join(condition), "").expect("a file");
     }
     events.read_until(None).await;
     assert_eq!(cli.exit_code().await, Some(0));

@@ -4,16 +4,16 @@
 
 use std::fs;
 
+use jepsen::api_requests::{EXECUTIONS, submit};
 use jepsen::cluster::Cluster;
-use jepsen::observe::{EXECUTIONS, submit};
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::json;
 
 const SECRET: &str = "peer_secret = \"5f1c0e7ab2d94c3886e1f0a7d2b4c95e\"\n";
 
-async fn says(cluster: &Cluster, node: usize, words: &str) {
-    let said = wait::until(words, WIDE, || async {
+async fn wait_for_log(cluster: &Cluster, node: usize, words: &str) {
+    let said = wait::until(words, TIMEOUT, || async {
         cluster.log_has(node, words).then_some(())
     })
     .await;
@@ -21,13 +21,13 @@ async fn says(cluster: &Cluster, node: usize, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_disk_is_lost_in_turn_and_no_write_is() {
+async fn losing_every_disk_in_turn_loses_no_write() {
     let mut cluster = Cluster::start(3, SECRET).await.expect("a cluster");
     let api = cluster.api().expect("a client");
     submit(&api, &json!({"execution_id": "first", "kind": "k"}))
         .await
         .expect("a write");
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     let last = (leader + 2) % 3;
     let config = fs::read_to_string(cluster.config(last)).expect("its file");
     fs::write(
@@ -42,7 +42,7 @@ async fn every_disk_is_lost_in_turn_and_no_write_is() {
             fs::read_to_string(cluster.data_dir(other).join("births"))
                 .is_ok_and(|text| text.contains(&line))
         };
-        wait::until("a witness", WIDE, || async {
+        wait::until("a witness", TIMEOUT, || async {
             (0..3).any(knows).then_some(())
         })
         .await
@@ -52,30 +52,30 @@ async fn every_disk_is_lost_in_turn_and_no_write_is() {
         cluster.spawn(node).expect("a process");
         if node == last {
             let (name, url) = (cluster.id(node).to_string(), cluster.url(leader));
-            says(&cluster, node, &format!("punctual cluster replace {name}")).await;
+            wait_for_log(&cluster, node, &format!("punctual cluster replace {name}")).await;
             let replaced = || async {
                 let (code, ..) =
                     Cluster::run(&["--server", &url, "cluster", "replace", &name]).ok()?;
                 (code == 0 || cluster.log_has(node, "this node is now a voter")).then_some(())
             };
-            wait::until("the command", WIDE, replaced)
+            wait::until("the command", TIMEOUT, replaced)
                 .await
                 .expect("replaced");
         }
-        says(&cluster, node, "this node is now a voter").await;
+        wait_for_log(&cluster, node, "this node is now a voter").await;
     }
     // Two of the replacement nodes form a majority, even after a restart.
     cluster.kill(0);
     cluster.kill(1);
     cluster.spawn(1).expect("a process");
     let kept = api
-        .retry(Method::GET, &format!("{EXECUTIONS}/first"), None, WIDE)
+        .retry(Method::GET, &format!("{EXECUTIONS}/first"), None, TIMEOUT)
         .await;
     kept.expect("an answer").success().expect("it is kept");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn empty_nodes_found_nothing_while_one_is_away_and_join_when_the_cluster_is_back() {
+async fn empty_nodes_form_no_new_cluster_while_a_node_is_down_and_rejoin_later() {
     let mut cluster = Cluster::start(3, SECRET).await.expect("a cluster");
     let api = cluster.api().expect("a client");
     submit(&api, &json!({"execution_id": "first", "kind": "k"}))
@@ -87,7 +87,7 @@ async fn empty_nodes_found_nothing_while_one_is_away_and_join_when_the_cluster_i
     fs::rename(cluster.data_dir(1), &aside).expect("moved");
     cluster.spawn(0).expect("a process");
     cluster.spawn(1).expect("a process");
-    says(&cluster, 0, "is empty and waits").await;
+    wait_for_log(&cluster, 0, "is empty and waits").await;
     assert!(
         cluster
             .leader_of(&[0, 1], std::time::Duration::from_secs(1))
@@ -100,9 +100,9 @@ async fn empty_nodes_found_nothing_while_one_is_away_and_join_when_the_cluster_i
     fs::rename(aside, cluster.data_dir(1)).expect("moved");
     cluster.spawn(1).expect("a process");
     cluster.spawn(2).expect("a process");
-    says(&cluster, 0, "this node is now a voter").await;
+    wait_for_log(&cluster, 0, "this node is now a voter").await;
     let kept = api
-        .retry(Method::GET, &format!("{EXECUTIONS}/first"), None, WIDE)
+        .retry(Method::GET, &format!("{EXECUTIONS}/first"), None, TIMEOUT)
         .await;
     kept.expect("an answer").success().expect("it is kept");
 }

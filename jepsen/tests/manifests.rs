@@ -4,15 +4,15 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use jepsen::cluster::{Cluster, TOKEN, binary};
-use jepsen::fault_server::{FaultServer, Faults};
-use jepsen::wait::WIDE;
+use jepsen::fault_server::{FaultConfig, FaultServer};
+use jepsen::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -99,7 +99,7 @@ async fn the_tutorial_works_as_it_is_written() {
 }
 
 #[tokio::test]
-async fn mistakes_have_their_place_and_never_look_like_changes() {
+async fn errors_have_a_location_and_never_look_like_changes() {
     let cluster = Cluster::start(1, "").await.expect("a node");
     for (file, text, place) in [
         (
@@ -256,9 +256,9 @@ async fn a_job_is_exported_adopted_repaired_and_moved_and_apply_says_how_it_ende
     let quiet = || {
         FaultServer::start(
             0,
-            Faults {
+            FaultConfig {
                 percent: 0,
-                ..Faults::default()
+                ..FaultConfig::default()
             },
         )
     };
@@ -310,12 +310,12 @@ async fn an_approved_plan_is_applied_once_although_leaders_die() {
         .expect("a shell");
     for after in [100, 1_000] {
         let (leader, began, mut applied) = (
-            cluster.leader(WIDE).await.expect("a leader"),
+            cluster.leader(TIMEOUT).await.expect("a leader"),
             Instant::now(),
             0,
         );
         while applied < after {
-            assert!(began.elapsed() < WIDE * 2, "it stands at {applied}");
+            assert!(began.elapsed() < TIMEOUT * 2, "it stands at {applied}");
             tokio::time::sleep(Duration::from_millis(5)).await;
             let plan = api
                 .at(leader, Method::GET, &format!("/v1/plans/{hash}"), None)

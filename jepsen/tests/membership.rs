@@ -2,13 +2,13 @@
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
+use jepsen::api_requests::submit;
 use jepsen::cluster::Cluster;
-use jepsen::history::{each_second_once, put_ticks};
 use jepsen::http::Api;
-use jepsen::observe::submit;
+use jepsen::lease_checks::{each_second_once, put_ticks};
 use jepsen::port::Port;
-use jepsen::wait::{self, WIDE};
-use jepsen::watcher::Watchers;
+use jepsen::recording_workers::RecordingWorkers;
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::json;
 
@@ -27,7 +27,7 @@ async fn add(nodes: &mut Cluster, by: usize, node: usize) {
     let words = ["add-member", "--node", &id, "--peer", &peer, "--api", &api];
     // Retry, because the new node takes a moment to start listening.
     let added = || async { (cluster(&url, &words).0 == 0).then_some(()) };
-    wait::until("a node to be added", WIDE, added)
+    wait::until("a node to be added", TIMEOUT, added)
         .await
         .expect("added");
 }
@@ -40,10 +40,10 @@ async fn voters(api: &Api, node: usize) -> Option<usize> {
     Some(members.iter().filter(|m| m["voter"] == true).count())
 }
 
-async fn fires_on(watchers: &Watchers) {
+async fn fires_on(watchers: &RecordingWorkers) {
     let before = watchers.seen().await.len();
     let more = || async { (watchers.seen().await.len() >= before + 20).then_some(()) };
-    wait::until("firing", WIDE, more).await.expect("firing");
+    wait::until("firing", TIMEOUT, more).await.expect("firing");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,14 +56,14 @@ async fn one_node_grows_to_five_and_back_and_no_occurrence_is_lost_or_doubled() 
     }
     let api = nodes.api().expect("a client of all five");
     put_ticks(&api, 5).await.expect("schedules");
-    let watchers = Watchers::start(&api, "ticks", 3);
+    let watchers = RecordingWorkers::start(&api, "ticks", 3);
     for node in 1..5 {
         add(&mut nodes, 0, node).await;
         assert_eq!(voters(&api, 0).await, Some(node + 1));
         fires_on(&watchers).await;
     }
     // Five nodes survive the loss of two, including the leader.
-    let leader = nodes.leader(WIDE).await.expect("a leader");
+    let leader = nodes.leader(TIMEOUT).await.expect("a leader");
     let lost = [leader, (leader + 1) % 5];
     for node in lost {
         nodes.kill(node);
@@ -72,14 +72,14 @@ async fn one_node_grows_to_five_and_back_and_no_occurrence_is_lost_or_doubled() 
     for node in lost {
         nodes.spawn(node).expect("a process");
     }
-    nodes.ready(WIDE).await.expect("ready again");
+    nodes.ready(TIMEOUT).await.expect("ready again");
     // Remove all nodes but the first. Unless the first node leads, this also tests removing the leader.
     for node in (1..5).rev() {
         let id = nodes.id(node).to_string();
         let (code, said) = cluster(&nodes.url(0), &["remove-member", &id]);
         assert_eq!(code, 0, "{said}");
         let left = || async { (voters(&api, 0).await? == node).then_some(()) };
-        wait::until("the others to go on", WIDE, left)
+        wait::until("the others to go on", TIMEOUT, left)
             .await
             .expect("one voter less");
         nodes.kill(node);
@@ -94,7 +94,7 @@ async fn one_node_grows_to_five_and_back_and_no_occurrence_is_lost_or_doubled() 
 async fn a_dead_node_is_replaced_and_a_living_one_not_removed_in_its_place() {
     let mut nodes = Cluster::start(3, "").await.expect("a cluster");
     let api = nodes.api().expect("a client");
-    let leader = nodes.leader(WIDE).await.expect("a leader");
+    let leader = nodes.leader(TIMEOUT).await.expect("a leader");
     let (dead, living) = ((leader + 1) % 3, (leader + 2) % 3);
     nodes.kill(dead);
     let url = nodes.url(leader);
@@ -115,7 +115,7 @@ async fn a_dead_node_is_replaced_and_a_living_one_not_removed_in_its_place() {
     nodes.kill(leader);
     let api = nodes.api().expect("a client");
     let path = "/v1/tenants/default/executions/after";
-    let kept = api.retry(Method::GET, path, None, WIDE).await;
+    let kept = api.retry(Method::GET, path, None, TIMEOUT).await;
     assert!(kept.expect("an answer").ok());
     let body = json!({"execution_id": "later", "kind": "k", "queue": "q"});
     submit(&api, &body).await.expect("two of three are enough");

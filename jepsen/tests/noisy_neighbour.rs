@@ -3,7 +3,7 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::{Client, Method};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -84,9 +84,9 @@ fn expensive_requests() -> Vec<Request> {
     all
 }
 
-fn must(answer: Result<jepsen::http::Answer, String>) -> Value {
+fn must(answer: Result<jepsen::http::HttpResponse, String>) -> Value {
     answer
-        .and_then(jepsen::http::Answer::success)
+        .and_then(jepsen::http::HttpResponse::success)
         .expect("a successful response")
 }
 
@@ -161,7 +161,7 @@ async fn expensive_requests_of_one_tenant_do_not_delay_another() {
             .filter(|items| items.len() >= TICKS)
             .cloned()
     };
-    let (ticks, _) = wait::until("the quiet tenant's firings", WIDE, fired)
+    let (ticks, _) = wait::until("the quiet tenant's firings", TIMEOUT, fired)
         .await
         .expect("firings");
     stop.store(true, Ordering::Relaxed);

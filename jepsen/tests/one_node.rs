@@ -3,15 +3,15 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::time::Duration;
 
-use jepsen::bench::load::spread;
+use jepsen::bench::load::run_parallel;
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
@@ -33,7 +33,7 @@ async fn acknowledged_work_survives_kill_nine() {
         let api = cluster.api().expect("a client");
         let acked: Arc<Mutex<Vec<String>>> = Arc::default();
         let (caller, log) = (api.clone(), Arc::clone(&acked));
-        let load = spread(100_000, 16, move |i| {
+        let load = run_parallel(100_000, 16, move |i| {
             let (api, log) = (caller.clone(), Arc::clone(&log));
             async move {
                 let id = format!("r{round}-{i}");
@@ -44,7 +44,7 @@ async fn acknowledged_work_survives_kill_nine() {
         });
         let killer = async {
             let enough = || async { (acked.lock().ok()?.len() > 300).then_some(()) };
-            wait::until("300 acknowledged submissions", WIDE, enough)
+            wait::until("300 acknowledged submissions", TIMEOUT, enough)
                 .await
                 .expect("progress");
             cluster.kill(0);
@@ -53,7 +53,7 @@ async fn acknowledged_work_survives_kill_nine() {
         assert!(load.is_err(), "the load ends because its node is gone");
         cluster.spawn(0).expect("a node that starts again");
         let back = cluster
-            .ready(WIDE)
+            .ready(TIMEOUT)
             .await
             .expect("a node that is ready again");
         let acked = acked.lock().expect("no panic").clone();
@@ -85,11 +85,11 @@ async fn silent(address: String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_silent_connections_than_files_do_not_end_a_node() {
+async fn a_node_survives_more_idle_connections_than_its_file_limit() {
     let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
     cluster.kill(0);
     cluster.spawn_limited(0, 256).expect("a process");
-    cluster.ready(WIDE).await.expect("a node that is ready");
+    cluster.ready(TIMEOUT).await.expect("a node that is ready");
     let api = cluster.api().expect("a client");
     submit(&api, "before", "kept").await.expect("a submission");
     let address = cluster.url(0).replace("http://", "");
@@ -107,7 +107,7 @@ async fn more_silent_connections_than_files_do_not_end_a_node() {
     during.expect("a submission in the crowd");
     drop(crowd);
     cluster
-        .ready(WIDE)
+        .ready(TIMEOUT)
         .await
         .expect("new connections work again");
     for id in ["before", "during"] {
@@ -122,7 +122,7 @@ async fn a_node_that_may_open_too_few_files_says_so_instead_of_starting() {
     let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
     cluster.kill(0);
     cluster.spawn_limited(0, 100).expect("a process");
-    assert_eq!(cluster.exited(0, WIDE).await, Ok(1));
+    assert_eq!(cluster.exited(0, TIMEOUT).await, Ok(1));
     let said = cluster.log_tail(0);
     for words in ["may open 100 files", "ulimit -n", "LimitNOFILE"] {
         assert!(said.contains(words), "{said}");
@@ -155,7 +155,7 @@ async fn complete(api: &Api, worker: &str, lease: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stale_token_is_refused_after_the_work_was_given_to_another() {
+async fn stale_token_is_rejected_after_another_worker_got_the_job() {
     let cluster = Cluster::start(1, "").await.expect("a node that starts");
     let api = cluster.api().expect("a client");
     let body = json!({
@@ -231,7 +231,7 @@ async fn a_node_stops_cleanly_on_sigterm_and_verifies_offline() {
     );
     cluster.spawn(0).expect("a node that starts again");
     cluster
-        .ready(WIDE)
+        .ready(TIMEOUT)
         .await
         .expect("a node that is ready again");
     let api = cluster.api().expect("a client");

@@ -3,17 +3,17 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::time::Duration;
 
+use jepsen::api_requests::{EXECUTIONS, agree, local_state, status_field, submit};
 use jepsen::cluster::Cluster;
-use jepsen::history::{each_second_once, put_ticks};
-use jepsen::http::{Answer, Api};
-use jepsen::observe::{EXECUTIONS, agree, figure, holdings, submit};
-use jepsen::wait::{self, WIDE};
-use jepsen::watcher::Watchers;
+use jepsen::http::{Api, HttpResponse};
+use jepsen::lease_checks::{each_second_once, put_ticks};
+use jepsen::recording_workers::RecordingWorkers;
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
@@ -21,14 +21,14 @@ use tokio::time::{Instant, timeout};
 /// The failover time that the README promises, plus a margin for a busy machine.
 const FAILOVER: Duration = Duration::from_secs(10);
 /// Longer Raft timeouts, for tests that assert that the leader does not change, even on a busy machine.
-const CALM: &str =
+const SLOW_RAFT: &str =
     "[raft]\nheartbeat = \"100ms\"\nelection_min = \"500ms\"\nelection_max = \"800ms\"\n";
 /// Maximum time for a node without a majority to reject a request.
-const TOLD: Duration = Duration::from_secs(6);
+const REJECT_WITHIN: Duration = Duration::from_secs(6);
 
 /// Asserts that `node` promptly rejects a request with 503 and `Retry-After`. Returns the error code and the elapsed
 /// time.
-async fn refused(
+async fn rejected(
     api: &Api,
     node: usize,
     method: Method,
@@ -37,7 +37,7 @@ async fn refused(
 ) -> (String, Duration) {
     let begun = Instant::now();
     let call = api.at(node, method, path, body);
-    let answer: Answer = timeout(TOLD, call)
+    let answer: HttpResponse = timeout(REJECT_WITHIN, call)
         .await
         .expect("an answer in time")
         .expect("an answer");
@@ -60,7 +60,7 @@ async fn assert_minority(api: &Api, node: usize) {
         (Method::GET, "/v1/tenants/default/executions/before", None),
         (Method::GET, "/v1/tenants/default/schedules", None),
     ] {
-        let (code, took) = refused(api, node, method, path, body).await;
+        let (code, took) = rejected(api, node, method, path, body).await;
         eprintln!(
             "node {} without a majority: {path}: {code} after {took:?}",
             node + 1
@@ -92,11 +92,11 @@ async fn ticking(extra: &str) -> (Cluster, Api, usize) {
     )
     .await
     .expect("a submission");
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     (cluster, api, leader)
 }
 
-async fn assert_healed(cluster: &Cluster, api: &Api, watchers: Watchers) {
+async fn assert_healed(cluster: &Cluster, api: &Api, watchers: RecordingWorkers) {
     let healed = Instant::now();
     cluster.links().expect("links").heal();
     let serves = || async {
@@ -119,27 +119,33 @@ async fn assert_healed(cluster: &Cluster, api: &Api, watchers: Watchers) {
     each_second_once(&seen, 10).expect("each second once");
     // Pause the cluster, so that nothing fires while the nodes are compared.
     let paused = api
-        .retry(Method::POST, "/v1/cluster:pause", None, WIDE)
+        .retry(Method::POST, "/v1/cluster:pause", None, TIMEOUT)
         .await;
     paused.expect("an answer").success().expect("a pause");
-    agree(api, &[0, 1, 2], WIDE).await.expect("equal indexes");
+    agree(api, &[0, 1, 2], TIMEOUT)
+        .await
+        .expect("equal indexes");
     // A paused cluster still updates its skip counts every second, so retry until all three reads fall between updates.
     let same = || async {
-        let lists = tokio::try_join!(holdings(api, 0), holdings(api, 1), holdings(api, 2));
+        let lists = tokio::try_join!(
+            local_state(api, 0),
+            local_state(api, 1),
+            local_state(api, 2)
+        );
         let (first, second, third) = lists.expect("lists");
         (first == second && first == third).then_some(())
     };
-    wait::until("equal lists", WIDE, same)
+    wait::until("equal lists", TIMEOUT, same)
         .await
         .expect("nodes that agree");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_is_replaced_and_refuses_everything() {
+async fn a_leader_that_is_cut_off_is_replaced_and_rejects_everything() {
     let (cluster, api, old) = ticking("").await;
     let others: Vec<usize> = (0..3).filter(|n| *n != old).collect();
     let connected = Api::new(others.iter().map(|n| cluster.url(*n)).collect()).expect("a client");
-    let watchers = Watchers::start(&connected, "ticks", 4);
+    let watchers = RecordingWorkers::start(&connected, "ticks", 4);
     watchers
         .fires_after(Instant::now(), FAILOVER)
         .await
@@ -151,13 +157,13 @@ async fn a_leader_that_is_cut_off_is_replaced_and_refuses_everything() {
     let cut = Instant::now();
     // Send a write immediately, while the isolated node still believes that it is leader.
     let body = json!({"kind": "k", "queue": "minority"});
-    let early = refused(&api, old, Method::POST, EXECUTIONS, Some(&body));
+    let early = rejected(&api, old, Method::POST, EXECUTIONS, Some(&body));
     let ((code, told), gap) = tokio::join!(early, watchers.fires_after(cut, FAILOVER));
     let gap = gap.expect("firing again");
     eprintln!(
         "leader cut off: others complete again after {gap:?}; a write to it: {code} after {told:?}"
     );
-    let new = cluster.leader_of(&others, WIDE).await.expect("a leader");
+    let new = cluster.leader_of(&others, TIMEOUT).await.expect("a leader");
     assert!(others.contains(&new));
     assert_minority(&api, old).await;
     let ready = api
@@ -167,7 +173,7 @@ async fn a_leader_that_is_cut_off_is_replaced_and_refuses_everything() {
     assert_eq!(ready.status, 503, "a node without a majority is not ready");
     assert_healed(&cluster, &api, watchers).await;
     // None of the writes that the old leader rejected took effect.
-    let all = holdings(&api, 0).await.expect("lists");
+    let all = local_state(&api, 0).await.expect("lists");
     let late = all
         .iter()
         .filter(|x| x["queue"] == "minority" && x["execution_id"].is_string());
@@ -176,11 +182,11 @@ async fn a_leader_that_is_cut_off_is_replaced_and_refuses_everything() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_cut_off_says_so_and_comes_back() {
-    let (cluster, api, leader) = ticking(CALM).await;
+    let (cluster, api, leader) = ticking(SLOW_RAFT).await;
     let follower = (leader + 1) % 3;
     let rest: Vec<usize> = (0..3).filter(|n| *n != follower).collect();
     let connected = Api::new(rest.iter().map(|n| cluster.url(*n)).collect()).expect("a client");
-    let watchers = Watchers::start(&connected, "ticks", 4);
+    let watchers = RecordingWorkers::start(&connected, "ticks", 4);
     watchers
         .fires_after(Instant::now(), FAILOVER)
         .await
@@ -189,7 +195,7 @@ async fn a_follower_that_is_cut_off_says_so_and_comes_back() {
     for other in &rest {
         links.cut(cluster.id(follower), cluster.id(*other));
     }
-    let term = figure(&api, leader, "term").await;
+    let term = status_field(&api, leader, "term").await;
     assert_minority(&api, follower).await;
     // `cluster status` still shows the isolated node's own view.
     let url = cluster.url(follower);
@@ -202,19 +208,19 @@ async fn a_follower_that_is_cut_off_says_so_and_comes_back() {
         .expect("firing again");
     assert_healed(&cluster, &api, watchers).await;
     assert_eq!(
-        figure(&api, leader, "term").await,
+        status_field(&api, leader, "term").await,
         term,
         "it deposed nobody"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_hears_nobody_or_is_heard_by_nobody_is_replaced() {
+async fn a_leader_in_a_one_way_partition_is_replaced() {
     for is_deaf in [true, false] {
         let (cluster, api, old) = ticking("").await;
         let others: Vec<usize> = (0..3).filter(|n| *n != old).collect();
         let connected = Api::new(others.iter().map(|n| cluster.url(*n)).collect());
-        let watchers = Watchers::start(&connected.expect("a client"), "ticks", 4);
+        let watchers = RecordingWorkers::start(&connected.expect("a client"), "ticks", 4);
         watchers
             .fires_after(Instant::now(), FAILOVER)
             .await
@@ -225,7 +231,7 @@ async fn a_leader_that_hears_nobody_or_is_heard_by_nobody_is_replaced() {
                 true => (cluster.id(*other), cluster.id(old)),
                 false => (cluster.id(old), cluster.id(*other)),
             };
-            links.cut_way(from, to);
+            links.cut_one_way(from, to);
         }
         let gap = watchers
             .fires_after(Instant::now(), FAILOVER)
@@ -237,22 +243,22 @@ async fn a_leader_that_hears_nobody_or_is_heard_by_nobody_is_replaced() {
             "is heard by nobody"
         };
         eprintln!("leader {what}: others complete again after {gap:?}");
-        let new = cluster.leader_of(&others, WIDE).await.expect("a leader");
+        let new = cluster.leader_of(&others, TIMEOUT).await.expect("a leader");
         assert_ne!(new, old);
         assert_healed(&cluster, &api, watchers).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_link_to_one_follower_slows_nobody_and_deposes_nobody() {
-    let (cluster, api, leader) = ticking(CALM).await;
+async fn a_slow_link_to_one_follower_causes_no_delay_or_election() {
+    let (cluster, api, leader) = ticking(SLOW_RAFT).await;
     let slow = (leader + 1) % 3;
-    let watchers = Watchers::start(&api, "ticks", 4);
+    let watchers = RecordingWorkers::start(&api, "ticks", 4);
     watchers
         .fires_after(Instant::now(), FAILOVER)
         .await
         .expect("firing again");
-    let term = figure(&api, leader, "term").await;
+    let term = status_field(&api, leader, "term").await;
     let by = Duration::from_millis(40);
     cluster
         .links()
@@ -278,7 +284,7 @@ async fn a_slow_link_to_one_follower_slows_nobody_and_deposes_nobody() {
         "the near follower is a majority with the leader"
     );
     assert_eq!(
-        figure(&api, leader, "term").await,
+        status_field(&api, leader, "term").await,
         term,
         "nobody was deposed"
     );

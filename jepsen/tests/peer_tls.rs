@@ -4,9 +4,9 @@
 
 use std::fs;
 
+use jepsen::api_requests::{EXECUTIONS, submit};
 use jepsen::cluster::Cluster;
-use jepsen::observe::{EXECUTIONS, submit};
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ async fn nodes_with_certificates_replicate_and_keep_out_one_without() {
             let found = api.at(node, Method::GET, &path, None).await.ok()?;
             (found.body["payload"] == payload).then_some(())
         };
-        wait::until("the payload", WIDE, has_it)
+        wait::until("the payload", TIMEOUT, has_it)
             .await
             .expect("replicated");
     }
@@ -45,7 +45,7 @@ async fn nodes_with_certificates_replicate_and_keep_out_one_without() {
             .log_has(0, "rejected a connection from another node: TLS failed")
             .then_some(())
     };
-    wait::until("a refusal", WIDE, is_told)
+    wait::until("a refusal", TIMEOUT, is_told)
         .await
         .expect("a line in the log");
 }

@@ -3,16 +3,16 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::time::Duration;
 
+use jepsen::api_requests::put_schedule;
 use jepsen::cluster::Cluster;
-use jepsen::history::each_second_once;
-use jepsen::observe::put_schedule;
-use jepsen::wait::{self, WIDE};
-use jepsen::watcher::Watchers;
+use jepsen::lease_checks::each_second_once;
+use jepsen::recording_workers::RecordingWorkers;
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::json;
 use tokio::time::Instant;
@@ -33,20 +33,20 @@ async fn a_leader_told_to_stop_hands_over_and_firing_goes_on() {
             .await
             .expect("a schedule");
     }
-    let watchers = Watchers::start(&api, "ticks", 6);
+    let watchers = RecordingWorkers::start(&api, "ticks", 6);
     for round in 0..3 {
         let before = watchers.seen().await.len();
         let more = || async { (watchers.seen().await.len() >= before + 60).then_some(()) };
-        wait::until("two seconds of firing", WIDE, more)
+        wait::until("two seconds of firing", TIMEOUT, more)
             .await
             .expect("firing");
-        let leader = cluster.leader(WIDE).await.expect("a leader");
+        let leader = cluster.leader(TIMEOUT).await.expect("a leader");
         let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
         let told = Instant::now();
         cluster.signal(leader, "TERM").expect("a signal");
-        let new = cluster.leader_of(&others, WIDE).await.expect("a leader");
+        let new = cluster.leader_of(&others, TIMEOUT).await.expect("a leader");
         let led = told.elapsed();
-        let code = cluster.exited(leader, WIDE).await.expect("it ends");
+        let code = cluster.exited(leader, TIMEOUT).await.expect("it ends");
         assert_eq!(code, 0, "{}", cluster.log_tail(leader));
         let ended = told.elapsed();
         let again = || async {
@@ -56,7 +56,7 @@ async fn a_leader_told_to_stop_hands_over_and_firing_goes_on() {
                 .filter(|s| s.at > told + led && s.completion == "ok");
             (fresh.count() >= 30).then_some(())
         };
-        let waited = wait::until("a second of firing under the new leader", WIDE, again).await;
+        let waited = wait::until("a second of firing under the new leader", TIMEOUT, again).await;
         if let Err(error) = waited {
             let status = api.at(new, Method::GET, "/v1/cluster", None).await;
             let queue = api
@@ -64,7 +64,7 @@ async fn a_leader_told_to_stop_hands_over_and_firing_goes_on() {
                 .await;
             panic!(
                 "{error}\n{}\n{status:?}\n{queue:?}",
-                watchers.refused().await
+                watchers.failed_claims().await
             );
         }
         let mut at: Vec<Instant> = watchers.seen().await.iter().map(|s| s.at).collect();
@@ -82,7 +82,7 @@ async fn a_leader_told_to_stop_hands_over_and_firing_goes_on() {
         );
         assert!(gap < GAP, "{gap:?}");
         cluster.spawn(leader).expect("a node that starts again");
-        cluster.ready(WIDE).await.expect("ready again");
+        cluster.ready(TIMEOUT).await.expect("ready again");
     }
     let seen = watchers.finish().await;
     each_second_once(&seen, 30).expect("each second once");

@@ -4,7 +4,7 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::collections::BTreeMap;
@@ -15,9 +15,9 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use jepsen::api_requests::EXECUTIONS;
 use jepsen::cluster::{Cluster, binary};
-use jepsen::observe::EXECUTIONS;
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -45,7 +45,7 @@ async fn switch_on(cluster: &mut Cluster, nodes: &[usize]) {
         command.env("SYNCED", cluster.dir());
         cluster.spawn_as(*i, command, &[]).expect("a process");
     }
-    cluster.ready(WIDE).await.expect("ready");
+    cluster.ready(TIMEOUT).await.expect("ready");
 }
 
 /// The synced length of each file, by inode.
@@ -95,7 +95,7 @@ async fn cut_under_load(cluster: &mut Cluster, nodes: &[usize]) {
         });
     }
     let enough = || async { (acked.lock().ok()?.len() >= 200).then_some(()) };
-    wait::until("200 submissions", WIDE, enough)
+    wait::until("200 submissions", TIMEOUT, enough)
         .await
         .expect("progress");
     // Stall syncs first, so that any response that wrongly does not wait for its sync has time to reach the client.
@@ -118,7 +118,7 @@ async fn cut_under_load(cluster: &mut Cluster, nodes: &[usize]) {
     let acked = acked.lock().expect("no panic").clone();
     for id in &acked {
         let path = format!("{EXECUTIONS}/{id}");
-        let found = api.retry(Method::GET, &path, None, WIDE).await;
+        let found = api.retry(Method::GET, &path, None, TIMEOUT).await;
         assert!(
             found.expect("an answer").ok(),
             "{id} was acknowledged and is lost"
@@ -138,7 +138,7 @@ async fn a_lone_node_loses_nothing_in_a_power_cut() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_in_a_power_cut_of_the_leader_or_of_all() {
     let mut cluster = watched(3).await;
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     cut_under_load(&mut cluster, &[leader]).await;
     cut_under_load(&mut cluster, &[0, 1, 2]).await;
 }

@@ -8,16 +8,16 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
+mod conformance;
 mod crontab;
 mod faults;
-mod gate;
+mod fixture;
 mod health;
 mod isolation;
-mod kit;
 mod moves;
 mod pg_cron;
+mod policies;
 mod postgres;
-mod rig;

@@ -4,18 +4,19 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::path::Path;
 use std::time::Duration;
 
+use jepsen::api_requests::{
+    EXECUTIONS, agree, claim, complete, local_state, put_schedule, status_field, stop_and_verify,
+    submit,
+};
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
-use jepsen::observe::{
-    EXECUTIONS, agree, claim, complete, figure, holdings, put_schedule, stop_and_verify, submit,
-};
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -69,10 +70,10 @@ async fn purged_beyond(api: &Api, node: usize, index: u64) -> u64 {
             .at(node, Method::POST, "/v1/cluster:snapshot", None)
             .await;
         assert!(taken.is_ok_and(|a| a.ok()), "a snapshot on request");
-        let purged = figure(api, node, "purged_index").await?;
+        let purged = status_field(api, node, "purged_index").await?;
         (purged > index).then_some(purged)
     };
-    wait::until("a purged log", WIDE, purged)
+    wait::until("a purged log", TIMEOUT, purged)
         .await
         .expect("purged")
         .0
@@ -80,11 +81,11 @@ async fn purged_beyond(api: &Api, node: usize, index: u64) -> u64 {
 
 /// Asserts that all `nodes` have the same local state.
 async fn assert_equal(api: &Api, nodes: &[usize]) {
-    agree(api, nodes, WIDE).await.expect("equal indexes");
-    let first = holdings(api, nodes[0]).await.expect("lists");
+    agree(api, nodes, TIMEOUT).await.expect("equal indexes");
+    let first = local_state(api, nodes[0]).await.expect("lists");
     assert!(first.len() > 50, "the lists hold something");
     for node in &nodes[1..] {
-        let other = holdings(api, *node).await.expect("lists");
+        let other = local_state(api, *node).await.expect("lists");
         assert_eq!(first.len(), other.len(), "node {node}");
         for (a, b) in first.iter().zip(&other) {
             assert_eq!(a, b, "node {node}");
@@ -99,9 +100,11 @@ async fn a_node_that_was_away_for_longer_than_the_log_catches_up_by_snapshot() {
         .expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     some_state(&api, "before").await;
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     let away = (leader + 1) % 3;
-    let known = figure(&api, away, "last_log_index").await.expect("a log");
+    let known = status_field(&api, away, "last_log_index")
+        .await
+        .expect("a log");
     cluster.kill(away);
     some_state(&api, "meanwhile").await;
     fill(&api, "a", 4).await;
@@ -115,10 +118,10 @@ async fn a_node_that_was_away_for_longer_than_the_log_catches_up_by_snapshot() {
     cluster.spawn(away).expect("a node that starts again");
     let back = Instant::now();
     cluster
-        .ready(WIDE)
+        .ready(TIMEOUT)
         .await
         .expect("a node that is ready again");
-    let index = agree(&api, &[0, 1, 2], WIDE).await.expect("catching up");
+    let index = agree(&api, &[0, 1, 2], TIMEOUT).await.expect("catching up");
     eprintln!(
         "by snapshot at the others' index {index} {:?} after its start",
         back.elapsed()
@@ -136,7 +139,7 @@ async fn a_node_that_was_away_for_longer_than_the_log_catches_up_by_snapshot() {
 }
 
 /// Starts node `i`, waits for it to exit with code 70, and returns the last lines of its log.
-async fn refused(cluster: &mut Cluster, i: usize, flags: &[&str]) -> String {
+async fn start_and_expect_exit(cluster: &mut Cluster, i: usize, flags: &[&str]) -> String {
     cluster.spawn_with(i, flags).expect("a process");
     let code = cluster
         .exited(i, Duration::from_secs(20))
@@ -171,13 +174,13 @@ async fn voters(api: &Api, node: usize) -> Vec<u64> {
 
 /// Asserts that node `dead`, started with its old id but no data, exits and prints the recovery commands. It must do so
 /// again on a second start, and with `--join`.
-async fn assert_refused_without_data(cluster: &mut Cluster, dead: usize) {
+async fn assert_rejected_without_data(cluster: &mut Cluster, dead: usize) {
     let id = cluster.id(dead);
     for flags in [&[] as &[&str], &[], &["--join"]] {
         if cluster.data_dir(dead).exists() && flags.len() == 1 {
             wipe(&cluster.data_dir(dead));
         }
-        let said = refused(cluster, dead, flags).await;
+        let said = start_and_expect_exit(cluster, dead, flags).await;
         for words in [
             format!("cluster remove-member {id}"),
             "node_id = 4".into(),
@@ -224,7 +227,7 @@ async fn replace(cluster: &mut Cluster, dead: usize, server: &str) -> usize {
         assert!(code == 0 || errors.contains("--join"), "{errors}");
         (code == 0).then_some(())
     };
-    wait::until("the new node to be added", WIDE, added)
+    wait::until("the new node to be added", TIMEOUT, added)
         .await
         .expect("added");
     eprintln!("an empty node votes {:?} after its start", begun.elapsed());
@@ -240,31 +243,31 @@ async fn assert_writes_go_on(cluster: &mut Cluster, api: &Api, victims: [usize; 
             .await
             .expect("a write with two of three");
         let found = api
-            .retry(Method::GET, &format!("{EXECUTIONS}/{id}"), None, WIDE)
+            .retry(Method::GET, &format!("{EXECUTIONS}/{id}"), None, TIMEOUT)
             .await;
         assert!(found.is_ok_and(|a| a.ok()));
         cluster.spawn(victim).expect("a node that starts again");
-        cluster.ready(WIDE).await.expect("ready");
+        cluster.ready(TIMEOUT).await.expect("ready");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_disk_is_refused_under_its_number_and_replaced_by_a_new_node() {
+async fn a_node_that_lost_its_disk_is_rejected_and_replaced_by_a_new_node() {
     let mut cluster = Cluster::start(3, SMALL_LOG)
         .await
         .expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     some_state(&api, "before").await;
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     let (dead, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let server = cluster.url(leader);
     cluster.kill(dead);
     wipe(&cluster.data_dir(dead));
-    assert_refused_without_data(&mut cluster, dead).await;
+    assert_rejected_without_data(&mut cluster, dead).await;
 
     // Purge the log, so that the new node needs a snapshot.
     fill(&api, "b", 3).await;
-    let known = figure(&api, leader, "applied_index")
+    let known = status_field(&api, leader, "applied_index")
         .await
         .expect("an index");
     purged_beyond(&api, leader, known / 2).await;

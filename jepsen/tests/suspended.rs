@@ -3,17 +3,19 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::time::Duration;
 
+use jepsen::api_requests::{
+    SCHEDULES, claim, complete, put_schedule, report, status_field, submit,
+};
 use jepsen::cluster::Cluster;
-use jepsen::history::{each_second_once, leased_to_one, put_ticks};
 use jepsen::http::Api;
-use jepsen::observe::{SCHEDULES, claim, complete, figure, put_schedule, report, submit};
-use jepsen::wait::{self, WIDE};
-use jepsen::watcher::Watchers;
+use jepsen::lease_checks::{check_exclusive_leases, each_second_once, put_ticks};
+use jepsen::recording_workers::RecordingWorkers;
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -41,7 +43,7 @@ async fn ask_and_wake(cluster: &Cluster, old: usize, stale: &Value) {
     let api = cluster
         .api()
         .expect("a client")
-        .with_patience(Duration::from_secs(20));
+        .with_timeout(Duration::from_secs(20));
     let late = report(&api, old, "complete", "first", stale);
     let longer = report(&api, old, "renew", "first", stale);
     let wanted =
@@ -73,8 +75,9 @@ async fn ask_and_wake(cluster: &Cluster, old: usize, stale: &Value) {
 
 async fn follows(cluster: &Cluster, old: usize, new: usize) {
     let api = cluster.api().expect("a client");
-    let knows =
-        || async { (figure(&api, old, "leader").await == Some(cluster.id(new))).then_some(()) };
+    let knows = || async {
+        (status_field(&api, old, "leader").await == Some(cluster.id(new))).then_some(())
+    };
     let ((), took) = wait::until("the old leader to follow", FAILOVER, knows)
         .await
         .expect("following");
@@ -82,14 +85,14 @@ async fn follows(cluster: &Cluster, old: usize, new: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stood_still_wakes_up_as_a_follower_and_changes_nothing() {
+async fn a_suspended_leader_resumes_as_a_follower_and_changes_nothing() {
     let cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     put_ticks(&api, 10).await.expect("schedules");
-    let old = cluster.leader(WIDE).await.expect("a leader");
+    let old = cluster.leader(TIMEOUT).await.expect("a leader");
     let others: Vec<usize> = (0..3).filter(|n| *n != old).collect();
     let awake = Api::new(others.iter().map(|n| cluster.url(*n)).collect()).expect("a client");
-    let watchers = Watchers::start(&awake, "ticks", 4);
+    let watchers = RecordingWorkers::start(&awake, "ticks", 4);
     watchers
         .fires_after(Instant::now(), FAILOVER)
         .await
@@ -104,7 +107,7 @@ async fn a_leader_that_stood_still_wakes_up_as_a_follower_and_changes_nothing() 
         .await
         .expect("firing again");
     eprintln!("firing, granting and completing again {gap:?} after SIGSTOP of the leader");
-    let new = cluster.leader_of(&others, WIDE).await.expect("a leader");
+    let new = cluster.leader_of(&others, TIMEOUT).await.expect("a leader");
     assert_ne!(new, old);
     let second = claim(&awake, "short", "second", (1, 20_000, 600_000)).await;
     let second = second.expect("the lost lease is given to another")[0].clone();
@@ -135,14 +138,14 @@ async fn a_leader_that_stood_still_wakes_up_as_a_follower_and_changes_nothing() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_stood_still_is_not_missed_and_catches_up() {
+async fn a_suspended_follower_delays_nothing_and_catches_up() {
     let cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     put_ticks(&api, 5).await.expect("schedules");
-    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let leader = cluster.leader(TIMEOUT).await.expect("a leader");
     let follower = (leader + 1) % 3;
     let direct = Api::new(vec![cluster.url(leader)]).expect("a client");
-    let watchers = Watchers::start(&direct, "ticks", 3);
+    let watchers = RecordingWorkers::start(&direct, "ticks", 3);
     watchers
         .fires_after(Instant::now(), FAILOVER)
         .await
@@ -160,7 +163,7 @@ async fn a_follower_that_stood_still_is_not_missed_and_catches_up() {
     )
     .await
     .expect("a write with two of three");
-    assert_eq!(cluster.leader_of(&[leader], WIDE).await, Ok(leader));
+    assert_eq!(cluster.leader_of(&[leader], TIMEOUT).await, Ok(leader));
     cluster.signal(follower, "CONT").expect("a signal");
     let path = "/v1/tenants/default/executions/meanwhile";
     let begun = Instant::now();
@@ -176,7 +179,7 @@ async fn a_follower_that_stood_still_is_not_missed_and_catches_up() {
         begun.elapsed()
     );
     assert_eq!(
-        cluster.leader_of(&[leader], WIDE).await,
+        cluster.leader_of(&[leader], TIMEOUT).await,
         Ok(leader),
         "a node that wakes up deposes nobody"
     );
@@ -185,9 +188,9 @@ async fn a_follower_that_stood_still_is_not_missed_and_catches_up() {
 }
 
 /// The numbers of a schedule's occurrences that were created, and that were skipped as misfires.
-async fn ledger(api: &Api, id: &str) -> (u64, u64) {
+async fn occurrence_counts(api: &Api, id: &str) -> (u64, u64) {
     let path = format!("{SCHEDULES}/{id}");
-    let answer = api.retry(Method::GET, &path, None, WIDE).await;
+    let answer = api.retry(Method::GET, &path, None, TIMEOUT).await;
     let status = answer.expect("an answer").success().expect("it exists")["status"].clone();
     let number = |v: &Value| v.as_u64().unwrap_or(0);
     (
@@ -197,7 +200,7 @@ async fn ledger(api: &Api, id: &str) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_stood_still_fires_what_it_missed_as_each_schedule_says() {
+async fn a_suspended_cluster_follows_each_misfire_policy_on_resuming() {
     let cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     // With the default misfire threshold (60 s), all missed runs fire in order. With a threshold of 3 s, `skip` fires
@@ -208,12 +211,15 @@ async fn a_cluster_that_stood_still_fires_what_it_missed_as_each_schedule_says()
         let body = json!({"rule": {"every": "1s"}, "queue": id, "kind": "k", "misfire": misfire});
         put_schedule(&api, id, &body).await.expect("a schedule");
     }
-    let watchers = Watchers::start(&api, "ticks", 3);
+    let watchers = RecordingWorkers::start(&api, "ticks", 3);
     watchers
         .fires_after(Instant::now(), FAILOVER)
         .await
         .expect("firing again");
-    let before = [ledger(&api, "none").await, ledger(&api, "newest").await];
+    let before = [
+        occurrence_counts(&api, "none").await,
+        occurrence_counts(&api, "newest").await,
+    ];
     for node in 0..3 {
         cluster.signal(node, "STOP").expect("a signal");
     }
@@ -227,17 +233,17 @@ async fn a_cluster_that_stood_still_fires_what_it_missed_as_each_schedule_says()
         .expect("firing again");
     eprintln!("firing again {gap:?} after SIGCONT of all nodes");
     let ticking = || async { (watchers.seen().await.len() > 60).then_some(()) };
-    wait::until("what was missed and more", WIDE, ticking)
+    wait::until("what was missed and more", TIMEOUT, ticking)
         .await
         .expect("firing");
     for (id, before) in ["none", "newest"].into_iter().zip(before) {
-        let (created, skipped) = ledger(&api, id).await;
+        let (created, skipped) = occurrence_counts(&api, id).await;
         eprintln!("{id}: created {before:?} -> {created}, skipped as misfire {skipped}");
         let least = if id == "none" { 5 } else { 7 };
         assert!((least..=13).contains(&skipped), "{id}: {skipped}");
     }
     let seen = watchers.finish().await;
     each_second_once(&seen, 3).expect("each second once");
-    leased_to_one(&seen).expect("one owner");
-    cluster.ready(WIDE).await.expect("all nodes serve");
+    check_exclusive_leases(&seen).expect("one owner");
+    cluster.ready(TIMEOUT).await.expect("all nodes serve");
 }

@@ -4,17 +4,17 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::time::Duration;
 
+use jepsen::api_requests::EXECUTIONS;
 use jepsen::cluster::Cluster;
-use jepsen::history::{each_second_once, put_ticks};
 use jepsen::http::Api;
-use jepsen::observe::EXECUTIONS;
-use jepsen::wait::{self, WIDE};
-use jepsen::watcher::Watchers;
+use jepsen::lease_checks::{each_second_once, put_ticks};
+use jepsen::recording_workers::RecordingWorkers;
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -28,23 +28,26 @@ async fn a_killed_leader_is_replaced_and_nothing_is_lost_or_fired_twice() {
     let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     put_ticks(&api, 20).await.expect("schedules");
-    let watchers = Watchers::start(&api, "ticks", 6);
+    let watchers = RecordingWorkers::start(&api, "ticks", 6);
     for round in 0..3 {
         let before = watchers.seen().await.len();
         let more = || async { (watchers.seen().await.len() >= before + 40).then_some(()) };
-        wait::until("two seconds of firing", WIDE, more)
+        wait::until("two seconds of firing", TIMEOUT, more)
             .await
             .expect("firing");
-        let leader = cluster.leader(WIDE).await.expect("a leader");
+        let leader = cluster.leader(TIMEOUT).await.expect("a leader");
         cluster.kill(leader);
         let killed = Instant::now();
-        let gap = watchers.fires_after(killed, WIDE).await.expect("failover");
+        let gap = watchers
+            .fires_after(killed, TIMEOUT)
+            .await
+            .expect("failover");
         eprintln!(
             "round {round}: firing, granting and completing again {gap:?} after SIGKILL of the leader"
         );
         cluster.spawn(leader).expect("a node that starts again");
         cluster
-            .ready(WIDE)
+            .ready(TIMEOUT)
             .await
             .expect("a node that is ready again");
     }
@@ -62,7 +65,7 @@ async fn granted(api: Api, node: usize, queue: &str) -> Instant {
             "wait_ms": 3_000, "lease_ms": 10_000,
         });
         let answer = api.at(node, Method::POST, &path, Some(&body)).await;
-        let leases = answer.ok().filter(jepsen::http::Answer::ok);
+        let leases = answer.ok().filter(jepsen::http::HttpResponse::ok);
         if leases.is_some_and(|a| a.body["leases"].get(0).is_some()) {
             break;
         }
@@ -79,7 +82,7 @@ async fn an_idle_cluster_grants_again_soon_after_its_leader_was_killed() {
     for round in 0..ROUNDS {
         // Wait out the minimum interval between early elections (`RaftSettings::early_election_pause`).
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let leader = cluster.leader(WIDE).await.expect("a leader");
+        let leader = cluster.leader(TIMEOUT).await.expect("a leader");
         let queue = format!("after-{round}");
         let survivors = (0..3).filter(|node| *node != leader);
         let mut claims: JoinSet<Instant> = survivors
@@ -97,15 +100,15 @@ async fn an_idle_cluster_grants_again_soon_after_its_leader_was_killed() {
             .await
             .is_ok_and(|answer| answer.ok())
         {
-            assert!(killed.elapsed() < WIDE, "no submission is taken");
+            assert!(killed.elapsed() < TIMEOUT, "no submission is taken");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        let first = tokio::time::timeout(WIDE, claims.join_next()).await;
+        let first = tokio::time::timeout(TIMEOUT, claims.join_next()).await;
         let first = first.expect("a grant in time").expect("two claims");
         gaps.push(first.expect("a claim that ends") - killed);
         cluster.spawn(leader).expect("a node that starts again");
         cluster
-            .ready(WIDE)
+            .ready(TIMEOUT)
             .await
             .expect("a node that is ready again");
     }
@@ -121,7 +124,7 @@ async fn applied(api: &Api, node: usize) -> Option<u64> {
 
 async fn submit(api: &Api, id: &str) {
     let body = json!({"execution_id": id, "kind": "test", "queue": "kept"});
-    api.retry(Method::POST, EXECUTIONS, Some(&body), WIDE)
+    api.retry(Method::POST, EXECUTIONS, Some(&body), TIMEOUT)
         .await
         .expect("an answer")
         .success()
@@ -140,7 +143,7 @@ async fn a_cluster_with_one_node_down_serves_and_the_node_catches_up() {
         }
         cluster.spawn(victim).expect("a node that starts again");
         cluster
-            .ready(WIDE)
+            .ready(TIMEOUT)
             .await
             .expect("a node that is ready again");
         let caught_up = || async {
@@ -151,7 +154,7 @@ async fn a_cluster_with_one_node_down_serves_and_the_node_catches_up() {
             ];
             (all.iter().min()? + 5 >= *all.iter().max()?).then_some(())
         };
-        let ((), took) = wait::until("equal applied indexes", WIDE, caught_up)
+        let ((), took) = wait::until("equal applied indexes", TIMEOUT, caught_up)
             .await
             .expect("catching up");
         eprintln!("node {} caught up {took:?} after it was ready", victim + 1);
@@ -168,7 +171,7 @@ async fn a_cluster_with_one_node_down_serves_and_the_node_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_node_takes_any_call_and_names_the_leader() {
+async fn any_node_accepts_any_request_and_names_the_leader() {
     let cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
     for node in 0..3 {

@@ -3,17 +3,17 @@
 #![allow(
     clippy::expect_used,
     clippy::print_stderr,
-    reason = "tests fail by panicking and print figures"
+    reason = "tests fail by panicking and print measurements"
 )]
 
 use std::collections::BTreeSet;
 
+use jepsen::api_requests::{SCHEDULES, status_field, submit};
 use jepsen::cluster::Cluster;
-use jepsen::history::{each_second_once, leased_to_one, put_ticks};
-use jepsen::http::{Answer, Api};
-use jepsen::observe::{SCHEDULES, figure, submit};
-use jepsen::wait::{self, WIDE};
-use jepsen::watcher::Watchers;
+use jepsen::http::{Api, HttpResponse};
+use jepsen::lease_checks::{check_exclusive_leases, each_second_once, put_ticks};
+use jepsen::recording_workers::RecordingWorkers;
+use jepsen::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -26,14 +26,14 @@ const ADVICE: &str = "upgrade this node";
 async fn level(api: &Api) -> Option<u64> {
     let mut seen = BTreeSet::new();
     for node in 0..3 {
-        seen.insert(figure(api, node, "feature_level").await?);
+        seen.insert(status_field(api, node, "feature_level").await?);
     }
     seen.pop_first().filter(|_| seen.is_empty())
 }
 
 async fn reaches(api: &Api, wanted: u64) {
     let there = || async { (level(api).await? == wanted).then_some(()) };
-    let ((), took) = wait::until("the feature level on every node", WIDE, there)
+    let ((), took) = wait::until("the feature level on every node", TIMEOUT, there)
         .await
         .expect("it rises");
     eprintln!("feature level {wanted} on every node after {took:?}");
@@ -41,7 +41,7 @@ async fn reaches(api: &Api, wanted: u64) {
 
 /// Number of members that support feature level `wanted`, according to the leader.
 async fn readers(cluster: &Cluster, api: &Api, wanted: u64) -> Option<usize> {
-    let leader = cluster.leader(WIDE).await.ok()?;
+    let leader = cluster.leader(TIMEOUT).await.ok()?;
     let path = "/v1/cluster?consistency=stale";
     let answer = api.at(leader, Method::GET, path, None).await.ok()?;
     let members = answer.body["members"].as_array()?;
@@ -50,27 +50,27 @@ async fn readers(cluster: &Cluster, api: &Api, wanted: u64) -> Option<usize> {
 }
 
 /// Writes a schedule with a field that only the next release supports.
-async fn put_newer(api: &Api, query: &str) -> Answer {
+async fn put_newer(api: &Api, query: &str) -> HttpResponse {
     let body = json!({
         "rule": {"every": "1h"}, "queue": "later", "kind": "k", "pause_after_failures": 3,
     });
     let path = format!("{SCHEDULES}/newer{query}");
-    api.retry(Method::PUT, &path, Some(&body), WIDE)
+    api.retry(Method::PUT, &path, Some(&body), TIMEOUT)
         .await
         .expect("an answer")
 }
 
 async fn restart(cluster: &mut Cluster, node: usize, flags: &[&str]) {
     cluster.signal(node, "TERM").expect("a signal");
-    let code = cluster.exited(node, WIDE).await.expect("it ends");
+    let code = cluster.exited(node, TIMEOUT).await.expect("it ends");
     assert_eq!(code, 0, "{}", cluster.log_tail(node));
     cluster.spawn_with(node, flags).expect("a node that starts");
 }
 
-async fn fires_on(watchers: &Watchers, count: usize) {
+async fn fires_on(watchers: &RecordingWorkers, count: usize) {
     let before = watchers.seen().await.len();
     let more = || async { (watchers.seen().await.len() >= before + count).then_some(()) };
-    wait::until("firing", WIDE, more).await.expect("firing");
+    wait::until("firing", TIMEOUT, more).await.expect("firing");
 }
 
 /// Submits 20 jobs with ids unique to `round`, and adds the ids to `names`.
@@ -90,14 +90,14 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
     let old = || async {
         api.get("/v1/cluster").await.ok()?.body["members"][0]["feature_level"].as_u64()
     };
-    let (old, _) = wait::until("what a node reads", WIDE, old)
+    let (old, _) = wait::until("what a node reads", TIMEOUT, old)
         .await
         .expect("a level");
     reaches(&api, old).await;
 
     put_ticks(&api, 10).await.expect("schedules");
-    let watchers = Watchers::start(&api, "ticks", 3);
-    let workers = Watchers::start(&api, "jobs", 2);
+    let watchers = RecordingWorkers::start(&api, "ticks", 3);
+    let workers = RecordingWorkers::start(&api, "jobs", 2);
     let mut jobs = BTreeSet::new();
     for node in 0..3 {
         for query in ["", "?dry_run=true"] {
@@ -107,9 +107,9 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
         assert_eq!(level(&api).await, Some(old));
         restart(&mut cluster, node, AFTER).await;
         submit_jobs(&api, node, &mut jobs).await;
-        cluster.ready(WIDE).await.expect("ready again");
+        cluster.ready(TIMEOUT).await.expect("ready again");
         let told = || async { (readers(&cluster, &api, old + 1).await? == node + 1).then_some(()) };
-        wait::until("the leader to know the upgraded nodes", WIDE, told)
+        wait::until("the leader to know the upgraded nodes", TIMEOUT, told)
             .await
             .expect("it knows");
         // Wait about two seconds, in which the leader checks twice whether it may raise the feature level.
@@ -119,8 +119,8 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
     let taken = put_newer(&api, "").await;
     assert!(taken.ok(), "{taken:?}");
 
-    refuses_to_go_back(&mut cluster).await;
-    refuses_an_old_newcomer(&mut cluster, &api).await;
+    assert_downgrade_fails(&mut cluster).await;
+    assert_old_node_cannot_join(&mut cluster, &api).await;
 
     let all = || async {
         let seen = workers.seen().await;
@@ -128,45 +128,48 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
         let done: BTreeSet<String> = done.map(|s| s.execution.clone()).collect();
         (done == jobs).then_some(())
     };
-    wait::until("every acknowledged execution to be done", WIDE, all)
+    wait::until("every acknowledged execution to be done", TIMEOUT, all)
         .await
         .expect("nothing is lost");
-    leased_to_one(&workers.finish().await).expect("nothing is done twice");
+    check_exclusive_leases(&workers.finish().await).expect("nothing is done twice");
     each_second_once(&watchers.finish().await, 10).expect("each second once");
 }
 
 /// Asserts that the old release does not start on data with the new feature level.
-async fn refuses_to_go_back(cluster: &mut Cluster) {
+async fn assert_downgrade_fails(cluster: &mut Cluster) {
     cluster.signal(2, "TERM").expect("a signal");
-    cluster.exited(2, WIDE).await.expect("it ends");
+    cluster.exited(2, TIMEOUT).await.expect("it ends");
     cluster.spawn_with(2, BEFORE).expect("a process");
-    let code = cluster.exited(2, WIDE).await.expect("it stops by itself");
+    let code = cluster
+        .exited(2, TIMEOUT)
+        .await
+        .expect("it stops by itself");
     assert_ne!(code, 0);
     assert!(cluster.log_has(2, ADVICE), "{}", cluster.log_tail(2));
     cluster.spawn_with(2, AFTER).expect("a node that starts");
-    cluster.ready(WIDE).await.expect("ready again");
+    cluster.ready(TIMEOUT).await.expect("ready again");
 }
 
 /// Asserts that an empty node of the old release cannot join. It has no data to check, so the cluster must reject it.
-async fn refuses_an_old_newcomer(cluster: &mut Cluster, api: &Api) {
+async fn assert_old_node_cannot_join(cluster: &mut Cluster, api: &Api) {
     let joining = cluster.prepare_joining(4, "").await.expect("files");
     cluster.spawn_with(joining, BEFORE).expect("a process");
     let body = json!({"node": 4, "peer": cluster.peer(joining), "api": cluster.url(joining)});
     let refused = || async {
         let path = "/v1/cluster/members";
         let answer = api
-            .retry(Method::POST, path, Some(&body), WIDE)
+            .retry(Method::POST, path, Some(&body), TIMEOUT)
             .await
             .ok()?;
         let detail = answer.body["detail"].as_str()?.to_owned();
         detail.contains("too old").then_some(())
     };
-    wait::until("the new node to be refused", WIDE, refused)
+    wait::until("the new node to be refused", TIMEOUT, refused)
         .await
         .expect("refused");
     // An incoming connection never makes a node exit, so the node keeps running and only logs the advice.
     let said = || async { cluster.log_has(joining, ADVICE).then_some(()) };
-    wait::until("the advice in its log", WIDE, said)
+    wait::until("the advice in its log", TIMEOUT, said)
         .await
         .expect("advice");
 }

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use jepsen::cluster::{Cluster, TOKEN, command};
 use jepsen::http::Api;
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
@@ -104,7 +104,7 @@ impl Worker {
             .args(["-TERM", &pid])
             .status()
             .expect("a signal");
-        wait::until("the worker to end", WIDE, || {
+        wait::until("the worker to end", TIMEOUT, || {
             let ended = self.0.try_wait().ok().flatten();
             async move { ended }
         })
@@ -134,7 +134,7 @@ async fn submit(api: &Api, id: &str, queue: &str) {
 
 /// Waits until the execution is in `state`.
 async fn reaches(api: &Api, id: &str, state: &str) -> Value {
-    wait::until(&format!("{id} to be {state}"), WIDE, || async {
+    wait::until(&format!("{id} to be {state}"), TIMEOUT, || async {
         let answer = api.get(&format!("{EXECUTIONS}/{id}")).await.ok()?;
         (answer.body["state"] == state).then(|| answer.body.clone())
     })

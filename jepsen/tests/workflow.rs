@@ -28,9 +28,9 @@ fn step(name: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-struct Runner(Cluster);
+struct WorkflowRunner(Cluster);
 
-impl Runner {
+impl WorkflowRunner {
     fn read(&self, file: &str) -> String {
         fs::read_to_string(self.0.dir().join(file)).unwrap_or_default()
     }
@@ -77,7 +77,7 @@ impl Runner {
 
 #[tokio::test]
 async fn a_pull_request_is_planned_and_its_merge_is_applied() {
-    let runner = Runner(Cluster::start(1, "").await.expect("a node"));
+    let runner = WorkflowRunner(Cluster::start(1, "").await.expect("a node"));
     runner.run(PACK, 0);
     runner.run(&step("Install Punctual"), 0);
 

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::{Parser, ValueEnum};
 use parking_lot::Mutex;
-use raft_tests::sim::ills::Ill;
-use raft_tests::sim::ledger::Counters;
+use raft_tests::sim::counters::Counters;
+use raft_tests::sim::fault_scenarios::FaultScenario;
 use raft_tests::sim::options::Overrides;
 use raft_tests::sim::seed::Seed;
 use raft_tests::sim::{SeedReport, run_seed};
-use raft_tests::workload::Kind;
+use raft_tests::workload::WorkloadKind;
 
 /// Replaces glibc's allocator, which would use an eighth of the CPU time.
 #[global_allocator]
@@ -26,8 +26,8 @@ struct Args {
     #[arg(long, default_value = "0..100")]
     seeds: String,
     /// What the cluster is used for.
-    #[arg(long, value_enum, default_value_t = Kind::Scheduler)]
-    workload: Kind,
+    #[arg(long, value_enum, default_value_t = WorkloadKind::Scheduler)]
+    workload: WorkloadKind,
     /// Number of voters, instead of one drawn from the seed.
     #[arg(long)]
     nodes: Option<u64>,
@@ -66,7 +66,7 @@ struct Args {
     only_fast_returns: bool,
     /// One fault that Raft does not bear, instead of the drawn ones; for the scheduler.
     #[arg(long, value_enum)]
-    ill: Option<Ill>,
+    ill: Option<FaultScenario>,
 }
 
 impl Args {
@@ -88,7 +88,7 @@ impl Args {
             leader_restore: self.leader_restore || self.canary,
             acknowledge_early: self.canary,
             only_fast_returns: self.only_fast_returns || self.canary,
-            ill: self.ill,
+            scenario: self.ill,
             verbose: self.trace,
         }
     }
@@ -102,8 +102,8 @@ impl Args {
         if let Some(ms) = self.chaos_ms {
             command.push_str(&format!(" --chaos-ms {ms}"));
         }
-        if let Some(ill) = self.ill.and_then(|ill| ill.to_possible_value()) {
-            command.push_str(&format!(" --ill {}", ill.get_name()));
+        if let Some(fault) = self.ill.and_then(|fault| fault.to_possible_value()) {
+            command.push_str(&format!(" --ill {}", fault.get_name()));
         }
         for (set, name) in [
             (self.short, " --short"),
@@ -120,7 +120,7 @@ impl Args {
     }
 }
 
-fn one(workload: Kind, seed: u64, overrides: &Overrides) -> SeedReport {
+fn run_one_seed(workload: WorkloadKind, seed: u64, overrides: &Overrides) -> SeedReport {
     run_seed(Seed(seed), overrides, &|seed, options| {
         workload.make(seed, options)
     })
@@ -140,7 +140,7 @@ fn batch(args: &Args, from: u64, to: u64) -> Vec<SeedReport> {
                         return;
                     }
                     let seed = if args.reverse { to - 1 - at } else { from + at };
-                    let report = one(args.workload, seed, &overrides);
+                    let report = run_one_seed(args.workload, seed, &overrides);
                     reports.lock().push(report);
                 }
             });
@@ -187,7 +187,7 @@ fn missing(required: &[&'static str], counters: &Counters, seeds: usize) -> Vec<
 
 /// The combined results of all seeds.
 #[derive(Default)]
-struct Verdict {
+struct BatchSummary {
     total: Counters,
     failed: Vec<u64>,
     /// Number of seeds with too few writes, faults or elections to be a meaningful test.
@@ -195,7 +195,7 @@ struct Verdict {
     hash: u64,
 }
 
-impl Verdict {
+impl BatchSummary {
     fn add(&mut self, args: &Args, report: &SeedReport) {
         self.total.merge(&report.counters);
         self.hash = self.hash.rotate_left(1) ^ report.hash;
@@ -264,7 +264,7 @@ fn main() -> ExitCode {
     )]
     let started = std::time::Instant::now();
     let reports = batch(&args, from, to);
-    let mut verdict = Verdict::default();
+    let mut verdict = BatchSummary::default();
     for report in &reports {
         verdict.add(&args, report);
     }
@@ -283,7 +283,7 @@ fn main() -> ExitCode {
     for name in &missing {
         eprintln!("nothing was counted under {name}: the batch proves nothing about it");
     }
-    let ledger = serde_json::json!({
+    let occurrences = serde_json::json!({
         "seeds": format!("{from}..{to}"),
         "workload": args.workload.name(),
         "failed": verdict.failed.len(),
@@ -294,7 +294,7 @@ fn main() -> ExitCode {
         "wall_ms": u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         "counters": verdict.total.all(),
     });
-    println!("{ledger}");
+    println!("{occurrences}");
     let good = if args.canary {
         !verdict.failed.is_empty()
     } else {

@@ -1,15 +1,15 @@
 //! Tests that the simulation is repeatable and finds deliberately inserted bugs, and runs each fault scenario once.
 
 use clap::ValueEnum;
-use raft_tests::sim::ills::Ill;
+use raft_tests::sim::fault_scenarios::FaultScenario;
 use raft_tests::sim::options::Overrides;
 use raft_tests::sim::seed::Seed;
 use raft_tests::sim::{SeedReport, run_seed};
-use raft_tests::workload::Kind;
+use raft_tests::workload::WorkloadKind;
 
 fn run(seed: u64, overrides: &Overrides) -> SeedReport {
     run_seed(Seed(seed), overrides, &|seed, options| {
-        Kind::Chronicle.make(seed, options)
+        WorkloadKind::Chronicle.make(seed, options)
     })
 }
 
@@ -26,7 +26,7 @@ fn same_seed_gives_the_same_hash_whatever_ran_before() {
 }
 
 #[test]
-fn ordinary_seeds_hold_and_are_not_empty() {
+fn ordinary_seeds_pass_with_enough_writes_and_faults() {
     for seed in 0..6 {
         let report = run(seed, &Overrides::default());
         assert_eq!(report.violations, Vec::<String>::new(), "seed {seed}");
@@ -37,7 +37,7 @@ fn ordinary_seeds_hold_and_are_not_empty() {
 }
 
 /// Counts the seeds in `0..count` that violate an invariant when run with `overrides`.
-fn broken(count: u64, overrides: &Overrides) -> u64 {
+fn count_failing_seeds(count: u64, overrides: &Overrides) -> u64 {
     let fails = |seed: &u64| !run(*seed, overrides).violations.is_empty();
     u64::try_from((0..count).filter(fails).count()).unwrap_or(0)
 }
@@ -53,8 +53,8 @@ fn leader_that_resumes_its_term_is_caught() {
         leader_restore: false,
         ..planted.clone()
     };
-    assert!(broken(10, &planted) > 0);
-    assert_eq!(broken(10, &sound), 0);
+    assert!(count_failing_seeds(10, &planted) > 0);
+    assert_eq!(count_failing_seeds(10, &sound), 0);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn acknowledgement_before_the_sync_is_caught() {
         acknowledge_early: true,
         ..Overrides::default()
     };
-    assert!(broken(10, &planted) > 0);
+    assert!(count_failing_seeds(10, &planted) > 0);
 }
 
 #[test]
@@ -75,84 +75,84 @@ fn short_seeds_catch_a_leader_that_resumes_its_term() {
         only_fast_returns: true,
         ..Overrides::default()
     };
-    assert!(broken(10, &planted) > 0);
+    assert!(count_failing_seeds(10, &planted) > 0);
 }
 
-fn bears(ill: Ill) {
+fn assert_survives(fault: FaultScenario) {
     let overrides = Overrides {
-        ill: Some(ill),
+        scenario: Some(fault),
         ..Overrides::default()
     };
     let report = run_seed(Seed(1), &overrides, &|seed, options| {
-        Kind::Scheduler.make(seed, options)
+        WorkloadKind::Scheduler.make(seed, options)
     });
     assert_eq!(report.violations, [""; 0]);
 }
 
 #[test]
 fn a_node_with_another_state_stops_and_the_others_go_on() {
-    bears(Ill::Rot);
+    assert_survives(FaultScenario::Rot);
 }
 
 #[test]
 fn a_node_with_an_old_copy_stops_and_the_others_go_on() {
-    bears(Ill::OldCopy);
+    assert_survives(FaultScenario::OldCopy);
 }
 
 #[test]
-fn a_copy_waits_for_those_who_have_more() {
-    bears(Ill::UnwitnessedCopy);
+fn a_restored_node_waits_for_peers_with_newer_data() {
+    assert_survives(FaultScenario::UnwitnessedCopy);
 }
 
 #[test]
-fn an_empty_disk_is_refused_under_its_old_id() {
-    bears(Ill::WipedDisk);
+fn an_empty_disk_is_rejected_under_its_old_id() {
+    assert_survives(FaultScenario::WipedDisk);
 }
 
 #[test]
 fn nothing_new_is_written_beside_an_old_build() {
-    bears(Ill::Upgrade);
+    assert_survives(FaultScenario::Upgrade);
 }
 
 #[test]
-fn wrong_clocks_with_one_voter_down_move_no_time() {
-    bears(Ill::SkewedElection);
+fn wrong_clocks_with_one_voter_down_do_not_move_log_time() {
+    assert_survives(FaultScenario::SkewedElection);
 }
 
 #[test]
 fn a_silent_leader_is_replaced_when_its_lease_ends() {
-    bears(Ill::VanishedLeader);
+    assert_survives(FaultScenario::VanishedLeader);
 }
 
 #[test]
-fn clocks_that_are_set_bend_no_time() {
-    bears(Ill::ClocksSetBack);
+fn setting_clocks_back_does_not_distort_log_time() {
+    assert_survives(FaultScenario::ClocksSetBack);
 }
 
 #[test]
-fn an_empty_node_gets_the_vote_of_a_dead_one_only() {
-    bears(Ill::LostDisk);
+fn an_empty_node_replaces_only_a_dead_voter() {
+    assert_survives(FaultScenario::LostDisk);
 }
 
 #[test]
 fn a_hostile_peer_stops_nobody() {
-    bears(Ill::HostilePeer);
+    assert_survives(FaultScenario::HostilePeer);
 }
 
 #[test]
 fn nothing_is_lost_when_all_disks_are_full() {
-    bears(Ill::FullDisks);
+    assert_survives(FaultScenario::FullDisks);
 }
 
 #[test]
-fn reads_that_deliver_in_a_later_office_strand_no_work() {
-    bears(Ill::LateReads);
+fn reads_delayed_into_a_later_term_starve_no_job() {
+    assert_survives(FaultScenario::LateReads);
 }
 
 #[test]
 fn chains_batches_and_hosts_keep_their_invariants() {
     let report = run_seed(Seed(1), &Overrides::default(), &|seed, options| {
-        Kind::Groups.make(seed, options)
+        WorkloadKind::Groups.make(seed, options)
     });
     assert_eq!(report.violations, [""; 0]);
     for name in ["chained_runs", "follow_ups", "hosts_run", "hosts_missed"] {
@@ -165,26 +165,28 @@ fn chains_batches_and_hosts_keep_their_invariants() {
 #[test]
 #[ignore = "prints the first run that the planted bug in PUNCTUAL_CANARY breaks"]
 fn first_seed_that_fails() {
-    let ills = Ill::value_variants().iter().map(|ill| (1, Some(*ill)));
-    for (seed, ill) in (0..10).map(|seed| (seed, None)).chain(ills) {
+    let faults = FaultScenario::value_variants()
+        .iter()
+        .map(|fault| (1, Some(*fault)));
+    for (seed, fault) in (0..10).map(|seed| (seed, None)).chain(faults) {
         let overrides = Overrides {
-            ill,
+            scenario: fault,
             ..Overrides::default()
         };
         let report = run_seed(Seed(seed), &overrides, &|seed, options| {
-            Kind::Scheduler.make(seed, options)
+            WorkloadKind::Scheduler.make(seed, options)
         });
         if !report.violations.is_empty() {
-            let ill = ill.and_then(|ill| ill.to_possible_value());
-            let ill = ill
-                .map(|ill| format!(", {}", ill.get_name()))
+            let fault = fault.and_then(|fault| fault.to_possible_value());
+            let fault = fault
+                .map(|fault| format!(", {}", fault.get_name()))
                 .unwrap_or_default();
-            return println!("found by {seed}{ill}");
+            return println!("found by {seed}{fault}");
         }
     }
     for seed in 0..2 {
         let report = run_seed(Seed(seed), &Overrides::default(), &|seed, options| {
-            Kind::Groups.make(seed, options)
+            WorkloadKind::Groups.make(seed, options)
         });
         if !report.violations.is_empty() {
             return println!("found by {seed}, groups");

@@ -10,12 +10,12 @@
 //! 2. A route that declares no required right is admin-only.
 //! 3. An object that the token cannot access is reported as not found, whether or not it exists.
 
-pub mod first;
-pub mod notes;
-pub mod reach;
+pub mod first_token;
+pub mod recorder;
+pub mod token_scope;
 
-pub use first::{FirstToken, new_secret};
-pub use notes::{Notes, PATH as NOTES_PATH};
+pub use first_token::{FirstToken, new_secret};
+pub use recorder::{AccessRecorder, PATH as NOTES_PATH};
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,26 +23,26 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 
 use crate::Api;
-use crate::call::Call;
-use crate::dispatch::Origin;
+use crate::dispatch::RequestOrigin;
 use crate::reply::Reply;
+use crate::request::Call;
 use crate::routes::Route;
 use punctual_base::ids::TokenId;
 use punctual_base::time::Millis;
 use punctual_model::access::{Role, SecretHash, Token};
 use punctual_model::command::Actor;
 use punctual_model::command::outcome::Refusal;
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
 use punctual_validate::problem::{Code, Error};
 
 /// The prefix of every token, so that people and secret scanners can recognise tokens.
 pub const PREFIX: &str = "punctual_";
 /// Length of a token: the prefix, plus 256 bits as hexadecimal digits.
-const LETTERS: usize = PREFIX.len() + 64;
+const TOKEN_LENGTH: usize = PREFIX.len() + 64;
 
 /// Whether requests must be authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Login {
+pub enum AuthMode {
     /// Authentication is disabled: a development node, which has no tokens.
     #[default]
     Off,
@@ -83,7 +83,7 @@ impl Credential {
             let is_bearer = scheme.eq_ignore_ascii_case("bearer");
             is_bearer.then_some(token.trim())
         });
-        match token.filter(|t| t.len() == LETTERS && t.starts_with(PREFIX)) {
+        match token.filter(|t| t.len() == TOKEN_LENGTH && t.starts_with(PREFIX)) {
             Some(token) => Ok(Self::Token(hash(token))),
             None => Err(unauthenticated(
                 "the Authorization header must be \"Bearer \" followed by a token that begins with punctual_",
@@ -130,7 +130,7 @@ pub fn hash(token: &str) -> SecretHash {
 }
 
 /// Compares two hashes in constant time.
-fn is_same(a: &SecretHash, b: &SecretHash) -> bool {
+fn constant_time_eq(a: &SecretHash, b: &SecretHash) -> bool {
     let differing = a.iter().zip(b).fold(0, |seen, (a, b)| seen | (a ^ b));
     std::hint::black_box(differing) == 0
 }
@@ -141,7 +141,7 @@ pub enum Right {
     /// No token is needed: health checks and public information.
     Open,
     /// Any valid token is enough.
-    Known,
+    AnyToken,
     Read,
     /// Permission to submit, schedule and cancel jobs.
     Produce,
@@ -161,7 +161,7 @@ impl Right {
     pub const fn roles(self) -> &'static [Role] {
         use Role::{Admin, Operator, Producer, Viewer, Worker};
         match self {
-            Self::Open | Self::Known => &[],
+            Self::Open | Self::AnyToken => &[],
             Self::Read => &[Viewer, Producer, Operator, Admin],
             Self::Produce => &[Producer, Operator, Admin],
             Self::Work => &[Worker, Admin],
@@ -211,33 +211,33 @@ impl Rights {
 
     /// Whether the token can access the tenant `name`.
     #[must_use]
-    pub fn reaches_tenant(&self, name: &str) -> bool {
+    pub fn allows_tenant(&self, name: &str) -> bool {
         let names = self.token.as_ref().and_then(|t| t.spec.tenants.as_ref());
         names.is_none_or(|names| names.iter().any(|wanted| covers(wanted, name)))
     }
 
     /// Whether the token can access the queue `name`.
     #[must_use]
-    pub fn reaches_queue(&self, name: &str) -> bool {
+    pub fn allows_queue(&self, name: &str) -> bool {
         let names = self.token.as_ref().and_then(|t| t.spec.queues.as_ref());
         names.is_none_or(|names| names.iter().any(|wanted| covers(wanted, name)))
     }
 
     /// Whether the token can access all queues.
     #[must_use]
-    pub fn reaches_all_queues(&self) -> bool {
+    pub fn allows_all_queues(&self) -> bool {
         self.token.as_ref().is_none_or(|t| t.spec.queues.is_none())
     }
 
     /// Whether the token can access all tenants.
     #[must_use]
-    pub fn reaches_all_tenants(&self) -> bool {
+    pub fn allows_all_tenants(&self) -> bool {
         self.token.as_ref().is_none_or(|t| t.spec.tenants.is_none())
     }
 
     /// Whether the token can access all tenants and all queues.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
+    pub fn is_unscoped(&self) -> bool {
         let is_whole = |t: &Arc<Token>| t.spec.tenants.is_none() && t.spec.queues.is_none();
         self.token.as_ref().is_none_or(is_whole)
     }
@@ -266,9 +266,9 @@ fn actor_of(token: &Token) -> Actor {
 
 /// The name of the capacity share that a token uses. Tokens for the same tenants use the same share. A derived token
 /// uses its parent's share, so that deriving tokens gains no capacity.
-fn share_of(resident: &Resident, token: &Token) -> Option<Arc<str>> {
+fn share_of(memory: &MemoryState, token: &Token) -> Option<Arc<str>> {
     let parent = token.spec.parent.as_ref();
-    let parent = parent.and_then(|id| resident.tokens.get(id));
+    let parent = parent.and_then(|id| memory.tokens.get(id));
     let inherited = parent.and_then(|row| row.spec.tenants.as_ref());
     Some(inherited.or(token.spec.tenants.as_ref())?.join(",").into())
 }
@@ -301,18 +301,18 @@ pub fn covers(wanted: &str, name: &str) -> bool {
 ///
 /// # Errors
 /// `tenant_not_found`, `queue_not_found`, `forbidden`.
-pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
+pub fn authorize(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
     if call
         .path
         .get("tenant")
-        .is_some_and(|name| !rights.reaches_tenant(name))
+        .is_some_and(|name| !rights.allows_tenant(name))
     {
         return Err(Refusal::TenantNotFound.into());
     }
     if call
         .path
         .get("queue")
-        .is_some_and(|name| !rights.reaches_queue(name))
+        .is_some_and(|name| !rights.allows_queue(name))
     {
         return Err(Refusal::QueueNotFound.into());
     }
@@ -325,9 +325,9 @@ pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
         );
         return Err(Error::new(Code::Forbidden, detail));
     }
-    if route.is_about_all()
-        && right > Right::Known
-        && !rights.is_whole()
+    if route.is_cluster_wide()
+        && right > Right::AnyToken
+        && !rights.is_unscoped()
         && !(route.takes_grants && rights.has_grants())
     {
         let detail = match route.takes_grants {
@@ -340,7 +340,7 @@ pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
         };
         return Err(Error::new(Code::Forbidden, detail));
     }
-    if route.is_about_all_queues() && !rights.reaches_all_queues() {
+    if route.is_tenant_wide() && !rights.allows_all_queues() {
         let detail = "this request applies to the whole tenant; use a token that is not limited to some queues";
         return Err(Error::new(Code::Forbidden, detail));
     }
@@ -362,17 +362,22 @@ impl Api {
     /// token is unknown or has expired.
     pub fn rights_of(&self, hash: &SecretHash) -> Option<Rights> {
         let now = self.leader.now();
-        let resident = self.replica.resident();
-        let token = resident.token_like(hash)?;
+        let memory = self.replica.memory();
+        let token = memory.token_by_hash_prefix(hash)?;
         let is_meant = token.spec.secrets.iter().fold(false, |found, secret| {
             let is_live = secret.until.is_none_or(|until| now < until);
-            found | (is_same(&secret.hash, hash) & is_live)
+            found | (constant_time_eq(&secret.hash, hash) & is_live)
         });
         let parent = token.spec.parent.as_ref();
-        let has_parent = |id: &TokenId| resident.tokens.get(id).is_some_and(|row| row.holds(now));
-        (is_meant && token.holds(now) && parent.is_none_or(has_parent)).then(|| Rights {
+        let has_parent = |id: &TokenId| {
+            memory
+                .tokens
+                .get(id)
+                .is_some_and(|row| row.is_valid_at(now))
+        };
+        (is_meant && token.is_valid_at(now) && parent.is_none_or(has_parent)).then(|| Rights {
             actor: actor_of(token),
-            share: share_of(&resident, token),
+            share: share_of(&memory, token),
             token: Some(Arc::new(token.clone())),
         })
     }
@@ -382,9 +387,9 @@ impl Api {
         let Credential::Token(hash) = credential else {
             return None;
         };
-        let resident = self.replica.resident();
-        match resident.token_like(&hash) {
-            Some(token) => share_of(&resident, token),
+        let memory = self.replica.memory();
+        match memory.token_by_hash_prefix(&hash) {
+            Some(token) => share_of(&memory, token),
             None => Some("".into()),
         }
     }
@@ -394,20 +399,24 @@ impl Api {
     ///
     /// # Errors
     /// `auth_not_configured`, `unauthenticated`.
-    pub fn greet(&self, route: Option<&Route>, header: Option<&str>) -> Result<Credential, Error> {
+    pub fn read_credential(
+        &self,
+        route: Option<&Route>,
+        header: Option<&str>,
+    ) -> Result<Credential, Error> {
         let is_guarded = |route: &&Route| route.right() != Right::Open;
         let guarded = route.filter(is_guarded);
         let found = match header {
-            Some(_) if self.config.login == Login::Off => {
+            Some(_) if self.config.login == AuthMode::Off => {
                 let detail = "this node runs without authentication and would not check the token; remove the Authorization header";
                 return Err(Error::new(Code::AuthNotConfigured, detail));
             }
             Some(text) => Credential::of_header(text),
-            None if self.config.login == Login::Required && guarded.is_some() => Err(no_token()),
+            None if self.config.login == AuthMode::Required && guarded.is_some() => Err(no_token()),
             None => Ok(Credential::None),
         };
         if let (Err(error), Some(route)) = (&found, guarded) {
-            notes::note_denial(self, route, &Actor::Anonymous, error.code);
+            recorder::note_denial(self, route, &Actor::Anonymous, error.code);
         }
         found
     }
@@ -420,41 +429,46 @@ impl Api {
         &self,
         route: &Route,
         call: &mut Call,
-        origin: Origin,
+        origin: RequestOrigin,
     ) -> Result<(), Error> {
-        if self.config.login == Login::Off || route.right() == Right::Open {
+        if self.config.login == AuthMode::Off || route.right() == Right::Open {
             return Ok(());
         }
-        let is_trusting = self.config.login == Login::Optional;
+        let is_trusting = self.config.login == AuthMode::Optional;
         let rights = match call.request.credential {
             Credential::None if is_trusting => {
                 call.request.credential = Credential::Vouched;
                 Ok(Rights::everything())
             }
-            Credential::Vouched if origin != Origin::Client => Ok(Rights::everything()),
+            Credential::Vouched if origin != RequestOrigin::Client => Ok(Rights::everything()),
             Credential::None | Credential::Vouched => Err(no_token()),
             Credential::Token(hash) => self.look_up(&hash).await,
         };
         let judged = rights.and_then(|rights| {
             call.rights = Arc::new(rights);
             call.actor = call.rights.actor.clone();
-            judge(&call.rights, route, call)
+            authorize(&call.rights, route, call)
         });
         match &judged {
-            Ok(()) => notes::note_use(self, &call.rights),
+            Ok(()) => recorder::note_use(self, &call.rights),
             // Only the node that received the request from the client records denials.
-            Err(_) if origin == Origin::Peer => {}
-            Err(error) => notes::note_denial(self, route, &call.actor, error.code),
+            Err(_) if origin == RequestOrigin::Peer => {}
+            Err(error) => recorder::note_denial(self, route, &call.actor, error.code),
         }
         judged
     }
 
     /// Records a denial if the handler rejected the request because of an object named in its body.
-    pub(crate) fn note_handled(&self, route: &Route, actor: &Actor, result: &Result<Reply, Error>) {
+    pub(crate) fn note_handler_denial(
+        &self,
+        route: &Route,
+        actor: &Actor,
+        result: &Result<Reply, Error>,
+    ) {
         let is_denial =
             |error: &&Error| matches!(error.code, Code::Forbidden | Code::QueueNotAllowed);
         if let (Actor::Named(_), Some(error)) = (actor, result.as_ref().err().filter(is_denial)) {
-            notes::note_denial(self, route, actor, error.code);
+            recorder::note_denial(self, route, actor, error.code);
         }
     }
 
@@ -468,7 +482,7 @@ impl Api {
             let detail = "too many requests with unknown tokens; check the token and retry (valid tokens are not affected)";
             return Err(Error::new(Code::TooManyRequests, detail).after(Millis::secs(1)));
         }
-        if !self.leader.in_office() {
+        if !self.leader.is_leading() {
             // If no majority is reachable, use the local state, unless this node is still catching up after a restart.
             let is_recovered = self.consensus.status().recovered;
             let newest = self.consensus.read_barrier().await;
@@ -488,10 +502,10 @@ impl Api {
     ///
     /// # Errors
     /// `unauthenticated`.
-    pub fn still_admits(&self, call: &Call) -> Result<(), Error> {
+    pub fn recheck_token(&self, call: &Call) -> Result<(), Error> {
         match call.request.credential {
             Credential::Token(hash)
-                if self.config.login != Login::Off && call.rights.token.is_some() =>
+                if self.config.login != AuthMode::Off && call.rights.token.is_some() =>
             {
                 let gone = || unauthenticated("the token has been revoked or has expired");
                 self.rights_of(&hash).map(drop).ok_or_else(gone)
@@ -503,7 +517,7 @@ impl Api {
 
 /// Checks that the caller may define a channel. Notifications quote job logs, so the token must be allowed to read
 /// those.
-pub fn may_define(rights: &Rights) -> Result<(), Error> {
+pub fn may_define_channel(rights: &Rights) -> Result<(), Error> {
     let detail = "a channel receives the errors and logs of jobs, so defining one needs a token that may see payloads";
     match rights.sees_payloads() {
         true => Ok(()),
@@ -513,7 +527,7 @@ pub fn may_define(rights: &Rights) -> Result<(), Error> {
 
 /// The identity that authors or approves a change. A derived token counts as its parent, which can choose any name for
 /// it.
-pub fn person(call: &Call) -> String {
+pub fn principal_name(call: &Call) -> String {
     let parent = call
         .rights
         .token

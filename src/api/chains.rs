@@ -10,10 +10,10 @@ use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
 use punctual_base::limits::CHAIN_REACH;
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::Compiled;
+use punctual_calendar::CompiledRule;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
-use punctual_state::reader::Reader;
-use punctual_validate::issues::{At, Issues};
+use punctual_state::reader::StateReader;
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{Span, Warning};
 
@@ -23,29 +23,30 @@ const TIMES_COMPARED: usize = 400;
 
 /// A schedule, unless it does not exist or the caller cannot access its queue.
 pub fn visible(
-    reader: &Reader<'_>,
+    reader: &StateReader<'_>,
     rights: &Rights,
     tenant: TenantNo,
     id: &ScheduleId,
 ) -> Result<Option<(Schedule, ScheduleStatus)>, Fault> {
     let found = reader.schedule(tenant, id)?;
-    Ok(found.filter(|(row, _)| rights.reaches_work_in(reader, row.queue)))
+    Ok(found.filter(|(row, _)| rights.allows_work_in(reader, row.queue)))
 }
 
 /// Rejects a newly named parent that does not exist, unless `is_coming` says that the same request creates it. A parent that
 /// the caller cannot access counts as missing, because its results would go to the caller's workers.
 pub(crate) fn check_parents(
-    (reader, rights): (&Reader<'_>, &Rights),
+    reader: &StateReader<'_>,
+    rights: &Rights,
     tenant: TenantNo,
     (rule, former): (&RuleSpec, Option<&RuleSpec>),
     is_coming: impl Fn(&ScheduleId) -> bool,
 ) -> Result<(), Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let known = former.map(RuleSpec::parent_ids).unwrap_or_default();
     for (i, parent) in rule.parent_ids().iter().enumerate() {
         let is_valid = known.contains(parent)
             || match reader.schedule(tenant, parent)? {
-                Some((row, _)) => rights.reaches_work_in(reader, row.queue),
+                Some((row, _)) => rights.allows_work_in(reader, row.queue),
                 None => is_coming(parent),
             };
         if !is_valid {
@@ -63,7 +64,7 @@ pub(crate) fn check_parents(
 /// Rejects `include_upstream` if the caller cannot access an ancestor schedule, because the caller's workers would see
 /// that schedule's failures.
 fn check_ancestors(
-    reader: &Reader<'_>,
+    reader: &StateReader<'_>,
     rights: &Rights,
     tenant: TenantNo,
     rule: &RuleSpec,
@@ -78,7 +79,7 @@ fn check_ancestors(
         let Some((row, _)) = found.filter(|_| seen.insert(id)) else {
             continue;
         };
-        if !rights.reaches_work_in(reader, row.queue) {
+        if !rights.allows_work_in(reader, row.queue) {
             let detail = "include_upstream covers a schedule in a queue that the token cannot access; use a token for all \
                           queues of the chain";
             return Err(Error::new(Code::QueueNotAllowed, detail));
@@ -89,11 +90,11 @@ fn check_ancestors(
 }
 
 /// Adds a validation error: entry `index` of `after_schedules` names no schedule.
-pub fn note_missing(issues: &mut Issues, index: usize, parent: &str) {
+pub fn note_missing(issues: &mut ValidationErrors, index: usize, parent: &str) {
     let detail = format!(
         "the schedule {parent} does not exist in this tenant; create it first, or correct the name"
     );
-    let list = At::Root.key("after_schedules");
+    let list = FieldPath::Root.key("after_schedules");
     issues.add(&list.index(index), "schedule_not_found", detail);
 }
 
@@ -104,24 +105,24 @@ pub fn times_of(
     rights: &Rights,
     tenant: &TenantId,
     id: &ScheduleId,
-) -> Option<Compiled> {
+) -> Option<CompiledRule> {
     let reader = api.replica.read();
     let no = *reader.tenant_numbers.get(tenant)?;
     visible(&reader, rights, no, id).ok()??;
     let (source, status) = reader.time_source(no, id).ok()??;
-    let almanac = Arc::clone(&reader.almanac);
+    let calendars = Arc::clone(&reader.calendar_data);
     drop(reader);
     api.compiler
-        .stored(&almanac, tenant, &source, status.basis)
+        .stored(&calendars, tenant, &source, status.basis)
         .ok()
 }
 
 /// A warning if the parents in `rule` share no upcoming time, so that every run would be skipped. `times` gives the rule of a
 /// parent, if it is known.
-pub fn never_meets(
+pub fn mismatch_warning(
     rule: &RuleSpec,
     now: Timestamp,
-    times: impl Fn(&ScheduleId) -> Option<Compiled>,
+    times: impl Fn(&ScheduleId) -> Option<CompiledRule>,
 ) -> Option<Warning> {
     let [first, others @ ..] = rule.parent_ids() else {
         return None;
@@ -130,8 +131,9 @@ pub fn never_meets(
         return None;
     }
     let (own, window) = (times(first)?, rule.parent_window(1));
-    let is_apart =
-        |other: &&ScheduleId| times(other).is_some_and(|other| !meet(&own, &other, window, now));
+    let is_apart = |other: &&ScheduleId| {
+        times(other).is_some_and(|other| !times_match(&own, &other, window, now))
+    };
     let other = others.iter().find(is_apart)?;
     let (near, fix) = match rule.parents_within() {
         Some(window) => (
@@ -151,7 +153,7 @@ pub fn never_meets(
 
 /// Whether `other` has a scheduled time within `window` of an upcoming time of `first`. Also `true` if that cannot be
 /// determined.
-fn meet(first: &Compiled, other: &Compiled, window: Millis, now: Timestamp) -> bool {
+fn times_match(first: &CompiledRule, other: &CompiledRule, window: Millis, now: Timestamp) -> bool {
     if first.after_end().or(other.after_end()).is_some() {
         return window > Millis::ZERO;
     }

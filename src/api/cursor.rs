@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 use bincode::Options;
 use serde::Serialize;
 
-use crate::call::Call;
 use crate::reply::Reply;
+use crate::request::Call;
 use punctual_base::framing::bincode;
 use punctual_base::width;
-use punctual_state::reader::lists::Size;
+use punctual_state::reader::lists::PageLimits;
 use punctual_validate::defaults;
-use punctual_validate::problem::{Code, Error, unwritable};
+use punctual_validate::problem::{Code, Error, serialisation_error};
 use punctual_wire::{Json, Page, limits};
 
 /// Query parameters that are not filters.
 const NO_FILTER: &[&str] = &["page_size", "cursor", "view", "consistency", "min_index"];
 
-type Content = (String, Vec<(String, String)>, Vec<u8>);
+type CursorContent = (String, Vec<(String, String)>, Vec<u8>);
 
 /// The parameters of a list request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,10 +111,10 @@ impl ListQuery {
 
     /// The size limits of the requested page.
     #[must_use]
-    pub const fn size(&self) -> Size {
-        Size {
+    pub const fn size(&self) -> PageLimits {
+        PageLimits {
             payloads: self.is_full,
-            ..Size::of(self.page_size)
+            ..PageLimits::of(self.page_size)
         }
     }
 
@@ -124,7 +124,7 @@ impl ListQuery {
     }
 }
 
-fn encode(content: &Content) -> Option<String> {
+fn encode(content: &CursorContent) -> Option<String> {
     let mut bytes = bincode(limits::CURSOR_BYTES.max).serialize(content).ok()?;
     bytes.extend_from_slice(&checksum(&bytes));
     let mut text = String::with_capacity(bytes.len() * 2);
@@ -134,7 +134,7 @@ fn encode(content: &Content) -> Option<String> {
     Some(text)
 }
 
-fn decode(text: &str) -> Option<Content> {
+fn decode(text: &str) -> Option<CursorContent> {
     if text.len() > limits::CURSOR_BYTES.longest()
         || !text.is_ascii()
         || !text.len().is_multiple_of(2)
@@ -182,7 +182,7 @@ pub fn page_of<K: AsRef<str>, T: Serialize>(
         if start.as_deref().is_some_and(|start| name.as_ref() <= start) {
             continue;
         }
-        let item = Json::from_value(&item).map_err(|error| unwritable(&error))?;
+        let item = Json::from_value(&item).map_err(|error| serialisation_error(&error))?;
         bytes += item.text().len();
         let is_full = items.len() >= query.page_size || bytes > limits::PAGE_BYTES.longest();
         if is_full && !items.is_empty() {
@@ -199,7 +199,7 @@ pub fn page_of<K: AsRef<str>, T: Serialize>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::Request;
+    use crate::request::Request;
     use punctual_model::command::Actor;
     use punctual_validate::query::parse_query;
 
@@ -213,12 +213,12 @@ mod tests {
             query: parse_query(query).unwrap(),
             actor: Actor::Anonymous,
             rights: std::sync::Arc::new(crate::access::Rights::everything()),
-            rehearsal: None,
+            dry_run: None,
         }
     }
 
     #[test]
-    fn a_cursor_carries_place_and_filters_to_its_own_list_only() {
+    fn a_cursor_keeps_position_and_filters_for_its_own_list_only() {
         let first = ListQuery::of(&call("/a", "state=ready&page_size=3")).unwrap();
         let cursor = first.next(Some(b"place".to_vec())).unwrap();
         let next = ListQuery::of(&call("/a", &format!("cursor={cursor}"))).unwrap();

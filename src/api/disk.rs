@@ -2,7 +2,7 @@
 
 /// How much disk space is left, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Space {
+pub enum DiskSpace {
     /// At least one and a half times the reserve.
     Enough,
     /// At least the reserve, but less than one and a half times the reserve.
@@ -11,7 +11,7 @@ pub enum Space {
     Reserved,
 }
 
-impl Space {
+impl DiskSpace {
     /// Classifies `free` bytes of disk space.
     #[must_use]
     pub const fn of(free: u64, reserve: u64) -> Self {

@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use crate::Api;
 use crate::access::Rights;
-use crate::access::reach::check_named;
-use crate::call::{Call, Request};
+use crate::access::token_scope::check_path_object;
 use crate::forward::{self, with_leader_id};
 use crate::offload::{Caller, is_expensive};
 use crate::reply::Reply;
-use crate::routes::{Access, Matched, Route};
+use crate::request::{Call, Request};
+use crate::routes::{Route, RouteMatch, ServedBy};
 use punctual_base::time::Millis;
 use punctual_base::time::corrections::Corrections;
 use punctual_leader::clock::age;
@@ -33,11 +33,11 @@ use punctual_validate::query::parse_query;
 const MIN_INDEX_WAIT: Duration = Duration::from_secs(10);
 
 /// The `Retry-After` delay while the disk is nearly full.
-const DISK_PAUSE: Millis = Millis::secs(10);
+const DISK_RETRY_AFTER: Millis = Millis::secs(10);
 
 /// Where a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum RequestOrigin {
     /// A client of this node.
     Client,
     /// Another node, on behalf of a client of its own.
@@ -117,7 +117,7 @@ fn check_headers(route: &Route, request: &Request) -> Result<(), Error> {
 
 impl Api {
     /// Handles a request and returns its response. The future may be dropped if the client disconnects.
-    pub async fn answer(self: &Arc<Self>, request: Request, origin: Origin) -> Reply {
+    pub async fn respond(self: &Arc<Self>, request: Request, origin: RequestOrigin) -> Reply {
         let began = self.runtime.clock().monotonic();
         let id = request.request_id.clone();
         let is_head = request.method == "HEAD";
@@ -127,7 +127,7 @@ impl Api {
                     Ok(()) => {
                         let actor = call.actor.clone();
                         let result = self.run(route, call, origin).await;
-                        self.note_handled(route, &actor, &result);
+                        self.note_handler_denial(route, &actor, &result);
                         result
                     }
                     Err(error) => Err(error),
@@ -142,16 +142,16 @@ impl Api {
                 if error.code == Code::Internal {
                     tracing::error!(request_id = %id, route = label, detail = %error.detail, "internal error");
                 }
-                self.metrics.refused(error.code);
+                self.metrics.count_rejection(error.code);
                 Reply::problem(&error, &id)
             }
         };
         if is_head {
             reply.body = bytes::Bytes::new();
         }
-        if origin == Origin::Client {
+        if origin == RequestOrigin::Client {
             let took = Millis(self.runtime.clock().monotonic().0.saturating_sub(began.0));
-            self.metrics.answered(number, reply.status, took);
+            self.metrics.count_response(number, reply.status, took);
             tracing::debug!(request_id = %id, route = label, status = reply.status, ms = took.0, "answered");
         }
         reply.with("x-request-id", id)
@@ -159,8 +159,8 @@ impl Api {
 
     fn route(&self, request: Request) -> Result<(&Route, Call), Error> {
         let (route, path) = match self.routes.find(&request.method, &request.path) {
-            Matched::Route(route, path) => (route, path),
-            Matched::OtherMethods(methods) => {
+            RouteMatch::Route(route, path) => (route, path),
+            RouteMatch::OtherMethods(methods) => {
                 let list = methods.into_iter().collect::<Vec<_>>().join(", ");
                 let detail = format!(
                     "this endpoint does not support {}; use {list}",
@@ -171,7 +171,7 @@ impl Api {
                     ..Error::new(Code::MethodNotAllowed, detail)
                 });
             }
-            Matched::Nothing => {
+            RouteMatch::Nothing => {
                 return Err(Error::new(
                     Code::RouteNotFound,
                     format!(
@@ -205,7 +205,7 @@ impl Api {
             query,
             actor: Actor::Anonymous,
             rights: Arc::new(Rights::everything()),
-            rehearsal: None,
+            dry_run: None,
         };
         Ok((route, call))
     }
@@ -214,20 +214,20 @@ impl Api {
         self: &Arc<Self>,
         route: &Route,
         call: Call,
-        origin: Origin,
+        origin: RequestOrigin,
     ) -> Result<Reply, Error> {
         let fresh = Freshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
         // Large branches are boxed: every request's future is as large as the largest branch, and is copied several
         // times.
         match route.access {
-            Access::Local => self.execute(route, call).await,
-            Access::Read if !waits => Box::pin(self.read(route, call, fresh)).await,
-            _ if self.leader.in_office() => {
+            ServedBy::Local => self.execute(route, call).await,
+            ServedBy::Read if !waits => Box::pin(self.read(route, call, fresh)).await,
+            _ if self.leader.is_leading() => {
                 if let Some(index) = fresh.min_index {
-                    self.reach(index).await?;
+                    self.wait_for_index(index).await?;
                 }
-                if route.adds_work && !call.dry_run()? {
+                if route.adds_work && !call.is_dry_run()? {
                     self.check_disk()?;
                 }
                 let share = call.rights.share.as_ref().filter(|_| waits);
@@ -242,27 +242,27 @@ impl Api {
                 }
                 result
             }
-            _ if origin == Origin::Peer => Err(self.no_leader()),
-            _ => Box::pin(self.pass_on(&call, waits)).await,
+            _ if origin == RequestOrigin::Peer => Err(self.no_leader()),
+            _ => Box::pin(self.forward_to_leader(&call, waits)).await,
         }
     }
 
     /// Runs the request on this node, within its caller's limits.
     async fn execute(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
         let caller = Caller::of(route, &call);
-        if call.dry_run()? {
+        if call.is_dry_run()? {
             // Each dry run holds a copy of the in-memory state.
             let _copy = self.shares.dry_runs.take(&caller.name, 1).await?;
-            return Box::pin(self.offload(&caller, self.rehearse(route, call))).await;
+            return Box::pin(self.offload(&caller, self.handle_dry_run(route, call))).await;
         }
         match is_expensive(route, &call) {
             true => Box::pin(self.offload(&caller, self.handle(route, call))).await,
-            false => caller.pays_for(self.handle(route, call)).await,
+            false => caller.charge(self.handle(route, call)).await,
         }
     }
 
     async fn handle(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
-        check_named(self, route, &call)?;
+        check_path_object(self, route, &call)?;
         let mut handling = (route.handler)(Arc::clone(self), call);
         if let Some(corrections) = self.leader.corrections() {
             let mut plain = handling;
@@ -274,9 +274,13 @@ impl Api {
     }
 
     /// Runs a write on a temporary copy of the state.
-    async fn rehearse(self: &Arc<Self>, route: &Route, mut call: Call) -> Result<Reply, Error> {
-        let copy = self.long_read(|api| Ok(api.replica.rehearsal()?)).await?;
-        call.rehearsal = Some(Arc::new(copy));
+    async fn handle_dry_run(
+        self: &Arc<Self>,
+        route: &Route,
+        mut call: Call,
+    ) -> Result<Reply, Error> {
+        let copy = self.long_read(|api| Ok(api.replica.dry_run()?)).await?;
+        call.dry_run = Some(Arc::new(copy));
         let mut reply = self.handle(route, call).await?;
         // Nothing was created, and there is no entry to wait for.
         if reply.status == 201 {
@@ -294,15 +298,15 @@ impl Api {
         fresh: Freshness,
     ) -> Result<Reply, Error> {
         if let Some(index) = fresh.min_index {
-            self.reach(index).await?;
+            self.wait_for_index(index).await?;
         }
         match fresh.consistency {
             Consistency::Linearizable => {
                 self.consensus.read_barrier().await?;
-                self.still_admits(&call)?;
+                self.recheck_token(&call)?;
             }
             Consistency::Stale if route.any_time => {}
-            Consistency::Stale => self.recover().await?,
+            Consistency::Stale => self.wait_for_recovery().await?,
         }
         let reply = self.execute(route, call).await?;
         if fresh.consistency == Consistency::Linearizable {
@@ -314,13 +318,13 @@ impl Api {
             self.runtime.clock().wall(),
         );
         Ok(reply
-            .with("x-applied-index", reader.token().to_string())
+            .with("x-applied-index", reader.log_index().to_string())
             .with("x-applied-age-ms", age.0.to_string()))
     }
 
     /// Waits until this node has applied `index`, a log index as clients see it in `X-Log-Index`.
-    pub async fn reach(&self, index: u64) -> Result<(), Error> {
-        let raw = index.saturating_sub(self.replica.resident().cluster.index_base);
+    pub async fn wait_for_index(&self, index: u64) -> Result<(), Error> {
+        let raw = index.saturating_sub(self.replica.memory().cluster.index_base);
         match tokio::time::timeout(MIN_INDEX_WAIT, self.consensus.applied(raw)).await {
             Ok(reached) => reached.map(drop).map_err(Error::from),
             Err(_) => Err(Error::new(
@@ -333,7 +337,7 @@ impl Api {
     }
 
     /// Waits until this node has applied every entry that it may have served before its restart.
-    async fn recover(&self) -> Result<(), Error> {
+    async fn wait_for_recovery(&self) -> Result<(), Error> {
         let recovered = async {
             loop {
                 let status = self.consensus.status();
@@ -366,10 +370,10 @@ impl Api {
             free >> 20,
             reserve >> 20
         );
-        Err(Error::new(Code::DiskReserve, detail).after(DISK_PAUSE))
+        Err(Error::new(Code::DiskReserve, detail).after(DISK_RETRY_AFTER))
     }
 
-    async fn pass_on(&self, call: &Call, waits: bool) -> Result<Reply, Error> {
+    async fn forward_to_leader(&self, call: &Call, waits: bool) -> Result<Reply, Error> {
         let Some(leader) = self.consensus.remote_leader() else {
             return Err(self.no_leader());
         };

@@ -13,12 +13,12 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::Api;
-use crate::access::notes::take_notes;
+use crate::access::recorder::receive_records;
 use crate::access::{self, Credential};
-use crate::call::Request;
-use crate::dispatch::Origin;
+use crate::dispatch::RequestOrigin;
 use crate::idempotency::fingerprint;
 use crate::reply::Reply;
+use crate::request::Request;
 use punctual_base::framing::bincode;
 use punctual_base::time::Timestamp;
 use punctual_raft::ForwardHandler;
@@ -117,7 +117,7 @@ pub fn decode_reply(bytes: &Bytes) -> Result<Reply, Error> {
         content_type: message.content_type.to_owned().into(),
         headers: message.headers.into_owned(),
         body: bytes.slice_ref(message.body),
-        pieces: None,
+        stream: None,
     })
 }
 
@@ -133,7 +133,7 @@ fn encode_reply(reply: &Reply) -> Bytes {
 
 /// The encoded response to forwarded requests while this node's API is still starting.
 #[must_use]
-pub fn not_yet() -> Bytes {
+pub fn starting_response() -> Bytes {
     let error = Error::new(
         Code::NoLeader,
         "the leader is still starting; nothing was done",
@@ -142,16 +142,16 @@ pub fn not_yet() -> Bytes {
 }
 
 /// Handles the requests that other nodes forward to this node.
-pub struct Forwarded(Arc<Api>);
+pub struct ForwardReceiver(Arc<Api>);
 
-impl Forwarded {
+impl ForwardReceiver {
     #[must_use]
     pub fn new(api: Arc<Api>) -> Self {
         Self(api)
     }
 }
 
-impl ForwardHandler for Forwarded {
+impl ForwardHandler for ForwardReceiver {
     fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {
         let api = Arc::clone(&self.0);
         Box::pin(async move {
@@ -166,7 +166,9 @@ impl ForwardHandler for Forwarded {
             let place = headers.iter().position(|(name, _)| *name == CREDENTIAL);
             let credential = place.map(|place| headers.swap_remove(place).1);
             if message.path == access::NOTES_PATH {
-                return encode_reply(&take_notes(&api, &request.slice_ref(message.body)).await);
+                return encode_reply(
+                    &receive_records(&api, &request.slice_ref(message.body)).await,
+                );
             }
             let request = Request {
                 method: message.method.to_owned(),
@@ -181,7 +183,7 @@ impl ForwardHandler for Forwarded {
                 request_id: message.request_id.to_owned(),
                 began: Timestamp::EPOCH,
             };
-            encode_reply(&api.answer(request, Origin::Peer).await)
+            encode_reply(&api.respond(request, RequestOrigin::Peer).await)
         })
     }
 }
@@ -191,7 +193,7 @@ impl ForwardHandler for Forwarded {
 /// Behind a proxy or a tunnel, the address in `X-Leader` may lead to another cluster. A forwarded response and the leader's
 /// own `/readyz` carry the same value, so a client can check the address before it sends its token there.
 pub fn with_leader_id(api: &Api, reply: Reply, term: u64) -> Reply {
-    let cluster = api.replica.resident().cluster.id;
+    let cluster = api.replica.memory().cluster.id;
     if cluster == 0 {
         return reply;
     }
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_answers_survive_the_way_between_nodes() {
+    fn requests_and_responses_round_trip_between_nodes() {
         let request = Request {
             method: "PUT".into(),
             path: "/v1/x".into(),
@@ -240,7 +242,7 @@ mod tests {
         let reply =
             Reply::raw(412, "text/plain", "no").etag(punctual_base::ids::Revision::new(7, 0));
         assert_eq!(decode_reply(&encode_reply(&reply)).unwrap(), reply);
-        let early = decode_reply(&not_yet()).unwrap();
+        let early = decode_reply(&starting_response()).unwrap();
         assert_eq!(
             (early.status, early.header("retry-after")),
             (503, Some("1"))

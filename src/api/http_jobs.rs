@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::Api;
 use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, TenantId};
-use punctual_model::notice::Notify;
+use punctual_model::notification::Notify;
 use punctual_model::schedule::JobTemplate;
 use punctual_validate::convert::{http_call, notify};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
@@ -22,12 +22,12 @@ const SPEC_BYTES_MAX: usize = 1 << 20;
 
 /// The fields of a submission or schedule that describe HTTP requests.
 #[derive(serde::Deserialize)]
-pub struct Requests {
+pub struct HttpJobRequests {
     http: Option<HttpCall>,
     notify: Option<wire::Notify>,
 }
 
-impl Requests {
+impl HttpJobRequests {
     pub fn of_submission(body: &wire::SubmitExecution) -> Self {
         let long_form = || long_form(body.kind.as_deref(), &body.payload);
         Self {
@@ -82,7 +82,7 @@ pub fn http_worker_runs(api: &Api) -> Option<bool> {
 
 /// Warnings about the HTTP job and the notifications of a schedule.
 pub(crate) fn delivery_warnings(api: &Api, tenant: &str, template: &JobTemplate) -> Vec<Warning> {
-    let mut warnings = match http_call::shown(template) {
+    let mut warnings = match http_call::request_out(template) {
         Some(call) => request_warnings(api, tenant, "http", &call),
         None => Vec::from_iter(lacks_request(template)),
     };
@@ -91,7 +91,7 @@ pub(crate) fn delivery_warnings(api: &Api, tenant: &str, template: &JobTemplate)
 }
 
 /// Warnings about the HTTP job and the notifications in a request body.
-pub fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Vec<Warning> {
+pub fn warnings_about(api: &Api, tenant: &str, requests: &HttpJobRequests) -> Vec<Warning> {
     let notification = requests
         .notify
         .as_ref()
@@ -112,7 +112,7 @@ pub fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Vec<Warni
 /// warnings.
 pub fn warnings_about_items<'a, N: Display>(
     api: &Api,
-    items: impl Iterator<Item = (&'a str, N, Requests)>,
+    items: impl Iterator<Item = (&'a str, N, HttpJobRequests)>,
 ) -> Vec<Warning> {
     let with_requests = items.filter(|(_, _, item)| item.http.is_some() || item.notify.is_some());
     let mut all = Vec::new();
@@ -152,7 +152,7 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
 
 /// Warnings about notifications that are sent over HTTP or to channels.
 pub fn notification_warnings(api: &Api, tenant: &str, notify: Option<&Notify>) -> Vec<Warning> {
-    let call = notify.and_then(|notify| notify::shown(notify, false).http);
+    let call = notify.and_then(|notify| notify::notify_out(notify, false).http);
     let mut warnings = call.map_or_else(Vec::new, |call| {
         request_warnings(api, tenant, "notify.http", &call)
     });
@@ -174,7 +174,7 @@ fn missing_channels<'a>(
 ) -> Vec<Warning> {
     let is_missing = |name: &&str| {
         let ids = TenantId::new(tenant).ok().zip(ChannelId::new(name).ok());
-        ids.is_some_and(|(tenant, id)| api.replica.resident().channel(&tenant, &id).is_none())
+        ids.is_some_and(|(tenant, id)| api.replica.memory().channel(&tenant, &id).is_none())
     };
     let missing = names.filter(is_missing);
     missing
@@ -222,8 +222,9 @@ fn request_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Ve
 
 /// Whether no HTTP worker is connected. Always `false` on a follower, because only the leader tracks workers.
 fn lacks_http_workers(api: &Api) -> bool {
-    let shows_label = |seen: &punctual_leader::WorkerSeen| http_job::has_label(&seen.takes.labels);
-    api.leader.in_office() && !api.leader.workers().iter().any(shows_label)
+    let shows_label =
+        |seen: &punctual_leader::KnownWorker| http_job::has_label(&seen.filter.labels);
+    api.leader.is_leading() && !api.leader.workers().iter().any(shows_label)
 }
 
 fn missing_channel(name: &str) -> Warning {

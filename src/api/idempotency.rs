@@ -18,31 +18,31 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use crate::Api;
-use crate::actions::Purpose;
-use crate::call::Call;
+use crate::actions::WriteContext;
+use crate::request::Call;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
-use punctual_leader::Answer;
+use punctual_leader::CommittedOutcome;
 use punctual_model::command::Idempotency;
 use punctual_model::command::outcome::{IdempotencyRecord, Outcome};
 use punctual_validate::body::{canonical, canonical_of};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 
 /// The idempotency keys of the requests that this node is handling.
 #[derive(Clone, Debug, Default)]
-pub struct UnderWay(Arc<Mutex<BTreeSet<[u8; 16]>>>);
+pub struct KeysInProgress(Arc<Mutex<BTreeSet<[u8; 16]>>>);
 
 /// Marks a request's idempotency key as in progress until dropped.
 #[derive(Debug)]
-pub struct Keyed {
+pub struct IdempotencyGuard {
     key: Option<Idempotency>,
-    under_way: UnderWay,
+    in_progress: KeysInProgress,
 }
 
-impl Keyed {
+impl IdempotencyGuard {
     /// The key for a request that has a single command.
     #[must_use]
     pub const fn command(&self) -> Option<Idempotency> {
@@ -61,10 +61,10 @@ impl Keyed {
     }
 }
 
-impl Drop for Keyed {
+impl Drop for IdempotencyGuard {
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.under_way.0.lock().remove(&key.hash);
+            self.in_progress.0.lock().remove(&key.hash);
         }
     }
 }
@@ -74,11 +74,11 @@ impl Api {
     ///
     /// # Errors
     /// `invalid_parameter` for an invalid key; `idempotency_in_progress`.
-    pub fn keyed(&self, call: &Call) -> Result<Keyed, Error> {
+    pub fn reserve_key(&self, call: &Call) -> Result<IdempotencyGuard, Error> {
         let Some(text) = call.request.header("idempotency-key")? else {
-            return Ok(Keyed {
+            return Ok(IdempotencyGuard {
                 key: None,
-                under_way: self.under_way.clone(),
+                in_progress: self.keys_in_progress.clone(),
             });
         };
         check_key(text).map_err(|detail| Error::parameter("header:idempotency-key", detail))?;
@@ -90,15 +90,15 @@ impl Api {
             ),
             fingerprint: fingerprint(&canonical(&call.request.body)),
         };
-        if !self.under_way.0.lock().insert(key.hash) {
+        if !self.keys_in_progress.0.lock().insert(key.hash) {
             return Err(Error::new(
                 Code::IdempotencyInProgress,
                 "a request with this Idempotency-Key is in progress; retry in a moment",
             ));
         }
-        Ok(Keyed {
+        Ok(IdempotencyGuard {
             key: Some(key),
-            under_way: self.under_way.clone(),
+            in_progress: self.keys_in_progress.clone(),
         })
     }
 
@@ -106,13 +106,18 @@ impl Api {
     ///
     /// # Errors
     /// `idempotency_conflict`, and any storage fault.
-    pub fn check_batch(&self, purpose: &Purpose, tenant: &str, count: usize) -> Result<(), Error> {
+    pub fn check_batch(
+        &self,
+        purpose: &WriteContext,
+        tenant: &str,
+        count: usize,
+    ) -> Result<(), Error> {
         if purpose.key.is_none() {
             return Ok(());
         }
         // Check one index past the end, to also detect an earlier, longer batch with the same key.
         for index in 0..=count {
-            self.recall(purpose.item(index).key, tenant)?;
+            self.stored_outcome(purpose.item(index).key, tenant)?;
         }
         Ok(())
     }
@@ -121,7 +126,11 @@ impl Api {
     ///
     /// # Errors
     /// `idempotency_conflict`, and any storage fault.
-    pub fn recall(&self, key: Option<Idempotency>, tenant: &str) -> Result<Option<Answer>, Error> {
+    pub fn stored_outcome(
+        &self,
+        key: Option<Idempotency>,
+        tenant: &str,
+    ) -> Result<Option<CommittedOutcome>, Error> {
         let Some(key) = key else { return Ok(None) };
         let reader = self.replica.read();
         // Like the state machine, use number 0 for a tenant that does not exist.
@@ -130,13 +139,13 @@ impl Api {
             .get(tenant)
             .copied()
             .unwrap_or(TenantNo(0));
-        let Some((record, until)) = reader.answer(tenant, &key.hash)? else {
+        let Some((record, until)) = reader.stored_outcome(tenant, &key.hash)? else {
             return Ok(None);
         };
         if record.fingerprint != key.fingerprint {
             return Err(conflict(&record, until.shown()));
         }
-        Ok(Some(Answer {
+        Ok(Some(CommittedOutcome {
             index: record.index,
             outcome: Outcome::Replayed(Box::new(record.outcome)),
         }))
@@ -191,16 +200,16 @@ pub fn keys_of_items(
 ) -> Result<Vec<Option<Idempotency>>, Error> {
     /// The raw JSON of the items, so that each gets the same fingerprint as a single submission.
     #[derive(Deserialize)]
-    struct Texts<'a> {
+    struct RawTextFields<'a> {
         #[serde(borrow)]
         items: Vec<&'a RawValue>,
     }
     let request = &call.request;
-    let items = serde_json::from_slice::<Texts<'_>>(&request.body)
+    let items = serde_json::from_slice::<RawTextFields<'_>>(&request.body)
         .map_err(|error| Error::new(Code::MalformedJson, error.to_string()))?
         .items;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let place = root.key("idempotency_keys");
     if request.header("idempotency-key")?.is_some() {
         let detail = "cannot be combined with the Idempotency-Key header; send only one of them";

@@ -1,6 +1,6 @@
 //! Validates workers' claims, renewals and reports, and converts them from JSON to the leader's types.
 
-mod answers;
+mod responses;
 
 use punctual_base::ids::{QueueId, WorkerId};
 use punctual_base::time::Millis;
@@ -9,27 +9,27 @@ use punctual_model::command::leases::{LeaseRef, ReportAction, ReportItem};
 use punctual_validate::convert::json::{is_readable, stored_json};
 use punctual_validate::convert::{execution_name, kind, labels, queue_name, worker};
 use punctual_validate::defaults;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_wire::limits::{self, Bound};
 use punctual_wire::{self as wire, Json, v1};
 
-pub use answers::{accepts_logs, claimed_out, queue_name_of, results_out, tenant_name};
+pub use responses::{accepts_logs, claimed_out, queue_name_of, results_out, tenant_name};
 
 /// Means all queues when it is the only entry in a claim's `queues`.
 pub const EVERY_QUEUE: &str = "*";
 
 /// A source of random numbers for backoff jitter, called once per item.
-pub type Draw<'a> = &'a mut dyn FnMut() -> u32;
+pub type JitterSource<'a> = &'a mut dyn FnMut() -> u32;
 
 /// Validates and converts a claim. Returns `None` if there are errors in `issues`. `queue` is the queue in the path, if
 /// any.
 pub fn claim(
-    issues: &mut Issues,
+    issues: &mut ValidationErrors,
     wire: v1::Claim,
     queue: Option<QueueId>,
-    draw: Draw<'_>,
+    draw: JitterSource<'_>,
 ) -> Option<Claim> {
-    let root = At::Root;
+    let root = FieldPath::Root;
     let worker = required_worker(issues, &wire.worker_id);
     if let Some(id) = &wire.request_id {
         let place = root.key("request_id");
@@ -89,8 +89,8 @@ pub fn claim(
 }
 
 /// Validates the required field `worker_id`.
-pub fn required_worker(issues: &mut Issues, text: &str) -> Option<WorkerId> {
-    let root = At::Root;
+pub fn required_worker(issues: &mut ValidationErrors, text: &str) -> Option<WorkerId> {
+    let root = FieldPath::Root;
     let place = root.key("worker_id");
     if text.is_empty() {
         issues.add(&place, "required", "is required");
@@ -100,8 +100,12 @@ pub fn required_worker(issues: &mut Issues, text: &str) -> Option<WorkerId> {
 }
 
 /// The queues that a claim names in its path or body. An empty result means all queues.
-fn queues(issues: &mut Issues, path: Option<QueueId>, body: Option<Vec<String>>) -> Vec<QueueId> {
-    let root = At::Root;
+fn queues(
+    issues: &mut ValidationErrors,
+    path: Option<QueueId>,
+    body: Option<Vec<String>>,
+) -> Vec<QueueId> {
+    let root = FieldPath::Root;
     let place = root.key("queues");
     match (path, body) {
         (Some(_), Some(_)) => {
@@ -131,13 +135,17 @@ fn queues(issues: &mut Issues, path: Option<QueueId>, body: Option<Vec<String>>)
 
 /// The fields that identify a lease in a worker's request, before validation.
 #[derive(Debug, Default)]
-struct Item {
+struct RawLeaseRef {
     execution_id: String,
     attempt: u32,
     fencing_token: u64,
 }
 
-fn reference(issues: &mut Issues, at: &At<'_>, item: &Item) -> Option<LeaseRef> {
+fn reference(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    item: &RawLeaseRef,
+) -> Option<LeaseRef> {
     if item.execution_id.is_empty() {
         issues.add(&at.key("execution_id"), "required", "is required");
     }
@@ -167,9 +175,9 @@ fn reference(issues: &mut Issues, at: &At<'_>, item: &Item) -> Option<LeaseRef> 
 }
 
 /// Validates the fields that identify a lease, for items that are not reports, such as log output.
-pub fn named(
-    issues: &mut Issues,
-    at: &At<'_>,
+pub fn parse_lease_ref(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     execution_id: String,
     attempt: u32,
     fencing_token: u64,
@@ -177,7 +185,7 @@ pub fn named(
     reference(
         issues,
         at,
-        &Item {
+        &RawLeaseRef {
             execution_id,
             attempt,
             fencing_token,
@@ -187,10 +195,10 @@ pub fn named(
 
 /// Converts every item of a list, and checks that the list is neither empty nor too long.
 fn each<T>(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     items: Vec<T>,
-    mut convert: impl FnMut(&mut Issues, &At<'_>, T) -> (Item, ReportAction),
+    mut convert: impl FnMut(&mut ValidationErrors, &FieldPath<'_>, T) -> (RawLeaseRef, ReportAction),
 ) -> Vec<ReportItem> {
     issues.length(at, items.len(), &limits::BATCH_ITEMS);
     let mut out = Vec::with_capacity(items.len());
@@ -205,8 +213,8 @@ fn each<T>(
 }
 
 /// Converts the items of a `renew` request.
-pub fn renewals(issues: &mut Issues, wire: Vec<wire::RenewItem>) -> Vec<ReportItem> {
-    let root = At::Root;
+pub fn renewals(issues: &mut ValidationErrors, wire: Vec<wire::RenewItem>) -> Vec<ReportItem> {
+    let root = FieldPath::Root;
     each(issues, &root.key("leases"), wire, |issues, at, wire| {
         let progress = stored_json(
             issues,
@@ -227,8 +235,8 @@ pub fn renewals(issues: &mut Issues, wire: Vec<wire::RenewItem>) -> Vec<ReportIt
     })
 }
 
-fn item(execution_id: String, attempt: u32, fencing_token: u64) -> Item {
-    Item {
+fn item(execution_id: String, attempt: u32, fencing_token: u64) -> RawLeaseRef {
+    RawLeaseRef {
         execution_id,
         attempt,
         fencing_token,
@@ -236,8 +244,11 @@ fn item(execution_id: String, attempt: u32, fencing_token: u64) -> Item {
 }
 
 /// Converts the items of a `complete` request.
-pub fn completions(issues: &mut Issues, wire: Vec<wire::CompleteItem>) -> Vec<ReportItem> {
-    let root = At::Root;
+pub fn completions(
+    issues: &mut ValidationErrors,
+    wire: Vec<wire::CompleteItem>,
+) -> Vec<ReportItem> {
+    let root = FieldPath::Root;
     each(issues, &root.key("leases"), wire, |issues, at, wire| {
         let action = complete(issues, at, &wire.result);
         (
@@ -247,7 +258,7 @@ pub fn completions(issues: &mut Issues, wire: Vec<wire::CompleteItem>) -> Vec<Re
     })
 }
 
-fn complete(issues: &mut Issues, at: &At<'_>, result: &Json) -> ReportAction {
+fn complete(issues: &mut ValidationErrors, at: &FieldPath<'_>, result: &Json) -> ReportAction {
     ReportAction::Complete {
         result: stored_json(issues, &at.key("result"), result, &limits::RESULT_BYTES),
         truncated: false,
@@ -255,8 +266,12 @@ fn complete(issues: &mut Issues, at: &At<'_>, result: &Json) -> ReportAction {
 }
 
 /// Converts the items of a `fail` request.
-pub fn failures(issues: &mut Issues, wire: Vec<wire::FailItem>, draw: Draw<'_>) -> Vec<ReportItem> {
-    let root = At::Root;
+pub fn failures(
+    issues: &mut ValidationErrors,
+    wire: Vec<wire::FailItem>,
+    draw: JitterSource<'_>,
+) -> Vec<ReportItem> {
+    let root = FieldPath::Root;
     each(issues, &root.key("leases"), wire, |issues, at, wire| {
         let action = fail(
             issues,
@@ -273,8 +288,8 @@ pub fn failures(issues: &mut Issues, wire: Vec<wire::FailItem>, draw: Draw<'_>) 
 }
 
 fn fail(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     error: Option<wire::WorkerError>,
     (retryable, retry_in_ms): (Option<bool>, Option<u64>),
     draw: u32,
@@ -329,13 +344,13 @@ fn stored_error(mut error: wire::WorkerError) -> (Vec<u8>, bool) {
 
 /// Converts the items of a `release` request.
 pub fn releases(
-    issues: &mut Issues,
+    issues: &mut ValidationErrors,
     wire: Vec<wire::ReleaseItem>,
-    draw: Draw<'_>,
+    draw: JitterSource<'_>,
 ) -> Vec<ReportItem> {
-    let root = At::Root;
+    let root = FieldPath::Root;
     each(issues, &root.key("leases"), wire, |issues, at, wire| {
-        let action = release(issues, at, (wire.delay_ms, wire.reason), draw());
+        let action = release(issues, at, wire.delay_ms, wire.reason, draw());
         (
             item(wire.execution_id, wire.attempt, wire.fencing_token),
             action,
@@ -344,9 +359,10 @@ pub fn releases(
 }
 
 fn release(
-    issues: &mut Issues,
-    at: &At<'_>,
-    (delay_ms, reason): (Option<u64>, Option<String>),
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    delay_ms: Option<u64>,
+    reason: Option<String>,
     draw: u32,
 ) -> ReportAction {
     if let Some(reason) = &reason {
@@ -363,10 +379,10 @@ fn release(
 
 /// Converts the `reports` of a claim, or the `leases` of a `report` request. At least one item is required.
 pub fn report_items(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: Vec<wire::ReportItem>,
-    draw: Draw<'_>,
+    draw: JitterSource<'_>,
 ) -> Vec<ReportItem> {
     each(issues, at, wire, |issues, at, wire| {
         let action = match wire.action {
@@ -376,7 +392,7 @@ pub fn report_items(
                 fail(issues, at, wire.error.clone(), hints, draw())
             }
             Some(wire::ReportAction::Release) => {
-                release(issues, at, (wire.delay_ms, wire.reason.clone()), draw())
+                release(issues, at, wire.delay_ms, wire.reason.clone(), draw())
             }
             None => {
                 let detail = "is required: complete, fail or release";
@@ -393,7 +409,7 @@ pub fn report_items(
 }
 
 /// Rejects fields that belong to a different action, which would otherwise be silently ignored.
-fn only_own_fields(issues: &mut Issues, at: &At<'_>, wire: &wire::ReportItem) {
+fn only_own_fields(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &wire::ReportItem) {
     use wire::ReportAction::{Complete, Fail, Release};
     let Some(action) = wire.action else { return };
     let given = [

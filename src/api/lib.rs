@@ -17,7 +17,6 @@
 
 pub mod access;
 pub mod actions;
-pub mod call;
 pub mod chains;
 pub mod cursor;
 pub mod disk;
@@ -35,8 +34,9 @@ pub mod offload;
 pub mod pages;
 pub mod reads;
 pub mod reply;
+pub mod request;
 pub mod routes;
-pub mod shares;
+pub mod tenant_shares;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -44,18 +44,18 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::access::{Credential, Login, Rights};
-use crate::idempotency::UnderWay;
-use crate::locks::Locks;
+use crate::access::{AuthMode, Credential, Rights};
+use crate::idempotency::KeysInProgress;
+use crate::locks::ObjectLocks;
 use crate::metrics::Metrics;
-use crate::pages::Pages;
+use crate::pages::WebPages;
 use crate::routes::{Route, Routes};
 use punctual_base::rt::Runtime;
 use punctual_base::time::Timestamp;
 use punctual_leader::Leader;
-use punctual_leader::compiler::Compiler;
-use punctual_oidc::{People, Sso};
-use punctual_raft::{Consensus, Forward};
+use punctual_leader::rule_compiler::RuleCompiler;
+use punctual_oidc::{Sso, UserSignIn};
+use punctual_raft::{Consensus, RequestForwarder};
 use punctual_state::replica::Replica;
 
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ pub struct ApiConfig {
     /// The host names that requests may use, besides `localhost` and IP addresses. Other names are rejected to prevent
     /// DNS rebinding.
     pub hosts: Vec<String>,
-    pub login: Login,
+    pub login: AuthMode,
     /// Name of the cluster, for backups.
     pub cluster: String,
     /// The leader rejects new work when its disk has fewer free bytes than this.
@@ -79,7 +79,7 @@ pub struct ApiConfig {
 }
 
 /// The components from which an [`Api`] is built.
-pub struct Parts {
+pub struct ApiComponents {
     /// Submits writes, and holds the state that only the leader has.
     pub leader: Arc<Leader>,
     /// Provides the leader's identity, read barriers and cluster membership.
@@ -87,7 +87,7 @@ pub struct Parts {
     /// The replicated state of this node.
     pub replica: Arc<Replica>,
     /// Forwards requests to other nodes.
-    pub forward: Arc<dyn Forward>,
+    pub forward: Arc<dyn RequestForwarder>,
     /// Tasks, clock, randomness.
     pub runtime: Arc<dyn Runtime>,
     /// Free space on the disk of the data directory, for metrics and [`ApiConfig::disk_reserve`].
@@ -103,37 +103,37 @@ pub struct Api {
     pub leader: Arc<Leader>,
     pub consensus: Arc<dyn Consensus>,
     pub replica: Arc<Replica>,
-    pub forward: Arc<dyn Forward>,
+    pub forward: Arc<dyn RequestForwarder>,
     pub runtime: Arc<dyn Runtime>,
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub certificate_expiry: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
     pub config: ApiConfig,
-    pub compiler: Compiler,
+    pub compiler: RuleCompiler,
     pub routes: Routes,
     pub document: OnceLock<Bytes>,
     pub metrics: Metrics,
-    under_way: UnderWay,
-    pub locks: Locks,
-    pub logs: logs::Logs,
-    pub access: access::Notes,
+    keys_in_progress: KeysInProgress,
+    pub locks: ObjectLocks,
+    pub logs: logs::JobLogLimits,
+    pub access: access::AccessRecorder,
     /// Limits the number of concurrent backup downloads.
     pub backups: Arc<Semaphore>,
-    pub shares: shares::Shares,
+    pub shares: tenant_shares::TenantShares,
     /// Limits the number of threads that run expensive requests.
     threads: Arc<Semaphore>,
-    pages: OnceLock<Arc<dyn Pages>>,
+    pages: OnceLock<Arc<dyn WebPages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
     pub sso: OnceLock<Sso>,
     /// Each request that changes the membership holds a clone, so the reference count shows whether any is in progress.
     member_changes: Arc<()>,
     pub expects_backups: AtomicBool,
     stopping: AtomicBool,
-    stop_told: Notify,
+    stop_signal: Notify,
 }
 
 impl Api {
     #[must_use]
-    pub fn new(parts: Parts) -> Arc<Self> {
+    pub fn new(parts: ApiComponents) -> Arc<Self> {
         let routes = Routes::new(parts.routes);
         Arc::new(Self {
             leader: parts.leader,
@@ -141,18 +141,18 @@ impl Api {
             replica: parts.replica,
             forward: parts.forward,
             runtime: parts.runtime,
-            compiler: Compiler::default(),
+            compiler: RuleCompiler::default(),
             free_bytes: parts.free_bytes,
             certificate_expiry: parts.certificate_expiry,
-            shares: shares::Shares::new(parts.config.waiting_max),
+            shares: tenant_shares::TenantShares::new(parts.config.waiting_max),
             config: parts.config,
             metrics: Metrics::new(&routes),
             routes,
             document: OnceLock::new(),
-            under_way: UnderWay::default(),
-            locks: Locks::default(),
-            logs: logs::Logs::default(),
-            access: access::Notes::default(),
+            keys_in_progress: KeysInProgress::default(),
+            locks: ObjectLocks::default(),
+            logs: logs::JobLogLimits::default(),
+            access: access::AccessRecorder::default(),
             backups: Arc::new(Semaphore::new(
                 punctual_wire::limits::BACKUPS_AT_ONCE.longest(),
             )),
@@ -163,7 +163,7 @@ impl Api {
             member_changes: Arc::default(),
             expects_backups: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            stop_told: Notify::new(),
+            stop_signal: Notify::new(),
         })
     }
 
@@ -173,7 +173,7 @@ impl Api {
     }
 
     /// Registers the console's web pages. Later calls have no effect.
-    pub fn show(&self, pages: Arc<dyn Pages>) {
+    pub fn set_pages(&self, pages: Arc<dyn WebPages>) {
         let _set_once = self.pages.set(pages);
     }
 
@@ -183,18 +183,18 @@ impl Api {
     }
 
     /// Turns single sign-on on. Later calls have no effect.
-    pub fn trust(&self, issuers: Sso) {
+    pub fn enable_sso(&self, issuers: Sso) {
         let _set_once = self.sso.set(issuers);
     }
 
     /// The issuer at which people sign in, if one is configured.
     #[must_use]
-    pub fn people(&self) -> Option<&People> {
+    pub fn login_issuer(&self) -> Option<&UserSignIn> {
         self.sso.get()?.people.as_ref()
     }
 
     /// The registered web pages, if they handle `path`.
-    pub fn pages_at(&self, path: &str) -> Option<&Arc<dyn Pages>> {
+    pub fn pages_at(&self, path: &str) -> Option<&Arc<dyn WebPages>> {
         self.pages.get().filter(|pages| pages.has(path))
     }
 
@@ -212,7 +212,7 @@ impl Api {
     /// A cache key that is equal for all callers with the same permissions. Returns `None` if the credential is not
     /// accepted.
     #[must_use]
-    pub fn sight(&self, credential: Credential) -> Option<String> {
+    pub fn permissions_key(&self, credential: Credential) -> Option<String> {
         let token = self.rights_by(credential)?.token;
         let spec = token.as_ref().map(|token| &token.spec);
         Some(format!(
@@ -224,7 +224,7 @@ impl Api {
     fn rights_by(&self, credential: Credential) -> Option<Rights> {
         match credential {
             Credential::Token(hash) => self.rights_of(&hash),
-            _ if self.config.login == Login::Required => None,
+            _ if self.config.login == AuthMode::Required => None,
             _ => Some(Rights::everything()),
         }
     }
@@ -233,12 +233,12 @@ impl Api {
     /// progress run to completion.
     pub fn begin_stop(&self) {
         self.stopping.store(true, Ordering::Release);
-        self.stop_told.notify_waiters();
+        self.stop_signal.notify_waiters();
     }
 
     /// Resolves when shutdown has begun.
     pub async fn stop_begun(&self) {
-        let mut told = std::pin::pin!(self.stop_told.notified());
+        let mut told = std::pin::pin!(self.stop_signal.notified());
         // Subscribe before checking the flag, so that a shutdown between the two steps is not missed.
         told.as_mut().enable();
         if !self.is_stopping() {
@@ -251,7 +251,7 @@ impl Api {
     }
 
     /// A random number for backoff jitter.
-    pub fn draw(&self) -> u32 {
+    pub fn random_u32(&self) -> u32 {
         // The low 32 bits of a uniform `u64` are uniform too.
         u32::try_from(self.runtime.random_u64() & u64::from(u32::MAX)).unwrap_or(0)
     }

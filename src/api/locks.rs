@@ -10,30 +10,30 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-type Slot = Arc<tokio::sync::Mutex<()>>;
+type SharedLock = Arc<tokio::sync::Mutex<()>>;
 
 #[derive(Debug, Default)]
-pub struct Locks {
-    slots: Arc<Mutex<BTreeMap<String, Slot>>>,
+pub struct ObjectLocks {
+    slots: Arc<Mutex<BTreeMap<String, SharedLock>>>,
 }
 
 /// Holds the lock on one object until dropped.
 #[derive(Debug)]
-pub struct Held {
-    slots: Arc<Mutex<BTreeMap<String, Slot>>>,
+pub struct ObjectLockGuard {
+    slots: Arc<Mutex<BTreeMap<String, SharedLock>>>,
     name: String,
     guard: Option<OwnedMutexGuard<()>>,
 }
 
-impl Locks {
+impl ObjectLocks {
     /// Locks the object `name`. Waiters are served in order of arrival. Dropping the future cancels the wait.
-    pub async fn hold(&self, name: String) -> Held {
+    pub async fn hold(&self, name: String) -> ObjectLockGuard {
         let slot = {
             let mut slots = self.slots.lock();
             Arc::clone(slots.entry(name.clone()).or_default())
         };
         // Create the guard before waiting, so that a cancelled waiter also cleans up the map entry.
-        let mut held = Held {
+        let mut held = ObjectLockGuard {
             slots: Arc::clone(&self.slots),
             name,
             guard: None,
@@ -43,7 +43,7 @@ impl Locks {
     }
 }
 
-impl Drop for Held {
+impl Drop for ObjectLockGuard {
     fn drop(&mut self) {
         drop(self.guard.take());
         let mut slots = self.slots.lock();
@@ -63,7 +63,7 @@ mod tests {
 
     #[tokio::test]
     async fn holders_of_one_name_take_turns_and_leave_nothing_behind() {
-        let locks = Arc::new(Locks::default());
+        let locks = Arc::new(ObjectLocks::default());
         let first = locks.hold("a".into()).await;
         let other = locks.hold("b".into()).await;
         let waiting = {
@@ -80,7 +80,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiter_that_gives_up_is_forgotten() {
-        let locks = Locks::default();
+        let locks = ObjectLocks::default();
         let first = locks.hold("a".into()).await;
         {
             let mut waiting = Box::pin(locks.hold("a".into()));

@@ -11,24 +11,24 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::shares::Pool;
+use crate::tenant_shares::CapacityPool;
 use punctual_wire::limits;
 
 /// A node's limits on writing and reading job logs.
 #[derive(Debug)]
-pub struct Logs {
-    rates: Mutex<rates::Rates>,
+pub struct JobLogLimits {
+    rates: Mutex<rates::LogRateLimiter>,
     /// Limits the bytes of job output that can be queued ahead of other writes.
     in_flight: Semaphore,
-    pub readers: Arc<Pool>,
+    pub readers: Arc<CapacityPool>,
 }
 
-impl Default for Logs {
+impl Default for JobLogLimits {
     fn default() -> Self {
         Self {
             rates: Mutex::default(),
             in_flight: Semaphore::new(write::IN_FLIGHT_BYTES),
-            readers: Pool::new("log readers", limits::LOG_READERS.longest()),
+            readers: CapacityPool::new("log readers", limits::LOG_READERS.longest()),
         }
     }
 }

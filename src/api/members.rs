@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Api;
-use crate::actions::Purpose;
-use crate::call::Call;
+use crate::actions::WriteContext;
+use crate::request::Call;
 use punctual_base::feature;
 use punctual_model::command::admin::RecordMembers;
 use punctual_model::command::{Command, Envelope};
@@ -18,13 +18,13 @@ use punctual_model::command::{Command, Envelope};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Guard for a request that changes the membership. While it exists, the background task writes no audit records.
-pub struct Change<'a> {
+pub struct MembershipChange<'a> {
     api: &'a Api,
     call: &'a Call,
     _in_progress: Arc<()>,
 }
 
-impl Change<'_> {
+impl MembershipChange<'_> {
     /// Records the changes so far under the caller's name.
     pub async fn record(&self) {
         record_members(self.api, Some(self.call), None).await;
@@ -40,15 +40,15 @@ impl Change<'_> {
 pub async fn audit_members(api: Arc<Api>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if api.leader.in_office() && Arc::strong_count(&api.member_changes) == 1 {
+        if api.leader.is_leading() && Arc::strong_count(&api.member_changes) == 1 {
             record_members(&api, None, None).await;
         }
     }
 }
 
 /// Starts a change by `call`. Earlier changes are recorded first, so that they do not get the caller's name.
-pub async fn change_members<'a>(api: &'a Api, call: &'a Call) -> Change<'a> {
-    let change = Change {
+pub async fn change_members<'a>(api: &'a Api, call: &'a Call) -> MembershipChange<'a> {
+    let change = MembershipChange {
         api,
         call,
         _in_progress: Arc::clone(&api.member_changes),
@@ -66,7 +66,7 @@ async fn record_members(api: &Api, call: Option<&Call>, without: Option<u64>) {
     let mut members: BTreeMap<u64, bool> = learners.chain(voters).collect();
     members.retain(|node, _| Some(*node) != without);
     let is_new = {
-        let state = api.replica.resident();
+        let state = api.replica.memory();
         state.cluster.has(feature::AUDITED_MEMBERS) && state.cluster.recorded_members != members
     };
     if current.joint || !is_new {
@@ -74,7 +74,7 @@ async fn record_members(api: &Api, call: Option<&Call>, without: Option<u64>) {
     }
     let command = Command::from(RecordMembers { members });
     let envelope = match call {
-        Some(call) => api.envelope(call, &Purpose::unkeyed(None), command),
+        Some(call) => api.envelope(call, &WriteContext::unkeyed(None), command),
         None => Envelope::leader(command),
     };
     let _retried_in_the_background = api.leader.submit(vec![envelope]).await;

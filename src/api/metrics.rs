@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry;
 
 use crate::routes::Routes;
 use punctual_base::time::Millis;
-use punctual_leader::metric::{Figure, Kind, Value};
+use punctual_leader::metric::{Kind, MetricSample, Value};
 use punctual_validate::problem::Code;
 use punctual_wire::v1::ControlSummary;
 
@@ -27,7 +27,7 @@ const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 const NO_ROUTE: &str = "none";
 
 /// The latest summary of the control plane, and until when it is valid on the monotonic clock.
-type Counted = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
+type CachedControlSummary = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
 
 punctual_leader::metrics! {
     /// Metrics that every node exports.
@@ -116,7 +116,7 @@ punctual_leader::metrics! {
 
 /// Response counts and latencies of one route.
 #[derive(Debug)]
-struct Answers {
+struct RouteMetrics {
     route: &'static str,
     by_class: [AtomicU64; CLASSES.len()],
     took: Histogram,
@@ -126,33 +126,33 @@ struct Answers {
 #[derive(Debug)]
 pub struct Metrics {
     /// Indexed by route number. The last entry is for requests that match no route.
-    answers: Vec<Answers>,
+    by_route: Vec<RouteMetrics>,
     /// Indexed by position in [`Code::ALL`].
-    refusals: [AtomicU64; Code::ALL.len()],
-    pub counted: Counted,
+    rejections: [AtomicU64; Code::ALL.len()],
+    pub control_summary: CachedControlSummary,
 }
 
 impl Metrics {
     #[must_use]
     pub fn new(routes: &Routes) -> Self {
         let names = routes.iter().map(|route| route.id).chain([NO_ROUTE]);
-        let answers = names.map(|route| Answers {
+        let answers = names.map(|route| RouteMetrics {
             route,
             by_class: std::array::from_fn(|_| AtomicU64::new(0)),
             took: Histogram::new(BOUNDS),
         });
         Self {
-            answers: answers.collect(),
-            counted: Counted::default(),
-            refusals: std::array::from_fn(|_| AtomicU64::new(0)),
+            by_route: answers.collect(),
+            control_summary: CachedControlSummary::default(),
+            rejections: std::array::from_fn(|_| AtomicU64::new(0)),
         }
     }
 
     /// Counts a response to a client. `route` is the number of the matched route, if any.
-    pub fn answered(&self, route: Option<usize>, status: u16, took: Millis) {
+    pub fn count_response(&self, route: Option<usize>, status: u16, took: Millis) {
         let answers = match route {
-            Some(number) => self.answers.get(number),
-            None => self.answers.last(),
+            Some(number) => self.by_route.get(number),
+            None => self.by_route.last(),
         };
         let Some(answers) = answers else {
             return;
@@ -165,30 +165,30 @@ impl Metrics {
     }
 
     /// Counts a request that this node rejected.
-    pub fn refused(&self, code: Code) {
-        if let Some(count) = self.refusals.get(code as usize) {
+    pub fn count_rejection(&self, code: Code) {
+        if let Some(count) = self.rejections.get(code as usize) {
             count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    pub fn list(&self) -> Vec<Figure> {
+    pub fn list(&self) -> Vec<MetricSample> {
         let whole = |count: &AtomicU64| Value::Whole(count.load(Ordering::Relaxed));
         let mut all = Vec::new();
-        for (code, count) in Code::ALL.iter().zip(&self.refusals) {
-            all.push(NodeMetric::Refusals.figure(&[code.as_str()], whole(count)));
+        for (code, count) in Code::ALL.iter().zip(&self.rejections) {
+            all.push(NodeMetric::Refusals.sample(&[code.as_str()], whole(count)));
         }
-        for Answers {
+        for RouteMetrics {
             route,
             by_class,
             took,
-        } in &self.answers
+        } in &self.by_route
         {
             for (class, count) in CLASSES.iter().zip(by_class) {
-                all.push(NodeMetric::Requests.figure(&[route, class], whole(count)));
+                all.push(NodeMetric::Requests.sample(&[route, class], whole(count)));
             }
             if by_class.iter().any(|n| n.load(Ordering::Relaxed) > 0) {
-                let took = Value::Spread(took.clone());
-                all.push(NodeMetric::Duration.figure(&[route], took));
+                let took = Value::Histogram(took.clone());
+                all.push(NodeMetric::Duration.sample(&[route], took));
             }
         }
         all
@@ -197,25 +197,25 @@ impl Metrics {
 
 /// All samples of one scrape, sorted by name so that each metric's samples are adjacent.
 #[derive(Debug)]
-struct Page(Vec<Figure>);
+struct ScrapeSamples(Vec<MetricSample>);
 
 /// Formats metric samples as Prometheus text.
 ///
 /// # Errors
 /// None in practice, because writing to a string does not fail.
-pub fn text_of(mut figures: Vec<Figure>) -> Result<String, std::fmt::Error> {
-    figures.sort_by_key(|figure| figure.metric.name);
+pub fn text_of(mut metrics: Vec<MetricSample>) -> Result<String, std::fmt::Error> {
+    metrics.sort_by_key(|sample| sample.metric.name);
     let mut registry = Registry::with_prefix("punctual");
-    registry.register_collector(Box::new(Page(figures)));
+    registry.register_collector(Box::new(ScrapeSamples(metrics)));
     let mut text = String::new();
     prometheus_client::encoding::prometheus_text::encode(&mut text, &registry)?;
     Ok(text)
 }
 
-impl Collector for Page {
+impl Collector for ScrapeSamples {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), std::fmt::Error> {
         for family in self.0.chunk_by(|a, b| a.metric.name == b.metric.name) {
-            let Some(metric) = family.first().map(|figure| figure.metric) else {
+            let Some(metric) = family.first().map(|sample| sample.metric) else {
                 continue;
             };
             // The library appends `_total` to a counter's name.
@@ -225,12 +225,12 @@ impl Collector for Page {
                 Kind::Histogram => (metric.name, MetricType::Histogram),
             };
             let mut rows = encoder.encode_descriptor(name, metric.help, None, kind)?;
-            for figure in family {
-                let values = figure.labels.iter().map(String::as_str);
+            for sample in family {
+                let values = sample.labels.iter().map(String::as_str);
                 let labels: Vec<(&str, &str)> = metric.labels.iter().copied().zip(values).collect();
                 let mut row = rows.encode_family(&labels)?;
-                match (&figure.value, metric.kind) {
-                    (Value::Spread(histogram), _) => histogram.encode(row)?,
+                match (&sample.value, metric.kind) {
+                    (Value::Histogram(histogram), _) => histogram.encode(row)?,
                     (Value::Whole(count), Kind::Counter) => {
                         row.encode_counter::<NoLabelSet, _, u64>(count, None)?;
                     }

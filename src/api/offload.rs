@@ -15,11 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Api;
 use crate::access::Right;
-use crate::call::Call;
+use crate::request::Call;
 use crate::routes::Route;
 use punctual_base::rt::blocking;
 use punctual_base::time::corrections::Corrections;
-use punctual_validate::deadline::Computing;
+use punctual_validate::deadline::ComputeTimeGuard;
 use punctual_validate::problem::{Code, Error};
 
 /// Maximum number of threads for all callers together. It is well below the pool's size, because the leader reads the
@@ -48,7 +48,12 @@ impl Caller {
     pub fn of(route: &Route, call: &Call) -> Self {
         let mut name = match &call.rights.share {
             Some(share) => share.to_string(),
-            None => [&crate::access::person(call), " ", call.part("tenant")].concat(),
+            None => [
+                &crate::access::principal_name(call),
+                " ",
+                call.part("tenant"),
+            ]
+            .concat(),
         };
         // Workers get a separate limit, so that they do not wait behind their tenant's lists and previews.
         if route.right() == Right::Work {
@@ -61,7 +66,7 @@ impl Caller {
     }
 
     /// Charges the [`Api::long_read`]s of `work` to this caller.
-    pub fn pays_for<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+    pub fn charge<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, work)
     }
 
@@ -86,7 +91,7 @@ pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
 }
 
 /// Hands the other tasks of this thread to another one while `work` runs.
-fn step_aside<T>(work: impl FnOnce() -> T) -> T {
+fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
@@ -125,8 +130,8 @@ impl Api {
                 .await?;
             let began = clock.monotonic();
             let step = std::future::poll_fn(|context| {
-                Poll::Ready(step_aside(|| {
-                    let _computing = Computing::begin(Arc::clone(&clock), spent);
+                Poll::Ready(run_blocking(|| {
+                    let _computing = ComputeTimeGuard::begin(Arc::clone(&clock), spent);
                     work.as_mut().poll(context)
                 }))
             });
@@ -156,7 +161,7 @@ impl Api {
     {
         let api = Arc::clone(self);
         let read = move || Corrections::during(api.leader.corrections().as_ref(), || work(&api));
-        if Computing::is_active() {
+        if ComputeTimeGuard::is_active() {
             // Already off the serving threads. Waiting for a second thread could deadlock.
             return read();
         }
@@ -167,7 +172,7 @@ impl Api {
         let clock = self.runtime.clock();
         let counted = move || {
             // The thread stays taken if the client disconnects.
-            let _until_done = (thread, Computing::begin(clock, 0));
+            let _until_done = (thread, ComputeTimeGuard::begin(clock, 0));
             read()
         };
         let stopping = || Err(Error::new(Code::Stopping, "the node is stopping"));

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 
 use crate::Api;
-use crate::call::Request;
 use crate::reply::Reply;
+use crate::request::Request;
 
 /// A request for a web page, with its complete body.
 #[derive(Clone, Debug)]
-pub struct Visit {
+pub struct PageRequest {
     /// The HTTP request. Its credential comes from the `Authorization` header.
     pub request: Request,
     /// The `Cookie` header.
@@ -28,9 +28,9 @@ pub struct Visit {
 }
 
 /// Serves web pages. The console implements this trait.
-pub trait Pages: Send + Sync {
+pub trait WebPages: Send + Sync {
     /// Whether these pages handle `path`.
     fn has(&self, path: &str) -> bool;
 
-    fn answer(&self, api: Arc<Api>, visit: Visit) -> BoxFuture<'static, Reply>;
+    fn respond(&self, api: Arc<Api>, visit: PageRequest) -> BoxFuture<'static, Reply>;
 }

@@ -5,23 +5,23 @@
 use std::sync::Arc;
 
 use crate::actions::schedules::upcoming;
-use crate::call::Call;
 use crate::chains;
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
+use crate::request::Call;
 use crate::{Api, leases as lease};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Timestamp, duration};
 use punctual_base::width;
-use punctual_calendar::Compiled;
+use punctual_calendar::CompiledRule;
 use punctual_calendar::planner::identity;
-use punctual_model::almanac::Almanac;
+use punctual_model::calendars::CalendarData;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
-use punctual_state::reader::{Found, Reader};
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
+use punctual_state::reader::{StateReader, StoredExecution};
 use punctual_validate::convert::{execution, queue, rule, schedule};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
@@ -36,8 +36,8 @@ const UPCOMING: usize = 5;
 ///
 /// # Errors
 /// `tenant_not_found`.
-pub fn tenant_no(resident: &Resident, tenant: &TenantId) -> Result<TenantNo, Error> {
-    resident
+pub fn tenant_no(memory: &MemoryState, tenant: &TenantId) -> Result<TenantNo, Error> {
+    memory
         .tenant_numbers
         .get(tenant)
         .copied()
@@ -48,8 +48,8 @@ pub fn tenant_no(resident: &Resident, tenant: &TenantId) -> Result<TenantNo, Err
 ///
 /// # Errors
 /// `queue_not_found`.
-pub fn queue_no(resident: &Resident, queue: &QueueId) -> Result<QueueNo, Error> {
-    resident
+pub fn queue_no(memory: &MemoryState, queue: &QueueId) -> Result<QueueNo, Error> {
+    memory
         .queue_numbers
         .get(queue)
         .copied()
@@ -61,7 +61,7 @@ pub fn queue_no(resident: &Resident, queue: &QueueId) -> Result<QueueNo, Error> 
 /// # Errors
 /// `tenant_not_found`, `schedule_not_found`, and any storage fault.
 pub fn schedule_rows(
-    reader: &Reader<'_>,
+    reader: &StateReader<'_>,
     tenant: &TenantId,
     id: &ScheduleId,
 ) -> Result<(Schedule, ScheduleStatus), Error> {
@@ -76,10 +76,10 @@ pub fn schedule_rows(
 /// # Errors
 /// `tenant_not_found`, `execution_not_found`, and any storage fault.
 pub fn execution_rows(
-    reader: &Reader<'_>,
+    reader: &StateReader<'_>,
     tenant: &TenantId,
     id: &ExecutionId,
-) -> Result<Found, Error> {
+) -> Result<StoredExecution, Error> {
     let no = tenant_no(reader, tenant)?;
     reader
         .execution(no, id)?
@@ -91,7 +91,7 @@ pub fn execution_rows(
 /// # Errors
 /// Any storage fault.
 pub fn open_counts(
-    reader: &Reader<'_>,
+    reader: &StateReader<'_>,
     tenant: TenantNo,
     status: &ScheduleStatus,
 ) -> Result<wire::OpenCounts, Fault> {
@@ -115,9 +115,9 @@ pub fn total_open(status: &ScheduleStatus) -> wire::OpenCounts {
 
 /// Counts a queue's open executions across all tenants.
 #[must_use]
-pub fn backlog(resident: &Resident, no: QueueNo) -> wire::Backlog {
+pub fn backlog(memory: &MemoryState, no: QueueNo) -> wire::Backlog {
     let mut backlog = wire::Backlog::default();
-    for (_, counts) in resident.lines_of(no) {
+    for (_, counts) in memory.tenant_counts(no) {
         queue::add_counts(&mut backlog, counts);
     }
     backlog
@@ -126,30 +126,35 @@ pub fn backlog(resident: &Resident, no: QueueNo) -> wire::Backlog {
 /// Converts an execution for a response, as of the cluster time `now`. The payload is omitted if `payload` is `None`.
 #[must_use]
 pub fn show_execution(
-    (resident, now): (&Resident, Timestamp),
+    memory: &MemoryState,
+    now: Timestamp,
     tenant: &TenantId,
-    found: &Found,
+    found: &StoredExecution,
     payload: Option<Vec<u8>>,
 ) -> v1::Execution {
     let lease_ends_at = match found {
-        Found::Open(_, Some(lease)) => {
-            Some(lease.effective_deadline(resident.cluster.took_office_at))
+        StoredExecution::Open(_, Some(lease)) => {
+            Some(lease.effective_deadline(memory.cluster.took_office_at))
         }
         _ => None,
     };
-    let shown = execution::Shown {
+    let shown = execution::ExecutionDetails {
         tenant,
-        queue: lease::queue_name_of(resident, found.execution().queue),
+        queue: lease::queue_name_of(memory, found.execution().queue),
         payload,
         lease_ends_at,
-        waiting_for: brief(resident, now, found),
+        waiting_for: brief(memory, now, found),
     };
     execution::execution_out(found, &shown)
 }
 
 /// Returns a warning if a retrying execution could block the occurrences after `next`. After an outage of a service
 /// that the job needs, the schedule would then not run for up to a whole backoff period.
-fn long_retries(spec: &ScheduleSpec, rule: &Compiled, next: Timestamp) -> Option<wire::Warning> {
+fn long_retries(
+    spec: &ScheduleSpec,
+    rule: &CompiledRule,
+    next: Timestamp,
+) -> Option<wire::Warning> {
     if matches!(spec.overlap.policy, Overlap::Allow | Overlap::CancelRunning)
         || rule.after_end().is_some()
     {
@@ -180,14 +185,16 @@ pub struct ScheduleView<'a> {
     queue: String,
     now: Timestamp,
     /// `None`: a calendar or time zone of the rule is missing.
-    pub rule: Option<Compiled>,
+    pub rule: Option<CompiledRule>,
 }
 
 impl ScheduleView<'_> {
     /// The past scheduled times that will never run, but have no skip record yet.
     #[must_use]
     pub fn lapsed(&self, status: &ScheduleStatus, now: Timestamp) -> Vec<SkipRecord> {
-        let lapsed = |rule| punctual_calendar::planner::lapsed(self.row, status, rule, now.shown());
+        let lapsed = |rule| {
+            punctual_calendar::planner::unrecorded_skips(self.row, status, rule, now.shown())
+        };
         self.rule.as_ref().map(lapsed).unwrap_or_default()
     }
 
@@ -206,7 +213,7 @@ impl ScheduleView<'_> {
         warnings.extend(
             planned.and_then(|(rule, next)| long_retries(&row.spec, rule, next.nominal_at)),
         );
-        let shown = schedule::Shown {
+        let shown = schedule::ScheduleResponseContext {
             tenant: self.tenant,
             queue: self.queue.clone(),
             basic: is_basic,
@@ -225,11 +232,11 @@ impl ScheduleView<'_> {
 /// `internal`, because a stored rule should always compile.
 pub fn compiled(
     api: &Api,
-    resident: &Resident,
+    memory: &MemoryState,
     tenant: &TenantId,
     rows: (&Schedule, &ScheduleStatus),
-) -> Result<Compiled, Error> {
-    compile_with(api, &resident.almanac, tenant, rows)
+) -> Result<CompiledRule, Error> {
+    compile_with(api, &memory.calendar_data, tenant, rows)
 }
 
 /// Compiles a stored rule. The caller must not hold the state lock.
@@ -241,19 +248,19 @@ pub fn compile(
     call: &Call,
     tenant: &TenantId,
     rows: (&Schedule, &ScheduleStatus),
-) -> Result<Compiled, Error> {
-    let almanac = Arc::clone(&api.state(call).almanac);
-    compile_with(api, &almanac, tenant, rows)
+) -> Result<CompiledRule, Error> {
+    let calendars = Arc::clone(&api.state(call).calendar_data);
+    compile_with(api, &calendars, tenant, rows)
 }
 
 fn compile_with(
     api: &Api,
-    almanac: &Almanac,
+    calendars: &CalendarData,
     tenant: &TenantId,
     (row, status): (&Schedule, &ScheduleStatus),
-) -> Result<Compiled, Error> {
+) -> Result<CompiledRule, Error> {
     api.compiler
-        .stored(almanac, tenant, row, status.basis)
+        .stored(calendars, tenant, row, status.basis)
         .map_err(|why| {
             let name = identity(tenant, &row.id);
             let detail = format!("the stored rule of {name} does not compile: {why}");
@@ -267,18 +274,19 @@ pub fn view_schedule<'a>(
     api: &Api,
     call: &Call,
     tenant: &'a TenantId,
-    (row, status): (&'a Schedule, &ScheduleStatus),
+    row: &'a Schedule,
+    status: &ScheduleStatus,
 ) -> ScheduleView<'a> {
     let state = api.state(call);
     let (queue, now) = (lease::queue_name_of(&state, row.queue), state.applied.now);
-    let almanac = Arc::clone(&state.almanac);
+    let calendars = Arc::clone(&state.calendar_data);
     drop(state);
     ScheduleView {
         tenant,
         row,
         queue,
         now,
-        rule: compile_with(api, &almanac, tenant, (row, status)).ok(),
+        rule: compile_with(api, &calendars, tenant, (row, status)).ok(),
     }
 }
 
@@ -310,7 +318,7 @@ pub fn read_schedule_of(
     let now = api.leader.now();
     let reader = api.state(call);
     let (current, mut status) = schedule_rows(&reader, tenant, id)?;
-    if !call.rights.reaches_work_in(&reader, current.queue) {
+    if !call.rights.allows_work_in(&reader, current.queue) {
         return Err(Refusal::ScheduleNotFound.into());
     }
     let former = match written {
@@ -321,29 +329,29 @@ pub fn read_schedule_of(
     };
     let open = open_counts(&reader, current.tenant, &status)?;
     drop(reader);
-    let mut view = view_schedule(api, call, tenant, (&current, &status));
+    let mut view = view_schedule(api, call, tenant, &current, &status);
     for record in view.lapsed(&status, now) {
         let total = status.skipped.entry(record.reason).or_default();
         *total = total.saturating_add(record.count);
     }
     if let Some(former) = &former {
-        view = view_schedule(api, call, tenant, (former, &status));
+        view = view_schedule(api, call, tenant, former, &status);
     }
     let row = view.row;
     let revision = written.map_or(row.revision, |(_, revision)| revision);
     let mut shown = view.show(&status, open, !call.rights.sees_payloads());
-    shown.revision = call.told(revision);
+    shown.revision = call.shown_revision(revision);
     if let Some(told) = &mut shown.status {
         let warnings = delivery_warnings(api, tenant.as_str(), &row.spec.template);
         told.warnings.extend(warnings);
         let times = |parent: &ScheduleId| chains::times_of(api, &call.rights, tenant, parent);
         told.warnings
-            .extend(chains::never_meets(&row.spec.rule, now.shown(), times));
+            .extend(chains::mismatch_warning(&row.spec.rule, now.shown(), times));
     }
     shown.incarnation = call
-        .told(Revision::new(row.incarnation, 0))
+        .shown_revision(Revision::new(row.incarnation, 0))
         .and(shown.incarnation);
-    let planned = view.rule.as_ref().filter(|_| call.rehearsal.is_some());
+    let planned = view.rule.as_ref().filter(|_| call.dry_run.is_some());
     if let Some((told, rule)) = shown.status.as_mut().zip(planned) {
         told.upcoming = upcoming(status.next, rule, UPCOMING);
     }
@@ -359,33 +367,30 @@ pub fn read_execution(
     call: &Call,
     tenant: &TenantId,
     id: &ExecutionId,
-    image: Image,
+    image: ExecutionDetail,
 ) -> Result<(v1::Execution, Revision), Error> {
     let now = api.leader.now();
     let reader = api.state(call);
     let mut found = execution_rows(&reader, tenant, id)?;
-    if !call
-        .rights
-        .reaches_work_in(&reader, found.execution().queue)
-    {
+    if !call.rights.allows_work_in(&reader, found.execution().queue) {
         return Err(Refusal::ExecutionNotFound.into());
     }
     let mut payload = None;
     match image {
-        Image::Full => payload = Some(reader.payload(found.execution())?),
-        Image::Basic => {}
-        Image::CreatedAt(index) => found = execution::as_created(found, index),
+        ExecutionDetail::Full => payload = Some(reader.payload(found.execution())?),
+        ExecutionDetail::Basic => {}
+        ExecutionDetail::CreatedAt(index) => found = execution::as_created(found, index),
     }
     let now = now.max(reader.now());
-    let mut shown = show_execution((&reader, now), tenant, &found, payload);
-    shown.execution_id = call.told_id(id).unwrap_or_default();
-    let shown = call.rights.shown_execution(shown);
+    let mut shown = show_execution(&reader, now, tenant, &found, payload);
+    shown.execution_id = call.shown_id(id).unwrap_or_default();
+    let shown = call.rights.redact_execution(shown);
     Ok((shown, found.execution().revision))
 }
 
 /// Selects how a response shows an execution.
 #[derive(Clone, Copy, Debug)]
-pub enum Image {
+pub enum ExecutionDetail {
     /// The current state, with the payload.
     Full,
     /// The current state, without the payload.

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use punctual_base::ids::Revision;
 use punctual_model::command::outcome::Written;
-use punctual_validate::problem::{Code, Error, unwritable};
+use punctual_validate::problem::{Code, Error, serialisation_error};
 
 /// The media type of almost every response.
 pub const JSON: &str = "application/json";
@@ -27,18 +27,18 @@ pub struct Reply {
     pub headers: Vec<(Cow<'static, str>, String)>,
     pub body: Bytes,
     /// The streamed rest of the body, for responses that do not fit in memory. It cannot be forwarded between nodes.
-    pub pieces: Option<Pieces>,
+    pub stream: Option<StreamedBody>,
 }
 
 /// A response body that is produced while it is sent. Clones share one stream, which can be taken only once.
 #[derive(Clone, Debug)]
-pub struct Pieces {
+pub struct StreamedBody {
     /// The total length in bytes, if known. After an error fewer bytes are sent, so the client detects the failure.
     pub total: Option<u64>,
     source: Arc<Mutex<Option<mpsc::Receiver<io::Result<Bytes>>>>>,
 }
 
-impl Pieces {
+impl StreamedBody {
     #[must_use]
     pub fn new(total: Option<u64>, source: mpsc::Receiver<io::Result<Bytes>>) -> Self {
         Self {
@@ -54,13 +54,13 @@ impl Pieces {
     }
 }
 
-impl PartialEq for Pieces {
+impl PartialEq for StreamedBody {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.source, &other.source)
     }
 }
 
-impl Eq for Pieces {}
+impl Eq for StreamedBody {}
 
 impl Reply {
     /// A response with `value` as its JSON body.
@@ -70,7 +70,7 @@ impl Reply {
     pub fn json<T: Serialize>(status: u16, value: &T) -> Result<Self, Error> {
         // Enough for one execution or lease, the most common responses.
         let mut body = Vec::with_capacity(1_024);
-        serde_json::to_writer(&mut body, value).map_err(|error| unwritable(&error))?;
+        serde_json::to_writer(&mut body, value).map_err(|error| serialisation_error(&error))?;
         Ok(Self::raw(status, JSON, body))
     }
 
@@ -81,16 +81,16 @@ impl Reply {
             content_type: content_type.into(),
             headers: Vec::new(),
             body: body.into(),
-            pieces: None,
+            stream: None,
         }
     }
 
     /// A response with a streamed body.
     #[must_use]
-    pub fn pieces(content_type: &'static str, pieces: Pieces) -> Self {
+    pub fn stream(content_type: &'static str, pieces: StreamedBody) -> Self {
         let total = pieces.total;
         let reply = Self {
-            pieces: Some(pieces),
+            stream: Some(pieces),
             ..Self::raw(200, content_type, Bytes::new())
         };
         match total {
@@ -133,7 +133,7 @@ impl Reply {
 
     /// Adds the field `warnings` to the body, if there are any. The body must be a non-empty JSON object.
     #[must_use]
-    pub fn warning_of(mut self, warnings: &[punctual_wire::Warning]) -> Self {
+    pub fn with_warnings(mut self, warnings: &[punctual_wire::Warning]) -> Self {
         if !warnings.is_empty()
             && let Some(open) = self.body.strip_suffix(b"}")
             && let Ok(list) = serde_json::to_vec(warnings)
@@ -158,7 +158,7 @@ impl Reply {
     /// Adds the `X-Outcome` header.
     #[must_use]
     pub fn outcome(self, written: Written) -> Self {
-        self.with("x-outcome", written_word(written))
+        self.with("x-outcome", outcome_name(written))
     }
 
     /// Adds the `Idempotency-Replayed` header if `replayed` is true.
@@ -182,7 +182,7 @@ impl Reply {
 
 /// The value of the `X-Outcome` header.
 #[must_use]
-pub const fn written_word(written: Written) -> &'static str {
+pub const fn outcome_name(written: Written) -> &'static str {
     match written {
         Written::Created => "created",
         Written::Updated => "updated",

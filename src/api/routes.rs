@@ -12,12 +12,12 @@ use utoipa::{PartialSchema, ToSchema};
 
 use crate::Api;
 use crate::access::Right;
-use crate::call::{Call, wait};
 use crate::reply::Reply;
+use crate::request::{Call, wait};
 use punctual_base::time::Millis;
 use punctual_validate::problem::{Code, Error};
 
-pub use matching::{Matched, Routes};
+pub use matching::{RouteMatch, Routes};
 
 /// A function that handles the requests to one endpoint.
 pub type Handler = fn(Arc<Api>, Call) -> BoxFuture<'static, Result<Reply, Error>>;
@@ -36,7 +36,7 @@ pub use handler;
 
 /// Which node can handle a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum ServedBy {
     /// Any node, from its own local information.
     Local,
     /// Any node, from the replicated state. The read is linearizable by default.
@@ -48,19 +48,19 @@ pub enum Access {
 /// Whether a request may long-poll. A long poll counts against the limit for waiting requests, and has a longer timeout
 /// when forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum LongPoll {
     /// The response is sent at once.
     Never,
     /// The request waits for a result if it has `wait_ms`. The leader then handles it, because it sees the result
     /// first.
-    Asked,
+    IfAsked,
     /// The request may always wait, for example for jobs or for a new member to catch up.
     Always,
 }
 
 /// A query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Param {
+pub struct QueryParam {
     pub name: &'static str,
     /// The parameter's type: `string`, `integer`, `boolean` or `instant`.
     pub kind: &'static str,
@@ -68,12 +68,12 @@ pub struct Param {
     pub about: &'static str,
 }
 
-const fn param(name: &'static str, kind: &'static str, about: &'static str) -> Param {
-    Param { name, kind, about }
+const fn param(name: &'static str, kind: &'static str, about: &'static str) -> QueryParam {
+    QueryParam { name, kind, about }
 }
 
 /// Parameters of every read of the replicated state.
-pub const READ_PARAMS: &[Param] = &[
+pub const READ_PARAMS: &[QueryParam] = &[
     param(
         "consistency",
         "string",
@@ -87,17 +87,17 @@ pub const READ_PARAMS: &[Param] = &[
 ];
 
 /// Added automatically to every route that can change something.
-const DRY_RUN: Param = param(
+const DRY_RUN: QueryParam = param(
     "dry_run",
     "boolean",
     "Validates the request and returns what would happen, without changing anything. `?dry_run` alone means `true`.",
 );
 
 /// Parameters of every write to the log.
-pub const WRITE_PARAMS: &[Param] = &[param("reason", "string", "A reason for the audit log.")];
+pub const WRITE_PARAMS: &[QueryParam] = &[param("reason", "string", "A reason for the audit log.")];
 
 /// Parameters of every list.
-pub const LIST_PARAMS: &[Param] = &[
+pub const LIST_PARAMS: &[QueryParam] = &[
     param("page_size", "integer", "Maximum number of items in a page."),
     param(
         "cursor",
@@ -108,7 +108,7 @@ pub const LIST_PARAMS: &[Param] = &[
 
 /// The JSON schema of a request or response body.
 #[derive(Clone)]
-pub struct SchemaUse {
+pub struct BodySchema {
     /// The schema's name in the OpenAPI document.
     pub name: String,
     /// Whether the body is a page of items with this schema.
@@ -136,22 +136,22 @@ pub struct Route {
     /// The OpenAPI tag that groups related endpoints.
     pub tag: &'static str,
     pub summary: &'static str,
-    pub access: Access,
+    pub access: ServedBy,
     /// The right that the caller needs. `None` means [`Right::Administer`].
     pub needs: Option<Right>,
     /// Whether the handler limits itself to the tenants and queues that the caller can access.
-    pub narrows: bool,
+    pub scoped: bool,
     /// Whether the route accepts a token that is limited to granted collections.
     pub takes_grants: bool,
     /// Runs before the handler, to check that the caller may access the objects in the path.
     pub guard: Option<Guard>,
-    pub waits: Waits,
+    pub waits: LongPoll,
     /// Whether the route has reserved capacity when the node is at its limit of concurrent requests.
     pub is_vital: bool,
     /// Whether the response is a page of a list.
     pub lists: bool,
     /// Query parameters.
-    pub params: Vec<Param>,
+    pub params: Vec<QueryParam>,
     /// Whether a stale read is served before a restarted node has caught up. Used by routes that describe the node
     /// itself.
     pub any_time: bool,
@@ -164,9 +164,9 @@ pub struct Route {
     /// Whether the route supports `If-Match` and `If-None-Match`.
     pub conditional: bool,
     /// The schema of the request body, and whether the body is required.
-    pub body: Option<(SchemaUse, bool)>,
+    pub body: Option<(BodySchema, bool)>,
     /// The successful responses: status, description and body schema.
-    pub answers: Vec<(u16, &'static str, Option<SchemaUse>)>,
+    pub responses: Vec<(u16, &'static str, Option<BodySchema>)>,
     /// Media type of the successful responses.
     pub media: &'static str,
     /// Error codes specific to this route, in addition to the general ones.
@@ -191,12 +191,12 @@ impl Route {
             number: 0,
             tag: "system",
             summary: "",
-            access: Access::Local,
+            access: ServedBy::Local,
             needs: None,
-            narrows: false,
+            scoped: false,
             takes_grants: false,
             guard: None,
-            waits: Waits::Never,
+            waits: LongPoll::Never,
             is_vital: false,
             lists: false,
             params: Vec::from_iter(may_change.then_some(DRY_RUN)),
@@ -206,7 +206,7 @@ impl Route {
             repeated_by: None,
             conditional: false,
             body: None,
-            answers: Vec::new(),
+            responses: Vec::new(),
             media: crate::reply::JSON,
             problems: &[],
             handler,
@@ -215,7 +215,7 @@ impl Route {
 
     /// Sets the OpenAPI tag and summary.
     #[must_use]
-    pub fn says(mut self, tag: &'static str, summary: &'static str) -> Self {
+    pub fn summary(mut self, tag: &'static str, summary: &'static str) -> Self {
         self.tag = tag;
         self.summary = summary;
         self
@@ -224,7 +224,7 @@ impl Route {
     /// Marks the route as a read of the replicated state.
     #[must_use]
     pub fn reads(mut self) -> Self {
-        self.access = Access::Read;
+        self.access = ServedBy::Read;
         self.needs = self.needs.or(Some(Right::Read));
         self.params.retain(|param| *param != DRY_RUN);
         self.params.extend_from_slice(READ_PARAMS);
@@ -240,8 +240,8 @@ impl Route {
 
     /// Declares that the handler limits itself to the tenants and queues that the caller can access.
     #[must_use]
-    pub fn narrows(mut self) -> Self {
-        self.narrows = true;
+    pub fn scoped(mut self) -> Self {
+        self.scoped = true;
         self
     }
 
@@ -253,27 +253,27 @@ impl Route {
 
     /// Whether the route applies to all tenants and queues.
     #[must_use]
-    pub fn is_about_all(&self) -> bool {
-        !self.narrows && !self.path_names().any(|name| name == "tenant")
+    pub fn is_cluster_wide(&self) -> bool {
+        !self.scoped && !self.path_names().any(|name| name == "tenant")
     }
 
     /// Whether the route applies to all queues of a tenant, as operator actions on a tenant do.
     #[must_use]
-    pub fn is_about_all_queues(&self) -> bool {
+    pub fn is_tenant_wide(&self) -> bool {
         self.right() == Right::Operate && self.path_names().any(|name| name == "tenant")
     }
 
     /// Marks the route as a read of data that only the leader has.
     #[must_use]
     pub fn asks_leader(mut self) -> Self {
-        self.access = Access::Leader;
+        self.access = ServedBy::Leader;
         self
     }
 
     /// Marks the route as a write, which the leader handles.
     #[must_use]
     pub fn writes(mut self) -> Self {
-        self.access = Access::Leader;
+        self.access = ServedBy::Leader;
         self.params.extend_from_slice(WRITE_PARAMS);
         self.keyed = true;
         self
@@ -296,7 +296,7 @@ impl Route {
     /// Waits for a result when `wait_ms` asks for it.
     #[must_use]
     pub fn waits_if_asked(mut self) -> Self {
-        self.waits = Waits::Asked;
+        self.waits = LongPoll::IfAsked;
         self.param(
             "wait_ms",
             "integer",
@@ -307,7 +307,7 @@ impl Route {
     /// Marks every request to this route as a long poll.
     #[must_use]
     pub fn waits(mut self) -> Self {
-        self.waits = Waits::Always;
+        self.waits = LongPoll::Always;
         self
     }
 
@@ -324,9 +324,9 @@ impl Route {
     /// `invalid_parameter`.
     pub fn may_wait(&self, query: &[(String, String)]) -> Result<bool, Error> {
         match self.waits {
-            Waits::Never => Ok(false),
-            Waits::Asked => Ok(wait(query)? > Millis::ZERO),
-            Waits::Always => Ok(true),
+            LongPoll::Never => Ok(false),
+            LongPoll::IfAsked => Ok(wait(query)? > Millis::ZERO),
+            LongPoll::Always => Ok(true),
         }
     }
 
@@ -361,44 +361,45 @@ impl Route {
 
     /// Declares a required request body.
     #[must_use]
-    pub fn takes<T: ToSchema>(mut self) -> Self {
+    pub fn request<T: ToSchema>(mut self) -> Self {
         self.body = Some((schema_use::<T>(false), true));
         self
     }
 
     /// Declares an optional request body.
     #[must_use]
-    pub fn may_take<T: ToSchema>(mut self) -> Self {
+    pub fn optional_request<T: ToSchema>(mut self) -> Self {
         self.body = Some((schema_use::<T>(false), false));
         self
     }
 
     /// Declares a successful response with a JSON body.
     #[must_use]
-    pub fn gives<T: ToSchema>(mut self, status: u16, about: &'static str) -> Self {
-        self.answers
+    pub fn response<T: ToSchema>(mut self, status: u16, about: &'static str) -> Self {
+        self.responses
             .push((status, about, Some(schema_use::<T>(false))));
         self
     }
 
     /// Declares a successful response that is a page of `T`.
     #[must_use]
-    pub fn gives_page<T: ToSchema>(mut self, about: &'static str) -> Self {
-        self.answers.push((200, about, Some(schema_use::<T>(true))));
+    pub fn page_response<T: ToSchema>(mut self, about: &'static str) -> Self {
+        self.responses
+            .push((200, about, Some(schema_use::<T>(true))));
         self
     }
 
     /// Declares a successful response without a schema.
     #[must_use]
-    pub fn gives_bare(mut self, status: u16, about: &'static str, media: &'static str) -> Self {
-        self.answers.push((status, about, None));
+    pub fn raw_response(mut self, status: u16, about: &'static str, media: &'static str) -> Self {
+        self.responses.push((status, about, None));
         self.media = media;
         self
     }
 
     /// Declares the error codes specific to this route.
     #[must_use]
-    pub fn refuses(mut self, problems: &'static [Code]) -> Self {
+    pub fn errors(mut self, problems: &'static [Code]) -> Self {
         self.problems = problems;
         self
     }
@@ -412,8 +413,8 @@ impl Route {
     }
 }
 
-fn schema_use<T: ToSchema>(page: bool) -> SchemaUse {
-    SchemaUse {
+fn schema_use<T: ToSchema>(page: bool) -> BodySchema {
+    BodySchema {
         name: T::name().into_owned(),
         page,
         collect: collect::<T>,

@@ -10,8 +10,8 @@ use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_model::cluster::ClusterState;
 use punctual_rocks::{RocksMemory, read_image};
-use punctual_state::backup::manifest::{FOLDER, Listed, Manifest, NAME};
-use punctual_state::verify::{Report, verify};
+use punctual_state::backup::manifest::{BackupFile, FOLDER, Manifest, NAME};
+use punctual_state::verify::{VerifyReport, verify};
 
 /// Bytes that are read at a time.
 const PIECE: usize = 1 << 20;
@@ -47,7 +47,7 @@ pub fn manifest(path: &Path) -> Result<Manifest, Fault> {
 ///
 /// # Errors
 /// As [`manifest`], and for any damaged file. Inconsistencies in undamaged data are listed in the report instead.
-pub fn check(path: &Path) -> Result<Report, Fault> {
+pub fn check(path: &Path) -> Result<VerifyReport, Fault> {
     let manifest = manifest(path)?;
     for listed in &manifest.files {
         read_file(path, listed, |_| Ok(()))?;
@@ -60,7 +60,7 @@ pub fn check(path: &Path) -> Result<Report, Fault> {
 /// Passes a file to `take` in chunks, then checks its length and checksum against the manifest.
 pub(super) fn read_file(
     backup: &Path,
-    listed: &Listed,
+    listed: &BackupFile,
     mut take: impl FnMut(&[u8]) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     let path = backup.join(FOLDER).join(&listed.name);

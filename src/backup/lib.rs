@@ -17,16 +17,16 @@
     )
 )]
 
+mod backup_directory;
 mod check;
-mod incoming;
+mod receive;
 mod restore;
 mod scheduled;
-mod shelf;
 #[cfg(test)]
 mod tests;
 
+pub use backup_directory::{Found, list};
 pub use check::{check, manifest};
-pub use incoming::Incoming;
+pub use receive::Incoming;
 pub use restore::{RestoreError, Restored, restore};
 pub use scheduled::on_schedule;
-pub use shelf::{Found, list};

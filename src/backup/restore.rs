@@ -16,9 +16,9 @@ use punctual_raft::sole_member;
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksMemory, RocksStore};
 use punctual_state::backup::manifest::Manifest;
-use punctual_state::backup::renew::{New, Renewed, renew};
+use punctual_state::backup::restore::{NewCluster, RestorePlan, plan_restore};
 use punctual_state::verify::verify;
-use punctual_store::log::identity::{ClaimError, Identity};
+use punctual_store::log::identity::{DirectoryClaimError, NodeIdentity};
 use punctual_store::{StateStore, View};
 
 /// The reason why a restore failed. The message says what to do.
@@ -29,7 +29,7 @@ pub enum RestoreError {
     DataDir(#[from] DataDirError),
     /// The node's identity cannot be written to the directory.
     #[error(transparent)]
-    Claim(#[from] ClaimError),
+    Claim(#[from] DirectoryClaimError),
     /// The backup is unreadable, or a disk operation failed.
     #[error(transparent)]
     Fault(#[from] Fault),
@@ -57,7 +57,7 @@ pub struct Restored {
     /// The manifest of the restored backup.
     pub manifest: Manifest,
     /// The changes that turned the restored state into a new cluster.
-    pub renewed: Renewed,
+    pub renewed: RestorePlan,
 }
 
 /// Restores the backup in `path` into the configured data directory. `wall` is the current time, and `draw` is a random
@@ -89,18 +89,18 @@ pub fn restore(
         return Err(RestoreError::Unsound(report.problem_count));
     }
     store.install(staging)?;
-    let new = New {
+    let new = NewCluster {
         cluster_id: draw.max(1),
         node: config.node_id,
         members: sole_member(config.node_id, own_address(config))?,
         wall,
     };
-    let renewed = renew(&store as &dyn View, &new)?;
+    let renewed = plan_restore(&store as &dyn View, &new)?;
     store.write(renewed.writes.clone())?;
     store.flush()?;
     drop(store);
     RocksLog::begin_after(data.path(), renewed.position)?;
-    let identity = Identity {
+    let identity = NodeIdentity {
         cluster: config.cluster_name.clone(),
         node: config.node_id,
     };

@@ -3,7 +3,7 @@
 //! The last result is replicated, so a new leader neither repeats nor skips a backup. Old backups are deleted only
 //! after a new one has been verified and uploaded.
 
-mod programs;
+mod child_processes;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 
 use crate::Incoming;
-use crate::shelf::{prune, remove};
+use crate::backup_directory::{prune, remove};
 use punctual_api::Api;
 use punctual_api::access::Credential;
-use punctual_api::call::Request;
-use punctual_api::dispatch::Origin;
+use punctual_api::dispatch::RequestOrigin;
+use punctual_api::request::Request;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::rt::blocking;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::Compiled;
+use punctual_calendar::CompiledRule;
 use punctual_config::{BackupConfig, ServeConfig};
 use punctual_model::cluster::{BackupAttempt, ClusterState};
 use punctual_model::command::Envelope;
@@ -43,7 +43,7 @@ pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()
         return Box::pin(std::future::ready(()));
     };
     api.expect_backups();
-    let runner = Runner {
+    let runner = BackupScheduler {
         api,
         config,
         directory,
@@ -53,7 +53,7 @@ pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()
 }
 
 /// Whether a backup is due at log time `now`. The first one is due at once, so that a wrong setting shows immediately.
-pub(crate) fn is_due(rule: &Compiled, cluster: &ClusterState, now: Timestamp) -> bool {
+pub(crate) fn is_due(rule: &CompiledRule, cluster: &ClusterState, now: Timestamp) -> bool {
     let Some(latest) = cluster
         .failed_backup
         .as_ref()
@@ -66,7 +66,7 @@ pub(crate) fn is_due(rule: &Compiled, cluster: &ClusterState, now: Timestamp) ->
         || (latest.error.is_some() && now.since(latest.started_at) >= RETRY)
 }
 
-struct Runner {
+struct BackupScheduler {
     api: Arc<Api>,
     config: BackupConfig,
     directory: PathBuf,
@@ -74,13 +74,13 @@ struct Runner {
     not_uploaded: Option<PathBuf>,
 }
 
-impl Runner {
-    async fn run(mut self, rule: Compiled) {
+impl BackupScheduler {
+    async fn run(mut self, rule: CompiledRule) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let started_at = self.api.leader.now();
-            let is_wanted = self.api.leader.in_office() && {
-                let state = self.api.replica.resident();
+            let is_wanted = self.api.leader.is_leading() && {
+                let state = self.api.replica.memory();
                 state.cluster.has(feature::SCHEDULED_BACKUPS)
                     && is_due(&rule, &state.cluster, started_at)
             };
@@ -118,15 +118,15 @@ impl Runner {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        let unverified = Unverified(Some(path.clone()));
-        programs::verify(&path).await?;
+        let unverified = UnverifiedBackupGuard(Some(path.clone()));
+        child_processes::verify(&path).await?;
         unverified.keep();
         if let Some(earlier) = self.not_uploaded.replace(path.clone()) {
             let _may_be_gone = self.on_disk(move || remove(&earlier)).await;
         }
         if let Some((program, arguments)) = self.config.command.split_first() {
             let arguments = arguments.iter().map(|word| word.replace("{name}", &name));
-            programs::upload(self.api.runtime.as_ref(), program, arguments, path).await?;
+            child_processes::upload(self.api.runtime.as_ref(), program, arguments, path).await?;
         }
         self.not_uploaded = None;
         let (directory, keep) = (self.directory.clone(), self.config.keep);
@@ -148,9 +148,9 @@ impl Runner {
             credential: Credential::Vouched,
             ..Request::default()
         };
-        let reply = self.api.answer(request, Origin::Node).await;
+        let reply = self.api.respond(request, RequestOrigin::Node).await;
         let Some((total, mut pieces)) = reply
-            .pieces
+            .stream
             .as_ref()
             .and_then(|it| Some((it.total, it.take()?)))
         else {
@@ -182,15 +182,15 @@ impl Runner {
 }
 
 /// Deletes a backup that fails verification or runs out of time, so that it never counts towards `backup.keep`.
-struct Unverified(Option<PathBuf>);
+struct UnverifiedBackupGuard(Option<PathBuf>);
 
-impl Unverified {
+impl UnverifiedBackupGuard {
     fn keep(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Unverified {
+impl Drop for UnverifiedBackupGuard {
     fn drop(&mut self) {
         if let Some(Err(fault)) = self.0.as_deref().map(remove) {
             tracing::warn!(%fault, "failed to delete an unfinished or unverified backup");

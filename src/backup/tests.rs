@@ -11,15 +11,15 @@ use punctual_base::ids::TenantId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_config::ServeConfig;
 use punctual_model::command::admin::{AdminCommand, PutTenant, TakeOffice};
-use punctual_model::command::{Actor, Batch, Command, Envelope, Expect, codec};
+use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect, codec};
 use punctual_model::tenant::TenantSpec;
 use punctual_node::{DataDir, DataDirError};
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksMemory, RocksStore};
-use punctual_state::backup::archive::Packing;
+use punctual_state::backup::archive::ArchiveWriter;
 use punctual_state::backup::manifest::{FOLDER, Manifest, NAME};
-use punctual_state::machine::Machine;
 use punctual_state::replica::Replica;
+use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_store::log::{LogBody, LogRecord, LogStore, Position};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
@@ -50,7 +50,7 @@ fn archive(taken_at: Timestamp) -> Vec<u8> {
         idempotency: None,
         command: Command::Admin(command),
     };
-    let batch = Batch {
+    let batch = CommandBatch {
         proposed_at: NOW,
         term: 3,
         commands: commands.into_iter().map(envelope).collect(),
@@ -73,9 +73,9 @@ fn archive(taken_at: Timestamp) -> Vec<u8> {
         ..Manifest::default()
     };
     let checkpoint = replica.store().checkpoint().expect("a checkpoint");
-    let mut packing = Packing::new(checkpoint, about);
+    let mut packing = ArchiveWriter::new(checkpoint, about);
     let mut archive = Vec::new();
-    while let Some(piece) = packing.piece().expect("a piece") {
+    while let Some(piece) = packing.next_chunk().expect("a piece") {
         archive.extend(piece);
     }
     archive
@@ -100,7 +100,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_backup_appears_when_it_is_whole_and_two_of_one_moment_stand_side_by_side() {
+fn backups_appear_when_complete_and_concurrent_ones_get_distinct_names() {
     let dir = tempfile::tempdir().expect("a directory");
     let shelf = dir.path().join("backups");
     let archive = archive(NOW);
@@ -131,7 +131,7 @@ fn a_backup_appears_when_it_is_whole_and_two_of_one_moment_stand_side_by_side() 
 }
 
 #[test]
-fn what_is_cut_or_changed_on_the_way_leaves_nothing() {
+fn a_truncated_or_corrupted_archive_leaves_no_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let good = archive(NOW);
     for part in 0..20 {
@@ -193,7 +193,7 @@ fn a_restored_directory_holds_the_state_and_a_log_that_goes_on_after_it() {
         let held = DataDir::lock(&data).expect("a node may start");
         let store = RocksStore::open(held.path(), &memory()).expect("a store");
         let replica = Replica::open(Arc::new(store)).expect("a replica");
-        let state = replica.resident();
+        let state = replica.memory();
         assert!(state.tenant_numbers.contains_key("acme"));
         assert_eq!(state.applied.now, NOW, "time goes on from where it was");
         assert_eq!(state.applied.position, Some(made.renewed.position));
@@ -207,7 +207,7 @@ fn a_restored_directory_holds_the_state_and_a_log_that_goes_on_after_it() {
 }
 
 #[test]
-fn a_damaged_backup_or_a_clock_behind_it_makes_no_node() {
+fn restore_fails_for_a_damaged_backup_or_an_earlier_clock() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = put(dir.path(), &archive(NOW)).expect("a backup");
     let early = restore(

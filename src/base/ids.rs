@@ -130,7 +130,7 @@ name_type!(
 name_type!(
     /// A worker's name, unique per process start.
     WorkerId,
-    check_token
+    check_worker_id
 );
 
 impl TenantId {
@@ -204,7 +204,7 @@ fn check_kind(text: &str) -> Result<(), InvalidName> {
     })
 }
 
-fn check_token(text: &str) -> Result<(), InvalidName> {
+fn check_worker_id(text: &str) -> Result<(), InvalidName> {
     if text.is_empty() {
         return Err(InvalidName("must not be empty".into()));
     }
@@ -357,7 +357,7 @@ const SLOT_BITS: u32 = 20;
 /// Bits of the tenant's number.
 const TENANT_BITS: u32 = 32;
 /// Length of a generated id: 105 bits, at five bits per character.
-const MINTED_LEN: usize = ((INDEX_BITS + SLOT_BITS + TENANT_BITS) / 5) as usize;
+const GENERATED_ID_LEN: usize = ((INDEX_BITS + SLOT_BITS + TENANT_BITS) / 5) as usize;
 
 impl ExecutionId {
     /// Generates the id of the `slot`-th execution that the entry at `index` (including the index base) creates for
@@ -370,8 +370,8 @@ impl ExecutionId {
         let mut bits = u128::from(index & ((1 << INDEX_BITS) - 1));
         bits = (bits << SLOT_BITS) | u128::from(slot & ((1 << SLOT_BITS) - 1));
         bits = (bits << TENANT_BITS) | u128::from(tenant.0);
-        let mut text = String::with_capacity(MINTED_LEN);
-        for place in (0..MINTED_LEN).rev() {
+        let mut text = String::with_capacity(GENERATED_ID_LEN);
+        for place in (0..GENERATED_ID_LEN).rev() {
             let digit = (bits >> (place * 5)) as usize & 31;
             text.push(char::from(DIGITS.get(digit).copied().unwrap_or(b'0')));
         }
@@ -382,7 +382,7 @@ impl ExecutionId {
     /// can look generated, so callers must confirm the result by looking the execution up in that tenant.
     #[must_use]
     pub fn minted_tenant(&self) -> Option<TenantNo> {
-        if self.0.len() != MINTED_LEN {
+        if self.0.len() != GENERATED_ID_LEN {
             return None;
         }
         let mut bits: u128 = 0;
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn minted_ids_sort_by_log_position_and_name_their_tenant() {
+    fn generated_ids_sort_by_log_position_and_encode_their_tenant() {
         let a = ExecutionId::mint(7, 9, TenantNo(3));
         let b = ExecutionId::mint(7, 10, TenantNo(1));
         let c = ExecutionId::mint(8, 0, TenantNo(2));

@@ -1,5 +1,5 @@
 //! Defines all of Punctual's limits in one table. Request validation, the OpenAPI document, `GET /v1/limits` and the
-//! state machine read it; clients use it through `wire::limits`.
+//! state machine read it; clients use it through `forwarder::limits`.
 //!
 //! Invariant: every limit that is enforced on requests is a row of [`TABLE`], and its value is repeated nowhere else.
 
@@ -439,12 +439,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_hold_something_and_are_exact_in_every_json_reader() {
+    fn limits_are_nonempty_ranges_of_json_safe_integers() {
         assert!(TABLE.iter().all(|b| b.min <= b.max && b.max < (1 << 53)));
     }
 
     #[test]
-    fn no_bound_is_listed_twice() {
+    fn no_limit_is_listed_twice() {
         let names: std::collections::BTreeSet<_> = TABLE.iter().map(|b| b.name).collect();
         assert_eq!(names.len(), TABLE.len());
     }

@@ -7,7 +7,7 @@
 //! 2. Code uses only deterministic primitives. `tokio::time::{sleep, timeout}` and tokio's mpsc, oneshot, `Notify` and
 //!    `Semaphore` are deterministic on a paused current-thread runtime. Do not use `select!` without `biased;`,
 //!    `std::thread`, or the iteration order of hash maps. `tokio::sync::watch` and `broadcast` wake tasks in an
-//!    unseeded random order, so use `punctual_raft::Changes` or `Notify` instead.
+//!    unseeded random order, so use `punctual_raft::RevisionCounter` or `Notify` instead.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -237,14 +237,14 @@ mod tests {
 
     #[tokio::test]
     async fn aborted_task_drops_what_it_owns_and_counts_as_ended() {
-        struct Flag(Arc<AtomicBool>);
-        impl Drop for Flag {
+        struct DropFlag(Arc<AtomicBool>);
+        impl Drop for DropFlag {
             fn drop(&mut self) {
                 self.0.store(true, Ordering::SeqCst);
             }
         }
         let dropped = Arc::new(AtomicBool::new(false));
-        let flag = Flag(Arc::clone(&dropped));
+        let flag = DropFlag(Arc::clone(&dropped));
         let task = here().spawn(
             "waits",
             Box::pin(async move {

@@ -356,7 +356,7 @@ mod tests {
     use crate::record::{self, Format};
 
     #[test]
-    fn people_read_a_word_and_records_hold_a_number() {
+    fn enums_are_strings_in_json_and_numbers_in_records() {
         for (index, dialect) in Dialect::ALL.iter().enumerate() {
             let mut bytes = Vec::new();
             record::encode(dialect, &mut bytes).unwrap();

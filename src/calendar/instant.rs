@@ -3,8 +3,8 @@
 //! Invariants: parsing is strict and never panics. A local time that a clock change skips uses the earlier offset, so
 //! it moves later by the gap. A repeated local time means its first occurrence.
 
-use super::civil::{END_LABEL, FIRST_LABEL};
 use super::error::{Code, RuleError};
+use super::local_time::{END_LOCAL_TIME, FIRST_LOCAL_TIME};
 use super::zone_data::ZoneData;
 use punctual_base::time::{Timestamp, instant};
 
@@ -24,7 +24,7 @@ pub fn parse_at(
         (Some(offset), _) => written.label - offset,
         (None, Some(name)) => zones
             .zone(name, "/time_zone")?
-            .read(written.label)
+            .resolve(written.label)
             .instant(),
         (None, None) => {
             let detail = "a local time needs a zone: end it with Z or an offset, or give time_zone";
@@ -40,7 +40,7 @@ pub fn parse_at(
 
 /// Whether an instant lies in the supported years, 1970 to 2199.
 pub(crate) const fn within_horizon(ms: i64) -> bool {
-    ms >= FIRST_LABEL * 1_000 && ms < END_LABEL * 1_000
+    ms >= FIRST_LOCAL_TIME * 1_000 && ms < END_LOCAL_TIME * 1_000
 }
 
 pub(crate) fn outside_horizon(pointer: &str) -> RuleError {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_instant_is_refused() {
+    fn invalid_instants_are_rejected() {
         for text in [
             "",
             "tomorrow",
@@ -139,7 +139,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_instant_reads_back(ms in 0..END_LABEL * 1_000) {
+        fn every_instant_reads_back(ms in 0..END_LOCAL_TIME * 1_000) {
             let t = Timestamp::from_millis(ms);
             prop_assert_eq!(parse_at(&t.to_rfc3339(), None, &ZoneData::bundled()), Ok(t));
         }

@@ -24,24 +24,24 @@
     )
 )]
 
-mod civil;
-mod compiled;
+mod clock_changes;
+mod compiled_rule;
 mod cron;
-mod days;
-mod difference;
 mod error;
-mod fires;
-pub mod foreign;
+mod excluded_days;
 mod instant;
 mod interval;
-mod label_set;
+mod iso_repeat;
+mod local_time;
+mod local_time_set;
 pub mod planner;
 mod preview;
 mod query;
-mod repeat;
 mod roll;
 mod rrule;
+mod rule_diff;
 mod stable_hash;
+pub mod unsupported_syntax;
 mod warnings;
 mod zone;
 mod zone_data;
@@ -49,14 +49,14 @@ mod zone_data;
 #[cfg(test)]
 mod tests;
 
-pub use civil::Wall;
-pub use compiled::{Calendars, Compiled};
-pub use days::CalendarDays;
+pub use clock_changes::FireReason;
+pub use compiled_rule::{CalendarLookup, CompiledRule};
 pub use error::{CODES, RuleError};
-pub use fires::FireReason;
+pub use excluded_days::CalendarDays;
 pub use instant::parse_at;
+pub use local_time::WallTime;
 pub use preview::{COUNT_MAX, Occurrence, Preview, ZoneChange, preview};
-pub use query::{Count, Excluded, Fire, Lost};
+pub use query::{ExcludedOccurrences, FireTime, LostLocalTimes, OccurrenceCount};
 pub use rrule::parse::stored_rrule;
 pub use warnings::{WARNINGS, Warning};
 pub use zone::Zone;

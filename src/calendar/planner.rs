@@ -11,14 +11,14 @@
 //!    dates and times that a clock change skipped.
 
 mod after_end;
-mod records;
+mod clock_correction;
+mod due_occurrences;
 mod replan;
-mod retiming;
-mod span;
+mod skip_records;
 
-use crate::Compiled;
-use crate::planner::records::{quiet, run};
-use crate::planner::span::Span;
+use crate::CompiledRule;
+use crate::planner::due_occurrences::DueOccurrences;
+use crate::planner::skip_records::{calendar_skips, skip_range};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::rule::When;
 use punctual_base::time::{Millis, Timestamp};
@@ -30,9 +30,9 @@ use punctual_model::schedule::{
     Planned, Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
 };
 
-pub use records::local_ends;
+pub use clock_correction::plan_retime;
 pub use replan::plan_change;
-pub use retiming::plan_retime;
+pub use skip_records::local_ends;
 
 /// Maximum number of executions that one decision creates.
 const CREATES_MAX: usize = 60;
@@ -60,7 +60,7 @@ pub enum CatchUp {
 
 /// The planner's result for a schedule's pending occurrences.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct FiringDecision {
     /// The runs and skips, oldest first; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
     /// The new cursor and next occurrence.
@@ -90,7 +90,7 @@ pub fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
 pub fn plan_fire(
     schedule: &Schedule,
     status: &ScheduleStatus,
-    compiled: &Compiled,
+    compiled: &CompiledRule,
     now: Timestamp,
     held: bool,
 ) -> Option<FireOccurrences> {
@@ -102,7 +102,7 @@ pub fn plan_fire(
     let (decision, catching_up) = match compiled.after_end() {
         Some(_) => (after_end::fire(misfire, compiled, oldest, now, held), None),
         None => {
-            let span = Span {
+            let span = DueOccurrences {
                 compiled,
                 cursor: status.cursor,
                 oldest,
@@ -125,7 +125,7 @@ pub fn plan_fire(
 
 /// The old rule's occurrences that are still unhandled when an edit replaces the rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Remains {
+pub struct LeftoverOccurrences {
     /// Scheduled times that will not run, because of an excluded date, a clock change or an ongoing pause.
     pub skipped: Vec<SkipRecord>,
     /// An occurrence whose scheduled time has passed, but which is not yet due because of jitter.
@@ -135,12 +135,16 @@ pub struct Remains {
 /// Finds the unhandled occurrences of the rule `former` when it is replaced at `now`. The leader must already have
 /// fired those that were due.
 #[must_use]
-pub fn remains(status: &ScheduleStatus, former: &Compiled, now: Timestamp) -> Remains {
+pub fn leftovers(
+    status: &ScheduleStatus,
+    former: &CompiledRule,
+    now: Timestamp,
+) -> LeftoverOccurrences {
     if former.after_end().is_some() {
-        return Remains::default();
+        return LeftoverOccurrences::default();
     }
     let end = now.plus(Millis(1));
-    let mut skipped = quiet(former, status.cursor.plus(Millis(1)), end);
+    let mut skipped = calendar_skips(former, status.cursor.plus(Millis(1)), end);
     let mut kept = None;
     match status.state {
         ScheduleState::Active => {
@@ -149,21 +153,22 @@ pub fn remains(status: &ScheduleStatus, former: &Compiled, now: Timestamp) -> Re
         }
         ScheduleState::Paused(_) => {
             let first = former.next(status.cursor);
-            skipped.extend(first.and_then(|f| run(former, f.nominal, end, SkipReason::Paused)));
+            skipped
+                .extend(first.and_then(|f| skip_range(former, f.nominal, end, SkipReason::Paused)));
         }
         ScheduleState::Completed { .. } => {}
     }
     skipped.sort_by_key(|record| record.from);
-    Remains { skipped, kept }
+    LeftoverOccurrences { skipped, kept }
 }
 
 /// The scheduled times up to `now` that were skipped because of an excluded date or a clock change, but are not yet
 /// recorded. They are stored only with the next occurrence, which may be much later.
 #[must_use]
-pub fn lapsed(
+pub fn unrecorded_skips(
     schedule: &Schedule,
     status: &ScheduleStatus,
-    compiled: &Compiled,
+    compiled: &CompiledRule,
     now: Timestamp,
 ) -> Vec<SkipRecord> {
     let max = schedule.spec.rule.max_occurrences;
@@ -171,7 +176,7 @@ pub fn lapsed(
     if is_used_up || compiled.after_end().is_some() {
         return Vec::new();
     }
-    quiet(compiled, status.cursor.plus(Millis(1)), now.plus(Millis(1)))
+    calendar_skips(compiled, status.cursor.plus(Millis(1)), now.plus(Millis(1)))
 }
 
 /// Plans a schedule that is created at `now` (`before` is `None`) or gets a new rule, which starts immediately. See
@@ -180,7 +185,7 @@ pub fn lapsed(
 pub fn plan_put(
     before: Option<&ScheduleStatus>,
     spec: &ScheduleSpec,
-    compiled: &Compiled,
+    compiled: &CompiledRule,
     now: Timestamp,
 ) -> Plan {
     let cursor = before.map_or(Timestamp::MIN, |status| status.cursor);
@@ -215,7 +220,7 @@ pub fn plan_put(
             };
         }
     }
-    follow(compiled, cursor.max(now))
+    plan_after(compiled, cursor.max(now))
 }
 
 /// Plans the resume of a schedule that was paused up to and including `now`. Missed times are skipped as `paused`,
@@ -223,10 +228,10 @@ pub fn plan_put(
 #[must_use]
 pub fn plan_resume(
     status: &ScheduleStatus,
-    compiled: &Compiled,
+    compiled: &CompiledRule,
     now: Timestamp,
     catch_up: CatchUp,
-) -> Decision {
+) -> FiringDecision {
     let max = match catch_up {
         CatchUp::None => 0,
         CatchUp::Latest => 1,
@@ -235,14 +240,14 @@ pub fn plan_resume(
     if compiled.after_end().is_some() {
         return after_end::resume(status, compiled, now, max > 0);
     }
-    let plan = follow(compiled, status.cursor);
+    let plan = plan_after(compiled, status.cursor);
     let Some(oldest) = plan.next.filter(|next| next.due_at <= now) else {
-        return Decision {
+        return FiringDecision {
             steps: Vec::new(),
             plan,
         };
     };
-    let span = Span {
+    let span = DueOccurrences {
         compiled,
         cursor: status.cursor,
         oldest,
@@ -254,8 +259,8 @@ pub fn plan_resume(
 
 /// Plans a schedule whose pending occurrences up to `now` were dropped.
 #[must_use]
-pub fn plan_dropped(status: &ScheduleStatus, compiled: &Compiled, now: Timestamp) -> Plan {
-    let plan = follow(compiled, status.cursor.max(now));
+pub fn plan_dropped(status: &ScheduleStatus, compiled: &CompiledRule, now: Timestamp) -> Plan {
+    let plan = plan_after(compiled, status.cursor.max(now));
     let waits = compiled.after_end().is_some() && !status.open.is_empty();
     Plan {
         next: plan.next.filter(|_| !waits),
@@ -265,14 +270,14 @@ pub fn plan_dropped(status: &ScheduleStatus, compiled: &Compiled, now: Timestamp
 
 /// Plans the first occurrence after `cursor`. For an `after_end` rule, this assumes that no execution is open.
 #[must_use]
-pub fn follow(compiled: &Compiled, cursor: Timestamp) -> Plan {
+pub fn plan_after(compiled: &CompiledRule, cursor: Timestamp) -> Plan {
     let next = compiled
         .next(cursor)
         .map(|fire| planned(compiled, fire.nominal));
     Plan { cursor, next }
 }
 
-fn planned(compiled: &Compiled, nominal_at: Timestamp) -> Planned {
+fn planned(compiled: &CompiledRule, nominal_at: Timestamp) -> Planned {
     Planned {
         nominal_at,
         due_at: compiled.due_at(nominal_at),

@@ -3,11 +3,11 @@
 //!
 //! Invariant: the occurrences are exactly those that a schedule with this rule and identity would have.
 
-use super::civil::Wall;
-use super::compiled::{Compiled, Kind};
-use super::cron::{describe, echo};
+use super::clock_changes::FireReason;
+use super::compiled_rule::{CompiledRule, RuleKind};
+use super::cron::{describe, render};
 use super::error::RuleError;
-use super::fires::FireReason;
+use super::local_time::WallTime;
 use super::warnings::Warning;
 use super::zone::offset_text;
 use super::zone_data::ZoneData;
@@ -75,10 +75,10 @@ pub fn preview(
     after: Timestamp,
     count: usize,
 ) -> Result<Preview, Vec<RuleError>> {
-    Ok(Compiled::new(spec, zones, identity)?.preview(zones.release(), after, count))
+    Ok(CompiledRule::new(spec, zones, identity)?.preview(zones.release(), after, count))
 }
 
-impl Compiled {
+impl CompiledRule {
     /// As [`preview`], for a rule that is compiled already. `release` is the zone data it was
     /// compiled with.
     #[must_use]
@@ -90,7 +90,7 @@ impl Compiled {
         let mut at = after;
         let mut exhausted = false;
         // `after_end` has no times of its own to list.
-        let listable = !matches!(self.kind, Kind::AfterEnd(_) | Kind::After(_));
+        let listable = !matches!(self.kind, RuleKind::AfterEnd(_) | RuleKind::After(_));
         while listable && occurrences.len() < limit {
             let Some(fire) = self.next(at) else {
                 exhausted = true;
@@ -121,7 +121,7 @@ impl Compiled {
     #[must_use]
     pub fn expression(&self) -> Option<String> {
         match &self.kind {
-            Kind::Cron(rule) => rule.expr(self.seed).map(|e| echo::expr(&e)),
+            RuleKind::Cron(rule) => rule.expr(self.seed).map(|e| render::expr(&e)),
             _ => None,
         }
     }
@@ -131,25 +131,25 @@ impl Compiled {
     pub fn describe(&self) -> String {
         let zone = self.zone.name();
         let mut text = match &self.kind {
-            Kind::At(at) => format!("Once, at {}", self.local(Timestamp::from_millis(*at))),
-            Kind::Cron(rule) => {
+            RuleKind::At(at) => format!("Once, at {}", self.local(Timestamp::from_millis(*at))),
+            RuleKind::Cron(rule) => {
                 let expr = rule.expr(self.seed);
                 let text = expr.map(|e| describe::expr(&e, rule.day_match));
                 format!("{} ({zone})", text.unwrap_or_default())
             }
-            Kind::Every(grid) => {
+            RuleKind::Every(grid) => {
                 let every = duration::format(Millis(grid.every.unsigned_abs()));
                 let anchor = Timestamp::from_millis(grid.anchor);
                 let times = grid.times.map_or(String::new(), |n| format!(", {n} times"));
                 format!("Every {every}, counted from {anchor}{times}")
             }
-            Kind::Repeat(repeat) => format!("{} ({zone})", repeat.describe()),
-            Kind::Rrule(rule) => {
-                let (text, start) = (&rule.text, Wall(rule.start));
+            RuleKind::Repeat(repeat) => format!("{} ({zone})", repeat.describe()),
+            RuleKind::Rrule(rule) => {
+                let (text, start) = (&rule.text, WallTime(rule.start));
                 format!("By the recurrence {text}, counted from {start} ({zone})")
             }
-            Kind::After(text) => text.to_string(),
-            Kind::AfterEnd(delay) => {
+            RuleKind::After(text) => text.to_string(),
+            RuleKind::AfterEnd(delay) => {
                 let delay = duration::format(Millis(delay.unsigned_abs()));
                 format!("{delay} after the previous execution ended")
             }
@@ -182,13 +182,13 @@ impl Compiled {
         );
         let spans = self.zone.spans().iter();
         let within = spans.filter(|s| (low..=high).contains(&s.start));
-        let side = |label: i64, offset: i64| format!("{}{}", Wall(label), offset_text(offset));
+        let side = |label: i64, offset: i64| format!("{}{}", WallTime(label), offset_text(offset));
         within
             .take(CHANGES_MAX)
             .map(|s| ZoneChange {
                 at: Timestamp::from_millis(s.start * 1_000),
                 from: side(s.start + s.offset_before, s.offset_before),
-                to: side(s.first_label(), s.offset),
+                to: side(s.local_start(), s.offset),
             })
             .collect()
     }

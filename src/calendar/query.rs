@@ -6,12 +6,12 @@
 //! 2. Ranges are half-open: they include `from` and exclude `to`.
 //! 3. No query reads a clock, so equal arguments give equal results.
 
-use super::civil::{DAY, END_LABEL, Wall, day_of};
-use super::compiled::{Compiled, Kind, wall_at};
-use super::fires::{ClockPolicy, FireReason, Fires, RawFire, RawLost};
-use super::label_set::LabelSet;
-use super::zone::{Reading, Zone, offset_text};
-use crate::days::{Exclusions, NONE};
+use super::clock_changes::{ClockPolicy, FireReason, RawLostTimes, RawOccurrence, ZonedRule};
+use super::compiled_rule::{CompiledRule, RuleKind, wall_at};
+use super::local_time::{DAY, END_LOCAL_TIME, WallTime, day_of};
+use super::local_time_set::LocalTimeSet;
+use super::zone::{ResolvedTime, Zone, offset_text};
+use crate::excluded_days::{Exclusions, NONE};
 use punctual_base::rule::{DstGap, DstOverlap};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -30,19 +30,19 @@ const RFC_5545: ClockPolicy = ClockPolicy {
 
 /// One occurrence of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fire {
+pub struct FireTime {
     /// The scheduled time, which identifies the occurrence within its schedule.
     pub nominal: Timestamp,
     /// The wall-clock time that the rule names; differs from the local time of `nominal` after a
     /// gap or a roll.
-    pub wall: Wall,
+    pub wall: WallTime,
     /// Whether a clock change or an excluded date affected the time.
     pub reason: FireReason,
 }
 
 /// How many occurrences a range has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Count {
+pub struct OccurrenceCount {
     /// The number of occurrences, limited to the requested cap.
     pub n: u64,
     /// Whether the range has more than `n` occurrences.
@@ -51,7 +51,7 @@ pub struct Count {
 
 /// The matching local times that one clock change skipped, and that get no substitute run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lost {
+pub struct LostLocalTimes {
     /// The instant of the clock change.
     pub at: Timestamp,
     /// First lost time, as `2026-03-08T02:30:00`.
@@ -64,7 +64,7 @@ pub struct Lost {
 
 /// The occurrences that were dropped on one excluded date.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Excluded {
+pub struct ExcludedOccurrences {
     /// First nominal time.
     pub from: Timestamp,
     /// Last nominal time.
@@ -76,33 +76,33 @@ pub struct Excluded {
     pub date: String,
 }
 
-impl Compiled {
+impl CompiledRule {
     /// The first occurrence strictly later than `after`.
     ///
     /// For `after_end` this is the occurrence that follows an execution which ended at `after`.
     #[must_use]
-    pub fn next(&self, after: Timestamp) -> Option<Fire> {
+    pub fn next(&self, after: Timestamp) -> Option<FireTime> {
         let regular = self.next_in(after, &self.excluded);
         self.next_rolled(after, regular).or(regular)
     }
 
     /// The last occurrence strictly earlier than `before`; none for `after_end`.
     #[must_use]
-    pub fn prev(&self, before: Timestamp) -> Option<Fire> {
+    pub fn prev(&self, before: Timestamp) -> Option<FireTime> {
         let regular = self.prev_in(before, &self.excluded);
         self.prev_rolled(before, regular).or(regular)
     }
 
-    pub(super) fn prev_in(&self, before: Timestamp, excluded: &Exclusions) -> Option<Fire> {
+    pub(super) fn prev_in(&self, before: Timestamp, excluded: &Exclusions) -> Option<FireTime> {
         let before = before.millis().min(self.until.saturating_add(1));
         let fire = match &self.kind {
-            Kind::At(at) => self
+            RuleKind::At(at) => self
                 .plain(*at)
                 .filter(|_| *at < before && !excludes(&self.zone, excluded, *at))?,
-            Kind::Cron(_) | Kind::Rrule(_) => {
+            RuleKind::Cron(_) | RuleKind::Rrule(_) => {
                 fire(self.fires(excluded)?.prev(ceil_seconds(before))?)
             }
-            Kind::Every(_) | Kind::Repeat(_) => {
+            RuleKind::Every(_) | RuleKind::Repeat(_) => {
                 let mut bound = before;
                 loop {
                     let found = self.grid_prev(bound)?;
@@ -113,7 +113,7 @@ impl Compiled {
                     bound = self.stretch(at).0.min(at);
                 }
             }
-            Kind::AfterEnd(_) | Kind::After(_) => return None,
+            RuleKind::AfterEnd(_) | RuleKind::After(_) => return None,
         };
         (fire.nominal.millis() >= self.from).then_some(fire)
     }
@@ -121,7 +121,7 @@ impl Compiled {
     /// Like [`CompiledRule::next`], but also returns occurrences on excluded dates, flagged with `true`, for the
     /// occurrence history.
     #[must_use]
-    pub fn next_with_excluded(&self, after: Timestamp) -> Option<(Fire, bool)> {
+    pub fn next_with_excluded(&self, after: Timestamp) -> Option<(FireTime, bool)> {
         let fire = self.next_in(after, &NONE)?;
         Some((fire, self.excluded.has(day_of(fire.wall.0))))
     }
@@ -129,9 +129,9 @@ impl Compiled {
     /// Counts the occurrences in `from..to`, up to `cap`. The count is exact, except that RFC 5545 recurrences and ISO
     /// 8601 repeats in days or months are counted only up to a million. Always zero for `after_end`.
     #[must_use]
-    pub fn count(&self, from: Timestamp, to: Timestamp, cap: u64) -> Count {
+    pub fn count(&self, from: Timestamp, to: Timestamp, cap: u64) -> OccurrenceCount {
         let n = self.count_in(from, to, cap, &self.excluded) + self.count_rolled(from, to);
-        Count {
+        OccurrenceCount {
             n: n.min(cap),
             at_least: n > cap,
         }
@@ -147,10 +147,10 @@ impl Compiled {
             return nominal;
         }
         let at = nominal.millis();
-        let room = self
+        let space_left = self
             .next(nominal)
             .map_or(i64::MAX, |f| f.nominal.millis() - at);
-        let window = self.jitter.min(room).max(1).unsigned_abs();
+        let window = self.jitter.min(space_left).max(1).unsigned_abs();
         let share = self.seed.for_instant(at) % window;
         Timestamp::from_millis(at.saturating_add_unsigned(share))
     }
@@ -158,17 +158,17 @@ impl Compiled {
     /// The local times that clock changes in `from..to` skipped and that get no substitute run. Returns one entry per
     /// change, up to 1,000. Only cron rules and RFC 5545 recurrences can lose times.
     #[must_use]
-    pub fn lost_between(&self, from: Timestamp, to: Timestamp) -> Vec<Lost> {
+    pub fn lost_between(&self, from: Timestamp, to: Timestamp) -> Vec<LostLocalTimes> {
         let Some(fires) = self.fires(&self.excluded) else {
             return Vec::new();
         };
         let from = from.millis().max(self.from);
         let to = to.millis().min(self.until.saturating_add(1));
         let lost = fires.lost(ceil_seconds(from), ceil_seconds(to), RECORDS_MAX);
-        let entry = |l: RawLost| Lost {
+        let entry = |l: RawLostTimes| LostLocalTimes {
             at: seconds(l.at),
-            local: Wall(l.first).to_string(),
-            local_last: Wall(l.last).to_string(),
+            local: WallTime(l.first).to_string(),
+            local_last: WallTime(l.last).to_string(),
             count: l.count,
             zone: self.zone.name().to_owned(),
         };
@@ -178,8 +178,8 @@ impl Compiled {
     /// The occurrences in `from..to` that fall on excluded dates, with one entry per date. It stops after 1,000 entries
     /// or a million steps, and then sets `at_least` in the last entry.
     #[must_use]
-    pub fn excluded_between(&self, from: Timestamp, to: Timestamp) -> Vec<Excluded> {
-        let mut out: Vec<Excluded> = Vec::new();
+    pub fn excluded_between(&self, from: Timestamp, to: Timestamp) -> Vec<ExcludedOccurrences> {
+        let mut out: Vec<ExcludedOccurrences> = Vec::new();
         // Fast path: this runs at every firing, and most rules exclude nothing.
         if self.excluded.is_empty() {
             return out;
@@ -206,12 +206,12 @@ impl Compiled {
                 _ if full => break,
                 _ => {
                     on = day;
-                    out.push(Excluded {
+                    out.push(ExcludedOccurrences {
                         from: at,
                         to: at,
                         count: 1,
                         at_least: false,
-                        date: Wall(day * DAY).to_string().chars().take(10).collect(),
+                        date: WallTime(day * DAY).to_string().chars().take(10).collect(),
                     });
                 }
             }
@@ -229,7 +229,7 @@ impl Compiled {
             return Timestamp::MAX;
         };
         // Leave a margin, because a clock change can make a date begin up to three hours before its computed midnight.
-        seconds(self.zone.read(next * DAY).instant() - 3 * 3_600 - 1)
+        seconds(self.zone.resolve(next * DAY).instant() - 3 * 3_600 - 1)
     }
 
     /// Formats an instant in the rule's time zone, such as `2026-03-29T03:00:00+02:00[Europe/Berlin]`.
@@ -249,14 +249,16 @@ impl Compiled {
         )
     }
 
-    pub(super) fn next_in(&self, after: Timestamp, excluded: &Exclusions) -> Option<Fire> {
+    pub(super) fn next_in(&self, after: Timestamp, excluded: &Exclusions) -> Option<FireTime> {
         let from = after.millis().saturating_add(1).max(self.from);
         let found = match &self.kind {
-            Kind::At(at) => self.plain(*at).filter(|_| *at >= from)?,
-            Kind::Cron(_) | Kind::Rrule(_) => fire(self.fires(excluded)?.next(ceil_seconds(from))?),
-            Kind::Every(_) | Kind::Repeat(_) => self.grid_next(from)?,
-            Kind::After(_) => return None,
-            Kind::AfterEnd(delay) => {
+            RuleKind::At(at) => self.plain(*at).filter(|_| *at >= from)?,
+            RuleKind::Cron(_) | RuleKind::Rrule(_) => {
+                fire(self.fires(excluded)?.next(ceil_seconds(from))?)
+            }
+            RuleKind::Every(_) | RuleKind::Repeat(_) => self.grid_next(from)?,
+            RuleKind::After(_) => return None,
+            RuleKind::AfterEnd(delay) => {
                 self.plain(after.millis().saturating_add(*delay).max(self.from).max(0))?
             }
         };
@@ -265,7 +267,7 @@ impl Compiled {
             return None;
         }
         // Cron and RRULE searches already skip excluded dates; other rules skip them here.
-        if matches!(self.kind, Kind::Cron(_) | Kind::Rrule(_))
+        if matches!(self.kind, RuleKind::Cron(_) | RuleKind::Rrule(_))
             || !excludes(&self.zone, excluded, at)
         {
             return Some(found);
@@ -274,13 +276,15 @@ impl Compiled {
     }
 
     /// The first occurrence after the excluded dates that begin at `at`.
-    fn next_past(&self, mut at: i64, excluded: &Exclusions) -> Option<Fire> {
+    fn next_past(&self, mut at: i64, excluded: &Exclusions) -> Option<FireTime> {
         loop {
             let resume = self.stretch(at).1;
             let found = match &self.kind {
-                Kind::Every(_) | Kind::Repeat(_) => self.grid_next(resume)?,
-                Kind::AfterEnd(_) => self.plain(resume)?,
-                Kind::After(_) | Kind::At(_) | Kind::Cron(_) | Kind::Rrule(_) => return None,
+                RuleKind::Every(_) | RuleKind::Repeat(_) => self.grid_next(resume)?,
+                RuleKind::AfterEnd(_) => self.plain(resume)?,
+                RuleKind::After(_) | RuleKind::At(_) | RuleKind::Cron(_) | RuleKind::Rrule(_) => {
+                    return None;
+                }
             };
             at = found.nominal.millis();
             if at > self.until {
@@ -292,13 +296,13 @@ impl Compiled {
         }
     }
 
-    pub(super) fn fires<'a>(&'a self, excluded: &'a Exclusions) -> Option<Fires<'a>> {
+    pub(super) fn fires<'a>(&'a self, excluded: &'a Exclusions) -> Option<ZonedRule<'a>> {
         let (labels, policy) = match &self.kind {
-            Kind::Cron(rule) => (LabelSet::Cron(&rule.labels), rule.policy),
-            Kind::Rrule(rule) => (LabelSet::Rrule(rule), RFC_5545),
+            RuleKind::Cron(rule) => (LocalTimeSet::Cron(&rule.matcher), rule.policy),
+            RuleKind::Rrule(rule) => (LocalTimeSet::Rrule(rule), RFC_5545),
             _ => return None,
         };
-        Some(Fires {
+        Some(ZonedRule {
             labels,
             zone: &self.zone,
             policy,
@@ -307,37 +311,37 @@ impl Compiled {
     }
 
     /// The first occurrence of an interval or repeat at or after `from`.
-    fn grid_next(&self, from: i64) -> Option<Fire> {
+    fn grid_next(&self, from: i64) -> Option<FireTime> {
         match &self.kind {
-            Kind::Every(grid) => self.plain(grid.next(from)?),
-            Kind::Repeat(repeat) => repeat.next(from).map(|f| self.read(f)),
+            RuleKind::Every(grid) => self.plain(grid.next(from)?),
+            RuleKind::Repeat(repeat) => repeat.next(from).map(|f| self.read(f)),
             _ => None,
         }
     }
 
-    fn grid_prev(&self, before: i64) -> Option<Fire> {
+    fn grid_prev(&self, before: i64) -> Option<FireTime> {
         match &self.kind {
-            Kind::Every(grid) => self.plain(grid.prev(before.min(HORIZON_END))?),
-            Kind::Repeat(repeat) => repeat.prev(before).map(|f| self.read(f)),
+            RuleKind::Every(grid) => self.plain(grid.prev(before.min(HORIZON_END))?),
+            RuleKind::Repeat(repeat) => repeat.prev(before).map(|f| self.read(f)),
             _ => None,
         }
     }
 
     /// Builds a regular occurrence at a fixed instant; `None` outside the supported years.
-    fn plain(&self, at: i64) -> Option<Fire> {
-        (0..HORIZON_END).contains(&at).then(|| Fire {
+    fn plain(&self, at: i64) -> Option<FireTime> {
+        (0..HORIZON_END).contains(&at).then(|| FireTime {
             nominal: Timestamp::from_millis(at),
             wall: wall_at(&self.zone, at),
             reason: FireReason::Regular,
         })
     }
 
-    fn read(&self, (at, reading): (i64, Reading)) -> Fire {
+    fn read(&self, (at, reading): (i64, ResolvedTime)) -> FireTime {
         let reason = match reading {
-            Reading::At(_) => FireReason::Regular,
-            Reading::Gap(_) => FireReason::Shifted,
+            ResolvedTime::At(_) => FireReason::Regular,
+            ResolvedTime::Gap(_) => FireReason::Shifted,
         };
-        Fire {
+        FireTime {
             nominal: Timestamp::from_millis(at),
             wall: wall_at(&self.zone, at),
             reason,
@@ -347,7 +351,7 @@ impl Compiled {
     /// The continuous period around an instant that has the same local date, as start and end in milliseconds.
     fn stretch(&self, at: i64) -> (i64, i64) {
         let t = at.div_euclid(1_000);
-        let day = day_of(self.zone.label_at(t));
+        let day = day_of(self.zone.local_time_at(t));
         let mut stretches = self.zone.stretches_of_day(day);
         let around = stretches.find(|(a, b)| (*a..*b).contains(&t));
         around.map_or((at, at + 1), |(a, b)| (a * 1_000, b * 1_000))
@@ -361,11 +365,11 @@ impl Compiled {
             .min(HORIZON_END);
         match &self.kind {
             _ if low >= high => 0,
-            Kind::AfterEnd(_) | Kind::After(_) => 0,
-            Kind::Cron(_) => self
+            RuleKind::AfterEnd(_) | RuleKind::After(_) => 0,
+            RuleKind::Cron(_) => self
                 .fires(excluded)
                 .map_or(0, |f| f.count(ceil_seconds(low), ceil_seconds(high))),
-            Kind::Every(grid) => {
+            RuleKind::Every(grid) => {
                 let days = excluded
                     .around(low, high)
                     .flat_map(|d| self.zone.stretches_of_day(d));
@@ -373,7 +377,7 @@ impl Compiled {
                     days.map(|(a, b)| grid.count((a * 1_000).max(low), (b * 1_000).min(high)));
                 grid.count(low, high).saturating_sub(gone.sum())
             }
-            Kind::At(_) | Kind::Repeat(_) | Kind::Rrule(_) => {
+            RuleKind::At(_) | RuleKind::Repeat(_) | RuleKind::Rrule(_) => {
                 let max = cap.saturating_add(1).min(STEPS_MAX);
                 let mut n = 0;
                 let mut at = Timestamp::from_millis(low - 1);
@@ -392,16 +396,16 @@ impl Compiled {
 }
 
 /// End of the last supported year in UTC, in milliseconds, exclusive.
-const HORIZON_END: i64 = END_LABEL * 1_000;
+const HORIZON_END: i64 = END_LOCAL_TIME * 1_000;
 
 fn excludes(zone: &Zone, excluded: &Exclusions, at: i64) -> bool {
     !excluded.is_empty() && excluded.has(day_of(wall_at(zone, at).0))
 }
 
-fn fire(raw: RawFire) -> Fire {
-    Fire {
+fn fire(raw: RawOccurrence) -> FireTime {
+    FireTime {
         nominal: seconds(raw.at),
-        wall: Wall(raw.label),
+        wall: WallTime(raw.label),
         reason: raw.reason,
     }
 }

@@ -7,21 +7,21 @@
 
 use std::iter::successors;
 
-use super::civil::{DAY, day_of};
-use super::compiled::Compiled;
-use super::days::NONE;
+use super::clock_changes::FireReason;
+use super::compiled_rule::CompiledRule;
 use super::error::{Code, RuleError};
-use super::fires::FireReason;
-use super::query::{Fire, seconds};
+use super::excluded_days::NONE;
+use super::local_time::{DAY, day_of};
+use super::query::{FireTime, seconds};
 use punctual_base::limits::{ROLL_DAYS, ROLL_TIMES};
 use punctual_base::rule::Roll;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 
 /// Maximum distance between a rolled occurrence and its original time.
-pub(super) const REACH: Millis = Millis::days(ROLL_DAYS.max + 2);
+pub(super) const ROLL_DISTANCE_MAX: Millis = Millis::days(ROLL_DAYS.max + 2);
 
-impl Compiled {
+impl CompiledRule {
     pub(super) fn rolls(&self) -> bool {
         self.roll.is_some() && !self.excluded.is_empty()
     }
@@ -34,7 +34,7 @@ impl Compiled {
         let is_dense = || {
             self.days_after(Timestamp::MIN)
                 .take(2)
-                .any(|day| self.named_on(day).is_empty())
+                .any(|day| self.matches_on(day).is_empty())
         };
         if self.after_end().is_none() && !is_dense() {
             return Ok(());
@@ -47,23 +47,31 @@ impl Compiled {
     }
 
     /// The first rolled occurrence later than `after` and earlier than `regular`.
-    pub(super) fn next_rolled(&self, after: Timestamp, regular: Option<Fire>) -> Option<Fire> {
+    pub(super) fn next_rolled(
+        &self,
+        after: Timestamp,
+        regular: Option<FireTime>,
+    ) -> Option<FireTime> {
         if !self.rolls() {
             return None;
         }
-        self.days_to_roll_after(after.minus(REACH))
+        self.days_to_roll_after(after.minus(ROLL_DISTANCE_MAX))
             .take_while(|day| regular.is_none_or(|fire| *day < day_of(fire.wall.0)))
             .flat_map(|day| self.rolled_from(day))
             .find(|fire| fire.nominal > after)
     }
 
     /// The last rolled occurrence earlier than `before` and later than `regular`.
-    pub(super) fn prev_rolled(&self, before: Timestamp, regular: Option<Fire>) -> Option<Fire> {
+    pub(super) fn prev_rolled(
+        &self,
+        before: Timestamp,
+        regular: Option<FireTime>,
+    ) -> Option<FireTime> {
         if !self.rolls() {
             return None;
         }
         let last = |before| self.prev_in(before, &NONE).map(|fire| day_of(fire.wall.0));
-        successors(last(before.plus(REACH)), |day| {
+        successors(last(before.plus(ROLL_DISTANCE_MAX)), |day| {
             let day = self.last_day_to_roll(day - 1);
             Some(last(self.midnight(day + 1))?.min(day))
         })
@@ -77,8 +85,8 @@ impl Compiled {
             return 0;
         }
         let days = self
-            .days_to_roll_after(from.minus(REACH))
-            .take_while(|day| self.midnight(*day) < to.plus(REACH));
+            .days_to_roll_after(from.minus(ROLL_DISTANCE_MAX))
+            .take_while(|day| self.midnight(*day) < to.plus(ROLL_DISTANCE_MAX));
         let rolled = days.flat_map(|day| self.rolled_from(day));
         width::to_u64(
             rolled
@@ -88,7 +96,7 @@ impl Compiled {
     }
 
     /// Whether an occurrence on an excluded date runs on another day.
-    pub(super) fn is_rolled(&self, fire: &Fire) -> bool {
+    pub(super) fn is_rolled(&self, fire: &FireTime) -> bool {
         self.rolls()
             && self
                 .rolled_from(day_of(fire.wall.0))
@@ -97,20 +105,20 @@ impl Compiled {
     }
 
     pub(super) fn midnight(&self, day: i64) -> Timestamp {
-        seconds(self.zone.read(day * DAY).instant())
+        seconds(self.zone.resolve(day * DAY).instant())
     }
 
     /// The rule's matching times from `day` onwards, including those on excluded dates.
-    fn named_from(&self, day: i64) -> impl Iterator<Item = Fire> {
+    fn matches_from(&self, day: i64) -> impl Iterator<Item = FireTime> {
         let mut at = self.midnight(day).minus(Millis(1));
         let next = move || self.next_in(at, &NONE).inspect(|fire| at = fire.nominal);
         std::iter::from_fn(next).filter(move |fire| day_of(fire.wall.0) >= day)
     }
 
     /// The rule's matching times on `day`; empty if there are too many to roll.
-    fn named_on(&self, day: i64) -> Vec<Fire> {
+    fn matches_on(&self, day: i64) -> Vec<FireTime> {
         let mut all = self
-            .named_from(day)
+            .matches_from(day)
             .take_while(|fire| day_of(fire.wall.0) == day);
         let some = all.by_ref().take(ROLL_TIMES.longest()).collect();
         if all.next().is_some() {
@@ -121,7 +129,9 @@ impl Compiled {
     }
 
     fn first_day_from(&self, day: i64) -> Option<i64> {
-        self.named_from(day).next().map(|fire| day_of(fire.wall.0))
+        self.matches_from(day)
+            .next()
+            .map(|fire| day_of(fire.wall.0))
     }
 
     fn days_after(&self, after: Timestamp) -> impl Iterator<Item = i64> {
@@ -171,14 +181,17 @@ impl Compiled {
     }
 
     /// The rolled occurrences that originate on `day`, in order.
-    fn rolled_from(&self, day: i64) -> Vec<Fire> {
+    fn rolled_from(&self, day: i64) -> Vec<FireTime> {
         let Some(target) = self.target(day) else {
             return Vec::new();
         };
-        let mut fires = self.named_on(day);
+        let mut fires = self.matches_on(day);
         for fire in &mut fires {
             let fraction = Millis(fire.nominal.millis().rem_euclid(1_000).unsigned_abs());
-            let at = self.zone.read(fire.wall.0 + (target - day) * DAY).instant();
+            let at = self
+                .zone
+                .resolve(fire.wall.0 + (target - day) * DAY)
+                .instant();
             (fire.nominal, fire.reason) = (seconds(at).plus(fraction), FireReason::Rolled);
         }
         fires.retain(|fire| (self.from..=self.until).contains(&fire.nominal.millis()));

@@ -8,9 +8,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The hash of a schedule's identity (`tenant/schedule`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Seed(u64);
+pub(crate) struct HashSeed(u64);
 
-impl Seed {
+impl HashSeed {
     /// Hashes an identity of the form `tenant/schedule`.
     pub(crate) fn of(identity: &str) -> Self {
         Self(xxh3_64(identity.as_bytes()))
@@ -34,9 +34,9 @@ mod tests {
     #[test]
     fn values_never_change_between_releases() {
         // The published XXH3-64 value for empty input.
-        assert_eq!(Seed::of(""), Seed(0x2d06_8005_38d3_94c2));
-        let seed = Seed::of("default/daily");
-        assert_eq!(seed, Seed(3_613_087_532_180_983_179));
+        assert_eq!(HashSeed::of(""), HashSeed(0x2d06_8005_38d3_94c2));
+        let seed = HashSeed::of("default/daily");
+        assert_eq!(seed, HashSeed(3_613_087_532_180_983_179));
         assert_eq!(seed.for_name("minute"), 14_755_454_321_434_511_158);
         assert_eq!(
             seed.for_instant(1_800_000_000_000),

@@ -2,12 +2,12 @@
 //!
 //! Invariants: a warning never changes when a rule fires, and its code is one of [`WARNINGS`].
 
-use super::civil::Wall;
-use super::compiled::{Compiled, CronRule, Kind};
-use super::cron::field::{Field, Item};
-use super::cron::{DayRule, Expr, echo};
-use super::fires::FireReason;
+use super::clock_changes::FireReason;
+use super::compiled_rule::{CompiledRule, CronRule, RuleKind};
+use super::cron::field::{CronField, CronItem};
+use super::cron::{CronExpr, DayRule, render};
 use super::interval::Interval;
+use super::local_time::WallTime;
 use punctual_base::rule::Dialect;
 use punctual_base::time::date::days_in_month;
 use punctual_base::time::{Millis, Timestamp};
@@ -39,13 +39,13 @@ pub struct Warning {
     pub detail: String,
 }
 
-impl Compiled {
+impl CompiledRule {
     /// The rule's warnings, considering clock changes in the three years after `from`.
     #[must_use]
     pub fn warnings_from(&self, from: Timestamp) -> Vec<Warning> {
         let mut out = Vec::new();
         match &self.kind {
-            Kind::Cron(rule) => {
+            RuleKind::Cron(rule) => {
                 if !self.zone_is_named {
                     out.push(warning(
                         "no_time_zone",
@@ -60,12 +60,12 @@ impl Compiled {
                 }
                 out.extend(self.clock_change(rule, from));
             }
-            Kind::AfterEnd(_) => out.push(warning(
+            RuleKind::AfterEnd(_) => out.push(warning(
                 "depends_on_executions",
                 "times follow the end of each execution and cannot be listed ahead",
             )),
-            Kind::Every(grid) => out.extend(self.phase(grid)),
-            Kind::After(_) | Kind::At(_) | Kind::Repeat(_) | Kind::Rrule(_) => {}
+            RuleKind::Every(grid) => out.extend(self.phase(grid)),
+            RuleKind::After(_) | RuleKind::At(_) | RuleKind::Repeat(_) | RuleKind::Rrule(_) => {}
         }
         out.sort_by_key(|w| w.code);
         out
@@ -98,13 +98,13 @@ impl Compiled {
             let at = Timestamp::from_millis(s.start * 1_000);
             let hour = Millis::hours(1);
             let label = rule
-                .labels
-                .next(s.seen_until.min(s.first_label()), &self.excluded)?;
-            if label >= s.seen_until.max(s.first_label()) {
+                .matcher
+                .next(s.seen_until.min(s.local_start()), &self.excluded)?;
+            if label >= s.seen_until.max(s.local_start()) {
                 return None;
             }
-            let day = Wall(label);
-            if s.first_label() < s.seen_until {
+            let day = WallTime(label);
+            if s.local_start() < s.seen_until {
                 let detail = format!(
                     "{day} occurs twice in {} because of a clock change; dst_overlap chooses when the rule fires",
                     self.zone.name()
@@ -134,10 +134,10 @@ fn warning(code: &'static str, detail: impl Into<String>) -> Warning {
     }
 }
 
-fn days(rule: &CronRule, e: &Expr, out: &mut Vec<Warning>) {
+fn days(rule: &CronRule, e: &CronExpr, out: &mut Vec<Warning>) {
     let (dom, dow) = (
-        echo::field(&e.day_of_month, Field::DayOfMonth),
-        echo::field(&e.day_of_week, Field::DayOfWeek),
+        render::field(&e.day_of_month, CronField::DayOfMonth),
+        render::field(&e.day_of_week, CronField::DayOfWeek),
     );
     if e.restricts_both_day_fields() && rule.day_match.is_none() {
         if e.day_rule(None) == DayRule::Either {
@@ -154,14 +154,14 @@ fn days(rule: &CronRule, e: &Expr, out: &mut Vec<Warning>) {
             out.push(warning("day_rule_and", detail));
         }
     }
-    let bits = rule.labels.month_day_bits();
+    let bits = rule.matcher.month_day_bits();
     let plain = e
         .day_of_month
         .items
         .iter()
-        .any(|i| matches!(i, Item::Range { .. }));
+        .any(|i| matches!(i, CronItem::Range { .. }));
     let last = 63 - bits.leading_zeros().min(63);
-    let months = (1..=12u8).filter(|m| rule.labels.month_bits() >> m & 1 == 1);
+    let months = (1..=12u8).filter(|m| rule.matcher.month_bits() >> m & 1 == 1);
     // Use a non-leap year, so that 29 February counts as a day that is sometimes missing.
     let lacking = months
         .filter(|m| u32::from(days_in_month(2_027, *m)) < last)
@@ -174,11 +174,11 @@ fn days(rule: &CronRule, e: &Expr, out: &mut Vec<Warning>) {
     }
 }
 
-fn numbers(e: &Expr, out: &mut Vec<Warning>) {
+fn numbers(e: &CronExpr, out: &mut Vec<Warning>) {
     if e.dialect != Dialect::Unix && !e.day_of_week.is_bare {
         let detail = format!(
             "weekdays are read as {} (in this dialect 1 is Sunday)",
-            echo::field(&e.day_of_week, Field::DayOfWeek)
+            render::field(&e.day_of_week, CronField::DayOfWeek)
         );
         out.push(warning("weekday_numbers", detail));
     }
@@ -192,8 +192,9 @@ fn numbers(e: &Expr, out: &mut Vec<Warning>) {
 }
 
 /// Warns about rules like `* 3 * * *`, which is usually meant as "at 03:00" but fires sixty times.
-fn every_minute(e: &Expr, out: &mut Vec<Warning>) {
-    let one_hour = matches!(e.hour.items.as_slice(), [Item::Range { from, to, .. }] if from == to);
+fn every_minute(e: &CronExpr, out: &mut Vec<Warning>) {
+    let one_hour =
+        matches!(e.hour.items.as_slice(), [CronItem::Range { from, to, .. }] if from == to);
     let stepped = e.hour.starts_with_star && !e.hour.is_bare;
     // A bare `*` in the seconds field is handled by a separate warning.
     let at_second = e.second.as_ref().is_none_or(|s| !s.is_bare);
@@ -203,14 +204,14 @@ fn every_minute(e: &Expr, out: &mut Vec<Warning>) {
     }
 }
 
-fn steps(e: &Expr, out: &mut Vec<Warning>) {
+fn steps(e: &CronExpr, out: &mut Vec<Warning>) {
     let fields = [
-        (e.second.as_ref(), Field::Second),
-        (Some(&e.minute), Field::Minute),
-        (Some(&e.hour), Field::Hour),
+        (e.second.as_ref(), CronField::Second),
+        (Some(&e.minute), CronField::Minute),
+        (Some(&e.hour), CronField::Hour),
     ];
     for (field, kind) in fields {
-        let Some(Item::Star { step }) = field.and_then(|f| f.items.first()) else {
+        let Some(CronItem::Star { step }) = field.and_then(|f| f.items.first()) else {
             continue;
         };
         if kind.size() % step != 0 {

@@ -7,7 +7,7 @@
 //! 2. `seen_until` never decreases: it is the latest local time that the clock reached before the span.
 //! 3. `repeats_from` is the earliest local time that a later span shows.
 
-use super::civil::{DAY, END_LABEL};
+use super::local_time::{DAY, END_LOCAL_TIME};
 use punctual_base::rule::ZoneTable;
 
 /// Maximum number of spans in a zone, to reject malicious data. Real zones have fewer than 500.
@@ -15,11 +15,11 @@ const SPANS_MAX: usize = 5_000;
 /// Start of the table: a month before 1970, so that lookups at the start of 1970 have a margin.
 const TABLE_FROM: i64 = -31 * DAY;
 /// End of the table: a month after the last supported local time.
-const TABLE_TO: i64 = END_LABEL + 31 * DAY;
+const TABLE_TO: i64 = END_LOCAL_TIME + 31 * DAY;
 
 /// A period with a constant UTC offset. All fields are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct OffsetSpan {
     /// First instant; `i64::MIN / 4` in the first span.
     pub(crate) start: i64,
     /// First instant of the next span; `i64::MAX / 4` in the last.
@@ -34,28 +34,28 @@ pub(crate) struct Span {
     pub(crate) repeats_from: i64,
 }
 
-impl Span {
+impl OffsetSpan {
     /// The local time at the start of the span.
-    pub(crate) const fn first_label(&self) -> i64 {
+    pub(crate) const fn local_start(&self) -> i64 {
         self.start.saturating_add(self.offset)
     }
 
     /// The local time at the end of the span (exclusive).
-    pub(crate) const fn end_label(&self) -> i64 {
+    pub(crate) const fn local_end(&self) -> i64 {
         self.end.saturating_add(self.offset)
     }
 }
 
 /// The result of converting a local time to an instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reading {
+pub(crate) enum ResolvedTime {
     /// The instant of the local time, or the first instant if the time is repeated.
     At(i64),
     /// A clock change skips the local time. The instant uses the offset before the change.
     Gap(i64),
 }
 
-impl Reading {
+impl ResolvedTime {
     /// The instant to use: a skipped time moves later by the gap, and a repeated time means its first occurrence.
     pub(crate) const fn instant(self) -> i64 {
         match self {
@@ -67,25 +67,25 @@ impl Reading {
 /// Error for invalid time zone data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Unreadable(pub(crate) String);
+pub(crate) struct InvalidZone(pub(crate) String);
 
 /// An immutable time zone from one release of the time zone database.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Zone {
     name: String,
-    spans: Box<[Span]>,
+    spans: Box<[OffsetSpan]>,
 }
 
 impl Zone {
     /// Expands TZif bytes (RFC 8536).
-    pub(crate) fn from_tzif(name: &str, bytes: &[u8]) -> Result<Self, Unreadable> {
-        let tz = jiff::tz::TimeZone::tzif(name, bytes).map_err(|e| Unreadable(e.to_string()))?;
+    pub(crate) fn from_tzif(name: &str, bytes: &[u8]) -> Result<Self, InvalidZone> {
+        let tz = jiff::tz::TimeZone::tzif(name, bytes).map_err(|e| InvalidZone(e.to_string()))?;
         let (first, changes) = offsets(&tz)?;
         Ok(Self::from_changes(name, first, &changes))
     }
 
     /// Expands a replicated table created by [`table_of`].
-    pub(crate) fn from_table(name: &str, table: &ZoneTable) -> Result<Self, Unreadable> {
+    pub(crate) fn from_table(name: &str, table: &ZoneTable) -> Result<Self, InvalidZone> {
         let mut changes = table.changes.clone();
         if let Some(&(last, _)) = changes.last().filter(|_| !table.tail.is_empty()) {
             changes.extend(
@@ -100,7 +100,7 @@ impl Zone {
     /// Builds a zone from its initial offset and its (instant, new offset) pairs in time order.
     pub(crate) fn from_changes(name: &str, first: i64, changes: &[(i64, i64)]) -> Self {
         let mut spans = Vec::with_capacity(changes.len() + 1);
-        let mut span = Span {
+        let mut span = OffsetSpan {
             start: i64::MIN / 4,
             end: i64::MAX / 4,
             offset: first,
@@ -113,7 +113,7 @@ impl Zone {
             let before = span.offset;
             span.end = at;
             spans.push(span);
-            span = Span {
+            span = OffsetSpan {
                 start: at,
                 end: i64::MAX / 4,
                 offset,
@@ -126,7 +126,7 @@ impl Zone {
         let mut lowest = i64::MAX / 4;
         for span in spans.iter_mut().rev() {
             span.repeats_from = lowest;
-            lowest = lowest.min(span.first_label());
+            lowest = lowest.min(span.local_start());
         }
         Self {
             name: name.to_owned(),
@@ -141,7 +141,7 @@ impl Zone {
     }
 
     /// All spans, in order; at least one.
-    pub(crate) fn spans(&self) -> &[Span] {
+    pub(crate) fn spans(&self) -> &[OffsetSpan] {
         &self.spans
     }
 
@@ -158,27 +158,27 @@ impl Zone {
     }
 
     /// The local time at an instant.
-    pub(crate) fn label_at(&self, t: i64) -> i64 {
+    pub(crate) fn local_time_at(&self, t: i64) -> i64 {
         t.saturating_add(self.offset_at(t))
     }
 
     /// Converts a local time to an instant. A repeated time gives its first occurrence, and a skipped time uses the
     /// offset before the gap.
-    pub(crate) fn read(&self, label: i64) -> Reading {
+    pub(crate) fn resolve(&self, label: i64) -> ResolvedTime {
         // Offsets are less than 26 hours, so every candidate span is within two days of the local time.
         let from = self.index_at(label.saturating_sub(2 * DAY));
         let to = self.index_at(label.saturating_add(2 * DAY));
         let near = self.spans.get(from..=to).unwrap_or(&[]);
         if let Some(s) = near
             .iter()
-            .find(|s| (s.first_label()..s.end_label()).contains(&label))
+            .find(|s| (s.local_start()..s.local_end()).contains(&label))
         {
-            return Reading::At(label - s.offset);
+            return ResolvedTime::At(label - s.offset);
         }
-        let lost = |s: &&Span| label >= s.start + s.offset_before && label < s.first_label();
+        let lost = |s: &&OffsetSpan| label >= s.start + s.offset_before && label < s.local_start();
         match near.iter().find(lost) {
-            Some(s) => Reading::Gap(label - s.offset_before),
-            None => Reading::At(label - near.first().map_or(0, |s| s.offset)),
+            Some(s) => ResolvedTime::Gap(label - s.offset_before),
+            None => ResolvedTime::At(label - near.first().map_or(0, |s| s.offset)),
         }
     }
 
@@ -199,8 +199,8 @@ impl Zone {
 }
 
 /// The zone's initial offset, and all later offset changes.
-fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), Unreadable> {
-    let from = jiff::Timestamp::from_second(TABLE_FROM).map_err(|e| Unreadable(e.to_string()))?;
+fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), InvalidZone> {
+    let from = jiff::Timestamp::from_second(TABLE_FROM).map_err(|e| InvalidZone(e.to_string()))?;
     let first = i64::from(tz.to_offset(from).seconds());
     let mut changes: Vec<(i64, i64)> = Vec::new();
     for (count, change) in tz.following(from).enumerate() {
@@ -213,7 +213,7 @@ fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), Unreadable
         }
         let (since, last) = changes.last().copied().unwrap_or((TABLE_FROM, first));
         if count >= SPANS_MAX || at < since {
-            return Err(Unreadable(format!(
+            return Err(InvalidZone(format!(
                 "the time zone's clock changes are out of order, or there are more than {SPANS_MAX}"
             )));
         }
@@ -225,15 +225,15 @@ fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), Unreadable
     Ok((first, changes))
 }
 
-fn changes_by(posix: &str) -> Result<Vec<(i64, i64)>, Unreadable> {
-    let tz = jiff::tz::TimeZone::posix(posix).map_err(|e| Unreadable(e.to_string()))?;
+fn changes_by(posix: &str) -> Result<Vec<(i64, i64)>, InvalidZone> {
+    let tz = jiff::tz::TimeZone::posix(posix).map_err(|e| InvalidZone(e.to_string()))?;
     Ok(offsets(&tz)?.1)
 }
 
 /// Converts TZif data to a compact table. It drops years before 1970, abbreviations, and changes that follow from the
 /// trailing POSIX rule.
-pub(crate) fn table_of(bytes: &[u8]) -> Result<ZoneTable, Unreadable> {
-    let tz = jiff::tz::TimeZone::tzif("", bytes).map_err(|e| Unreadable(e.to_string()))?;
+pub(crate) fn table_of(bytes: &[u8]) -> Result<ZoneTable, InvalidZone> {
+    let tz = jiff::tz::TimeZone::tzif("", bytes).map_err(|e| InvalidZone(e.to_string()))?;
     let (first, mut changes) = offsets(&tz)?;
     let line = bytes
         .rsplit(|byte| *byte == b'\n')

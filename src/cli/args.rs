@@ -7,10 +7,11 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use super::failure::Failure;
-use super::output::{Color, Format};
+use super::output::{ColorMode, OutputFormat};
 use super::{
-    audit, backup, brake, calendar, channel, cluster, execution, exit, forecast, import, key, kind,
-    login, operation, preview, queue, schedule, tenant, throttle, token, tzdata, workers,
+    audit, backup, calendar, channel, circuit_breaker, cluster, concurrency_key, execution, exit,
+    forecast, import, job_kind, login, operation, preview, queue, schedule, tenant, throttle,
+    token, tzdata, workers,
 };
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp, duration};
@@ -42,7 +43,7 @@ pub struct Arguments {
         default_value_t,
         help_heading = "Output"
     )]
-    pub(super) output: Format,
+    pub(super) output: OutputFormat,
 
     /// When to use colours.
     #[arg(
@@ -52,14 +53,14 @@ pub struct Arguments {
         default_value_t,
         help_heading = "Output"
     )]
-    pub(super) color: Color,
+    pub(super) color: ColorMode,
 
     /// Repeat a read-only command every two seconds, until Ctrl-C.
     #[arg(long, global = true, help_heading = "Output")]
     pub(super) watch: bool,
 
     #[command(subcommand)]
-    pub(super) noun: Noun,
+    pub(super) noun: CliCommand,
 }
 
 /// Where the server is.
@@ -166,7 +167,7 @@ impl Connection {
     /// JWT file is given.
     fn token(&self) -> Result<Option<ApiToken>, Failure> {
         match self.given_token()? {
-            None if self.jwt_file.is_none() => login::saved::token(&self.server),
+            None if self.jwt_file.is_none() => login::saved_tokens::token(&self.server),
             given => Ok(given),
         }
     }
@@ -235,95 +236,95 @@ async fn only_tenant(token: &Token, client: &Client) -> Option<String> {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Noun {
+pub(super) enum CliCommand {
     /// Show problems that need attention and a summary of the last hour.
     Status,
     /// Run a server node.
-    Serve(Box<super::serve::Serve>),
+    Serve(Box<super::serve::ServeArgs>),
     /// Measure a cluster's throughput and latency.
-    Bench(super::bench::Bench),
+    Bench(super::bench::BenchArgs),
     /// Check or print a node's configuration.
     #[command(subcommand)]
-    Config(super::config::Verb),
+    Config(super::config::ConfigCommand),
     /// Create, inspect and trigger schedules.
     #[command(subcommand)]
-    Schedule(schedule::Verb),
+    Schedule(schedule::ScheduleCommand),
     /// Submit, inspect, retry and cancel executions (job runs).
     #[command(subcommand)]
-    Execution(execution::Verb),
+    Execution(execution::ExecutionCommand),
     /// Track a group of jobs as a whole, and run a follow-up when all have ended.
     #[command(subcommand)]
-    Batch(super::batch::Verb),
+    Batch(super::batch::BatchCommand),
     /// List and retire the hosts on which schedules with --each host run.
     #[command(subcommand)]
-    Host(super::host::Verb),
+    Host(super::host::HostCommand),
     /// Replay, cancel, pause or delete many objects at once.
     #[command(subcommand)]
-    Operation(operation::Verb),
+    Operation(operation::OperationCommand),
     #[command(flatten)]
-    Control(super::control::Verb),
+    Control(super::control::ControlCommand),
     /// Manage queues.
     #[command(subcommand)]
-    Queue(queue::Verb),
+    Queue(queue::QueueCommand),
     /// Manage concurrency keys, which limit related jobs across queues.
     #[command(subcommand)]
-    Key(key::Verb),
+    Key(concurrency_key::KeyCommand),
     /// Pause and resume all jobs of one kind.
     #[command(subcommand)]
-    Kind(kind::Verb),
+    Kind(job_kind::KindCommand),
     /// Temporarily slow down the cluster, a tenant, a queue, a kind or a key.
     #[command(subcommand)]
-    Throttle(throttle::Verb),
+    Throttle(throttle::ThrottleCommand),
     /// Manage circuit breakers, which hold jobs back while too many fail.
     #[command(subcommand, visible_alias = "circuit-breaker")]
-    Brake(brake::Verb),
+    Brake(circuit_breaker::BreakerCommand),
     /// Manage tenants and their quotas.
     #[command(subcommand)]
-    Tenant(tenant::Verb),
+    Tenant(tenant::TenantCommand),
     /// Run a worker, or list and drain workers.
     #[command(alias = "workers")]
-    Worker(Box<workers::Words>),
+    Worker(Box<workers::WorkerArgs>),
     /// Manage external schedulers: pg_cron, a host's cron or an HTTP service.
     #[command(subcommand)]
-    Provider(super::provide::Verb),
+    Provider(super::provider::ProviderCommand),
     /// Sign in with single sign-on. Later commands for the same server use the saved token.
-    Login(login::Login),
+    Login(login::LoginArgs),
     /// Revoke and forget the token that `login` saved.
     Logout,
     /// Manage API tokens.
     #[command(subcommand)]
-    Token(token::Verb),
+    Token(token::TokenCommand),
     /// List, export and verify the audit log.
     #[command(subcommand)]
-    Audit(audit::Verb),
+    Audit(audit::AuditCommand),
     /// Enable and read the change feed.
     #[command(subcommand)]
-    Feed(super::feed::Verb),
+    Feed(super::feed::FeedCommand),
     /// Show the cluster's status and manage its nodes.
     #[command(subcommand)]
-    Cluster(cluster::Verb),
+    Cluster(cluster::ClusterCommand),
     /// Create, verify and restore backups.
     #[command(subcommand)]
-    Backup(backup::Verb),
+    Backup(backup::BackupCommand),
     /// Show when a schedule rule would fire, without saving it.
-    Preview(preview::Preview),
+    Preview(preview::PreviewArgs),
     /// Manage calendars of holidays and other excluded days.
     #[command(subcommand)]
-    Calendar(calendar::Verb),
+    Calendar(calendar::CalendarCommand),
     /// Manage channels for notifications: Slack, Discord, Teams, PagerDuty, ntfy, email and webhooks.
     #[command(subcommand)]
-    Channel(channel::Verb),
+    Channel(channel::ChannelCommand),
     /// Show or update the cluster's time zone data.
     #[command(subcommand)]
-    Tzdata(tzdata::Verb),
+    Tzdata(tzdata::TzdataCommand),
     /// Show how many scheduled runs are due in each minute ahead.
-    Forecast(forecast::Forecast),
+    Forecast(forecast::ForecastArgs),
     /// Import schedules from cron, systemd, Kubernetes or EventBridge.
     #[command(subcommand)]
-    Import(import::What),
+    Import(import::ImportCommand),
     /// Verify a stopped node's data directory.
     #[command(subcommand)]
-    Store(super::store::Verb),
+    Store(super::store::StoreCommand),
     /// Print a shell completion script.
     Completions {
         /// Shell to complete for. Load the script with: source <(punctual completions bash)
@@ -338,7 +339,7 @@ pub(super) enum Noun {
     ExecAs { user: String, command: Vec<String> },
 }
 
-impl Noun {
+impl CliCommand {
     /// Whether the command works inside one tenant on a server.
     pub(super) fn uses_tenant(&self) -> bool {
         matches!(

@@ -1,32 +1,32 @@
 //! Implements `punctual audit`, which lists, verifies and exports the audit log.
 
-mod chain;
+mod hash_chain;
 
 use clap::{Args, Subcommand};
 
 use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::rules_and_times::format_time;
 use punctual_client::AuditFilter;
 use punctual_wire::v1::AuditRecord;
 
 /// Verbs of `audit`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum AuditCommand {
     /// List audit records, newest first.
-    List(List),
+    List(ListAuditArgs),
     /// Verify the hash chain on each node in --server, or in an export. Exits with 1 if it is broken.
-    Verify(chain::Verify),
+    Verify(hash_chain::VerifyArgs),
     /// Print the whole audit log with its hash chain as JSON lines, oldest first.
     Export,
 }
 
 /// Filters of `audit list`.
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(super) struct ListAuditArgs {
     /// Filter by tenant. This command ignores --tenant.
     #[arg(long, value_name = "NAME")]
     of_tenant: Option<String>,
@@ -53,15 +53,17 @@ pub(crate) fn explanation(record: &AuditRecord) -> String {
 }
 
 pub(super) async fn run(
-    verb: Verb,
+    verb: AuditCommand,
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
     let client = &connection.client()?;
     let list = match verb {
-        Verb::List(list) => list,
-        Verb::Verify(verify) => return chain::verify(&verify, connection, output).await,
-        Verb::Export => return chain::export(client, output).await,
+        AuditCommand::List(list) => list,
+        AuditCommand::Verify(verify) => {
+            return hash_chain::verify(&verify, connection, output).await;
+        }
+        AuditCommand::Export => return hash_chain::export(client, output).await,
     };
     let fetch = |size, cursor| {
         let filter = AuditFilter {
@@ -78,7 +80,7 @@ pub(super) async fn run(
     let headings = ["AT", "WHO", "ACTION", "TENANT", "ID", "WHY"];
     paging::list(&list.page, output, &headings, fetch, |r: &AuditRecord| {
         vec![
-            shown(Some(r.at)),
+            format_time(Some(r.at)),
             r.actor.clone(),
             r.action.clone(),
             r.tenant.clone().unwrap_or_default(),

@@ -19,14 +19,14 @@ use punctual_base::time::Clock;
 use punctual_base::width;
 use punctual_config::{Overrides, ServeConfig};
 use punctual_state::backup::manifest::Manifest;
-use punctual_state::backup::renew::Held;
+use punctual_state::backup::restore::InterruptedLease;
 
 /// Maximum number of leases in the table after a restore. JSON output lists all of them.
-const HELD_SHOWN: usize = 100;
+const LEASES_SHOWN: usize = 100;
 
 /// Verbs of `backup`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum BackupCommand {
     /// Back up a running cluster. The backup contains job payloads, so store it securely.
     Create {
         /// Directory in which to create the backup. `-` writes a tar archive to standard output.
@@ -46,12 +46,12 @@ pub(super) enum Verb {
         backup: PathBuf,
     },
     /// Restore a backup as the data directory of a new cluster's first node.
-    Restore(Restore),
+    Restore(RestoreArgs),
 }
 
 /// What `restore` is given.
 #[derive(Debug, Args)]
-pub(super) struct Restore {
+pub(super) struct RestoreArgs {
     /// Directory of one backup.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
@@ -67,19 +67,19 @@ pub(super) struct Restore {
 }
 
 pub(super) async fn run(
-    verb: Verb,
+    verb: BackupCommand,
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
     match verb {
-        Verb::Create { to } => create(&to, connection, output).await,
-        Verb::List { dir } => {
+        BackupCommand::Create { to } => create(&to, connection, output).await,
+        BackupCommand::List { dir } => {
             let found = list(&dir).map_err(failed)?;
             show_list(&found, output);
             Ok(Code::Ok)
         }
-        Verb::Verify { backup } => verify(&backup, output),
-        Verb::Restore(args) => restored(&args, output),
+        BackupCommand::Verify { backup } => verify(&backup, output),
+        BackupCommand::Restore(args) => run_restore(&args, output),
     }
 }
 
@@ -191,14 +191,14 @@ fn show_list(found: &[Found], output: &Output) {
 fn verify(backup: &Path, output: &Output) -> Result<Code, Failure> {
     let report = check(backup).map_err(failed)?;
     // A backup contains no Raft log, so there are no entries to replay.
-    store::show(&report, &store::Replay::default(), output);
+    store::show(&report, &store::UnappliedEntries::default(), output);
     Ok(match report.is_sound() {
         true => Code::Ok,
         false => Code::Failed,
     })
 }
 
-fn restored(args: &Restore, output: &Output) -> Result<Code, Failure> {
+fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
     let flags = Overrides {
         dev: args.dev,
         data_dir: args.data_dir.clone(),
@@ -225,7 +225,7 @@ fn restored(args: &Restore, output: &Output) -> Result<Code, Failure> {
 
 fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
     let Restored { manifest, renewed } = made;
-    let held = |held: &Held| {
+    let held = |held: &InterruptedLease| {
         json!({
             "tenant": held.tenant, "execution_id": held.execution.to_string(), "queue": held.queue,
             "worker_id": held.worker.to_string(), "attempt": held.attempt, "fencing_token": held.fencing_token,
@@ -233,7 +233,7 @@ fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
     };
     if output.is_json() {
         let mut value = described(&config.data_dir, manifest);
-        value["first_token"] = json!(renewed.token + 1);
+        value["first_token"] = json!(renewed.log_index + 1);
         value["leased"] = renewed.leased.iter().map(held).collect();
         output.json(&value);
         return;
@@ -243,7 +243,7 @@ fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
         let rows: Vec<Vec<String>> = renewed
             .leased
             .iter()
-            .take(HELD_SHOWN)
+            .take(LEASES_SHOWN)
             .map(|held| {
                 vec![
                     held.tenant.clone(),
@@ -258,10 +258,10 @@ fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
             &["TENANT", "EXECUTION", "QUEUE", "WORKER", "ATTEMPT"],
             &rows,
         );
-        if count > HELD_SHOWN {
+        if count > LEASES_SHOWN {
             output.line(&format!(
                 "and {} more running attempts; --output json lists them all",
-                count - HELD_SHOWN
+                count - LEASES_SHOWN
             ));
         }
         output.line(&format!(

@@ -6,29 +6,29 @@ mod show;
 use clap::{Args, Subcommand};
 
 use super::args::pair;
-use super::body::Body;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::paging::PageArgs;
+use super::request_body::Body;
 use punctual_client::Client;
 use punctual_wire::{Cancel, CancelMode, Json};
 
 /// Verbs of `batch`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum BatchCommand {
     /// Create an empty batch and print its id. Add jobs to it, then seal it.
-    Create(Box<Create>),
+    Create(Box<CreateBatchArgs>),
     /// Submit one or many jobs as members of a batch.
-    Add(Box<add::Add>),
+    Add(Box<add::AddJobsArgs>),
     /// Mark a batch as complete, so that it ends when its last job does. Afterwards only its own jobs can add to it.
     #[command(after_help = WATCH)]
-    Seal(Watched),
+    Seal(WatchBatchArgs),
     /// Show a batch's progress and follow-ups.
     #[command(after_help = WATCH)]
-    Get(Watched),
+    Get(WatchBatchArgs),
     /// List batches, newest first.
-    List(List),
+    List(ListBatchesArgs),
     /// List a batch's jobs, or the hosts of a schedule's run with --each host.
     Members {
         /// Batch id.
@@ -63,15 +63,15 @@ pub(super) enum Verb {
 
 const WATCH: &str = "With --watch, it shows a progress bar until the batch ends, and exits with 0 only if the batch succeeded.";
 
-impl Verb {
+impl BatchCommand {
     /// Whether `--watch` follows the batch to its end, instead of repeating the command.
-    pub(super) const fn follows_when_watched(&self) -> bool {
+    pub(super) const fn has_own_watch_loop(&self) -> bool {
         matches!(self, Self::Get(_) | Self::Seal(_))
     }
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Watched {
+pub(super) struct WatchBatchArgs {
     /// Batch id.
     batch: String,
     #[arg(from_global)]
@@ -86,7 +86,7 @@ Examples:
   batch=$(punctual batch create --queue images --on-success publish --on-failure '{\"kind\": \"alert\", \"queue\": \"ops\"}')
   punctual batch add $batch --kind resize --payload-lines images.jsonl
   punctual batch seal $batch --watch")]
-pub(super) struct Create {
+pub(super) struct CreateBatchArgs {
     /// Default queue of the batch's jobs and follow-ups.
     #[arg(long)]
     queue: Option<String>,
@@ -111,7 +111,7 @@ pub(super) struct Create {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(super) struct ListBatchesArgs {
     /// Filter by state: open (not sealed yet), running, succeeded, failed, cancelled or expired. Separate several with commas.
     #[arg(long)]
     state: Option<String>,
@@ -134,42 +134,46 @@ fn follow_up(text: &str) -> Result<Json, String> {
     Json::from_text(json).map_err(|why| format!("not valid JSON: {why}"))
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: BatchCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Create(create) => self::create(*create, client, output).await?,
-        Verb::Add(add) => return add::run(*add, client, output).await,
-        Verb::Seal(Watched { batch, watch }) => {
+        BatchCommand::Create(create) => self::create(*create, client, output).await?,
+        BatchCommand::Add(add) => return add::run(*add, client, output).await,
+        BatchCommand::Seal(WatchBatchArgs { batch, watch }) => {
             let answer = client.seal_batch(&batch).await?;
             if watch {
                 return show::watch(answer, client, output).await;
             }
-            output.answer(&answer, |it| {
+            output.response(&answer, |it| {
                 output.line(&format!("sealed {batch}; {}", show::progress(&it.counts)));
             });
         }
-        Verb::Get(Watched { batch, watch }) => {
+        BatchCommand::Get(WatchBatchArgs { batch, watch }) => {
             let answer = client.get_batch(&batch).await?;
             if watch {
                 return show::watch(answer, client, output).await;
             }
-            output.answer(&answer, |it| show::one(it, output));
+            output.response(&answer, |it| show::one(it, output));
         }
-        Verb::List(list) => show::list(&list, client, output).await?,
-        Verb::Members { batch, state, page } => {
+        BatchCommand::List(list) => show::list(&list, client, output).await?,
+        BatchCommand::Members { batch, state, page } => {
             show::members(&batch, state.as_deref(), &page, client, output).await?;
         }
-        Verb::Cancel { batch, now, reason } => {
+        BatchCommand::Cancel { batch, now, reason } => {
             let mode = now.then_some(CancelMode::Now);
             let body = Cancel { mode, reason };
             let answer = client.cancel_batch(&batch, &body).await?;
-            output.answer(&answer, |it| match it.ended_at {
+            output.response(&answer, |it| match it.ended_at {
                 Some(_) => output.line(&format!("batch {batch} is cancelled")),
                 None => started("cancelling the unfinished jobs of", &batch, output),
             });
         }
-        Verb::Retry { batch, reason } => {
+        BatchCommand::Retry { batch, reason } => {
             let answer = client.retry_batch(&batch, reason.as_deref()).await?;
-            output.answer(&answer, |it| match answer.outcome.as_deref() {
+            output.response(&answer, |it| match answer.outcome.as_deref() {
                 Some("unchanged") => output.line(&format!("batch {batch} has no failed jobs")),
                 Some("existing") => {
                     started("this run was already retried as", &it.batch_id, output)
@@ -195,7 +199,7 @@ fn started(what: &str, batch: &str, output: &Output) {
     ));
 }
 
-async fn create(create: Create, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn create(create: CreateBatchArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let mut body = Body::default();
     body.set("queue", create.queue);
     body.set("description", create.description);
@@ -206,6 +210,6 @@ async fn create(create: Create, client: &Client, output: &Output) -> Result<(), 
     body.add_pairs("labels", &create.labels);
     let answer = client.create_batch(&body).await?;
     // Only the id goes to standard output, so that a script can capture it.
-    output.answer(&answer, |batch| output.line(&batch.batch_id));
+    output.response(&answer, |batch| output.line(&batch.batch_id));
     Ok(())
 }

@@ -26,10 +26,10 @@ use punctual_wire::{ReportAction, ReportItem, ReportStatus};
 /// Number of executions per request in the batched steps.
 const BATCH: u32 = 100;
 /// How long the benchmark's workers wait without progress before they fail.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
-pub(super) struct Bench {
+pub(super) struct BenchArgs {
     /// Number of executions in each benchmark step.
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
     count: u32,
@@ -43,7 +43,7 @@ pub(super) struct Bench {
 
 /// The measurements of one benchmark step.
 #[derive(Debug, Serialize)]
-struct Figures {
+struct Measurements {
     step: &'static str,
     executions: u32,
     per_second: u128,
@@ -52,7 +52,7 @@ struct Figures {
 }
 
 /// The state of a running benchmark step.
-struct Step<'a> {
+struct BenchStep<'a> {
     client: &'a Client,
     queue: &'a str,
     count: u32,
@@ -61,10 +61,14 @@ struct Step<'a> {
     begun: Cell<u32>,
     done: Cell<u32>,
     moved_at: Cell<Instant>,
-    calls: RefCell<Vec<Duration>>,
+    latencies: RefCell<Vec<Duration>>,
 }
 
-pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    bench: &BenchArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     // Turn off automatic batching, so that each single submission is measured as its own request.
     let client = &client.without_batching();
     let queue = format!("bench-{}", SystemClock.wall().millis());
@@ -77,7 +81,7 @@ pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Resu
         "Running {} executions in queue {queue}. Other jobs may be delayed during the benchmark.",
         2 * bench.count
     ));
-    let steps = measure(bench, (client, &queue), output)
+    let steps = measure(bench, client, &queue, output)
         .await
         .inspect_err(|_| {
             output.note(&format!(
@@ -88,7 +92,7 @@ pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Resu
         output.json(&json!({"callers": bench.callers, "payload_bytes": bench.payload_bytes, "steps": steps}));
     } else {
         let ms = |us: u128| format!("{}.{} ms", us / 1_000, us / 100 % 10);
-        let row = |it: &Figures| {
+        let row = |it: &Measurements| {
             vec![
                 it.step.to_owned(),
                 it.per_second.to_string(),
@@ -106,10 +110,11 @@ pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Resu
 }
 
 async fn measure(
-    bench: &Bench,
-    (client, queue): (&Client, &str),
+    bench: &BenchArgs,
+    client: &Client,
+    queue: &str,
     output: &Output,
-) -> Result<Vec<Figures>, Failure> {
+) -> Result<Vec<Measurements>, Failure> {
     let item =
         json!({"kind": "bench", "queue": queue, "payload": "x".repeat(bench.payload_bytes.into())});
     let mut all = Vec::new();
@@ -120,7 +125,7 @@ async fn measure(
         ("claim and complete, 100 per request", BATCH, false),
     ] {
         let began = Instant::now();
-        let step = Step {
+        let step = BenchStep {
             client,
             queue,
             count: bench.count,
@@ -128,7 +133,7 @@ async fn measure(
             begun: Cell::new(0),
             done: Cell::new(0),
             moved_at: Cell::new(began),
-            calls: RefCell::default(),
+            latencies: RefCell::default(),
         };
         let caller = async |number| match submits {
             true => step.submit(&item).await,
@@ -142,12 +147,12 @@ async fn measure(
             )
         };
         Progress::new(output).during(callers, look).await?;
-        all.push(step.figures(name, began));
+        all.push(step.metrics(name, began));
     }
     Ok(all)
 }
 
-impl Step<'_> {
+impl BenchStep<'_> {
     async fn submit(&self, item: &Value) -> Result<(), Failure> {
         while self.begun.get() < self.count {
             let size = self.size.min(self.count - self.begun.get());
@@ -168,7 +173,7 @@ impl Step<'_> {
                     return Err(punctual_client::Error::Problem(Box::new(problem)).into());
                 }
             }
-            self.answered(sent, size);
+            self.record_response(sent, size);
         }
         Ok(())
     }
@@ -180,10 +185,10 @@ impl Step<'_> {
         claim.queues = Some(vec![self.queue.to_owned()]);
         claim.max = Some(self.size);
         while self.done.get() < self.count {
-            if self.moved_at.get().elapsed() > PATIENCE {
+            if self.moved_at.get().elapsed() > STALL_TIMEOUT {
                 return Err(Failure::other(format!(
                     "no job arrived for {} s; run `punctual queue explain {}` to see why",
-                    PATIENCE.as_secs(),
+                    STALL_TIMEOUT.as_secs(),
                     self.queue
                 )));
             }
@@ -194,22 +199,22 @@ impl Step<'_> {
                 .reports
                 .iter()
                 .map(|it| u32::from(it.status == ReportStatus::Ok));
-            self.answered(sent, accepted.sum());
+            self.record_response(sent, accepted.sum());
             claim.reports = answer.leases.into_iter().map(completed).collect();
         }
         Ok(())
     }
 
-    fn answered(&self, sent: Instant, done: u32) {
+    fn record_response(&self, sent: Instant, done: u32) {
         if done > 0 {
             self.done.set(self.done.get() + done);
             self.moved_at.set(Instant::now());
-            self.calls.borrow_mut().push(sent.elapsed());
+            self.latencies.borrow_mut().push(sent.elapsed());
         }
     }
 
-    fn figures(&self, step: &'static str, began: Instant) -> Figures {
-        let mut calls = self.calls.take();
+    fn metrics(&self, step: &'static str, began: Instant) -> Measurements {
+        let mut calls = self.latencies.take();
         calls.sort_unstable();
         let at = |percent: usize| {
             calls
@@ -217,7 +222,7 @@ impl Step<'_> {
                 .map_or(0, Duration::as_micros)
         };
         let took = (self.moved_at.get() - began).as_micros().max(1);
-        Figures {
+        Measurements {
             step,
             executions: self.done.get(),
             per_second: u128::from(self.done.get()) * 1_000_000 / took,

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 
-use super::body::{self, Body};
-use super::changes;
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
+use super::field_diff;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::request_body::{self, Body};
+use super::rules_and_times::format_time;
 use punctual_base::rt::SystemClock;
 use punctual_base::text;
 use punctual_base::time::Clock;
@@ -21,42 +21,42 @@ use punctual_wire::{Calendar, Move, Moves};
 
 /// Verbs of `calendar`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum CalendarCommand {
     /// Create or replace a calendar. Schedules that use it are updated.
     Put {
         /// Read the days from an iCalendar (.ics) file, a list with one date on each line, or a JSON calendar. `-` is standard input. Flags add to it.
         #[arg(long, short, value_name = "FILE")]
         file: Option<PathBuf>,
         #[command(flatten)]
-        days: Days,
+        days: CalendarDaysArgs,
     },
     /// Add days to a calendar and keep the existing ones.
-    Add(Days),
+    Add(CalendarDaysArgs),
     /// Show a calendar.
-    Get(Which),
+    Get(CalendarNameArg),
     /// List calendars.
     List(PageArgs),
     /// List the last ten versions of a calendar.
-    Generations(Which),
+    Generations(CalendarNameArg),
     /// List the schedules that use a calendar.
     Schedules {
         #[command(flatten)]
-        which: Which,
+        which: CalendarNameArg,
         #[command(flatten)]
         page: PageArgs,
     },
     /// Delete a calendar that no schedule uses.
-    Delete(Which),
+    Delete(CalendarNameArg),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Which {
+pub(super) struct CalendarNameArg {
     /// Calendar name.
     calendar: String,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Days {
+pub(super) struct CalendarDaysArgs {
     /// Calendar name.
     calendar: String,
     /// Exclude a date (2027-12-24) or a yearly rule ('25 DEC *', easter+1). Repeatable.
@@ -82,7 +82,11 @@ const HEADINGS: [&str; 6] = [
     "INCLUDES",
 ];
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: CalendarCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     let row = |it: &Calendar| {
         facts(it)
             .into_iter()
@@ -91,7 +95,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             .collect()
     };
     match verb {
-        Verb::Put { file, days } => {
+        CalendarCommand::Put { file, days } => {
             let body = file.map(|path| read(&path, output)).transpose()?;
             let body = body.unwrap_or_default();
             let base = serde_json::to_string(&body).and_then(|text| serde_json::from_str(&text));
@@ -99,27 +103,27 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 .map_err(|why| Failure::usage(format!("--file is not a valid calendar: {why}")))?;
             put(days, body, base, client, output).await?;
         }
-        Verb::Add(days) => {
+        CalendarCommand::Add(days) => {
             let base = client.get_calendar(&days.calendar).await?.value;
             put(days, Body::default(), base, client, output).await?;
         }
-        Verb::Get(which) => {
+        CalendarCommand::Get(which) => {
             let answer = client.get_calendar(&which.calendar).await?;
-            output.answer(&answer, |it| output.record(&facts(it)));
+            output.response(&answer, |it| output.record(&facts(it)));
         }
-        Verb::List(page) => {
+        CalendarCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_calendars(Some(size), cursor.as_deref()).await
             };
             paging::list(&page, output, &HEADINGS, fetch, row).await?;
         }
-        Verb::Generations(which) => {
+        CalendarCommand::Generations(which) => {
             let answer = client.calendar_generations(&which.calendar).await?;
-            output.answer(&answer, |page| {
+            output.response(&answer, |page| {
                 output.table(&HEADINGS, &page.items.iter().map(row).collect::<Vec<_>>())
             });
         }
-        Verb::Schedules { which, page } => {
+        CalendarCommand::Schedules { which, page } => {
             let name = &which.calendar;
             client.get_calendar(name).await?;
             let fetch = |size, cursor: Option<String>| async move {
@@ -136,14 +140,14 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 vec![
                     it.schedule_id.clone().unwrap_or_default(),
                     it.rule.in_short(),
-                    shown(next),
+                    format_time(next),
                 ]
             };
             paging::list(&page, output, &["SCHEDULE", "RULE", "NEXT"], fetch, row).await?;
         }
-        Verb::Delete(which) => {
+        CalendarCommand::Delete(which) => {
             let answer = client.delete_calendar(&which.calendar).await?;
-            output.answer(&answer, |_| {
+            output.response(&answer, |_| {
                 output.line(&format!("deleted {}", which.calendar))
             });
         }
@@ -154,7 +158,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
 /// Reads a calendar in JSON, an iCalendar file or a list of dates.
 fn read(path: &Path, output: &Output) -> Result<Body, Failure> {
     let wrong = |why: String| Failure::usage(format!("{}: {why}", path.display()));
-    let bytes = body::read_bytes(path)?;
+    let bytes = request_body::read_bytes(path)?;
     let bytes = text::to_utf8(&bytes).map_err(|why| wrong(why.to_string()))?;
     // Only the dates of a holiday file matter, so its names may be in any encoding.
     let lossy = String::from_utf8_lossy(&bytes);
@@ -177,7 +181,7 @@ fn read(path: &Path, output: &Output) -> Result<Body, Failure> {
 /// Saves the calendar `base` with the days from the flags added. `body` keeps the file's unknown fields, so that the
 /// server validates them.
 async fn put(
-    days: Days,
+    days: CalendarDaysArgs,
     mut body: Body,
     base: Calendar,
     client: &Client,
@@ -208,9 +212,9 @@ async fn put(
     };
     let show = &|after: &Answer<Calendar>| {
         const READ_ONLY: &[&str] = &["calendar", "generation", "revision", "status"];
-        changes::headline(after.outcome.as_deref(), name, days.dry_run, output);
+        field_diff::headline(after.outcome.as_deref(), name, days.dry_run, output);
         let before = before.as_ref().map_or("{}", |read| &read.text);
-        changes::show(before, &after.text, READ_ONLY, output);
+        field_diff::show(before, &after.text, READ_ONLY, output);
     };
     if days.dry_run {
         let fetch = |cursor: Option<String>| async move {
@@ -225,7 +229,7 @@ async fn put(
         return show_moves(fetch, output).await;
     }
     let answer = client.put_calendar(name, body, false, None).await?;
-    output.answer(&answer, |_| show(&answer));
+    output.response(&answer, |_| show(&answer));
     Ok(())
 }
 
@@ -247,7 +251,7 @@ where
         output.json(&all);
         return Ok(());
     }
-    let time = |at: Option<_>| at.map_or("never".to_owned(), |at| shown(Some(at)));
+    let time = |at: Option<_>| at.map_or("never".to_owned(), |at| format_time(Some(at)));
     let row = |it: Move| vec![it.tenant, it.schedule_id, time(it.before), time(it.after)];
     let rows: Vec<_> = all.items.into_iter().map(row).collect();
     if !rows.is_empty() {
@@ -276,7 +280,7 @@ fn facts(it: &Calendar) -> [(&'static str, String); 7] {
     [
         ("calendar", it.calendar.clone().unwrap_or_default()),
         ("generation", it.generation.unwrap_or_default().to_string()),
-        ("updated", shown(Some(status.updated_at))),
+        ("updated", format_time(Some(status.updated_at))),
         ("schedules", format!("{}{replanning}", status.schedules)),
         ("excludes", days([&it.exclude_rules, &it.exclude_dates])),
         ("includes", days([&it.include_rules, &it.include_dates])),

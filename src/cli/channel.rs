@@ -5,41 +5,41 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::body::Body;
-use super::changes;
 use super::exit::Code;
 use super::failure::Failure;
-use super::http_call::header;
-use super::occurrence::shown;
+use super::field_diff;
+use super::http_job::header;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use super::settings::{self, Write};
+use super::request_body::Body;
+use super::rules_and_times::format_time;
+use super::settings::{self, SettingsUpdate};
 use punctual_client::{Call, Client, Method};
 use punctual_wire::{Channel, ChannelType, Json, Notify};
 
 /// Verbs of `channel`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ChannelCommand {
     /// Create or replace a channel.
-    Put(Box<Put>),
+    Put(Box<PutChannelArgs>),
     /// Send a test message and wait for the result.
-    Test(Which),
+    Test(ChannelNameArg),
     /// Show a channel and the result of its last delivery.
-    Get(Which),
+    Get(ChannelNameArg),
     /// List channels.
     List(PageArgs),
     /// Delete a channel.
-    Delete(Which),
+    Delete(ChannelNameArg),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Which {
+pub(super) struct ChannelNameArg {
     /// Channel name.
     channel: String,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Put {
+pub(super) struct PutChannelArgs {
     /// Channel name.
     channel: String,
     /// The service that receives the messages.
@@ -85,21 +85,25 @@ pub(super) struct Put {
     sign: Option<String>,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: ChannelCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Put(put) => {
+        ChannelCommand::Put(put) => {
             let (name, dry_run) = (put.channel.clone(), put.dry_run);
             let answer = client
                 .put_channel(&name, &put.into_body()?, dry_run)
                 .await?;
-            output.answer(&answer, |it| {
-                changes::headline(answer.outcome.as_deref(), &name, dry_run, output);
+            output.response(&answer, |it| {
+                field_diff::headline(answer.outcome.as_deref(), &name, dry_run, output);
                 warn(it, output);
             });
         }
-        Verb::Test(Which { channel }) => {
+        ChannelCommand::Test(ChannelNameArg { channel }) => {
             let answer = client.test_channel(&channel).await?;
-            output.answer(&answer, |result| match &result.error {
+            output.response(&answer, |result| match &result.error {
                 None => output.line(&format!("delivered a test message to {channel}")),
                 Some(error) => output.line(&format!("could not deliver to {channel}: {error}")),
             });
@@ -107,16 +111,16 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 return Ok(Code::Unsuccessful);
             }
         }
-        Verb::Get(which) => {
+        ChannelCommand::Get(which) => {
             let answer = client.get_channel(&which.channel).await?;
-            output.answer(&answer, |it| {
+            output.response(&answer, |it| {
                 let mut facts = facts(it);
                 facts.retain(|(_, value)| !value.is_empty());
                 output.record(&facts);
                 warn(it, output);
             });
         }
-        Verb::List(page) => {
+        ChannelCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_channels(Some(size), cursor.as_deref()).await
             };
@@ -130,15 +134,15 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             };
             paging::list(&page, output, &headings, fetch, row).await?;
         }
-        Verb::Delete(Which { channel }) => {
+        ChannelCommand::Delete(ChannelNameArg { channel }) => {
             let answer = client.delete_channel(&channel).await?;
-            output.answer(&answer, |_| output.line(&format!("deleted {channel}")));
+            output.response(&answer, |_| output.line(&format!("deleted {channel}")));
         }
     }
     Ok(Code::Ok)
 }
 
-impl Put {
+impl PutChannelArgs {
     fn into_body(self) -> Result<Body, Failure> {
         let mut body = Body::from_file(self.file.as_deref())?;
         body.set("type", self.kind);
@@ -182,7 +186,7 @@ fn facts(it: &Channel) -> Vec<(&'static str, String)> {
     let status = it.status.clone().unwrap_or_default();
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let state = match (status.failing_since, status.delivered_at) {
-        (Some(_), _) => format!("failing since {}", shown(status.failing_since)),
+        (Some(_), _) => format!("failing since {}", format_time(status.failing_since)),
         (None, Some(_)) => "ok".to_owned(),
         (None, None) => "unused".to_owned(),
     };
@@ -190,7 +194,7 @@ fn facts(it: &Channel) -> Vec<(&'static str, String)> {
         ("channel", text(&it.channel)),
         ("type", text(&it.kind)),
         ("state", state),
-        ("last delivery", shown(status.delivered_at)),
+        ("last delivery", format_time(status.delivered_at)),
         ("error", text(&status.error)),
         ("url", text(&it.url)),
         ("from", text(&it.from)),
@@ -203,7 +207,7 @@ fn facts(it: &Channel) -> Vec<(&'static str, String)> {
 
 /// Arguments of `tenant notify` and `queue notify`. Without flags, they show the current settings.
 #[derive(Debug, Args)]
-pub(super) struct Subscribe {
+pub(super) struct SubscribeArgs {
     /// Name of the tenant or queue.
     name: String,
     /// A channel to notify. Repeatable. The channels replace the current ones.
@@ -224,7 +228,7 @@ pub(super) struct Subscribe {
     dry_run: bool,
 }
 
-impl Subscribe {
+impl SubscribeArgs {
     /// Shows or changes the notification settings of a tenant or queue. `collection` is `/v1/tenants` or `/v1/queues`.
     pub(super) async fn run(
         self,
@@ -235,7 +239,7 @@ impl Subscribe {
         let path = format!("{}/notify", settings::path(collection, &self.name));
         if self.channels.is_empty() && !self.off {
             let answer = client.call::<Notify>(Call::new(Method::Get, path)).await?;
-            output.answer(&answer, |it| match it.events() {
+            output.response(&answer, |it| match it.events() {
                 None => output.line(&format!("{} has no notification channels", self.name)),
                 Some(events) => output.record(&[
                     ("channels", it.channels().collect::<Vec<_>>().join(", ")),
@@ -257,7 +261,7 @@ impl Subscribe {
         );
         body.set("on", Some(self.on).filter(|all| !all.is_empty()));
         body.set("at_most_every", self.at_most_every);
-        let write = Write {
+        let write = SettingsUpdate {
             path,
             name: &self.name,
             if_revision: None,

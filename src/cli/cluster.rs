@@ -12,7 +12,7 @@ use punctual_wire::{AddMember, Cluster, TransferLeadership};
 
 /// Verbs of `cluster`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ClusterCommand {
     /// Show the leader, the members and their replication progress.
     Status,
     /// Add an empty node that was started with --join.
@@ -59,13 +59,17 @@ pub(super) enum Verb {
     AcceptClock,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: ClusterCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Status => {
+        ClusterCommand::Status => {
             let answer = client.cluster().await?;
-            output.answer(&answer, |c| show(c, output));
+            output.response(&answer, |c| show(c, output));
         }
-        Verb::AddMember {
+        ClusterCommand::AddMember {
             node,
             peer,
             api,
@@ -79,49 +83,49 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             };
             add(&body, client, output).await?;
         }
-        Verb::RemoveMember { node } => {
+        ClusterCommand::RemoveMember { node } => {
             // Removing twice does no harm, but a mistyped number should not look like a success.
             let known = client.cluster().await?.value.members;
             let answer = client.remove_member(node).await?;
-            output.answer(&answer, |_| {
+            output.response(&answer, |_| {
                 output.line(&match known.iter().any(|m| m.node == node) {
                     true => format!("removed node {node}"),
                     false => format!("node {node} is not a member; nothing was changed"),
                 });
             });
         }
-        Verb::Replace { node } => replace(node, client, output).await?,
-        Verb::Transfer { to } => {
+        ClusterCommand::Replace { node } => replace(node, client, output).await?,
+        ClusterCommand::Transfer { to } => {
             let answer = client
                 .transfer_leadership(&TransferLeadership { to })
                 .await?;
-            output.answer(&answer, |t| {
+            output.response(&answer, |t| {
                 let leader = t
                     .leader
                     .map_or_else(|| "no node".into(), |n| format!("node {n}"));
                 output.line(&format!("{leader} is the leader"));
             });
         }
-        Verb::Pause(pause) => {
+        ClusterCommand::Pause(pause) => {
             let answer = client.pause_cluster(true, &pause.body()).await?;
-            output.answer(&answer, |_| output.line("paused the cluster"));
+            output.response(&answer, |_| output.line("paused the cluster"));
         }
-        Verb::Resume { resume } => {
+        ClusterCommand::Resume { resume } => {
             let answer = client.pause_cluster(false, &resume.body()).await?;
-            output.answer(&answer, |_| output.line("resumed the cluster"));
+            output.response(&answer, |_| output.line("resumed the cluster"));
         }
-        Verb::AcceptClock => {
+        ClusterCommand::AcceptClock => {
             let answer = client.accept_clock().await?;
-            output.answer(&answer, |_| {
+            output.response(&answer, |_| {
                 output.line("the cluster now takes its time from the leader's system clock");
             });
         }
-        Verb::Snapshot => {
+        ClusterCommand::Snapshot => {
             let look = async || (None, "writing the snapshot".to_owned());
             let answer = Progress::new(output)
                 .during(client.snapshot(), look)
                 .await?;
-            output.answer(&answer, |_| output.line("snapshot taken"));
+            output.response(&answer, |_| output.line("snapshot taken"));
         }
     }
     Ok(Code::Ok)
@@ -149,14 +153,14 @@ async fn replace(name: u64, client: &Client, output: &Output) -> Result<(), Fail
 async fn add(body: &AddMember, client: &Client, output: &Output) -> Result<(), Failure> {
     let node = body.node;
     let look = async || {
-        joining(node, client)
+        join_progress(node, client)
             .await
             .unwrap_or_else(|| (None, format!("node {node} is catching up")))
     };
     let answer = Progress::new(output)
         .during(client.add_member(body), look)
         .await?;
-    output.answer(&answer, |m| {
+    output.response(&answer, |m| {
         let role = if m.voter { "voter" } else { "learner" };
         output.line(&format!("node {} is a {role}", m.node));
     });
@@ -164,7 +168,7 @@ async fn add(body: &AddMember, client: &Client, output: &Output) -> Result<(), F
 }
 
 /// Returns a new member's replication progress. It is available only if the responding node is the leader.
-async fn joining(node: u64, client: &Client) -> Option<(Option<(u64, u64)>, String)> {
+async fn join_progress(node: u64, client: &Client) -> Option<(Option<(u64, u64)>, String)> {
     let cluster = client.cluster().await.ok()?.value;
     let held = cluster
         .members
@@ -209,7 +213,10 @@ fn show(cluster: &Cluster, output: &Output) {
         ("term", cluster.term.to_string()),
         ("applied", number(cluster.applied_index)),
         ("snapshot", number(cluster.snapshot_index)),
-        ("log time", super::occurrence::shown(cluster.log_time)),
+        (
+            "log time",
+            super::rules_and_times::format_time(cluster.log_time),
+        ),
         ("clock", clock_shown(cluster)),
         ("zone data", cluster.tzdata.clone().unwrap_or_default()),
         ("schedules", totals.schedules.to_string()),

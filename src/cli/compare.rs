@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::exit::Code;
 use super::failure::Failure;
 use super::import::now;
-use super::occurrence::shown;
 use super::output::Output;
+use super::rules_and_times::format_time;
 use punctual_calendar::{COUNT_MAX, ZoneData};
 use punctual_compare::{Comparison, Question, Side, compare};
 use punctual_crontab::{Job, Plan};
@@ -22,7 +22,7 @@ const SHOWN_OF_LINE: usize = 3;
 
 /// Libraries that programs schedule with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Library {
+pub(super) enum CronLibrary {
     /// The Rust crate `cron`, with time zones from `chrono-tz`.
     RustCron,
 }
@@ -57,7 +57,7 @@ pub(super) fn rule(
 }
 
 fn show(found: &Comparison, output: &Output) {
-    refusals(found, "", output);
+    show_rejections(found, "", output);
     if let Some(cron) = &found.compared_as {
         output.line(&format!(
             "the cron crate needs a seconds field; comparing with {cron}"
@@ -72,7 +72,7 @@ fn show(found: &Comparison, output: &Output) {
                     Side::Here => "only in Punctual",
                     Side::There => "only in the cron crate",
                 };
-                let (at, reason) = (shown(Some(d.at)), d.reason.as_str().to_owned());
+                let (at, reason) = (format_time(Some(d.at)), d.reason.as_str().to_owned());
                 vec![at, d.local.clone(), fires.to_owned(), reason]
             })
             .collect();
@@ -82,7 +82,7 @@ fn show(found: &Comparison, output: &Output) {
         let (name, count) = (reason.reason.as_str(), reason.count);
         output.line(&format!("{name} ({count}): {}", reason.detail));
     }
-    let until = shown(Some(found.until));
+    let until = format_time(Some(found.until));
     match found.total {
         0 if found.refused_there.is_some() => {}
         0 => output.line(&format!("no difference until {until}")),
@@ -102,7 +102,7 @@ fn show(found: &Comparison, output: &Output) {
 }
 
 /// Prints why Punctual or the `cron` crate rejected the expression, if either did.
-fn refusals(found: &Comparison, place: &str, output: &Output) {
+fn show_rejections(found: &Comparison, place: &str, output: &Output) {
     if let Some(refused) = &found.refused_there {
         output.line(&format!("{place}rejected by the cron crate: {refused}"));
     }
@@ -172,7 +172,7 @@ fn lines(plan: &Plan, jobs: &[(&Job, &Comparison)], output: &Output) {
                     Some(_) => "-".to_owned(),
                     None => found.total.to_string(),
                 },
-                shown(found.differences.first().map(|d| d.at)),
+                format_time(found.differences.first().map(|d| d.at)),
                 names.join(" "),
             ]
         })
@@ -183,7 +183,7 @@ fn lines(plan: &Plan, jobs: &[(&Job, &Comparison)], output: &Output) {
         output.line(&format!("{}: {detail}", reason.as_str()));
     }
     for (job, found) in jobs {
-        refusals(found, &format!("line {}: ", job.line), output);
+        show_rejections(found, &format!("line {}: ", job.line), output);
     }
     for refusal in &plan.refusals {
         let (line, reason) = (refusal.line, &refusal.reason);

@@ -53,7 +53,7 @@ pub(super) fn script(shell: Shell, output: &Output) {
         _ => "",
     };
     script.extend(names.as_bytes());
-    output.pass_on(false, &script);
+    output.write_raw(false, &script);
 }
 
 /// Returns the API list that can complete the placeholder, and the field that holds each item's name.

@@ -6,23 +6,23 @@ use serde_json::json;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use super::serve::{Settings, warnings};
+use super::serve::{NodeConfigArgs, warnings};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock;
 use punctual_node as node;
 
 /// Verbs of `config`; both take what `serve` takes.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ConfigCommand {
     /// Check a configuration as `serve` would, and report every error.
-    Check(Box<Settings>),
+    Check(Box<NodeConfigArgs>),
     /// Print every effective setting and its source. Secrets are never printed.
-    Dump(Box<Settings>),
+    Dump(Box<NodeConfigArgs>),
 }
 
-pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
+pub(super) fn run(verb: &ConfigCommand, output: &Output) -> Result<Code, Failure> {
     match verb {
-        Verb::Check(settings) => {
+        ConfigCommand::Check(settings) => {
             let config = settings.load()?.config;
             let late = node::certificate_warnings(&config, SystemClock.wall());
             let warnings = warnings(&config).into_iter().map(str::to_owned);
@@ -40,10 +40,10 @@ pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
                 config.node_id, config.cluster_name
             ));
         }
-        Verb::Dump(settings) => {
+        ConfigCommand::Dump(settings) => {
             let loaded = settings.load()?;
             if !output.is_json() {
-                output.pass_on(false, loaded.render().as_bytes());
+                output.write_raw(false, loaded.render().as_bytes());
                 return Ok(Code::Ok);
             }
             let settings = loaded.settings().into_iter().map(|setting| {

@@ -2,14 +2,14 @@
 
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
+use super::rules_and_times::format_time;
 use punctual_client::Client;
 use punctual_wire::DeadLetterGroup;
 
 pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failure> {
     let answer = client.group_dead_letters().await?;
-    output.answer(&answer, |groups| {
+    output.response(&answer, |groups| {
         if groups.items.is_empty() {
             output.line("there are no dead letters");
             return;
@@ -35,8 +35,8 @@ fn row(group: &DeadLetterGroup) -> Vec<String> {
     vec![
         group.count.to_string(),
         group.recent_count.to_string(),
-        shown(group.recent_since),
-        shown(group.last_at),
+        format_time(group.recent_since),
+        format_time(group.last_at),
         group.queue.clone().unwrap_or_default(),
         group.kind.clone().unwrap_or_default(),
         if is_rest {

@@ -1,6 +1,6 @@
 //! Implements `punctual execution`, which submits, inspects, cancels and retries jobs.
 
-mod job;
+mod job_args;
 mod list;
 mod show;
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-pub(super) use self::job::JobArgs;
+pub(super) use self::job_args::JobArgs;
 use self::show::show;
 use super::args::span;
 use super::dead_letters;
@@ -30,11 +30,11 @@ pub(super) const WAIT: &str = "5m";
 
 /// Verbs of `execution`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ExecutionCommand {
     /// Submit a one-off job to run now or later.
-    Submit(Box<Submit>),
+    Submit(Box<SubmitArgs>),
     /// List executions: open ones first, then finished ones.
-    List(Box<list::List>),
+    List(Box<list::ListExecutionsArgs>),
     /// Show an execution and its attempts.
     Get {
         /// Execution id.
@@ -81,7 +81,7 @@ pub(super) enum Verb {
         reason: Option<String>,
     },
     /// Run dead letters again, or start delayed and backing-off executions now.
-    Retry(Box<retry::Retry>),
+    Retry(Box<retry::RetryArgs>),
     /// Change when an execution or its next attempt is due.
     #[command(group = clap::ArgGroup::new("when").required(true))]
     Reschedule {
@@ -116,7 +116,7 @@ Examples:
   punctual execution submit --kind mail --queue mail --payload '{\"to\": \"ann@example.com\"}'
   punctual execution submit --kind report --queue reports --delay 2h --unique-key monthly
   punctual execution submit --post https://example.com/hook --body '{\"a\": 1}' --wait")]
-pub(super) struct Submit {
+pub(super) struct SubmitArgs {
     #[command(flatten)]
     job: JobArgs,
     /// If an execution with the same unique key is still waiting, replace it. If one is running, run after it.
@@ -131,24 +131,28 @@ pub(super) struct Submit {
     dry_run: bool,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: ExecutionCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Submit(submit) => self::submit(*submit, client, output).await,
-        Verb::List(list) => list::run(*list, client, output).await.map(|()| Code::Ok),
-        Verb::Get { execution, wait } => match wait {
+        ExecutionCommand::Submit(submit) => self::submit(*submit, client, output).await,
+        ExecutionCommand::List(list) => list::run(*list, client, output).await.map(|()| Code::Ok),
+        ExecutionCommand::Get { execution, wait } => match wait {
             Some(wait) => wait_for(&execution, wait, client, output).await,
             None => get(&execution, client, output).await,
         },
-        Verb::Logs { execution, args } => {
+        ExecutionCommand::Logs { execution, args } => {
             logs::of_execution(&execution, args, client, output).await
         }
-        Verb::DeadLetters => dead_letters::run(client, output).await,
-        Verb::Explain { execution } => {
+        ExecutionCommand::DeadLetters => dead_letters::run(client, output).await,
+        ExecutionCommand::Explain { execution } => {
             let answer = client.explain_execution(&execution).await?;
-            output.answer(&answer, |e| explain::show(e, output));
+            output.response(&answer, |e| explain::show(e, output));
             Ok(Code::Ok)
         }
-        Verb::Cancel {
+        ExecutionCommand::Cancel {
             execution,
             now,
             reason,
@@ -156,7 +160,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let mode = now.then_some(CancelMode::Now);
             cancel(&execution, &Cancel { mode, reason }, client, output).await
         }
-        Verb::Replay {
+        ExecutionCommand::Replay {
             execution,
             force,
             reason,
@@ -164,8 +168,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let force = Some(force);
             replay(&execution, &Replay { force, reason }, client, output).await
         }
-        Verb::Retry(which) => retry::run(*which, client, output).await,
-        Verb::Reschedule {
+        ExecutionCommand::Retry(which) => retry::run(*which, client, output).await,
+        ExecutionCommand::Reschedule {
             execution,
             due_at,
             delay,
@@ -177,10 +181,12 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 reason,
             };
             let answer = client.v1().reschedule_execution(&execution, &body).await?;
-            output.answer(&answer, |e| show_moved(e, output));
+            output.response(&answer, |e| show_moved(e, output));
             Ok(Code::Ok)
         }
-        Verb::Discard { executions, reason } => discard(executions, reason, client, output).await,
+        ExecutionCommand::Discard { executions, reason } => {
+            discard(executions, reason, client, output).await
+        }
     }
 }
 
@@ -190,13 +196,13 @@ async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, 
     if answer.value.waiting_for.is_some() && !output.is_json() {
         // Older servers lack this endpoint. In that case, show the execution's own short `waiting_for` text.
         let explained = client.explain_execution(execution).await.ok();
-        let gate = explained.and_then(|explained| explained.value.waiting_for);
-        answer.value.waiting_for = gate
+        let condition = explained.and_then(|explained| explained.value.waiting_for);
+        answer.value.waiting_for = condition
             .as_ref()
             .map(explain::sentence)
             .or(answer.value.waiting_for);
     }
-    output.answer(&answer, |e| show(e, output));
+    output.response(&answer, |e| show(e, output));
     Ok(Code::Ok)
 }
 
@@ -207,7 +213,7 @@ async fn cancel(
     output: &Output,
 ) -> Result<Code, Failure> {
     let answer = client.cancel_execution(execution, body).await?;
-    output.answer(&answer, |r| {
+    output.response(&answer, |r| {
         let what = match r.outcome {
             Cancelled::Cancelled => "is cancelled",
             Cancelled::Requested => "is running; its worker will be asked to stop",
@@ -229,7 +235,7 @@ pub(super) async fn replay(
         Some("existing") => "was already replayed as",
         _ => "runs again as",
     };
-    output.answer(&answer, |e| {
+    output.response(&answer, |e| {
         let state = e.state.as_str();
         output.line(&format!("{execution} {what} {} ({state})", e.execution_id));
     });
@@ -260,7 +266,7 @@ async fn discard(
     };
     let answer = client.v1().discard_dead_letters(&body).await?;
     let items = &answer.value.items;
-    output.answer(&answer, |_| {
+    output.response(&answer, |_| {
         for item in items {
             let what = match &item.result.problem {
                 None => "discarded".to_owned(),
@@ -275,19 +281,19 @@ async fn discard(
     }
 }
 
-async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code, Failure> {
+async fn submit(submit: SubmitArgs, client: &Client, output: &Output) -> Result<Code, Failure> {
     let body = submit.job.body()?;
     let answer = match submit.keep_latest {
         true => client.v1().submit_latest(&body, submit.dry_run).await?,
         false => client.v1().submit_execution(&body, submit.dry_run).await?,
     };
-    super::http_call::show_warnings(&answer, output);
+    super::http_job::show_warnings(&answer, output);
     if let Some(wait) = submit.wait {
         let id = answer.value.execution_id.clone();
         output.note(&format!("submitted {id}; waiting"));
         return wait_for(&id, wait, client, output).await;
     }
-    output.answer(&answer, |e| {
+    output.response(&answer, |e| {
         let outcome = answer.outcome.as_deref().unwrap_or("created");
         output.line(&format!(
             "{outcome} {} ({})",
@@ -313,7 +319,7 @@ pub(super) async fn wait_for(
         // A newer server may have final states that this version does not know.
         let has_ended = state.is_final() || answer.value.finished_at.is_some();
         if has_ended || left.is_zero() {
-            output.answer(&answer, |e| show(e, output));
+            output.response(&answer, |e| show(e, output));
             return Ok(match state {
                 ExecutionState::Succeeded => Code::Ok,
                 _ if has_ended => Code::Unsuccessful,

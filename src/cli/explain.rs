@@ -1,7 +1,7 @@
 //! Prints the result of `punctual execution|schedule|queue explain`, which says why jobs are waiting.
 
-use super::occurrence::{millis, shown};
 use super::output::Output;
+use super::rules_and_times::{format_time, millis};
 use punctual_wire::{ExplainedGate, Explanation, WaitingWork};
 
 /// Prints an explanation: the main reason, any other unmet conditions, and the waiting jobs.
@@ -9,11 +9,13 @@ pub(super) fn show(e: &Explanation, output: &Output) {
     let first = e.waiting_for.as_ref();
     output.line(&first.map_or_else(|| e.summary.clone(), sentence));
     // Skip the first unmet condition, because it was just printed as the main reason.
-    let others = e.gates.iter().filter(|gate| !gate.passed).skip(1);
-    let mut facts: Vec<(&str, String)> = others.map(|gate| ("and", sentence(gate))).collect();
+    let others = e.gates.iter().filter(|condition| !condition.passed).skip(1);
+    let mut facts: Vec<(&str, String)> = others
+        .map(|condition| ("and", sentence(condition)))
+        .collect();
     facts.push(("state", state(e)));
-    let passed = e.gates.iter().filter(|gate| gate.passed);
-    let passed: Vec<&str> = passed.map(|gate| gate.gate.as_str()).collect();
+    let passed = e.gates.iter().filter(|condition| condition.passed);
+    let passed: Vec<&str> = passed.map(|condition| condition.gate.as_str()).collect();
     facts.push(("passed", passed.join(", ")));
     output.record(&facts);
     if !e.waiting.is_empty() {
@@ -31,15 +33,15 @@ fn state(e: &Explanation) -> String {
         return e.state.clone();
     };
     let long = millis(at.0.since(since.0).0);
-    format!("{} for {long}, since {}", e.state, shown(Some(since)))
+    format!("{} for {long}, since {}", e.state, format_time(Some(since)))
 }
 
 /// Describes an unmet grant condition (a "gate" in the API), and the earliest time at which it can be met.
-pub(super) fn sentence(gate: &ExplainedGate) -> String {
-    let why = gate.detail.as_deref().unwrap_or(&gate.gate);
-    match gate.until {
+pub(super) fn sentence(condition: &ExplainedGate) -> String {
+    let why = condition.detail.as_deref().unwrap_or(&condition.gate);
+    match condition.until {
         Some(until) if !why.contains(&until.to_string()) => {
-            format!("{why} (until {})", shown(Some(until)))
+            format!("{why} (until {})", format_time(Some(until)))
         }
         _ => why.to_owned(),
     }
@@ -64,7 +66,7 @@ fn row(w: &WaitingWork) -> Vec<String> {
             .chain(labels)
             .collect::<Vec<_>>()
             .join(", "),
-        shown(w.since),
+        format_time(w.since),
         waits.unwrap_or_else(|| match &w.state {
             Some(state) => format!("nothing ({state})"),
             None => "nothing".to_owned(),

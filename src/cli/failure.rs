@@ -31,7 +31,7 @@ pub(super) enum Failure {
     /// The configuration of a node is wrong.
     Config(ConfigError),
     /// An API request failed.
-    Call(Error),
+    Request(Error),
     /// Any other error, with its message.
     Other(String),
     /// A failure with an explicit exit code, for commands that define their own codes.
@@ -49,9 +49,9 @@ impl Failure {
 
     pub(super) fn code(&self) -> Code {
         match self {
-            Self::Usage(_) | Self::Config(_) | Self::Call(Error::Settings(_)) => Code::Usage,
-            Self::Call(Error::Unavailable { .. }) => Code::Unavailable,
-            Self::Call(error) => match error.status() {
+            Self::Usage(_) | Self::Config(_) | Self::Request(Error::Settings(_)) => Code::Usage,
+            Self::Request(Error::Unavailable { .. }) => Code::Unavailable,
+            Self::Request(error) => match error.status() {
                 Some(404) => Code::NotFound,
                 Some(409 | 412) => Code::Conflict,
                 Some(408 | 429 | 503 | 507) => Code::Unavailable,
@@ -65,7 +65,7 @@ impl Failure {
     /// Replaces API field names in the error with the flags that set those fields, if the command line `words` has
     /// them.
     pub(super) fn with_flags(mut self, words: &[OsString]) -> Self {
-        let Self::Call(Error::Problem(problem)) = &mut self else {
+        let Self::Request(Error::Problem(problem)) = &mut self else {
             return self;
         };
         let is_given = |flag: &String| {
@@ -107,7 +107,7 @@ impl Failure {
             Self::Coded(_, cause) => cause,
             _ => self,
         };
-        if let Self::Call(Error::Problem(problem)) = cause {
+        if let Self::Request(Error::Problem(problem)) = cause {
             told["problem"] = serde_json::to_value(problem).unwrap_or_default();
         }
         told
@@ -119,7 +119,7 @@ impl Failure {
             Self::Usage(text) | Self::Other(text) => text.lines().map(str::to_owned).collect(),
             Self::Coded(_, failure) => failure.lines(),
             Self::Config(error) => error.to_string().lines().map(str::to_owned).collect(),
-            Self::Call(Error::Problem(problem)) => {
+            Self::Request(Error::Problem(problem)) => {
                 let what = if problem.detail.is_empty() {
                     &problem.title
                 } else {
@@ -141,19 +141,19 @@ impl Failure {
                 }
                 lines
             }
-            Self::Call(error @ Error::Unavailable { .. }) => vec![
+            Self::Request(error @ Error::Unavailable { .. }) => vec![
                 format!("no server is available: {error}"),
                 "  check that the server is running and that --server or PUNCTUAL_SERVER is correct; a write that timed out may still have been applied"
                     .into(),
             ],
-            Self::Call(error) => vec![error.to_string()],
+            Self::Request(error) => vec![error.to_string()],
         }
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self::Call(error)
+        Self::Request(error)
     }
 }
 

@@ -15,7 +15,7 @@ const POLL: Duration = Duration::from_secs(20);
 
 /// Verbs of `feed`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum FeedCommand {
     /// Start recording events, or change how long they are kept.
     Enable {
         /// How long to keep events (default: 1d).
@@ -27,12 +27,12 @@ pub(super) enum Verb {
     /// Show whether the feed is enabled.
     Status,
     /// Print events, oldest first, one per line.
-    Read(Read),
+    Read(ReadFeedArgs),
 }
 
 /// What `feed read` is given.
 #[derive(Debug, Args)]
-pub(super) struct Read {
+pub(super) struct ReadFeedArgs {
     /// Start after this event id or log index. Also accepts `oldest` and `now`.
     #[arg(long, value_name = "POSITION", default_value = "oldest")]
     after: String,
@@ -53,25 +53,29 @@ pub(super) struct Read {
     kind: Option<String>,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: FeedCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     let feed = |enabled, retention| Feed {
         enabled: Some(enabled),
         retention,
     };
     let answer = match verb {
-        Verb::Enable { retention } => client.put_feed(&feed(true, retention)).await?,
-        Verb::Disable => client.put_feed(&feed(false, None)).await?,
-        Verb::Status => client.get_feed().await?,
-        Verb::Read(read) => return self::read(read, client, output).await,
+        FeedCommand::Enable { retention } => client.put_feed(&feed(true, retention)).await?,
+        FeedCommand::Disable => client.put_feed(&feed(false, None)).await?,
+        FeedCommand::Status => client.get_feed().await?,
+        FeedCommand::Read(read) => return self::read(read, client, output).await,
     };
-    output.answer(&answer, |feed| match feed.retention {
+    output.response(&answer, |feed| match feed.retention {
         Some(span) => output.line(&format!("the feed is on; events are kept for {span}")),
         None => output.line("the feed is off"),
     });
     Ok(Code::Ok)
 }
 
-async fn read(read: Read, client: &Client, output: &Output) -> Result<Code, Failure> {
+async fn read(read: ReadFeedArgs, client: &Client, output: &Output) -> Result<Code, Failure> {
     let filter = EventFilter {
         tenant: read.of_tenant,
         action: read.action,

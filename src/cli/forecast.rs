@@ -4,8 +4,8 @@ use clap::Args;
 
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
+use super::rules_and_times::format_time;
 use punctual_base::time::Millis;
 use punctual_client::Client;
 use punctual_wire::Instant;
@@ -15,7 +15,7 @@ const SHOWN: usize = 10;
 
 /// What `forecast` is given.
 #[derive(Debug, Args)]
-pub(super) struct Forecast {
+pub(super) struct ForecastArgs {
     /// Start of the forecast (default: now).
     #[arg(long, value_name = "TIME")]
     start: Option<Instant>,
@@ -30,13 +30,17 @@ pub(super) struct Forecast {
     all_tenants: bool,
 }
 
-pub(super) async fn run(args: Forecast, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    args: ForecastArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     let tenant = (!args.all_tenants).then(|| client.tenant());
     let answer = client
         .forecast(args.start, args.minutes, tenant, args.queue.as_deref())
         .await?;
-    output.answer(&answer, |it| {
-        let time = |minute| shown(Some(it.start.0.plus(Millis::minutes(minute)).into()));
+    output.response(&answer, |it| {
+        let time = |minute| format_time(Some(it.start.0.plus(Millis::minutes(minute)).into()));
         let step = if it.minutes.len() > 60 { 60 } else { 1 };
         let rows = (0..)
             .step_by(step)

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_options_of_all_commands_are_told_once() {
+    fn global_options_appear_only_in_the_top_level_help() {
         let help = |words: &[&str]| {
             command(words.len() <= 2)
                 .try_get_matches_from(words)

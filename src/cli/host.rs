@@ -4,16 +4,16 @@ use clap::Subcommand;
 
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::rules_and_times::format_time;
 use punctual_client::Client;
 use punctual_client::worker::HOST_LABEL;
 use punctual_wire::Host;
 
 /// Verbs of `host`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum HostCommand {
     /// List the known hosts. A host becomes known when a worker connects with the label `host`.
     List(PageArgs),
     /// Forget a host that is gone, so that later runs do not report it as missed. Stop its workers first, or it comes back.
@@ -26,18 +26,22 @@ pub(super) enum Verb {
     },
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: HostCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::List(page) => {
+        HostCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_hosts(Some(size), cursor.as_deref()).await
             };
             let headings = ["HOST", "QUEUES", "LABELS", "LAST SEEN", "FORGOTTEN AT"];
             paging::list(&page, output, &headings, fetch, row).await?;
         }
-        Verb::Retire { host, reason } => {
+        HostCommand::Retire { host, reason } => {
             let answer = client.retire_host(&host, reason.as_deref()).await?;
-            output.answer(&answer, |_| output.line(&format!("retired host {host}")));
+            output.response(&answer, |_| output.line(&format!("retired host {host}")));
         }
     }
     Ok(Code::Ok)
@@ -50,7 +54,7 @@ fn row(host: &Host) -> Vec<String> {
         host.host.clone(),
         host.queues.join(","),
         labels.join(" "),
-        shown(host.last_seen_at),
-        shown(host.forget_at),
+        format_time(host.last_seen_at),
+        format_time(host.forget_at),
     ]
 }

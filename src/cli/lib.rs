@@ -30,14 +30,13 @@ mod audit;
 mod backup;
 mod batch;
 mod bench;
-mod body;
-mod brake;
 mod calendar;
-mod changes;
 mod channel;
+mod circuit_breaker;
 mod cluster;
 mod compare;
 mod completions;
+mod concurrency_key;
 mod config;
 mod conformance;
 mod control;
@@ -47,27 +46,29 @@ pub mod exit;
 mod explain;
 mod failure;
 mod feed;
+mod field_diff;
 mod forecast;
 mod help;
 mod host;
-mod http_call;
+mod http_job;
 mod import;
-mod key;
-mod kind;
+mod job_kind;
 mod logging;
 mod login;
 mod logs;
 mod newer_server;
 mod notify;
-mod occurrence;
 mod operation;
 mod output;
 mod paging;
 mod preview;
 mod progress;
-mod provide;
+mod provider;
 mod queue;
+mod request_body;
 mod retry;
+mod rules_and_times;
+mod run_worker;
 mod schedule;
 mod serve;
 mod settings;
@@ -77,11 +78,10 @@ mod tenant;
 mod throttle;
 mod token;
 mod tzdata;
-mod worker;
 mod workers;
 
 pub use args::Arguments;
-use args::{Connection, Noun};
+use args::{CliCommand, Connection};
 use failure::Failure;
 use output::Output;
 use punctual_client::worker::process::exec_as;
@@ -126,7 +126,8 @@ fn run(words: &[OsString]) -> ExitCode {
             Ok(arguments) => arguments,
             Err(error) => return output::usage(&error),
         };
-        let follows = matches!(&arguments.noun, Noun::Batch(verb) if verb.follows_when_watched());
+        let follows =
+            matches!(&arguments.noun, CliCommand::Batch(verb) if verb.has_own_watch_loop());
         let (is_watched, output) = (
             arguments.watch && !follows,
             Output::to_terminal(arguments.output, arguments.color),
@@ -136,7 +137,7 @@ fn run(words: &[OsString]) -> ExitCode {
                 "--watch works only with read-only commands, such as list, get and status",
             )),
             true => in_tenant(arguments, &matches)
-                .and_then(|arguments| dispatch(arguments, output.on_a_new_screen())),
+                .and_then(|arguments| dispatch(arguments, output.clear_screen())),
             false => {
                 in_tenant(arguments, &matches).and_then(|arguments| dispatch(arguments, &output))
             }
@@ -148,7 +149,7 @@ fn run(words: &[OsString]) -> ExitCode {
                 failure.with_flags(words)
             };
             let failure = match is_about_plan(words) {
-                true => control::coded(failure),
+                true => control::with_plan_exit_code(failure),
                 false => failure,
             };
             output.failure(&failure);
@@ -174,7 +175,7 @@ fn in_tenant(mut arguments: Arguments, matches: &ArgMatches) -> Result<Arguments
     let is_named = matches.value_source("tenant") != Some(ValueSource::DefaultValue);
     if !is_named && arguments.noun.uses_tenant() {
         // An import can be previewed offline.
-        let needs_server = !matches!(arguments.noun, Noun::Import(_));
+        let needs_server = !matches!(arguments.noun, CliCommand::Import(_));
         block_on(arguments.connection.use_tenant_of_token(needs_server))?;
     }
     Ok(arguments)
@@ -187,10 +188,10 @@ fn is_about_plan(words: &[OsString]) -> bool {
         .ignore_errors(true)
         .try_get_matches_from(words);
     match lenient.as_ref().ok().and_then(ArgMatches::subcommand_name) {
-        Some(name) => control::VERBS.contains(&name),
+        Some(name) => control::PLAN_COMMANDS.contains(&name),
         None => words
             .iter()
-            .any(|word| control::VERBS.iter().any(|verb| word == verb)),
+            .any(|word| control::PLAN_COMMANDS.iter().any(|verb| word == verb)),
     }
 }
 
@@ -203,58 +204,62 @@ fn verb(matches: &ArgMatches) -> &str {
 fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure> {
     let connection = arguments.connection;
     match arguments.noun {
-        Noun::Completions { shell } => {
+        CliCommand::Completions { shell } => {
             completions::script(shell, output);
             Ok(exit::Code::Ok)
         }
-        Noun::Names { words } => block_on(async {
+        CliCommand::Names { words } => block_on(async {
             for name in completions::names(&words).await.unwrap_or_default() {
                 output.line(&name);
             }
             Ok(exit::Code::Ok)
         }),
-        Noun::Login(args) => block_on(login::login(&args, &connection, output)),
-        Noun::Logout => block_on(login::logout(&connection, output)),
-        Noun::Serve(serve) => serve::run(&serve, output),
-        Noun::Config(verb) => config::run(&verb, output),
-        Noun::Store(verb) => store::run(&verb, &connection, output),
-        Noun::Backup(verb) => block_on(backup::run(verb, &connection, output)),
-        Noun::Worker(words) => block_on(workers::run(*words, &connection, output)),
-        Noun::Provider(verb) => block_on(provide::run(verb, &connection, output)),
-        Noun::ExecAs { user, command } => {
+        CliCommand::Login(args) => block_on(login::login(&args, &connection, output)),
+        CliCommand::Logout => block_on(login::logout(&connection, output)),
+        CliCommand::Serve(serve) => serve::run(&serve, output),
+        CliCommand::Config(verb) => config::run(&verb, output),
+        CliCommand::Store(verb) => store::run(&verb, &connection, output),
+        CliCommand::Backup(verb) => block_on(backup::run(verb, &connection, output)),
+        CliCommand::Worker(words) => block_on(workers::run(*words, &connection, output)),
+        CliCommand::Provider(verb) => block_on(provider::run(verb, &connection, output)),
+        CliCommand::ExecAs { user, command } => {
             match exec_as(&user, &command).map_err(Failure::other)? {}
         }
-        noun => block_on(call(noun, &connection, output)),
+        noun => block_on(run_with_client(noun, &connection, output)),
     }
 }
 
-async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<exit::Code, Failure> {
+async fn run_with_client(
+    noun: CliCommand,
+    connection: &Connection,
+    output: &Output,
+) -> Result<exit::Code, Failure> {
     let client = connection.client()?;
     let done = match noun {
-        Noun::Schedule(verb) => schedule::run(verb, &client, output).await,
-        Noun::Execution(verb) => execution::run(verb, &client, output).await,
-        Noun::Batch(verb) => batch::run(verb, &client, output).await,
-        Noun::Host(verb) => host::run(verb, &client, output).await,
-        Noun::Operation(verb) => operation::run(verb, &client, output).await,
-        Noun::Control(verb) => control::run(verb, &client, output).await,
-        Noun::Queue(verb) => queue::run(verb, &client, output).await,
-        Noun::Key(verb) => key::run(verb, &client, output).await,
-        Noun::Kind(verb) => kind::run(verb, &client, output).await,
-        Noun::Throttle(verb) => throttle::run(verb, &client, output).await,
-        Noun::Brake(verb) => brake::run(verb, &client, output).await,
-        Noun::Tenant(verb) => tenant::run(verb, &client, output).await,
-        Noun::Status => status::run(&client, output).await,
-        Noun::Bench(bench) => bench::run(&bench, &client, output).await,
-        Noun::Token(verb) => token::run(verb, &client, output).await,
-        Noun::Audit(verb) => audit::run(verb, connection, output).await,
-        Noun::Feed(verb) => feed::run(verb, &client, output).await,
-        Noun::Cluster(verb) => cluster::run(verb, &client, output).await,
-        Noun::Calendar(verb) => calendar::run(verb, &client, output).await,
-        Noun::Channel(verb) => channel::run(verb, &client, output).await,
-        Noun::Tzdata(verb) => tzdata::run(verb, &client, output).await,
-        Noun::Forecast(args) => forecast::run(args, &client, output).await,
-        Noun::Preview(rule) => preview::run(rule, &client, output).await,
-        Noun::Import(what) => import::run(what, connection, output).await,
+        CliCommand::Schedule(verb) => schedule::run(verb, &client, output).await,
+        CliCommand::Execution(verb) => execution::run(verb, &client, output).await,
+        CliCommand::Batch(verb) => batch::run(verb, &client, output).await,
+        CliCommand::Host(verb) => host::run(verb, &client, output).await,
+        CliCommand::Operation(verb) => operation::run(verb, &client, output).await,
+        CliCommand::Control(verb) => control::run(verb, &client, output).await,
+        CliCommand::Queue(verb) => queue::run(verb, &client, output).await,
+        CliCommand::Key(verb) => concurrency_key::run(verb, &client, output).await,
+        CliCommand::Kind(verb) => job_kind::run(verb, &client, output).await,
+        CliCommand::Throttle(verb) => throttle::run(verb, &client, output).await,
+        CliCommand::Brake(verb) => circuit_breaker::run(verb, &client, output).await,
+        CliCommand::Tenant(verb) => tenant::run(verb, &client, output).await,
+        CliCommand::Status => status::run(&client, output).await,
+        CliCommand::Bench(bench) => bench::run(&bench, &client, output).await,
+        CliCommand::Token(verb) => token::run(verb, &client, output).await,
+        CliCommand::Audit(verb) => audit::run(verb, connection, output).await,
+        CliCommand::Feed(verb) => feed::run(verb, &client, output).await,
+        CliCommand::Cluster(verb) => cluster::run(verb, &client, output).await,
+        CliCommand::Calendar(verb) => calendar::run(verb, &client, output).await,
+        CliCommand::Channel(verb) => channel::run(verb, &client, output).await,
+        CliCommand::Tzdata(verb) => tzdata::run(verb, &client, output).await,
+        CliCommand::Forecast(args) => forecast::run(args, &client, output).await,
+        CliCommand::Preview(rule) => preview::run(rule, &client, output).await,
+        CliCommand::Import(what) => import::run(what, connection, output).await,
         // `dispatch` has already handled the remaining commands.
         _ => Ok(exit::Code::Ok),
     };

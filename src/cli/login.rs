@@ -3,7 +3,7 @@
 //! The identity provider redirects the browser to the console, which passes the authorization code on to a listener on
 //! loopback. So the provider needs only one redirect URL, and the client secret stays on the server.
 
-pub(super) mod saved;
+pub(super) mod saved_tokens;
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
@@ -20,22 +20,22 @@ use tokio::sync::mpsc;
 use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
+use super::rules_and_times::format_time;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_client::{ApiToken, Client};
-use punctual_oidc::Attempt;
+use punctual_oidc::SignInAttempt;
 use punctual_validate::query::parse_query;
 use punctual_wire::RedeemCode;
 use punctual_wire::v1::NewToken;
 
 /// How long a person has to sign in.
-const PATIENCE: Duration = Duration::from_secs(600);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time for the last page to reach the browser before the process ends.
 const LINGER: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Args)]
-pub(super) struct Login {
+pub(super) struct LoginArgs {
     /// Print the sign-in address without opening a browser.
     #[arg(long)]
     no_browser: bool,
@@ -45,7 +45,7 @@ pub(super) struct Login {
 }
 
 pub(super) async fn login(
-    args: &Login,
+    args: &LoginArgs,
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
@@ -59,7 +59,7 @@ pub(super) async fn login(
         }
         None => in_browser(args, client, output).await?,
     };
-    saved::write(&connection.server, &new)?;
+    saved_tokens::write(&connection.server, &new)?;
     let token = &new.token;
     match output.is_json() {
         true => output.json(token),
@@ -67,7 +67,7 @@ pub(super) async fn login(
             "signed in to {} as {} until {}",
             connection.server,
             token.parent.as_ref().unwrap_or(&token.token),
-            shown(token.expires_at)
+            format_time(token.expires_at)
         )),
     }
     if connection.given_token()?.is_some() {
@@ -79,7 +79,7 @@ pub(super) async fn login(
 }
 
 pub(super) async fn logout(connection: &Connection, output: &Output) -> Result<Code, Failure> {
-    let session = saved::read(&connection.server).ok().flatten();
+    let session = saved_tokens::read(&connection.server).ok().flatten();
     if let Some(session) = &session {
         let client = connection.client_with(Some(ApiToken::read(&session.secret)?))?;
         match client.revoke_token(&session.token.token).await {
@@ -89,7 +89,7 @@ pub(super) async fn logout(connection: &Connection, output: &Output) -> Result<C
             _ => {}
         }
     }
-    saved::remove(&connection.server)?;
+    saved_tokens::remove(&connection.server)?;
     match (output.is_json(), session) {
         (true, session) => output.json(&serde_json::json!({"signed_out": session.is_some()})),
         (false, Some(_)) => output.line(&format!("signed out of {}", connection.server)),
@@ -99,14 +99,18 @@ pub(super) async fn logout(connection: &Connection, output: &Output) -> Result<C
 }
 
 /// The state that the loopback listener needs to finish a sign-in.
-struct Waiting {
+struct PendingLogin {
     client: Client,
-    attempt: Attempt,
+    attempt: SignInAttempt,
     port: u16,
     done: mpsc::Sender<Result<NewToken, Failure>>,
 }
 
-async fn in_browser(args: &Login, client: Client, output: &Output) -> Result<NewToken, Failure> {
+async fn in_browser(
+    args: &LoginArgs,
+    client: Client,
+    output: &Output,
+) -> Result<NewToken, Failure> {
     let address = client.sso_provider().await?.value.authorization_url;
     if !address.starts_with("https://") && !address.starts_with("http://") {
         return Err(Failure::other(
@@ -123,7 +127,7 @@ async fn in_browser(args: &Login, client: Client, output: &Output) -> Result<New
     let port = listener.local_addr().map_err(cannot_listen)?.port();
     let random =
         TokioRuntime::new(tokio::runtime::Handle::current(), Arc::new(SystemClock)).secret();
-    let attempt = Attempt::new(
+    let attempt = SignInAttempt::new(
         random.ok_or_else(|| Failure::other("the system's random number generator failed"))?,
     );
     let address = attempt.url(&address, Some(port));
@@ -134,7 +138,7 @@ async fn in_browser(args: &Login, client: Client, output: &Output) -> Result<New
         open_browser(&address);
     }
     let (done, mut result) = mpsc::channel(1);
-    let waiting = Waiting {
+    let waiting = PendingLogin {
         client,
         attempt,
         port,
@@ -144,7 +148,7 @@ async fn in_browser(args: &Login, client: Client, output: &Output) -> Result<New
     let serving = axum::serve(listener, pages.with_state(Arc::new(waiting)));
     let ended = tokio::select! {
         biased;
-        ended = tokio::time::timeout(PATIENCE, result.recv()) => ended.ok().flatten(),
+        ended = tokio::time::timeout(LOGIN_TIMEOUT, result.recv()) => ended.ok().flatten(),
         _ = serving.into_future() => None,
     };
     tokio::time::sleep(LINGER).await;
@@ -170,7 +174,7 @@ fn open_browser(address: &str) {
     let _outlives_this_process = command.arg(address).spawn();
 }
 
-async fn callback(State(waiting): State<Arc<Waiting>>, uri: Uri) -> (StatusCode, String) {
+async fn callback(State(waiting): State<Arc<PendingLogin>>, uri: Uri) -> (StatusCode, String) {
     let query = parse_query(uri.query().unwrap_or_default()).unwrap_or_default();
     let param = |name: &str| {
         query

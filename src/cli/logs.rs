@@ -28,7 +28,7 @@ pub(super) struct LogArgs {
 
 /// Arguments of `queue limit-logs`.
 #[derive(Debug, Args)]
-pub(super) struct LimitLogs {
+pub(super) struct LimitLogsArgs {
     /// Queue name.
     queue: String,
     /// Bytes to keep of each attempt's log. 0 turns logs off.
@@ -45,7 +45,7 @@ pub(super) async fn of_execution(
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let mut printer = Printer::new(output);
+    let mut printer = LogPrinter::new(output);
     let mut query = LogQuery::default();
     query.attempt = args.attempt;
     loop {
@@ -155,7 +155,7 @@ pub(super) async fn follow_to_end(
 }
 
 pub(super) async fn limit(
-    args: LimitLogs,
+    args: LimitLogsArgs,
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
@@ -164,7 +164,7 @@ pub(super) async fn limit(
         true => client.put_log_limit(queue, args.max_bytes).await?,
         false => client.get_log_limit(queue).await?,
     };
-    output.answer(&answer, |limit| {
+    output.response(&answer, |limit| {
         output.line(&match limit.max_bytes {
             None => format!("{queue} keeps 1 MiB of each attempt's log (the default)"),
             Some(0) => format!("{queue} keeps no logs"),
@@ -175,7 +175,7 @@ pub(super) async fn limit(
 }
 
 /// Writes entries to standard output. When dropped, it leaves the terminal at the start of a line and without a colour.
-struct Printer<'a> {
+struct LogPrinter<'a> {
     output: &'a Output,
     /// The attempt number of the last printed entry.
     attempt: Option<u32>,
@@ -183,7 +183,7 @@ struct Printer<'a> {
     is_coloured: bool,
 }
 
-impl<'a> Printer<'a> {
+impl<'a> LogPrinter<'a> {
     const fn new(output: &'a Output) -> Self {
         Self {
             output,
@@ -227,15 +227,15 @@ impl<'a> Printer<'a> {
 
     fn end_line(&mut self) {
         if std::mem::take(&mut self.is_coloured) {
-            self.output.pass_on(false, b"\x1b[0m");
+            self.output.write_raw(false, b"\x1b[0m");
         }
         if std::mem::take(&mut self.is_line_open) {
-            self.output.pass_on(false, b"\n");
+            self.output.write_raw(false, b"\n");
         }
     }
 }
 
-impl Drop for Printer<'_> {
+impl Drop for LogPrinter<'_> {
     fn drop(&mut self) {
         self.end_line();
     }

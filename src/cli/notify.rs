@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use super::body::Body;
+use super::request_body::Body;
 
 const HEADING: &str = "Notifications";
 
@@ -27,7 +27,7 @@ pub(super) struct NotifyArgs {
 }
 
 impl NotifyArgs {
-    pub(super) fn lay_over(self, body: &mut Body) {
+    pub(super) fn apply_to(self, body: &mut Body) {
         let on = (!self.notify_on.is_empty()).then_some(self.notify_on);
         body.set_in("notify", "on", on);
         let channels = Some(self.notify_channel).filter(|all| !all.is_empty());

@@ -5,10 +5,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::args::past;
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use super::progress::{Progress, STEP};
+use super::rules_and_times::format_time;
 use punctual_client::{Answer, Client, Steer};
 use punctual_wire::v1::{Backfill, Operation};
 use punctual_wire::{
@@ -18,14 +18,14 @@ use punctual_wire::{
 
 /// Verbs of `operation`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum OperationCommand {
     /// Apply an action to everything that matches the filters now.
     #[command(after_help = "\
 Examples:
   punctual operation start replay --group 5c0d2a7be1f94366 --dry-run
   punctual operation start replay --group 5c0d2a7be1f94366 --canary 10 --reason 'the mail server is back'
   punctual operation start cancel --queue reports --state waiting --state ready")]
-    Start(Box<Start>),
+    Start(Box<StartOperationArgs>),
     /// Show an operation and its progress.
     Get {
         /// Operation id.
@@ -34,16 +34,16 @@ Examples:
     /// List operations, newest first.
     List(PageArgs),
     /// Pause an operation.
-    Pause(Which),
+    Pause(OperationIdArgs),
     /// Resume a paused operation.
-    Resume(Which),
+    Resume(OperationIdArgs),
     /// Stop an operation permanently. Changes that it already made are kept.
-    Abort(Which),
+    Abort(OperationIdArgs),
 }
 
 /// One operation, and why it is steered.
 #[derive(Debug, Args)]
-pub(super) struct Which {
+pub(super) struct OperationIdArgs {
     /// Operation id.
     operation: String,
     /// Reason, recorded in the audit log.
@@ -53,7 +53,7 @@ pub(super) struct Which {
 
 /// What is done.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Action {
+enum BulkAction {
     /// Run dead letters again.
     Replay,
     /// Delete dead letters.
@@ -72,10 +72,10 @@ enum Action {
 
 /// What `operation start` is given.
 #[derive(Debug, Args)]
-pub(super) struct Start {
+pub(super) struct StartOperationArgs {
     /// Action to apply.
     #[arg(value_enum)]
-    action: Action,
+    action: BulkAction,
     #[command(flatten)]
     filter: Filter,
     /// With cancel: revoke the leases of running executions immediately instead of asking their workers to stop.
@@ -85,7 +85,7 @@ pub(super) struct Start {
     #[arg(long, value_name = "JSON", value_parser = |text: &str| text.parse::<serde_json::Value>())]
     set: Option<serde_json::Value>,
     #[command(flatten)]
-    care: Care,
+    care: RolloutArgs,
 }
 
 /// To what.
@@ -152,7 +152,7 @@ fn state(word: &str) -> Result<ExecutionState, String> {
 
 /// How carefully.
 #[derive(Debug, Args)]
-pub(super) struct Care {
+pub(super) struct RolloutArgs {
     /// Maximum number of objects processed per second.
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
@@ -181,7 +181,7 @@ pub(super) struct Care {
 #[command(after_help = "\
 Example:
   punctual schedule backfill billing --from 2026-03-01T00:00:00Z --to 2026-03-08T00:00:00Z --dry-run")]
-pub(super) struct Range {
+pub(super) struct BackfillArgs {
     /// Schedule name.
     schedule: String,
     /// Start of the range of scheduled times (inclusive).
@@ -202,35 +202,39 @@ pub(super) struct Range {
     #[arg(long)]
     chain: bool,
     #[command(flatten)]
-    care: Care,
+    care: RolloutArgs,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: OperationCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Start(start) => self::start(*start, client, output).await?,
-        Verb::Get { operation } => {
+        OperationCommand::Start(start) => self::start(*start, client, output).await?,
+        OperationCommand::Get { operation } => {
             let answer = client.v1().get_operation(&operation).await?;
-            output.answer(&answer, |o| show(o, output));
+            output.response(&answer, |o| show(o, output));
         }
-        Verb::List(page) => list(&page, client, output).await?,
-        Verb::Pause(which) => steer(which, Steer::Pause, client, output).await?,
-        Verb::Resume(which) => steer(which, Steer::Resume, client, output).await?,
-        Verb::Abort(which) => steer(which, Steer::Abort, client, output).await?,
+        OperationCommand::List(page) => list(&page, client, output).await?,
+        OperationCommand::Pause(which) => steer(which, Steer::Pause, client, output).await?,
+        OperationCommand::Resume(which) => steer(which, Steer::Resume, client, output).await?,
+        OperationCommand::Abort(which) => steer(which, Steer::Abort, client, output).await?,
     }
     Ok(Code::Ok)
 }
 
-async fn start(start: Start, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn start(start: StartOperationArgs, client: &Client, output: &Output) -> Result<(), Failure> {
     let care = start.care;
     let body = CreateOperation {
         action: match start.action {
-            Action::Replay => OperationAction::Replay,
-            Action::Discard => OperationAction::Discard,
-            Action::Cancel => OperationAction::Cancel,
-            Action::PauseSchedules => OperationAction::PauseSchedules,
-            Action::ResumeSchedules => OperationAction::ResumeSchedules,
-            Action::UpdateSchedules => OperationAction::UpdateSchedules,
-            Action::DeleteSchedules => OperationAction::DeleteSchedules,
+            BulkAction::Replay => OperationAction::Replay,
+            BulkAction::Discard => OperationAction::Discard,
+            BulkAction::Cancel => OperationAction::Cancel,
+            BulkAction::PauseSchedules => OperationAction::PauseSchedules,
+            BulkAction::ResumeSchedules => OperationAction::ResumeSchedules,
+            BulkAction::UpdateSchedules => OperationAction::UpdateSchedules,
+            BulkAction::DeleteSchedules => OperationAction::DeleteSchedules,
         },
         tenant: Some(client.tenant().to_owned()),
         filter: start.filter.body(),
@@ -252,7 +256,7 @@ async fn start(start: Start, client: &Client, output: &Output) -> Result<(), Fai
 }
 
 pub(super) async fn backfill(
-    range: Range,
+    range: BackfillArgs,
     client: &Client,
     output: &Output,
 ) -> Result<(), Failure> {
@@ -289,12 +293,12 @@ pub(super) async fn backfill(
 /// Starts a bulk operation that replays the dead letters that match `filter`.
 pub(super) async fn replay(
     filter: Filter,
-    care: Care,
+    care: RolloutArgs,
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let all = Start {
-        action: Action::Replay,
+    let all = StartOperationArgs {
+        action: BulkAction::Replay,
         filter,
         now: false,
         set: None,
@@ -312,7 +316,7 @@ async fn follow(
 ) -> Result<(), Failure> {
     let stays = wait || (output.redraws() && !output.is_json());
     let Some(id) = answer.value.operation.clone().filter(|_| stays) else {
-        begun(&answer, output);
+        show_started(&answer, output);
         return Ok(());
     };
     output.note(&format!(
@@ -327,15 +331,15 @@ async fn follow(
         answer = client.v1().get_operation(&id).await?;
     }
     drop(progress);
-    output.answer(&answer, |o| show(o, output));
+    output.response(&answer, |o| show(o, output));
     match answer.value.state {
         OperationState::Done => Ok(()),
         state => Err(Failure::other(format!("{id} is {}", word(state)))),
     }
 }
 
-fn begun(answer: &Answer<Operation>, output: &Output) {
-    output.answer(answer, |o| {
+fn show_started(answer: &Answer<Operation>, output: &Output) {
+    output.response(answer, |o| {
         let count = count(o.matched, o.at_least);
         let Some(id) = &o.operation else {
             let such_as = if o.sample.is_empty() { "" } else { ", such as" };
@@ -357,7 +361,12 @@ fn count(count: u64, at_least: bool) -> String {
     }
 }
 
-async fn steer(which: Which, to: Steer, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn steer(
+    which: OperationIdArgs,
+    to: Steer,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
     let body = SteerOperation {
         reason: which.reason,
     };
@@ -365,7 +374,7 @@ async fn steer(which: Which, to: Steer, client: &Client, output: &Output) -> Res
         .v1()
         .steer_operation(&which.operation, to, &body)
         .await?;
-    output.answer(&answer, |o| show(o, output));
+    output.response(&answer, |o| show(o, output));
     Ok(())
 }
 
@@ -410,9 +419,9 @@ fn show(o: &Operation, output: &Output) {
         ("paused", paused.unwrap_or_default()),
         ("action", o.action.as_str().to_owned()),
         ("filter", filter(&o.filter)),
-        ("from", shown(o.from)),
-        ("to", shown(o.to)),
-        ("held until", shown(o.hold_until)),
+        ("from", format_time(o.from)),
+        ("to", format_time(o.to)),
+        ("held until", format_time(o.hold_until)),
         ("done", o.done.to_string()),
         ("refused", o.refused.to_string()),
         ("left", count(o.left, o.at_least)),
@@ -427,7 +436,7 @@ fn show(o: &Operation, output: &Output) {
             },
         ),
         ("started", format!("{} by {}", o.created_at, o.created_by)),
-        ("ended", shown(o.ended_at)),
+        ("ended", format_time(o.ended_at)),
         ("reason", o.reason.clone().unwrap_or_default()),
     ]);
 }
@@ -455,7 +464,7 @@ async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), F
             word(o.state).to_owned(),
             o.done.to_string(),
             count(o.left, o.at_least),
-            shown(Some(o.created_at)),
+            format_time(Some(o.created_at)),
             filter(&o.filter),
         ]
     })

@@ -24,7 +24,7 @@ use punctual_client::Answer;
 
 /// Form of the output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum Format {
+pub(super) enum OutputFormat {
     /// Human-readable text.
     #[default]
     Table,
@@ -34,7 +34,7 @@ pub(super) enum Format {
 
 /// When colours are used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum Color {
+pub(super) enum ColorMode {
     /// On a terminal, unless `NO_COLOR` is set or `TERM` is `dumb`.
     #[default]
     Auto,
@@ -44,27 +44,27 @@ pub(super) enum Color {
     Never,
 }
 
-type Sink = Mutex<Box<dyn Write + Send>>;
+type OutputSink = Mutex<Box<dyn Write + Send>>;
 
 /// Standard output and error of a command.
 pub(super) struct Output {
-    format: Format,
+    format: OutputFormat,
     color: bool,
     /// Terminal width of standard output, or `None` if it is not a terminal.
     columns: Option<usize>,
     /// Terminal width of standard error, or `None` if it is not a terminal.
     error_columns: Option<usize>,
     is_closed: AtomicBool,
-    out: Sink,
-    err: Sink,
+    out: OutputSink,
+    err: OutputSink,
 }
 
 impl Output {
-    pub(super) fn to_terminal(format: Format, color: Color) -> Self {
+    pub(super) fn to_terminal(format: OutputFormat, color: ColorMode) -> Self {
         let color = match color {
-            Color::Always => true,
-            Color::Never => false,
-            Color::Auto => terminal_takes_color(),
+            ColorMode::Always => true,
+            ColorMode::Never => false,
+            ColorMode::Auto => terminal_takes_color(),
         };
         let columns = |(width, _): (Width, _)| usize::from(width.0);
         Self {
@@ -80,7 +80,7 @@ impl Output {
     }
 
     pub(super) fn new(
-        format: Format,
+        format: OutputFormat,
         color: bool,
         out: Box<dyn Write + Send>,
         err: Box<dyn Write + Send>,
@@ -107,7 +107,7 @@ impl Output {
     }
 
     pub(super) const fn is_json(&self) -> bool {
-        matches!(self.format, Format::Json)
+        matches!(self.format, OutputFormat::Json)
     }
 
     pub(super) const fn has_colours(&self) -> bool {
@@ -115,7 +115,7 @@ impl Output {
     }
 
     /// Prints a response: unchanged with `--output json`, and otherwise through `show`.
-    pub(super) fn answer<T>(&self, answer: &Answer<T>, show: impl FnOnce(&T)) {
+    pub(super) fn response<T>(&self, answer: &Answer<T>, show: impl FnOnce(&T)) {
         if self.is_json() {
             let text = answer.text.trim_end();
             self.write_line(&self.out, if text.is_empty() { "{}" } else { text });
@@ -222,7 +222,7 @@ impl Output {
     }
 
     /// Writes raw bytes, such as a child process's output, and ignores write errors.
-    pub(super) fn pass_on(&self, to_err: bool, bytes: &[u8]) {
+    pub(super) fn write_raw(&self, to_err: bool, bytes: &[u8]) {
         let sink = if to_err { &self.err } else { &self.out };
         let mut sink = sink.lock();
         // A closed pipe is not an error here.
@@ -245,14 +245,14 @@ impl Output {
     pub(super) fn redraw(&self, text: &str) {
         if let Some(columns) = self.error_columns {
             let line = cut(&clean(text), columns.saturating_sub(1));
-            self.pass_on(true, format!("\r\u{1b}[K{line}").as_bytes());
+            self.write_raw(true, format!("\r\u{1b}[K{line}").as_bytes());
         }
     }
 
     /// Clears the screen if standard output is a terminal.
-    pub(super) fn on_a_new_screen(&self) -> &Self {
+    pub(super) fn clear_screen(&self) -> &Self {
         if self.columns.is_some() {
-            self.pass_on(false, b"\x1b[H\x1b[2J");
+            self.write_raw(false, b"\x1b[H\x1b[2J");
         }
         self
     }
@@ -262,7 +262,7 @@ impl Output {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    fn write_line(&self, sink: &Sink, line: &str) {
+    fn write_line(&self, sink: &OutputSink, line: &str) {
         if writeln!(sink.lock(), "{line}").is_err() {
             self.is_closed.store(true, Ordering::Relaxed);
         }
@@ -378,9 +378,9 @@ pub(super) mod testing {
 
     /// Captures printed output for tests.
     #[derive(Clone, Default)]
-    pub(crate) struct Pages(Arc<Mutex<Vec<u8>>>);
+    pub(crate) struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Pages {
+    impl Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().extend_from_slice(bytes);
             Ok(bytes.len())
@@ -391,14 +391,17 @@ pub(super) mod testing {
         }
     }
 
-    impl Pages {
+    impl CapturedOutput {
         pub(crate) fn text(&self) -> String {
             String::from_utf8(self.0.lock().clone()).unwrap()
         }
     }
 
-    pub(crate) fn captured(format: Format, color: bool) -> (Output, Pages, Pages) {
-        let (out, err) = (Pages::default(), Pages::default());
+    pub(crate) fn captured(
+        format: OutputFormat,
+        color: bool,
+    ) -> (Output, CapturedOutput, CapturedOutput) {
+        let (out, err) = (CapturedOutput::default(), CapturedOutput::default());
         let output = Output::new(format, color, Box::new(out.clone()), Box::new(err.clone()));
         (output, out, err)
     }

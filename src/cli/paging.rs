@@ -28,7 +28,7 @@ pub(super) struct PageArgs {
 
 impl PageArgs {
     /// Maximum number of items to show.
-    pub(super) const fn most(&self) -> u32 {
+    pub(super) const fn max_items(&self) -> u32 {
         if self.all { u32::MAX } else { self.limit }
     }
 }
@@ -89,7 +89,7 @@ where
     let mut cursor = args.cursor.clone();
     loop {
         let have = u32::try_from(rows.len()).unwrap_or(u32::MAX);
-        let want = args.most().saturating_sub(have).min(PAGE_MAX);
+        let want = args.max_items().saturating_sub(have).min(PAGE_MAX);
         let page = fetch(want, cursor).await?;
         rows.extend(super::newer_server::rows(&page, headings, &row));
         if output.is_json() {
@@ -97,7 +97,7 @@ where
             sent.extend(page.items);
         }
         cursor = page.value.next_cursor;
-        if cursor.is_none() || rows.len() >= args.most() as usize {
+        if cursor.is_none() || rows.len() >= args.max_items() as usize {
             break;
         }
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::output::Output;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How often the progress bar is redrawn, and how often commands poll for progress.
 pub(super) const STEP: Duration = Duration::from_millis(250);
 const CELLS: u64 = 24;
@@ -26,7 +26,7 @@ impl<'a> Progress<'a> {
         Self {
             output,
             began,
-            next: began + PATIENCE,
+            next: began + QUIET_PERIOD,
         }
     }
 
@@ -45,7 +45,7 @@ impl<'a> Progress<'a> {
         }
         let seconds = (now - self.began).as_secs();
         if !self.output.redraws() {
-            self.next = now + PATIENCE;
+            self.next = now + QUIET_PERIOD;
             return self.output.note(&format!("{text} ({seconds} s)"));
         }
         self.next = now + STEP;
@@ -88,11 +88,11 @@ impl Drop for Progress<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{Format, testing::captured};
+    use crate::output::{OutputFormat, testing::captured};
 
     #[test]
-    fn it_is_silent_at_first_and_then_says_a_line_now_and_then() {
-        let (output, out, err) = captured(Format::Table, false);
+    fn progress_is_silent_at_first_and_then_printed_periodically() {
+        let (output, out, err) = captured(OutputFormat::Table, false);
         let mut progress = Progress::new(&output);
         progress.next += Duration::from_secs(600);
         progress.show(None, "early");
@@ -103,6 +103,6 @@ mod tests {
             "{}",
             err.text()
         );
-        assert!(progress.next >= progress.began + PATIENCE);
+        assert!(progress.next >= progress.began + QUIET_PERIOD);
     }
 }

@@ -5,28 +5,28 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::args::{PauseArgs, ResumeArgs, pair};
-use super::body::Body;
-use super::channel::Subscribe;
+use super::channel::SubscribeArgs;
+use super::concurrency_key::RateArgs;
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
-use super::key::RateArgs;
-use super::occurrence::{millis, shown};
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use super::settings::{self, Write};
+use super::request_body::Body;
+use super::rules_and_times::{format_time, millis};
+use super::settings::{self, SettingsUpdate};
 use punctual_client::Client;
 use punctual_wire::{Backlog, Queue};
 
 /// Verbs of `queue`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum QueueCommand {
     /// Create a queue, or replace all of its settings. Omitted settings return to their defaults.
-    Put(Put),
+    Put(QueueSettingsArgs),
     /// Change some settings of a queue and keep the others.
     Set {
         #[command(flatten)]
-        settings: Put,
+        settings: QueueSettingsArgs,
         /// Reset a setting to its default, such as rate, allowed_tenants or weights.billing. Repeatable.
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
@@ -37,7 +37,7 @@ pub(super) enum Verb {
         queue: String,
     },
     /// Show or set the channels that are notified about all jobs of a queue.
-    Notify(Subscribe),
+    Notify(SubscribeArgs),
     /// List queues.
     List(PageArgs),
     /// Stop starting executions from a queue.
@@ -71,7 +71,7 @@ pub(super) enum Verb {
         none: bool,
     },
     /// Show or set how much of each attempt's log a queue keeps. A longer log keeps its start and its end.
-    LimitLogs(super::logs::LimitLogs),
+    LimitLogs(super::logs::LimitLogsArgs),
     /// Show a queue's depth, its oldest due execution and each tenant's share.
     Stats {
         /// Queue name.
@@ -81,7 +81,7 @@ pub(super) enum Verb {
 
 /// Arguments of `queue put` and `queue set`.
 #[derive(Debug, Args)]
-pub(super) struct Put {
+pub(super) struct QueueSettingsArgs {
     /// Queue name.
     queue: String,
     /// Read the settings from a JSON file. `-` is standard input. Flags override the file.
@@ -118,56 +118,60 @@ pub(super) struct Put {
     dry_run: bool,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: QueueCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Put(put) => {
+        QueueCommand::Put(put) => {
             let body = put.body()?;
             put.write().put::<Queue>(&body, client, output).await?;
         }
-        Verb::Set { settings, unset } => {
+        QueueCommand::Set { settings, unset } => {
             let mut patch = settings.body()?;
             settings::unset(&mut patch, &unset);
             settings.write().set(&patch, client, output).await?;
         }
-        Verb::Get { queue } => {
+        QueueCommand::Get { queue } => {
             let answer = client.get_queue(&queue).await?;
-            output.answer(&answer, |q| show(q, output));
+            output.response(&answer, |q| show(q, output));
         }
-        Verb::Notify(settings) => settings.run("/v1/queues", client, output).await?,
-        Verb::List(page) => list(&page, client, output).await?,
-        Verb::Pause { queue, pause } => {
+        QueueCommand::Notify(settings) => settings.run("/v1/queues", client, output).await?,
+        QueueCommand::List(page) => list(&page, client, output).await?,
+        QueueCommand::Pause { queue, pause } => {
             let answer = client.pause_queue(&queue, &pause.body()).await?;
-            output.answer(&answer, |_| output.line(&format!("paused {queue}")));
+            output.response(&answer, |_| output.line(&format!("paused {queue}")));
         }
-        Verb::Resume { queue, resume } => {
+        QueueCommand::Resume { queue, resume } => {
             let answer = client.resume_queue(&queue, &resume.body()).await?;
-            output.answer(&answer, |_| output.line(&format!("resumed {queue}")));
+            output.response(&answer, |_| output.line(&format!("resumed {queue}")));
         }
-        Verb::Explain { queue } => {
+        QueueCommand::Explain { queue } => {
             let answer = client.explain_queue(&queue).await?;
-            output.answer(&answer, |e| explain::show(e, output));
+            output.response(&answer, |e| explain::show(e, output));
         }
-        Verb::LimitLogs(args) => super::logs::limit(args, client, output).await?,
-        Verb::LimitDeadLetters { queue, max, .. } => {
+        QueueCommand::LimitLogs(args) => super::logs::limit(args, client, output).await?,
+        QueueCommand::LimitDeadLetters { queue, max, .. } => {
             let answer = client.put_dead_letter_limit(&queue, max).await?;
             let line = match max {
                 Some(max) => format!("{queue} keeps at most {max} dead letters for each tenant"),
                 None => format!("{queue} has no dead letter limit"),
             };
-            output.answer(&answer, |_| output.line(&line));
+            output.response(&answer, |_| output.line(&line));
         }
-        Verb::Stats { queue } => stats(&queue, client, output).await?,
+        QueueCommand::Stats { queue } => stats(&queue, client, output).await?,
     }
     Ok(Code::Ok)
 }
 
-impl Put {
+impl QueueSettingsArgs {
     fn body(&self) -> Result<Body, Failure> {
         let mut body = Body::from_file(self.file.as_deref())?;
         body.set("max_pending", self.max_pending);
         body.set("max_leased", self.max_leased);
         body.set("max_leased_per_key", self.max_leased_per_key);
-        self.rate.lay_over(&mut body);
+        self.rate.apply_to(&mut body);
         body.set("ageing", self.ageing.clone());
         body.set("allowed_tenants", self.allowed_tenants.clone());
         body.set("order", self.order.clone());
@@ -182,8 +186,8 @@ impl Put {
         Ok(body)
     }
 
-    fn write(&self) -> Write<'_> {
-        Write {
+    fn write(&self) -> SettingsUpdate<'_> {
+        SettingsUpdate {
             path: settings::path("/v1/queues", &self.queue),
             name: &self.queue,
             if_revision: self.if_revision.as_deref(),
@@ -281,7 +285,7 @@ fn dead_letters(stats: &punctual_wire::DeadLetterStats) -> String {
         .max
         .map(|max| format!("at most {max} for each tenant"));
     let removed = stats.last_removed_at.map(|at| {
-        let (expired, dropped, at) = (stats.expired, stats.dropped, shown(Some(at)));
+        let (expired, dropped, at) = (stats.expired, stats.dropped, format_time(Some(at)));
         format!("{expired} dead letters expired and {dropped} were deleted to stay within the limit, most recently at {at}")
     });
     Vec::from_iter(limit.into_iter().chain(removed)).join("; ")
@@ -289,11 +293,11 @@ fn dead_letters(stats: &punctual_wire::DeadLetterStats) -> String {
 
 async fn stats(queue: &str, client: &Client, output: &Output) -> Result<(), Failure> {
     let answer = client.v1().queue_stats(queue).await?;
-    output.answer(&answer, |s| {
+    output.response(&answer, |s| {
         output.record(&[
             ("queue", s.queue.clone()),
             ("open", backlog(&s.backlog)),
-            ("oldest due", shown(s.oldest_due_at)),
+            ("oldest due", format_time(s.oldest_due_at)),
             ("waited", s.oldest_wait_ms.map(millis).unwrap_or_default()),
             ("dead letters", dead_letters(&s.dead_letters)),
         ]);

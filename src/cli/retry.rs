@@ -5,7 +5,7 @@ use clap::Args;
 use super::execution::{replay, show_moved};
 use super::exit::Code;
 use super::failure::Failure;
-use super::operation::{self, Care, Filter};
+use super::operation::{self, Filter, RolloutArgs};
 use super::output::Output;
 use punctual_client::{Client, Error};
 use punctual_wire::{ExecutionState, Replay, RetryNow};
@@ -13,7 +13,7 @@ use punctual_wire::{ExecutionState, Replay, RetryNow};
 /// What `execution retry` is given.
 #[derive(Debug, Args)]
 #[command(mut_group("Filter", |group| group.required(false)))]
-pub(super) struct Retry {
+pub(super) struct RetryArgs {
     /// Execution ids. Without ids, the filters select dead letters and a bulk operation replays them.
     #[arg(value_name = "EXECUTION", required_unless_present = "Filter",
           conflicts_with_all = ["Filter", "rate", "ramp", "canary", "max_failed", "dry_run", "wait"])]
@@ -21,11 +21,11 @@ pub(super) struct Retry {
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
-    care: Care,
+    care: RolloutArgs,
 }
 
 pub(super) async fn run(
-    mut retry: Retry,
+    mut retry: RetryArgs,
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
@@ -54,7 +54,7 @@ pub(super) async fn run(
             )
             .await
         {
-            Ok(answer) => output.answer(&answer, |e| show_moved(e, output)),
+            Ok(answer) => output.response(&answer, |e| show_moved(e, output)),
             Err(Error::Problem(problem)) if problem.code == "already_final" => {
                 replay(
                     id,

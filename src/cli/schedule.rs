@@ -8,18 +8,18 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use self::define::{Put, Set};
+use self::define::{PutScheduleArgs, SetScheduleArgs};
 use super::args::{future, span};
-use super::body::PayloadArgs;
 use super::execution::{WAIT, wait_for};
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
 use super::logs;
-use super::occurrence::{brief, shown};
 use super::operation;
 use super::output::Output;
 use super::paging::{self, ListArgs, PageArgs};
+use super::request_body::PayloadArgs;
+use super::rules_and_times::{brief, format_time};
 use punctual_client::{Client, ListFilter};
 use punctual_wire::v1::{Generation, OccurrenceRecord, Schedule};
 use punctual_wire::{
@@ -29,11 +29,11 @@ use punctual_wire::{
 
 /// Verbs of `schedule`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ScheduleCommand {
     /// Create a schedule, or replace all of its settings. Omitted settings return to their defaults.
-    Put(Box<Put>),
+    Put(Box<PutScheduleArgs>),
     /// Change some settings of a schedule and keep the others.
-    Set(Box<Set>),
+    Set(Box<SetScheduleArgs>),
     /// Show a schedule.
     Get {
         /// Schedule name.
@@ -64,9 +64,9 @@ pub(super) enum Verb {
         until: Option<punctual_wire::Instant>,
     },
     /// Resume a paused schedule.
-    Resume(Resume),
+    Resume(ResumeScheduleArgs),
     /// Run a schedule now.
-    Trigger(Trigger),
+    Trigger(TriggerArgs),
     /// Print the log of a schedule's current run, or else of its last one.
     Logs {
         /// Schedule name.
@@ -75,14 +75,14 @@ pub(super) enum Verb {
         args: logs::LogArgs,
     },
     /// Run a schedule for each of its times in a past range. Times that already ran run again, unless you pass --skip-succeeded.
-    Backfill(operation::Range),
+    Backfill(operation::BackfillArgs),
     /// Explain why a schedule fires or not, and why its open executions have not started.
     Explain {
         /// Schedule name.
         schedule: String,
     },
     /// Show the schedules that run before and after this one, and the state of each in one run.
-    Chain(chain::Show),
+    Chain(chain::ShowChainArgs),
     /// Show a schedule's next runs.
     Next {
         /// Schedule name.
@@ -109,7 +109,7 @@ pub(super) enum Verb {
 
 /// What `schedule resume` is given.
 #[derive(Debug, Args)]
-pub(super) struct Resume {
+pub(super) struct ResumeScheduleArgs {
     /// Schedule name.
     schedule: String,
     /// Catch up on the runs that were missed during the pause: none, latest or all.
@@ -128,7 +128,7 @@ pub(super) struct Resume {
 
 /// What `schedule trigger` is given.
 #[derive(Debug, Args)]
-pub(super) struct Trigger {
+pub(super) struct TriggerArgs {
     /// Schedule name.
     schedule: String,
     #[command(flatten)]
@@ -153,45 +153,49 @@ pub(super) fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, Stri
     serde_json::from_value(Value::from(text)).map_err(|e| e.to_string())
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: ScheduleCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Put(put) => define::put(*put, client, output).await?,
-        Verb::Set(set) => define::set(*set, client, output).await?,
-        Verb::Get { schedule } => {
+        ScheduleCommand::Put(put) => define::put(*put, client, output).await?,
+        ScheduleCommand::Set(set) => define::set(*set, client, output).await?,
+        ScheduleCommand::Get { schedule } => {
             let answer = client.v1().get_schedule(&schedule).await?;
-            output.answer(&answer, |s| show(s, output));
+            output.response(&answer, |s| show(s, output));
         }
-        Verb::List(list) => self::list(list, client, output).await?,
-        Verb::Delete {
+        ScheduleCommand::List(list) => self::list(list, client, output).await?,
+        ScheduleCommand::Delete {
             schedule,
             cancel_open,
             if_revision,
         } => delete(&schedule, cancel_open, if_revision, client, output).await?,
-        Verb::Pause {
+        ScheduleCommand::Pause {
             schedule,
             reason,
             until,
         } => {
             let body = PauseSchedule { reason, until };
             let answer = client.v1().pause_schedule(&schedule, &body).await?;
-            output.answer(&answer, |s| show(s, output));
+            output.response(&answer, |s| show(s, output));
         }
-        Verb::Resume(resume) => self::resume(resume, client, output).await?,
-        Verb::Trigger(trigger) => return self::trigger(trigger, client, output).await,
-        Verb::Logs { schedule, args } => {
+        ScheduleCommand::Resume(resume) => self::resume(resume, client, output).await?,
+        ScheduleCommand::Trigger(trigger) => return self::trigger(trigger, client, output).await,
+        ScheduleCommand::Logs { schedule, args } => {
             return logs::of_schedule(&schedule, args, client, output).await;
         }
-        Verb::Backfill(range) => operation::backfill(range, client, output).await?,
-        Verb::Explain { schedule } => {
+        ScheduleCommand::Backfill(range) => operation::backfill(range, client, output).await?,
+        ScheduleCommand::Explain { schedule } => {
             let answer = client.explain_schedule(&schedule).await?;
-            output.answer(&answer, |e| explain::show(e, output));
+            output.response(&answer, |e| explain::show(e, output));
         }
-        Verb::Chain(args) => chain::show(args, client, output).await?,
-        Verb::Next { schedule, count } => next(&schedule, count, client, output).await?,
-        Verb::Occurrences { schedule, page } => {
+        ScheduleCommand::Chain(args) => chain::show(args, client, output).await?,
+        ScheduleCommand::Next { schedule, count } => next(&schedule, count, client, output).await?,
+        ScheduleCommand::Occurrences { schedule, page } => {
             occurrences(&schedule, &page, client, output).await?
         }
-        Verb::Generations { schedule, page } => {
+        ScheduleCommand::Generations { schedule, page } => {
             generations(&schedule, &page, client, output).await?
         }
     }
@@ -200,14 +204,14 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
 
 async fn next(schedule: &str, count: u32, client: &Client, output: &Output) -> Result<(), Failure> {
     let answer = client.next_occurrences(schedule, Some(count)).await?;
-    output.answer(&answer, |next| {
+    output.response(&answer, |next| {
         let rows: Vec<_> = next
             .occurrences
             .iter()
             .map(|o| {
                 vec![
-                    shown(Some(o.nominal_at)),
-                    shown(Some(o.due_at)),
+                    format_time(Some(o.nominal_at)),
+                    format_time(Some(o.due_at)),
                     o.local.clone(),
                 ]
             })
@@ -241,7 +245,7 @@ async fn delete(
         }
         None => client.delete_schedule(schedule, revision).await?,
     };
-    output.answer(&answer, |_| output.line(&format!("deleted {schedule}")));
+    output.response(&answer, |_| output.line(&format!("deleted {schedule}")));
     Ok(())
 }
 
@@ -265,7 +269,7 @@ async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Fa
             chain::rule(s) + s.each.as_ref().map_or("", |_| " on every host"),
             s.rule.time_zone.clone().unwrap_or_default(),
             s.queue.clone().unwrap_or_default(),
-            shown(status.next.map(|n| n.due_at)),
+            format_time(status.next.map(|n| n.due_at)),
             last.to_owned(),
         ]
     };
@@ -310,8 +314,11 @@ fn show(schedule: &Schedule, output: &Output) {
             "payload",
             schedule.payload.as_ref().map(brief).unwrap_or_default(),
         ),
-        ("next", shown(status.next.as_ref().map(|n| n.nominal_at))),
-        ("due", shown(status.next.as_ref().map(|n| n.due_at))),
+        (
+            "next",
+            format_time(status.next.as_ref().map(|n| n.nominal_at)),
+        ),
+        ("due", format_time(status.next.as_ref().map(|n| n.due_at))),
         (
             "open",
             format!(
@@ -327,7 +334,7 @@ fn show(schedule: &Schedule, output: &Output) {
     for outcome in &status.recent {
         output.line(&format!(
             "  {}  {}  {}",
-            shown(outcome.nominal_at),
+            format_time(outcome.nominal_at),
             outcome.state.as_str(),
             outcome.execution_id
         ));
@@ -363,7 +370,11 @@ fn skipped(reasons: &std::collections::BTreeMap<String, u64>) -> String {
         .join(", ")
 }
 
-async fn resume(resume: Resume, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn resume(
+    resume: ResumeScheduleArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
     let body = ResumeSchedule {
         reason: resume.reason,
         catch_up: resume.catch_up,
@@ -373,7 +384,7 @@ async fn resume(resume: Resume, client: &Client, output: &Output) -> Result<(), 
         .v1()
         .resume_schedule(&resume.schedule, &body, resume.dry_run)
         .await?;
-    output.answer(&answer, |r| {
+    output.response(&answer, |r| {
         let would = if resume.dry_run {
             "would catch up"
         } else {
@@ -385,7 +396,7 @@ async fn resume(resume: Resume, client: &Client, output: &Output) -> Result<(), 
     Ok(())
 }
 
-async fn trigger(trigger: Trigger, client: &Client, output: &Output) -> Result<Code, Failure> {
+async fn trigger(trigger: TriggerArgs, client: &Client, output: &Output) -> Result<Code, Failure> {
     let body = TriggerSchedule {
         reason: trigger.reason,
         payload: trigger.payload.read()?,
@@ -401,7 +412,7 @@ async fn trigger(trigger: Trigger, client: &Client, output: &Output) -> Result<C
         output.note(&format!("triggered {id}; waiting"));
         return wait_for(id, wait, client, output).await;
     }
-    output.answer(&answer, |_| {
+    output.response(&answer, |_| {
         output.line(&format!("execution {}", id.unwrap_or("-")));
     });
     Ok(Code::Ok)
@@ -438,14 +449,14 @@ async fn occurrences(
         };
         let at_least = if o.at_least { "≥" } else { "" };
         vec![
-            shown(o.nominal_at.or(o.triggered_at)),
+            format_time(o.nominal_at.or(o.triggered_at)),
             outcome,
             format!("{at_least}{}", o.count),
             o.execution_id
                 .clone()
                 .or_else(|| o.blocker.clone())
                 .unwrap_or_default(),
-            shown(o.to),
+            format_time(o.to),
         ]
     };
     paging::list(page, output, &headings, fetch, row).await
@@ -468,7 +479,7 @@ async fn generations(
         let schedule = &g.schedule;
         vec![
             g.generation.to_string(),
-            shown(g.since),
+            format_time(g.since),
             chain::rule(schedule),
             schedule.rule.time_zone.clone().unwrap_or_default(),
             schedule.kind.clone().unwrap_or_default(),

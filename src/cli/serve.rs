@@ -16,12 +16,12 @@ use punctual_raft::net::PeerSecrets;
 
 /// What `serve` is given.
 #[derive(Debug, Args)]
-pub(super) struct Serve {
+pub(super) struct ServeArgs {
     #[command(flatten)]
-    settings: Settings,
+    settings: NodeConfigArgs,
     /// For upgrade tests only: behave as this release (before) or the next one (after).
     #[arg(long, value_enum, hide = true)]
-    rehearse_upgrade: Option<Rehearsed>,
+    rehearse_upgrade: Option<UpgradeTestStage>,
     /// Print every configuration key with its description and default, then exit.
     #[arg(long)]
     print_reference: bool,
@@ -29,7 +29,7 @@ pub(super) struct Serve {
 
 /// What a node goes by: a file, and flags over it.
 #[derive(Debug, Args)]
-pub(super) struct Settings {
+pub(super) struct NodeConfigArgs {
     /// TOML configuration file. `punctual serve --print-reference` lists every key. Variables such as PUNCTUAL_DATA_DIR override it.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -44,7 +44,7 @@ pub(super) struct Settings {
     data_dir: Option<PathBuf>,
     /// Time source. `manual` needs --dev and is moved with POST /v1/dev/clock:advance.
     #[arg(long, value_enum)]
-    clock: Option<Clock>,
+    clock: Option<ClockModeArg>,
     /// Wait to be added to an existing cluster instead of creating one.
     #[arg(long)]
     join: bool,
@@ -59,12 +59,12 @@ pub(super) struct Settings {
     log_level: Option<String>,
     /// Log format.
     #[arg(long, value_enum)]
-    log_format: Option<Log>,
+    log_format: Option<LogFormatArg>,
 }
 
 /// `config::ClockMode` for clap.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Clock {
+enum ClockModeArg {
     /// The system clock.
     System,
     /// A clock that moves only when it is advanced.
@@ -73,21 +73,21 @@ enum Clock {
 
 /// `record::rehearsal::Build` for clap.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Rehearsed {
+enum UpgradeTestStage {
     Before,
     After,
 }
 
 /// `config::LogFormat` for clap.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Log {
+enum LogFormatArg {
     /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,
 }
 
-impl Settings {
+impl NodeConfigArgs {
     /// Reads and validates the node's whole configuration, without opening its data directory.
     pub(super) fn load(&self) -> Result<Loaded, Failure> {
         let overrides = self.overrides()?;
@@ -107,16 +107,16 @@ impl Settings {
             listen: self.listen,
             data_dir: self.data_dir.clone(),
             clock: self.clock.map(|clock| match clock {
-                Clock::System => ClockMode::System,
-                Clock::Manual => ClockMode::Manual,
+                ClockModeArg::System => ClockMode::System,
+                ClockModeArg::Manual => ClockMode::Manual,
             }),
             join: self.join,
             accept_data_loss: self.accept_data_loss,
             insecure_no_auth: self.insecure_no_auth,
             log_level: self.log_level.clone(),
             log_format: self.log_format.map(|format| match format {
-                Log::Text => LogFormat::Text,
-                Log::Json => LogFormat::Json,
+                LogFormatArg::Text => LogFormat::Text,
+                LogFormatArg::Json => LogFormat::Json,
             }),
             peer_secrets: secrets_of_environment()?,
             environment: node::environment(),
@@ -137,9 +137,9 @@ pub(super) fn secrets_of_environment() -> Result<Option<PeerSecrets>, Failure> {
     secrets.transpose().map_err(wrong)
 }
 
-pub(super) fn run(args: &Serve, output: &Output) -> Result<Code, Failure> {
+pub(super) fn run(args: &ServeArgs, output: &Output) -> Result<Code, Failure> {
     if args.print_reference {
-        output.pass_on(false, reference::render().as_bytes());
+        output.write_raw(false, reference::render().as_bytes());
         return Ok(Code::Ok);
     }
     let config = args.settings.load()?.config;
@@ -147,8 +147,8 @@ pub(super) fn run(args: &Serve, output: &Output) -> Result<Code, Failure> {
     if let Some(build) = args.rehearse_upgrade {
         output.note("warning: --rehearse-upgrade is only for tests; never use it with data that you want to keep");
         rehearsal::play(match build {
-            Rehearsed::Before => rehearsal::Build::Before,
-            Rehearsed::After => rehearsal::Build::After,
+            UpgradeTestStage::Before => rehearsal::Build::Before,
+            UpgradeTestStage::After => rehearsal::Build::After,
         });
     }
     let tell = output.for_worker();

@@ -9,10 +9,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::body::Body;
-use super::changes;
 use super::failure::Failure;
+use super::field_diff;
 use super::output::Output;
+use super::request_body::Body;
 use punctual_client::{Answer, Call, Client, Error, Method};
 
 /// Fields of a response that are not settings.
@@ -24,7 +24,7 @@ const READ_ONLY: &[&str] = &[
 const TRIES: u32 = 100;
 
 /// A request to change the settings of one object.
-pub(super) struct Write<'a> {
+pub(super) struct SettingsUpdate<'a> {
     /// The object's path in the API.
     pub(super) path: String,
     /// The object's name in the output.
@@ -33,7 +33,7 @@ pub(super) struct Write<'a> {
     pub(super) dry_run: bool,
 }
 
-impl Write<'_> {
+impl SettingsUpdate<'_> {
     /// Replaces all settings with `body`, and prints what changed.
     pub(super) async fn put<T: DeserializeOwned>(
         &self,
@@ -44,7 +44,7 @@ impl Write<'_> {
         // JSON output shows only the response, so the old settings need not be read.
         if output.is_json() {
             let after = self.send(body, self.if_revision, client).await?;
-            output.answer(&after, |_| {});
+            output.response(&after, |_| {});
             return Ok(after);
         }
         let is_pinned = self.if_revision.is_some() || body.has("revision");
@@ -128,10 +128,10 @@ impl Write<'_> {
         after: Answer<T>,
         output: &Output,
     ) -> Answer<T> {
-        output.answer(&after, |_| {
-            changes::headline(after.outcome.as_deref(), self.name, self.dry_run, output);
+        output.response(&after, |_| {
+            field_diff::headline(after.outcome.as_deref(), self.name, self.dry_run, output);
             let before = before.map_or("{}", |read| &read.text);
-            changes::show(before, &after.text, READ_ONLY, output);
+            field_diff::show(before, &after.text, READ_ONLY, output);
         });
         after
     }

@@ -2,8 +2,8 @@
 
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::{millis, shown};
 use super::output::Output;
+use super::rules_and_times::{format_time, millis};
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_client::{Call, Client, Method};
@@ -14,7 +14,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
     // An older server does not have this endpoint.
     let backup = Call::new(Method::Get, "/v1/cluster/backup/status");
     let backup = client.call_once::<BackupStatus>(backup).await.ok();
-    output.answer(&answer, |overview| {
+    output.response(&answer, |overview| {
         if overview.concerns.is_empty() {
             output.line("nothing needs attention");
         }
@@ -22,7 +22,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
             output.line(&format!("{:6}  {}", concern.condition, concern.detail));
             output.line(&format!(
                 "        punctual {}",
-                way(concern, client.tenant())
+                suggested_command(concern, client.tenant())
             ));
         }
         if overview.more > 0 {
@@ -34,7 +34,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
         if let Some(hour) = &overview.hour {
             output.line(&format!(
                 "since {}: {} succeeded, {} failed, {} skipped; lateness p50 {}, p99 {}",
-                shown(hour.from),
+                format_time(hour.from),
                 hour.succeeded,
                 hour.failed,
                 hour.skipped,
@@ -57,7 +57,7 @@ fn last_backup(backup: &BackupStatus) -> String {
 }
 
 /// Returns the CLI command that shows more about a problem.
-fn way(concern: &Concern, own: &str) -> String {
+fn suggested_command(concern: &Concern, own: &str) -> String {
     let words = match concern.object {
         ConcernObject::Cluster if concern.condition == "channel" => "channel get",
         ConcernObject::Cluster if concern.condition == "blocked" => "batch get",

@@ -1,6 +1,6 @@
 //! Implements `punctual store`, which verifies the data directory of a stopped node.
 
-mod live;
+mod live_peer;
 
 use std::path::{Path, PathBuf};
 
@@ -13,10 +13,10 @@ use super::failure::Failure;
 use super::output::Output;
 use punctual_base::fault::Fault;
 use punctual_node::DataDir;
-use punctual_rocks::log::{RocksLog, survey};
+use punctual_rocks::log::{RocksLog, read_status};
 use punctual_rocks::{RocksMemory, RocksStore};
-use punctual_state::digest::compare::{REPLAY_BYTES_MAX, Side, compare};
-use punctual_state::verify::{Problem, Report, verify};
+use punctual_state::digest::compare::{REPLAY_BYTES_MAX, StateAndLog, compare};
+use punctual_state::verify::{Problem, VerifyReport, verify};
 use punctual_store::StateStore;
 use punctual_store::log::{LogStatus, LogStore};
 
@@ -31,7 +31,7 @@ const TOO_FAR_APART: &str = "cannot compare the two data directories: the log en
 
 /// Verbs of `store`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum StoreCommand {
     /// Check a stopped node's data for corruption: no schedule or execution is stuck, counters match a recount, and the log continues where the state ends.
     Verify {
         /// The node's data directory.
@@ -43,20 +43,24 @@ pub(super) enum Verb {
     },
 }
 
-pub(super) fn run(verb: &Verb, connection: &Connection, output: &Output) -> Result<Code, Failure> {
-    let Verb::Verify { data_dir, peer } = verb;
+pub(super) fn run(
+    verb: &StoreCommand,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let StoreCommand::Verify { data_dir, peer } = verb;
     let own = lock(data_dir, "--data-dir")?;
     let (mut report, log) = check(own.path()).map_err(failed)?;
     if let Some(peer) = peer {
         let index = match peer.to_str().filter(|text| text.contains("://")) {
-            Some(url) => live::compare(own.path(), url, connection, &mut report)?,
+            Some(url) => live_peer::compare(own.path(), url, connection, &mut report)?,
             None => compare_stopped(own.path(), lock(peer, "--peer")?.path(), &mut report)
                 .map_err(failed)?,
         };
         let index = index.ok_or_else(|| Failure::other(TOO_FAR_APART))?;
         output.note(&format!("compared with the peer at log index {index}"));
     }
-    let replay = Replay::of(log.as_ref(), report.applied);
+    let replay = UnappliedEntries::of(log.as_ref(), report.applied);
     show(&report, &replay, output);
     Ok(match report.is_sound() && !replay.has_gap {
         true => Code::Ok,
@@ -83,7 +87,11 @@ fn failed(fault: Fault) -> Failure {
     Failure::other(fault.to_string())
 }
 
-fn compare_stopped(own: &Path, peer: &Path, report: &mut Report) -> Result<Option<u64>, Fault> {
+fn compare_stopped(
+    own: &Path,
+    peer: &Path,
+    report: &mut VerifyReport,
+) -> Result<Option<u64>, Fault> {
     let (store, log) = (open(peer)?, RocksLog::open(peer)?);
     compare_with(
         own,
@@ -95,7 +103,11 @@ fn compare_stopped(own: &Path, peer: &Path, report: &mut Report) -> Result<Optio
 }
 
 /// Compares this node's state with a peer's, and reports each differing row as a problem.
-fn compare_with(own: &Path, peer: Side<'_>, report: &mut Report) -> Result<Option<u64>, Fault> {
+fn compare_with(
+    own: &Path,
+    peer: StateAndLog<'_>,
+    report: &mut VerifyReport,
+) -> Result<Option<u64>, Fault> {
     let (store, log) = (open(own)?, RocksLog::open(own)?);
     compare(
         (store.snapshot(), &|from, end| {
@@ -114,11 +126,11 @@ fn compare_with(own: &Path, peer: Side<'_>, report: &mut Report) -> Result<Optio
     )
 }
 
-fn check(data_dir: &Path) -> Result<(Report, Option<LogStatus>), Fault> {
+fn check(data_dir: &Path) -> Result<(VerifyReport, Option<LogStatus>), Fault> {
     let store = open(data_dir)?;
     let mut report = verify(store.snapshot().as_ref())?;
     // Report a damaged Raft log as one problem and continue, because the stored state may still be valid.
-    let log = survey(data_dir).unwrap_or_else(|fault| {
+    let log = read_status(data_dir).unwrap_or_else(|fault| {
         report.problem_count += 1;
         report.problems.push(Problem {
             object: "log".to_owned(),
@@ -132,14 +144,14 @@ fn check(data_dir: &Path) -> Result<(Report, Option<LogStatus>), Fault> {
 /// The Raft log entries that the stored state does not include yet. The state has no write-ahead log, so it can lag
 /// behind after a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Replay {
+pub(super) struct UnappliedEntries {
     /// The indexes of the first and last unapplied entries.
     entries: Option<(u64, u64)>,
     /// Whether some entries were purged from the log although the state does not include them.
     has_gap: bool,
 }
 
-impl Replay {
+impl UnappliedEntries {
     fn of(log: Option<&LogStatus>, applied: Option<u64>) -> Self {
         let next = applied.map_or(0, |applied| applied.saturating_add(1));
         let Some(log) = log else {
@@ -161,7 +173,7 @@ impl Replay {
     }
 }
 
-pub(super) fn show(report: &Report, replay: &Replay, output: &Output) {
+pub(super) fn show(report: &VerifyReport, replay: &UnappliedEntries, output: &Output) {
     if output.is_json() {
         let problems: Vec<_> = report
             .problems
@@ -231,9 +243,9 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_holds_beyond_the_state_is_counted() {
+    fn unapplied_log_entries_are_counted() {
         let of = |purged, last, applied| {
-            let replay = Replay::of(Some(&log(purged, last)), applied);
+            let replay = UnappliedEntries::of(Some(&log(purged, last)), applied);
             (replay.count(), replay.has_gap)
         };
         assert_eq!(of(None, None, None), (0, false));
@@ -245,6 +257,9 @@ mod tests {
         // After a snapshot is installed, all earlier entries are purged, and no later ones exist.
         assert_eq!(of(Some(36), Some(36), Some(36)), (0, false));
         assert_eq!(of(Some(20), Some(36), Some(10)), (26, true));
-        assert_eq!(Replay::of(None, None), Replay::default());
+        assert_eq!(
+            UnappliedEntries::of(None, None),
+            UnappliedEntries::default()
+        );
     }
 }

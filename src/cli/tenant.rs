@@ -5,26 +5,26 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::args::{PauseArgs, ResumeArgs};
-use super::body::Body;
-use super::channel::Subscribe;
+use super::channel::SubscribeArgs;
+use super::concurrency_key::RateArgs;
 use super::exit::Code;
 use super::failure::Failure;
-use super::key::RateArgs;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use super::settings::{self, Write};
+use super::request_body::Body;
+use super::settings::{self, SettingsUpdate};
 use punctual_client::Client;
 use punctual_wire::{IndexedLabels, Span, Tenant};
 
 /// Verbs of `tenant`. The option --tenant of other commands names the one that they work in.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum TenantCommand {
     /// Create a tenant, or replace all of its settings. Omitted settings return to their defaults.
-    Put(Put),
+    Put(TenantSettingsArgs),
     /// Change some settings of a tenant and keep the others.
     Set {
         #[command(flatten)]
-        settings: Put,
+        settings: TenantSettingsArgs,
         /// Reset a setting to its default, such as max_leased or retention.succeeded. Repeatable.
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
@@ -46,11 +46,11 @@ pub(super) enum Verb {
         none: bool,
     },
     /// Show or set the channels that are notified about all jobs of a tenant.
-    Notify(Subscribe),
+    Notify(SubscribeArgs),
     /// List tenants.
     List(PageArgs),
     /// Disable a tenant now, and delete all of its data after a grace period.
-    Delete(Delete),
+    Delete(DeleteTenantArgs),
     /// Stop firing a tenant's schedules and starting its executions.
     Pause {
         /// Tenant name.
@@ -69,7 +69,7 @@ pub(super) enum Verb {
 
 /// What `tenant delete` is given.
 #[derive(Debug, Args)]
-pub(super) struct Delete {
+pub(super) struct DeleteTenantArgs {
     /// Tenant name.
     name: String,
     /// Grace period during which aborting the deletion loses nothing (default: 1d).
@@ -85,7 +85,7 @@ pub(super) struct Delete {
 
 /// Arguments of `tenant put` and `tenant set`.
 #[derive(Debug, Args)]
-pub(super) struct Put {
+pub(super) struct TenantSettingsArgs {
     /// Tenant name.
     name: String,
     /// Read the settings from a JSON file. `-` is standard input. Flags override the file.
@@ -122,55 +122,59 @@ pub(super) struct Put {
     dry_run: bool,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: TenantCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Put(put) => {
+        TenantCommand::Put(put) => {
             let body = put.body()?;
             put.write().put::<Tenant>(&body, client, output).await?;
         }
-        Verb::Set { settings, unset } => {
+        TenantCommand::Set { settings, unset } => {
             let mut patch = settings.body()?;
             settings::unset(&mut patch, &unset);
             settings.write().set(&patch, client, output).await?;
         }
-        Verb::Delete(delete) => self::delete(&delete, client, output).await?,
-        Verb::Get { name } => {
+        TenantCommand::Delete(delete) => self::delete(&delete, client, output).await?,
+        TenantCommand::Get { name } => {
             let answer = client.get_tenant(&name).await?;
-            output.answer(&answer, |tenant| show(tenant, output));
+            output.response(&answer, |tenant| show(tenant, output));
         }
-        Verb::IndexLabels { name, labels, none } => {
+        TenantCommand::IndexLabels { name, labels, none } => {
             let answer = match none || !labels.is_empty() {
                 true => client.put_indexed_labels(&name, labels).await?,
                 false => client.get_indexed_labels(&name).await?,
             };
-            output.answer(&answer, |indexed| show_indexed(indexed, output));
+            output.response(&answer, |indexed| show_indexed(indexed, output));
         }
-        Verb::Notify(settings) => settings.run("/v1/tenants", client, output).await?,
-        Verb::List(page) => {
+        TenantCommand::Notify(settings) => settings.run("/v1/tenants", client, output).await?,
+        TenantCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_tenants(Some(size), cursor.as_deref()).await
             };
             let headings = ["TENANT", "STATE", "WEIGHT"];
             paging::list(&page, output, &headings, fetch, row).await?;
         }
-        Verb::Pause { name, pause } => {
+        TenantCommand::Pause { name, pause } => {
             let answer = client.pause_tenant(&name, true, &pause.body()).await?;
-            output.answer(&answer, |_| output.line(&format!("paused {name}")));
+            output.response(&answer, |_| output.line(&format!("paused {name}")));
         }
-        Verb::Resume { name, resume } => {
+        TenantCommand::Resume { name, resume } => {
             let answer = client.pause_tenant(&name, false, &resume.body()).await?;
-            output.answer(&answer, |_| output.line(&format!("resumed {name}")));
+            output.response(&answer, |_| output.line(&format!("resumed {name}")));
         }
     }
     Ok(Code::Ok)
 }
 
-impl Put {
+impl TenantSettingsArgs {
     fn body(&self) -> Result<Body, Failure> {
         let mut body = Body::from_file(self.file.as_deref())?;
         body.set("weight", self.weight);
         body.set("max_leased", self.max_leased);
-        self.rate.lay_over(&mut body);
+        self.rate.apply_to(&mut body);
         body.set("schedules_max", self.schedules_max);
         body.set("open_executions_max", self.open_executions_max);
         body.set_in("retention", "succeeded", self.keep_succeeded.clone());
@@ -183,8 +187,8 @@ impl Put {
         Ok(body)
     }
 
-    fn write(&self) -> Write<'_> {
-        Write {
+    fn write(&self) -> SettingsUpdate<'_> {
+        SettingsUpdate {
             path: settings::path("/v1/tenants", &self.name),
             name: &self.name,
             if_revision: self.if_revision.as_deref(),
@@ -193,18 +197,22 @@ impl Put {
     }
 }
 
-async fn delete(delete: &Delete, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn delete(
+    delete: &DeleteTenantArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
     let (name, reason) = (&delete.name, delete.reason.as_deref());
     let answer = client
         .v1()
         .delete_tenant(name, delete.hold, reason, delete.dry_run)
         .await?;
-    output.answer(&answer, |it| {
+    output.response(&answer, |it| {
         let what = format!(
             "{} schedules and open executions, and all history",
             it.matched
         );
-        let from = super::occurrence::shown(it.hold_until);
+        let from = super::rules_and_times::format_time(it.hold_until);
         let Some(id) = &it.operation else {
             return output.line(&format!(
                 "{name} would be deleted, starting at {from}: {what}"

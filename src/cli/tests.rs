@@ -13,18 +13,18 @@ use super::*;
 mod batches;
 mod compare;
 mod explain;
-mod holds;
-mod http_call;
+mod http_job;
 mod import;
+mod limits_and_pauses;
 mod reference;
 
 /// An HTTP server that sends scripted responses in order, and records the requests.
-struct Server {
+struct ScriptedServer {
     url: String,
     seen: Arc<Mutex<Vec<String>>>,
 }
 
-fn serve(answers: &[(u16, &str)]) -> Server {
+fn serve(answers: &[(u16, &str)]) -> ScriptedServer {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -44,7 +44,7 @@ fn serve(answers: &[(u16, &str)]) -> Server {
                 .unwrap();
         }
     });
-    Server { url, seen }
+    ScriptedServer { url, seen }
 }
 
 fn read_request(stream: &mut impl Read) -> String {
@@ -74,7 +74,7 @@ const ABSENT: (u16, &str) = (
     r#"{"status":404,"code":"schedule_not_found","detail":"no"}"#,
 );
 
-impl Server {
+impl ScriptedServer {
     /// The body of a request as it was sent.
     fn text(&self, at: usize) -> String {
         let seen = self.seen.lock();
@@ -127,7 +127,7 @@ fn the_definition_of_the_command_line_is_sound() {
 }
 
 #[test]
-fn words_that_do_not_fit_are_refused_before_anything_is_sent() {
+fn invalid_arguments_are_rejected_before_anything_is_sent() {
     for words in [
         &["schedule"][..],
         &["schedule", "fly"],
@@ -152,7 +152,7 @@ fn words_that_do_not_fit_are_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn flags_stand_over_the_file_and_unknown_fields_are_left_to_the_server() {
+fn flags_override_the_file_and_unknown_fields_are_left_to_the_server() {
     let server = serve(&[ABSENT, (201, r#"{"schedule_id":"s"}"#)]);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("s.json");
@@ -274,7 +274,7 @@ fn a_replaced_schedule_shows_each_field_that_changed() {
 }
 
 #[test]
-fn setting_sends_what_is_named_and_nothing_else() {
+fn set_sends_only_the_given_fields() {
     let after = BEFORE.replace("30 2", "0 3").replace(":4", ":5");
     for (words, patch) in [
         (
@@ -317,7 +317,7 @@ fn setting_sends_what_is_named_and_nothing_else() {
 }
 
 #[test]
-fn listed_schedules_are_whole_and_keep_their_text_for_programs() {
+fn json_lists_contain_full_unchanged_schedules() {
     let item = format!(r#"{{"schedule_id":"s","payload":{PAYLOAD}}}"#);
     let page = format!(r#"{{"items":[{item}],"next_cursor":null}}"#);
     let server = serve(&[(200, &page), (200, &page)]);
@@ -337,7 +337,7 @@ fn json_output_is_what_the_server_sent() {
 }
 
 #[test]
-fn refusals_have_their_exit_codes_and_name_the_place() {
+fn server_errors_have_exit_codes_and_name_the_field() {
     let problem = |status: u16| {
         format!(
             r#"{{"status":{status},"code":"c","detail":"no","errors":[{{"pointer":"/rule/cron","code":"x","detail":"61 is above 59"}}]}}"#
@@ -385,7 +385,7 @@ fn waiting_ends_with_the_state_of_the_execution() {
 }
 
 #[test]
-fn dead_letters_run_again_and_go_and_waiting_work_is_moved() {
+fn executions_can_be_replayed_rescheduled_and_discarded() {
     let again = r#"{"execution_id":"new","state":"ready","replay_of":"d"}"#;
     let moved = r#"{"execution_id":"w","state":"waiting","due_at":"2026-03-01T08:00:00Z"}"#;
     let some = r#"{"items":[{"execution_id":"d","result":{"status":204}},{"execution_id":"w","result":{"status":409,
@@ -486,7 +486,7 @@ fn the_audit_log_and_earlier_definitions_are_tables() {
 }
 
 #[test]
-fn a_rule_that_counts_from_ends_is_a_flag_and_its_times_are_said_to_depend() {
+fn after_end_is_a_flag_and_its_next_times_have_a_warning() {
     let server = serve(&[ABSENT, (201, r#"{"schedule_id":"s"}"#)]);
     let words = ["schedule", "put", "s", "--after-end", "10m"];
     assert_eq!(punctual(&server.url, &words).0, 0);

@@ -3,26 +3,26 @@
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 use super::args::future;
-use super::body::Body;
+use super::concurrency_key::{RateArgs, shown_rate};
 use super::exit::Code;
 use super::failure::Failure;
-use super::key::{RateArgs, shown_rate};
-use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use super::settings::{self, Write};
+use super::request_body::Body;
+use super::rules_and_times::format_time;
+use super::settings::{self, SettingsUpdate};
 use punctual_client::{Client, ThrottleOf};
 use punctual_wire::{Instant, Throttle};
 
 const HEADINGS: [&str; 6] = ["OF", "NAME", "MAX LEASED", "RATE", "UNTIL", "RAMP ENDS"];
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ThrottleCommand {
     /// Create or replace a throttle. Other limits still apply, and remain after the throttle ends.
     #[command(group = ArgGroup::new("limit").args(["max_leased", "rate"]).required(true).multiple(true))]
     Put {
         #[command(flatten)]
-        which: Which,
+        which: ThrottleTarget,
         /// Maximum number of executions running at once.
         #[arg(long, value_name = "N")]
         max_leased: Option<u64>,
@@ -36,15 +36,15 @@ pub(super) enum Verb {
         dry_run: bool,
     },
     /// Show a throttle.
-    Get(Which),
+    Get(ThrottleTarget),
     /// Remove a throttle, and end any ramp-up after a pause.
-    Lift(Which),
+    Lift(ThrottleTarget),
     /// List active throttles.
     List(PageArgs),
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Scope {
+enum ThrottleScope {
     Cluster,
     Tenant,
     Queue,
@@ -53,15 +53,15 @@ enum Scope {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Which {
+pub(super) struct ThrottleTarget {
     /// Type of object to throttle.
     #[arg(value_enum)]
-    scope: Scope,
+    scope: ThrottleScope,
     /// Name of the tenant, queue, kind or concurrency key.
     name: Option<String>,
 }
 
-impl Which {
+impl ThrottleTarget {
     fn path(&self, client: &Client) -> Result<String, Failure> {
         Ok(match self.of()? {
             ThrottleOf::Cluster => "/v1/cluster".to_owned(),
@@ -74,11 +74,11 @@ impl Which {
 
     fn of(&self) -> Result<ThrottleOf<'_>, Failure> {
         match (self.scope, self.name.as_deref()) {
-            (Scope::Cluster, None) => Ok(ThrottleOf::Cluster),
-            (Scope::Tenant, Some(name)) => Ok(ThrottleOf::Tenant(name)),
-            (Scope::Queue, Some(name)) => Ok(ThrottleOf::Queue(name)),
-            (Scope::Kind, Some(name)) => Ok(ThrottleOf::Kind(name)),
-            (Scope::Key, Some(name)) => Ok(ThrottleOf::Key(name)),
+            (ThrottleScope::Cluster, None) => Ok(ThrottleOf::Cluster),
+            (ThrottleScope::Tenant, Some(name)) => Ok(ThrottleOf::Tenant(name)),
+            (ThrottleScope::Queue, Some(name)) => Ok(ThrottleOf::Queue(name)),
+            (ThrottleScope::Kind, Some(name)) => Ok(ThrottleOf::Kind(name)),
+            (ThrottleScope::Key, Some(name)) => Ok(ThrottleOf::Key(name)),
             _ => Err(Failure::usage(
                 "a throttle on a tenant, queue, kind or key needs its name, as in `queue mail`; `cluster` takes no name",
             )),
@@ -86,9 +86,13 @@ impl Which {
     }
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: ThrottleCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     let answer = match verb {
-        Verb::Put {
+        ThrottleCommand::Put {
             which,
             max_leased,
             rate,
@@ -97,9 +101,9 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         } => {
             let mut body = Body::default();
             body.set("max_leased", max_leased);
-            rate.lay_over(&mut body);
+            rate.apply_to(&mut body);
             body.set("until", until.map(|until| until.to_string()));
-            let write = Write {
+            let write = SettingsUpdate {
                 path: format!("{}/throttle", which.path(client)?),
                 name: which.name.as_deref().unwrap_or("cluster"),
                 if_revision: None,
@@ -108,9 +112,9 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             write.put::<Throttle>(&body, client, output).await?;
             return Ok(Code::Ok);
         }
-        Verb::Get(which) => client.get_throttle(which.of()?).await?,
-        Verb::Lift(which) => client.put_throttle(which.of()?, &Body::default()).await?,
-        Verb::List(page) => {
+        ThrottleCommand::Get(which) => client.get_throttle(which.of()?).await?,
+        ThrottleCommand::Lift(which) => client.put_throttle(which.of()?, &Body::default()).await?,
+        ThrottleCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_throttles(Some(size), cursor.as_deref()).await
             };
@@ -118,7 +122,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             return Ok(Code::Ok);
         }
     };
-    output.answer(&answer, |throttle| {
+    output.response(&answer, |throttle| {
         output.table(&HEADINGS, &[row(throttle)])
     });
     Ok(Code::Ok)
@@ -133,7 +137,7 @@ fn row(throttle: &Throttle) -> Vec<String> {
             .max_leased
             .map_or_else(|| "no limit".into(), |n| n.to_string()),
         shown_rate(throttle.rate.as_ref()),
-        shown(throttle.until),
-        shown(status.ramp_ends_at),
+        format_time(throttle.until),
+        format_time(status.ramp_ends_at),
     ]
 }

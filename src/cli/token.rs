@@ -7,21 +7,21 @@ use clap::{Args, Subcommand};
 use super::args::span;
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::rules_and_times::format_time;
 use punctual_client::{Answer, Client};
 use punctual_wire::v1::{CreateToken, NewToken, Token};
 use punctual_wire::{Fields, Role, RotateToken, Span};
 
 /// Verbs of `token`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum TokenCommand {
     /// Create a token and print its secret. The secret is shown only once.
     #[command(after_help = "\
 Example: create a token for one team's applications, and save it in a file:
   punctual token create billing --role producer --role worker --for-tenant 'billing*' > billing.token")]
-    Create(Create),
+    Create(CreateTokenArgs),
     /// List tokens, without their secrets.
     List(PageArgs),
     /// Show the token that this command uses.
@@ -43,7 +43,7 @@ Example: create a token for one team's applications, and save it in a file:
 
 /// What `token create` is given.
 #[derive(Debug, Args)]
-pub(super) struct Create {
+pub(super) struct CreateTokenArgs {
     /// Token name, shown in the audit log. Optional with --mint.
     #[arg(required_unless_present = "mint")]
     token: Option<String>,
@@ -82,10 +82,14 @@ fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: TokenCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     match verb {
-        Verb::Create(create) => {
-            let is_minted = create.mint;
+        TokenCommand::Create(create) => {
+            let is_derived = create.mint;
             let body: CreateToken = Fields::<CreateToken> {
                 token: create.token,
                 roles: some(create.roles),
@@ -97,39 +101,39 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 providers: some(create.providers),
             }
             .into();
-            let answer = match is_minted {
+            let answer = match is_derived {
                 true => client.v1().mint_token(&body).await?,
                 false => client.v1().create_token(&body).await?,
             };
-            tell(&answer, output);
+            print_secret(&answer, output);
         }
-        Verb::List(page) => list(&page, client, output).await?,
-        Verb::Show => {
+        TokenCommand::List(page) => list(&page, client, output).await?,
+        TokenCommand::Show => {
             let answer = client.v1().own_token().await?;
-            output.answer(&answer, |token| {
+            output.response(&answer, |token| {
                 let headings = HEADINGS.iter().map(|heading| heading.to_ascii_lowercase());
                 let headings: Vec<String> = headings.collect();
                 let pairs = headings.iter().map(String::as_str).zip(cells(token));
                 output.record(&pairs.collect::<Vec<_>>());
             });
         }
-        Verb::Rotate { token, keep_old } => {
+        TokenCommand::Rotate { token, keep_old } => {
             let body = RotateToken {
                 keep_old: Some(Span(keep_old.into())),
             };
-            tell(&client.v1().rotate_token(&token, &body).await?, output);
+            print_secret(&client.v1().rotate_token(&token, &body).await?, output);
         }
-        Verb::Revoke { token } => {
+        TokenCommand::Revoke { token } => {
             let answer = client.revoke_token(&token).await?;
-            output.answer(&answer, |_| output.line(&format!("revoked {token}")));
+            output.response(&answer, |_| output.line(&format!("revoked {token}")));
         }
     }
     Ok(Code::Ok)
 }
 
 /// Prints a new token. Only the secret goes to standard output, so that it can be redirected to a file.
-fn tell(answer: &Answer<NewToken>, output: &Output) {
-    output.answer(answer, |new| {
+fn print_secret(answer: &Answer<NewToken>, output: &Output) {
+    output.response(answer, |new| {
         output.note(&format!(
             "{}: save this secret; it is shown only once",
             new.token.token
@@ -151,8 +155,8 @@ fn cells(token: &Token) -> Vec<String> {
         names(&token.tenants),
         names(&token.queues),
         if token.payloads { "yes" } else { "no" }.to_owned(),
-        shown(token.expires_at),
-        shown(token.last_used_at),
+        format_time(token.expires_at),
+        format_time(token.last_used_at),
     ]
 }
 

@@ -10,8 +10,8 @@ use clap::{Args, Subcommand};
 use super::calendar::show_moves;
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
+use super::rules_and_times::format_time;
 use punctual_calendar::ZoneData;
 use punctual_client::Client;
 use punctual_wire::{PutTzdata, limits};
@@ -21,15 +21,15 @@ const NO_ZONES: [&str; 4] = ["posix", "right", "posixrules", "localtime"];
 
 /// Verbs of `tzdata`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum TzdataCommand {
     /// Show the active time zone data release.
     Get,
     /// Show which schedules a new release would move. With --apply, activate it.
-    Put(Put),
+    Put(PutTzdataArgs),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Put {
+pub(super) struct PutTzdataArgs {
     /// Local directory of TZif files.
     #[arg(default_value = "/usr/share/zoneinfo")]
     folder: PathBuf,
@@ -44,9 +44,13 @@ pub(super) struct Put {
     apply: bool,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    verb: TzdataCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     let mut answer = client.get_tzdata().await?;
-    if let Verb::Put(put) = verb {
+    if let TzdataCommand::Put(put) = verb {
         let body = &read(&put)?;
         let (new, active) = (&body.release, &answer.value.release);
         if new < active {
@@ -70,11 +74,11 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         }
         answer = client.put_tzdata(body, false, None).await?;
     }
-    output.answer(&answer, |it| {
+    output.response(&answer, |it| {
         output.record(&[
             ("release", it.release.clone()),
             ("zones", it.zones.to_string()),
-            ("activated", shown(it.activated_at)),
+            ("activated", format_time(it.activated_at)),
             ("bundled", it.bundled.clone()),
             (
                 "replanning",
@@ -85,7 +89,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     Ok(Code::Ok)
 }
 
-fn read(put: &Put) -> Result<PutTzdata, Failure> {
+fn read(put: &PutTzdataArgs) -> Result<PutTzdata, Failure> {
     if put.bundled {
         let files = ZoneData::bundled_files()
             .map(|(name, bytes)| (name.to_owned(), BASE64_STANDARD.encode(bytes)));
@@ -162,7 +166,7 @@ mod tests {
             fs::write(path, text).unwrap();
         }
         std::os::unix::fs::symlink("Asia/Tokyo", folder.path().join("Japan")).unwrap();
-        let found = read(&Put {
+        let found = read(&PutTzdataArgs {
             folder: folder.path().into(),
             bundled: false,
             release: None,

@@ -5,28 +5,28 @@ use clap::{Args, Subcommand};
 use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
-use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use super::{conformance, worker};
+use super::rules_and_times::format_time;
+use super::{conformance, run_worker};
 use punctual_wire::Worker;
 
 /// What `worker` is given: a verb, or what `worker run` takes.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
-pub(super) struct Words {
+pub(super) struct WorkerArgs {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<WorkerCommand>,
     #[command(flatten)]
-    run: worker::Run,
+    run: run_worker::RunWorkerArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum WorkerCommand {
     /// Run a command for every execution in a queue. The word "run" is optional.
-    Run(Box<worker::Run>),
+    Run(Box<run_worker::RunWorkerArgs>),
     /// Run lease protocol conformance tests against your own worker program.
-    Test(conformance::Test),
+    Test(conformance::WorkerTestArgs),
     /// List the workers that the leader has seen, and their leases.
     List(PageArgs),
     /// Ask a worker to finish its current jobs and exit.
@@ -42,15 +42,18 @@ enum Verb {
 }
 
 pub(super) async fn run(
-    words: Words,
+    words: WorkerArgs,
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
     let client = &connection.client()?;
-    match words.verb.unwrap_or_else(|| Verb::Run(Box::new(words.run))) {
-        Verb::Run(run) => return worker::run(*run, connection, output).await,
-        Verb::Test(test) => return conformance::run(test, output).await,
-        Verb::List(page) => {
+    match words
+        .verb
+        .unwrap_or_else(|| WorkerCommand::Run(Box::new(words.run)))
+    {
+        WorkerCommand::Run(run) => return run_worker::run(*run, connection, output).await,
+        WorkerCommand::Test(test) => return conformance::run(test, output).await,
+        WorkerCommand::List(page) => {
             let fetch = |_, cursor: Option<String>| async move {
                 client.list_workers(cursor.as_deref()).await
             };
@@ -63,23 +66,23 @@ pub(super) async fn run(
                     w.worker_id.clone(),
                     state.to_owned(),
                     w.queues.join(","),
-                    takes(w),
+                    describe_capabilities(w),
                     w.leased.to_string(),
                     w.polling.to_string(),
-                    shown(w.last_seen_at),
+                    format_time(w.last_seen_at),
                 ]
             })
             .await?;
         }
-        Verb::Drain { worker } => {
+        WorkerCommand::Drain { worker } => {
             let answer = client.drain_worker(&worker).await?;
-            output.answer(&answer, |_| {
+            output.response(&answer, |_| {
                 output.line(&format!("{worker} is draining and will take no new jobs"))
             });
         }
-        Verb::Remove { worker } => {
+        WorkerCommand::Remove { worker } => {
             let answer = client.remove_worker(&worker).await?;
-            output.answer(&answer, |off| {
+            output.response(&answer, |off| {
                 let released = off.as_ref().map_or(0, |o| o.released);
                 output.line(&format!("removed {worker}; {released} leases released"));
             });
@@ -89,7 +92,7 @@ pub(super) async fn run(
 }
 
 /// Formats the job kinds that a worker accepts, and its labels.
-fn takes(w: &Worker) -> String {
+fn describe_capabilities(w: &Worker) -> String {
     let kinds = w.kinds.as_ref();
     let kinds = kinds.map_or_else(|| "all kinds".to_owned(), |kinds| kinds.join(","));
     let labels = w

@@ -15,12 +15,12 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::call::Verdict;
+use super::request::RequestOutcome;
 use super::{Call, Client, Response, TransportError};
 use punctual_wire::{Json, Problem};
 
 /// Maximum number of requests in flight. With two, one batch can fill while the server writes the other.
-const LANES: usize = 2;
+const REQUEST_SLOTS: usize = 2;
 const BATCH_ITEMS: usize = 500;
 /// Size at which a batch is full. It is far below the server's limit for a request body.
 const BATCH_BYTES: usize = 1 << 20;
@@ -29,32 +29,32 @@ const OLD_SERVER_FOR: Duration = Duration::from_secs(300);
 
 /// The queue of waiting submissions, shared by a client and its clones.
 #[derive(Default)]
-pub(super) struct Batcher(Mutex<State>);
+pub(super) struct Batcher(Mutex<BatcherState>);
 
 #[derive(Default)]
-struct State {
-    busy_lanes: usize,
-    waiting: VecDeque<Item>,
+struct BatcherState {
+    busy_slots: usize,
+    waiting: VecDeque<QueuedSubmission>,
     off_until: Option<Instant>,
 }
 
-struct Item {
+struct QueuedSubmission {
     /// A weak reference, so that the request's memory is freed if its caller gives up.
     call: std::sync::Weak<Call>,
     /// Delivers the server's index and the outcome. Dropping the sender tells the caller to send the item alone.
-    result: oneshot::Sender<(usize, Verdict)>,
+    result: oneshot::Sender<(usize, RequestOutcome)>,
 }
 
-type Batch = Vec<(Arc<Call>, oneshot::Sender<(usize, Verdict)>)>;
+type Batch = Vec<(Arc<Call>, oneshot::Sender<(usize, RequestOutcome)>)>;
 
 /// A permit for one request in flight. When dropped, it passes to the waiting items, even if its holder was cancelled.
-struct Lane {
+struct RequestSlot {
     client: Client,
     batcher: Arc<Batcher>,
     has_started: bool,
 }
 
-impl Drop for Lane {
+impl Drop for RequestSlot {
     fn drop(&mut self) {
         let mut state = self.batcher.0.lock();
         // A task that is dropped before it starts belongs to a runtime that is shutting down.
@@ -70,7 +70,7 @@ impl Drop for Lane {
                 runtime.spawn(next.send_waiting());
             }
             None => {
-                state.busy_lanes -= 1;
+                state.busy_slots -= 1;
                 state.waiting.clear();
             }
         }
@@ -84,13 +84,13 @@ impl Client {
         batcher: &Arc<Batcher>,
         call: &Arc<Call>,
         deadline: Instant,
-    ) -> (usize, Verdict) {
-        let (mut _lane, mut queued) = (None, None);
+    ) -> (usize, RequestOutcome) {
+        let (mut _slot, mut queued) = (None, None);
         {
             let mut state = batcher.0.lock();
-            if state.busy_lanes < LANES {
-                state.busy_lanes += 1;
-                _lane = Some(Lane {
+            if state.busy_slots < REQUEST_SLOTS {
+                state.busy_slots += 1;
+                _slot = Some(RequestSlot {
                     client: self.clone(),
                     batcher: Arc::clone(batcher),
                     has_started: true,
@@ -100,7 +100,7 @@ impl Client {
                 if state.waiting.len() == state.waiting.capacity() {
                     state.waiting.retain(|item| !item.result.is_closed());
                 }
-                state.waiting.push_back(Item {
+                state.waiting.push_back(QueuedSubmission {
                     call: Arc::downgrade(call),
                     result,
                 });
@@ -114,7 +114,7 @@ impl Client {
                 Err(_) => {
                     let (at, server) = self.servers.current();
                     let late = TransportError::TimedOut(self.options.deadline);
-                    return (at, call.judge(server, Err(late)));
+                    return (at, call.classify(server, Err(late)));
                 }
             }
         }
@@ -122,7 +122,7 @@ impl Client {
     }
 }
 
-impl Lane {
+impl RequestSlot {
     async fn send_waiting(mut self) {
         self.has_started = true;
         let batch = self.take();
@@ -135,7 +135,7 @@ impl Lane {
             .exchange(&request, Instant::now() + client.options.try_timeout)
             .await;
         match sent {
-            Ok(response) if response.status == 200 => distribute(batch, &response, (at, &server)),
+            Ok(response) if response.status == 200 => distribute(batch, &response, at, &server),
             Ok(response) if !matches!(response.status, 429 | 502..=504) => {
                 if lacks_item_keys(&response) {
                     self.batcher.0.lock().off_until = Some(Instant::now() + OLD_SERVER_FOR);
@@ -144,11 +144,11 @@ impl Lane {
             // The server is unreachable or busy. Each caller retries as it would without batching.
             failed => {
                 for (call, result) in batch {
-                    let verdict = call.judge(&server, failed.clone());
+                    let verdict = call.classify(&server, failed.clone());
                     if matches!(
                         verdict,
-                        Verdict::Again {
-                            elsewhere: true,
+                        RequestOutcome::Retry {
+                            switch_server: true,
                             ..
                         }
                     ) {
@@ -234,21 +234,21 @@ struct ItemResult {
     replayed: Option<bool>,
 }
 
-fn distribute(batch: Batch, response: &Response, (at, server): (usize, &str)) {
+fn distribute(batch: Batch, response: &Response, at: usize, server: &str) {
     let results = serde_json::from_slice::<Results>(&response.body).ok();
     let Some(results) = results.filter(|results| results.items.len() == batch.len()) else {
         return;
     };
     for ((call, result), item) in batch.into_iter().zip(results.items) {
-        if let Some(alone) = as_if_alone(&call, item, response) {
-            let _caller_gone = result.send((at, call.judge(server, Ok(alone))));
+        if let Some(alone) = single_response(&call, item, response) {
+            let _caller_gone = result.send((at, call.classify(server, Ok(alone))));
         }
     }
 }
 
 /// Builds the response that the item would have got as a single request. Returns `None` if the batch response lacks the
 /// information.
-fn as_if_alone(call: &Call, item: ItemResult, batch: &Response) -> Option<Response> {
+fn single_response(call: &Call, item: ItemResult, batch: &Response) -> Option<Response> {
     let body = match (item.result.problem, item.execution) {
         // The errors' JSON pointers refer to the batch body, so they would be wrong for the caller.
         (Some(problem), _) if !problem.errors.is_empty() => return None,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 
-use super::call::Verdict;
+use super::request::RequestOutcome;
 use super::transport::Body;
 use super::{Answer, Call, Client, Error, Method, segment};
 use punctual_wire::{
@@ -143,8 +143,8 @@ impl Client {
                 Ok((response, body)) => (Ok(response), body),
                 Err(error) => (Err(error), stream::empty().boxed()),
             };
-            match call.judge(server, answer) {
-                Verdict::Done(response) => {
+            match call.classify(server, answer) {
+                RequestOutcome::Done(response) => {
                     let total = response.header("content-length");
                     return Ok(Backup {
                         total: total.and_then(|text| text.parse().ok()),
@@ -152,9 +152,9 @@ impl Client {
                         body,
                     });
                 }
-                Verdict::Refused(error) => return Err(error),
-                Verdict::Again { error, .. } if left == 0 => return Err(error),
-                Verdict::Again { .. } => self.servers.leave(at),
+                RequestOutcome::Rejected(error) => return Err(error),
+                RequestOutcome::Retry { error, .. } if left == 0 => return Err(error),
+                RequestOutcome::Retry { .. } => self.servers.leave(at),
             }
         }
     }

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::{
     Answer, AuditFilter, Call, Client, DriftFilter, Error, ExecutionFilter, ListFilter, Steer,
-    lenient,
+    lenient_json,
 };
 use punctual_wire::{
     AuditRecord, AuditRecordAdded, Backfill, Claim, ClaimResult, ControlSummary, CreatePlan,
@@ -235,7 +235,7 @@ fn reread<T, U: DeserializeOwned>(answer: Answer<T>) -> Result<Answer<U>, Error>
 
 fn parse<T: DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
     serde_json::from_str(text).or_else(|strict| {
-        lenient::read(text)
+        lenient_json::read(text)
             .map(|(value, _unknown)| value)
             .map_err(|_| strict)
     })

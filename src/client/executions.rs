@@ -203,7 +203,9 @@ impl V1<'_> {
         filter: &ExecutionFilter,
         contains: Option<&str>,
     ) -> Result<Answer<Page<Execution>>, Error> {
-        let call = filter.list.ask(self.client.tenant_path("executions"));
+        let call = filter
+            .list
+            .page_request(self.client.tenant_path("executions"));
         let call = call.query("contains", contains);
         let call = call.query("schedule", filter.schedule.as_deref());
         let call = call

@@ -9,7 +9,7 @@ use punctual_wire::v1::Plan;
 use punctual_wire::{FixDrift, Json, OperationRecord, Page, PlanDecision, TestedPlans};
 
 /// Added to the timeouts, because the largest plans take seconds.
-const WORK: Duration = Duration::from_secs(20);
+const PLANNING_WAIT: Duration = Duration::from_secs(20);
 
 #[derive(serde::Serialize)]
 struct TestSpec<'a> {
@@ -36,7 +36,7 @@ impl Client {
         last: Option<u32>,
     ) -> Result<Answer<TestedPlans>, Error> {
         let call = Call::repeatable_post("/v1/policies:test").json(&TestSpec { spec, last })?;
-        self.call(call.waiting(WORK)).await
+        self.call(call.waiting(PLANNING_WAIT)).await
     }
 }
 
@@ -57,7 +57,7 @@ impl V1<'_> {
     ) -> Result<Answer<Plan>, Error> {
         let call = Call::repeatable_post("/v1/drift:fix").json(body)?;
         self.client
-            .call(call.query("reason", reason).waiting(WORK))
+            .call(call.query("reason", reason).waiting(PLANNING_WAIT))
             .await
     }
 }

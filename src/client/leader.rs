@@ -24,34 +24,34 @@ const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The leader's address, as far as one client and its clones know it.
-pub(super) struct Leader {
+pub(super) struct LeaderTracker {
     /// The transport for probes. It must not add a token, because the probed address is not trusted yet.
     transport: Arc<dyn Transport>,
     servers: Arc<ServerList>,
-    state: Mutex<State>,
+    state: Mutex<TrackerState>,
 }
 
 #[derive(Default)]
-struct State {
+struct TrackerState {
     address: Option<String>,
-    last_search: Option<Search>,
+    last_search: Option<LeaderSearch>,
 }
 
-struct Search {
-    hint: Hint,
+struct LeaderSearch {
+    hint: LeaderHint,
     began: Instant,
     pause: Duration,
 }
 
 /// The leader's address and id, from the headers of a forwarded response.
 #[derive(Clone, PartialEq, Eq)]
-struct Hint {
+struct LeaderHint {
     address: String,
     /// The `X-Leader-Id` header. Older servers do not send it.
     id: Option<String>,
 }
 
-impl Leader {
+impl LeaderTracker {
     pub(super) fn new(transport: Arc<dyn Transport>, servers: Arc<ServerList>) -> Arc<Self> {
         Arc::new(Self {
             transport,
@@ -72,7 +72,7 @@ impl Leader {
     ) {
         let response = result.as_ref().ok();
         let hint = response.and_then(|response| {
-            Some(Hint {
+            Some(LeaderHint {
                 address: response.header("x-leader")?.to_owned(),
                 id: response.header("x-leader-id").map(str::to_owned),
             })
@@ -90,7 +90,7 @@ impl Leader {
             Some(last) => (last.pause * 2).min(PAUSE_MAX),
             None => PAUSE_MIN,
         };
-        state.last_search = Some(Search {
+        state.last_search = Some(LeaderSearch {
             hint: hint.clone(),
             began: Instant::now(),
             pause,
@@ -102,7 +102,7 @@ impl Leader {
         tokio::spawn(Arc::clone(self).search(hint, server.to_owned()));
     }
 
-    async fn search(self: Arc<Self>, hint: Hint, via: String) {
+    async fn search(self: Arc<Self>, hint: LeaderHint, via: String) {
         let found = self.find(&hint, &via).await;
         let mut state = self.state.lock();
         // Another leader may have been elected meanwhile.
@@ -112,7 +112,7 @@ impl Leader {
         }
     }
 
-    async fn find(&self, hint: &Hint, via: &str) -> Option<String> {
+    async fn find(&self, hint: &LeaderHint, via: &str) -> Option<String> {
         let listed = self.servers.urls();
         let advertised = base_url(&hint.address).ok();
         let Some(id) = hint.id.as_deref() else {

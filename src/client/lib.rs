@@ -50,10 +50,9 @@ use tokio::time::Instant;
 
 mod batches;
 mod batching;
-mod brakes;
 mod calendars;
-mod call;
 mod channels;
+mod circuit_breakers;
 mod cluster;
 mod compat;
 mod drift;
@@ -61,46 +60,47 @@ mod environment;
 mod error;
 mod executions;
 mod feed;
-mod foreign;
 mod governance;
-mod health;
 mod leader;
 mod leases;
-mod lenient;
+mod lenient_json;
 mod lists;
 mod logs;
 mod operations;
 mod pauses;
 mod plans;
+mod provider_reports;
 mod queues;
+mod request;
 mod retry;
+mod scan_request;
 mod schedules;
 mod servers;
 mod sso;
-mod steps;
 pub mod task;
 mod tenants;
 mod tls;
 mod token;
 mod token_file;
 mod transport;
+mod unexpected_json;
 pub mod worker;
 
 pub use batches::{BatchFilter, ChainRun};
-pub use brakes::BrakeOf;
-pub use call::{Answer, Call, Method};
+pub use circuit_breakers::BrakeOf;
 pub use cluster::Backup;
 pub use drift::DriftFilter;
 pub use error::Error;
 pub use executions::ExecutionFilter;
 pub use feed::EventFilter;
-pub use lenient::UnknownValue;
+pub use lenient_json::UnknownValue;
 pub use lists::{AuditFilter, ListFilter};
 pub use logs::LogQuery;
 pub use operations::Steer;
 pub use pauses::ThrottleOf;
 /// The request and response types, so that an application needs only this crate.
 pub use punctual_wire as wire;
+pub use request::{Answer, Call, Method};
 pub use retry::{Backoff, random_id};
 pub use schedules::PutCondition;
 pub use servers::ServerList;
@@ -108,7 +108,7 @@ pub use tls::Authorities;
 pub use token::ApiToken;
 pub use transport::{Body, HttpTransport, Request, Response, Transport, TransportError};
 
-use call::Verdict;
+use request::RequestOutcome;
 
 /// Compiles the README's example with the documentation tests.
 #[cfg(doctest)]
@@ -159,14 +159,14 @@ pub struct Client {
     /// Batches concurrent submissions. It is `None` after [`Client::without_batching`].
     batcher: Option<Arc<batching::Batcher>>,
     /// Tracks the leader's address. It is `None` if leader discovery is off; see [`Client::without_leader_discovery`].
-    leader: Option<Arc<leader::Leader>>,
+    leader: Option<Arc<leader::LeaderTracker>>,
     unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
     /// Whether the token comes from a file that is read again after a 401.
     rereads_token: bool,
     key_limits: Arc<task::KeyLimitCache>,
 }
 
-/// The API methods that use the types in [`wire::v1`], which have all current fields. Get it from [`Client::v1`]. All
+/// The API methods that use the types in [`forwarder::v1`], which have all current fields. Get it from [`Client::v1`]. All
 /// other methods are on [`Client`] itself.
 #[derive(Clone, Copy)]
 pub struct V1<'a> {
@@ -175,7 +175,7 @@ pub struct V1<'a> {
 
 impl Client {
     /// The requests that send or return schedules, executions, leases, operations, plans, tokens and the other objects of
-    /// [`wire::v1`]. The methods of `Client` with the same names use older types, which lack the newer fields.
+    /// [`forwarder::v1`]. The methods of `Client` with the same names use older types, which lack the newer fields.
     #[must_use]
     pub const fn v1(&self) -> V1<'_> {
         V1 { client: self }
@@ -204,7 +204,7 @@ impl Client {
             .filter(|token| token.file().is_some());
         Self {
             transport: match from_file {
-                Some(token) => Arc::new(token_file::Rereading::new(transport, token)),
+                Some(token) => Arc::new(token_file::TokenFileTransport::new(transport, token)),
                 None => transport,
             },
             rereads_token: from_file.is_some(),
@@ -220,7 +220,7 @@ impl Client {
 
     fn with_leader_discovery(mut self) -> Self {
         let (transport, servers) = (Arc::clone(&self.transport), Arc::clone(&self.servers));
-        self.leader = Some(leader::Leader::new(transport, servers));
+        self.leader = Some(leader::LeaderTracker::new(transport, servers));
         self
     }
 
@@ -285,12 +285,12 @@ impl Client {
                 None => self.one_try(&call, deadline).await,
             };
             let (error, retry_after, elsewhere) = match answer {
-                Verdict::Done(response) => return Answer::read(&response, &self.unknown),
-                Verdict::Refused(error) => return Err(error),
-                Verdict::Again {
+                RequestOutcome::Done(response) => return Answer::read(&response, &self.unknown),
+                RequestOutcome::Rejected(error) => return Err(error),
+                RequestOutcome::Retry {
                     error,
                     retry_after,
-                    elsewhere,
+                    switch_server: elsewhere,
                 } => (error, retry_after, elsewhere),
             };
             if elsewhere {
@@ -323,16 +323,18 @@ impl Client {
         let deadline = Instant::now() + self.options.try_timeout + call.wait;
         let (at, answer) = self.one_try(&call, deadline).await;
         match answer {
-            Verdict::Done(response) => Answer::read(&response, &self.unknown),
-            Verdict::Refused(error) => {
+            RequestOutcome::Done(response) => Answer::read(&response, &self.unknown),
+            RequestOutcome::Rejected(error) => {
                 // The error came from a proxy. Switch servers, because another server's proxy may work.
                 if error.is_foreign() {
                     self.servers.leave(at);
                 }
                 Err(error)
             }
-            Verdict::Again {
-                error, elsewhere, ..
+            RequestOutcome::Retry {
+                error,
+                switch_server: elsewhere,
+                ..
             } => {
                 if elsewhere {
                     self.servers.leave(at);
@@ -342,9 +344,9 @@ impl Client {
         }
     }
 
-    async fn one_try(&self, call: &Call, deadline: Instant) -> (usize, Verdict) {
+    async fn one_try(&self, call: &Call, deadline: Instant) -> (usize, RequestOutcome) {
         let (at, server, answer) = self.exchange(call, deadline).await;
-        (at, call.judge(&server, answer))
+        (at, call.classify(&server, answer))
     }
 
     /// Sends one request to the leader or else the current server, and returns that server's position and URL with the response.

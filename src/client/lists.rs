@@ -25,7 +25,7 @@ pub struct ListFilter {
 
 impl ListFilter {
     /// Builds the request for one filtered page of the list at `path`.
-    pub(super) fn ask(&self, path: impl Into<String>) -> Call {
+    pub(super) fn page_request(&self, path: impl Into<String>) -> Call {
         paged(path, self.page_size, self.cursor.as_deref())
             .query("state", self.state.as_deref())
             .query("queue", self.queue.as_deref())

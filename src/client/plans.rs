@@ -14,7 +14,7 @@ use punctual_wire::{
 };
 
 /// Extra timeout for plan requests, because the largest plans take seconds.
-const WORK: Duration = Duration::from_secs(20);
+const PLANNING_WAIT: Duration = Duration::from_secs(20);
 
 impl Client {
     /// Lets this client's `PUT`, `PATCH` and `DELETE` requests change objects that manifests manage. This needs an
@@ -24,13 +24,15 @@ impl Client {
         Self { forces, ..self }
     }
 
-    async fn work<T: DeserializeOwned>(
+    async fn post_plan_request<T: DeserializeOwned>(
         &self,
         path: &str,
         body: &(impl Serialize + Sync),
         dry_run: bool,
     ) -> Result<Answer<T>, Error> {
-        let call = Call::repeatable_post(path).json(body)?.waiting(WORK);
+        let call = Call::repeatable_post(path)
+            .json(body)?
+            .waiting(PLANNING_WAIT);
         self.call(call.query("dry_run", dry_run.then_some(true)))
             .await
     }
@@ -90,7 +92,9 @@ impl V1<'_> {
         body: &CreatePlan,
         dry_run: bool,
     ) -> Result<Answer<Plan>, Error> {
-        self.client.work("/v1/plans", body, dry_run).await
+        self.client
+            .post_plan_request("/v1/plans", body, dry_run)
+            .await
     }
 
     /// Like [`V1::create_plan`], but computes a plan that rolls back earlier changes.
@@ -99,12 +103,14 @@ impl V1<'_> {
         body: &CreateRollback,
         dry_run: bool,
     ) -> Result<Answer<Plan>, Error> {
-        self.client.work("/v1/plans:rollback", body, dry_run).await
+        self.client
+            .post_plan_request("/v1/plans:rollback", body, dry_run)
+            .await
     }
 
     async fn decide_plan(self, verb: &str, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
         self.client
-            .work(
+            .post_plan_request(
                 &format!("/v1/plans/{}:{verb}", segment(&body.plan_hash)),
                 body,
                 false,
@@ -159,6 +165,8 @@ impl V1<'_> {
 
     /// Evaluates a policy against the latest plans, and returns what it would have decided.
     pub async fn test_policy(self, body: &TestPolicy) -> Result<Answer<TestedPlans>, Error> {
-        self.client.work("/v1/policies:test", body, false).await
+        self.client
+            .post_plan_request("/v1/policies:test", body, false)
+            .await
     }
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 /// Delay before the first retry.
-const FIRST: Duration = Duration::from_millis(100);
+const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// Maximum delay between retries. It also caps `Retry-After`, so that a server cannot use up the caller's deadline.
-const LONGEST: Duration = Duration::from_secs(10);
+const DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Exponential backoff. The delay doubles from 100 ms up to 10 s, and jitter shortens it by up to half. A longer
 /// `Retry-After` from the server takes precedence.
@@ -18,13 +18,13 @@ impl Backoff {
     /// Returns the next delay. `asked` is the server's `Retry-After`, which gets up to 10 % of jitter so that clients
     /// do not all retry at once.
     pub fn next(&mut self, asked: Option<Duration>) -> Duration {
-        let grown = FIRST
+        let grown = FIRST_DELAY
             .saturating_mul(1 << self.failures.min(16))
-            .min(LONGEST);
+            .min(DELAY_MAX);
         self.failures = self.failures.saturating_add(1);
-        let draw = unit_draw();
-        let asked = asked.unwrap_or_default().min(LONGEST);
-        let asked = asked.mul_f64(0.1f64.mul_add(draw, 1.0)).min(LONGEST);
+        let draw = random_fraction();
+        let asked = asked.unwrap_or_default().min(DELAY_MAX);
+        let asked = asked.mul_f64(0.1f64.mul_add(draw, 1.0)).min(DELAY_MAX);
         asked.max(grown.mul_f64(0.5f64.mul_add(draw, 0.5)))
     }
 
@@ -45,7 +45,7 @@ impl Backoff {
     clippy::disallowed_methods,
     reason = "a client runs outside the simulation; jitter must differ between processes"
 )]
-fn unit_draw() -> f64 {
+fn random_fraction() -> f64 {
     rand::random()
 }
 
@@ -67,21 +67,21 @@ mod tests {
     fn pauses_double_up_to_ten_seconds_with_jitter_below() {
         let mut backoff = Backoff::default();
         for n in 0..40 {
-            let base = Duration::from_millis(100 << n.min(7)).min(LONGEST);
+            let base = Duration::from_millis(100 << n.min(7)).min(DELAY_MAX);
             let pause = backoff.next(None);
             assert!(pause >= base / 2 && pause <= base, "{n}: {pause:?}");
         }
         backoff.reset();
-        assert!(backoff.next(None) <= FIRST);
+        assert!(backoff.next(None) <= FIRST_DELAY);
     }
 
     #[test]
-    fn what_the_server_asks_for_is_kept_within_bounds() {
+    fn retry_after_is_honoured_within_limits() {
         let mut backoff = Backoff::default();
         let pause = backoff.next(Some(Duration::from_secs(2)));
         assert!((2.0..=2.2).contains(&pause.as_secs_f64()), "{pause:?}");
-        assert_eq!(backoff.next(Some(Duration::MAX)), LONGEST);
-        assert!(backoff.next(Some(Duration::ZERO)) >= FIRST);
+        assert_eq!(backoff.next(Some(Duration::MAX)), DELAY_MAX);
+        assert!(backoff.next(Some(Duration::ZERO)) >= FIRST_DELAY);
     }
 
     #[test]

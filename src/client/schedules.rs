@@ -222,7 +222,7 @@ impl V1<'_> {
         filter: &ListFilter,
         contains: Option<&str>,
     ) -> Result<Answer<Page<Schedule>>, Error> {
-        let call = filter.ask(self.client.tenant_path("schedules"));
+        let call = filter.page_request(self.client.tenant_path("schedules"));
         self.client.call(call.query("contains", contains)).await
     }
 

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_server_is_refused_with_the_fix() {
+    fn invalid_server_urls_are_rejected_with_a_hint() {
         assert!(read("").unwrap_err().contains("PUNCTUAL_SERVER"));
         for bad in [
             "http://",
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn leaving_moves_on_once_however_many_leave() {
+    fn repeated_failures_of_one_server_switch_only_once() {
         let list: ServerList = "a:1,b:1,c:1".parse().unwrap();
         assert_eq!(list.current(), (0, "http://a:1"));
         list.leave(0);

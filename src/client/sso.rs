@@ -42,7 +42,7 @@ impl Client {
             exchanging: tokio::sync::Mutex::default(),
         };
         Self {
-            transport: Arc::new(Renewing(Arc::new(source))),
+            transport: Arc::new(JwtTransport(Arc::new(source))),
             rereads_token: true,
             ..self
         }
@@ -180,9 +180,9 @@ fn as_response(error: Error) -> Result<Response, TransportError> {
     })
 }
 
-struct Renewing(Arc<TokenSource>);
+struct JwtTransport(Arc<TokenSource>);
 
-impl Transport for Renewing {
+impl Transport for JwtTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         let inner = self.0.client.transport.as_ref();
         Box::pin(async move {

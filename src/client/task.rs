@@ -51,7 +51,7 @@ pub use bulk::Bulk;
 pub(crate) use new_job::KeyLimitCache;
 pub use new_job::NewJob;
 pub use registry::{TaskError, Tasks};
-use values::ReadBack;
+use values::RoundTripCheck;
 
 /// Extra time allowed for the server's response to arrive after a long poll ends.
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
@@ -69,7 +69,7 @@ pub struct Task<A, R = ()> {
     is_unique_by_args: bool,
     retries_invalid_arguments: bool,
     /// Functions that check that the arguments and the result survive a JSON round trip; see [`Task::checked`].
-    read_back: Option<(ReadBack<A>, ReadBack<R>)>,
+    read_back: Option<(RoundTripCheck<A>, RoundTripCheck<R>)>,
 }
 
 impl<A, R> Task<A, R>

@@ -19,18 +19,18 @@ mod tasks;
 mod token_file;
 mod values;
 
-type Step = Result<Response, TransportError>;
+type ScriptedResponse = Result<Response, TransportError>;
 
 #[derive(Default)]
-struct Script {
-    steps: Mutex<VecDeque<Step>>,
+struct ScriptedTransport {
+    steps: Mutex<VecDeque<ScriptedResponse>>,
     seen: Mutex<Vec<(Duration, Request)>>,
     began: Mutex<Option<Instant>>,
     /// Whether requests hang, rather than fail, once the scripted responses are used up.
     hangs: bool,
 }
 
-impl Transport for Script {
+impl Transport for ScriptedTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         let began = *self.began.lock().get_or_insert_with(Instant::now);
         self.seen.lock().push((began.elapsed(), request));
@@ -45,11 +45,11 @@ impl Transport for Script {
     }
 }
 
-fn broken() -> Step {
+fn broken() -> ScriptedResponse {
     Err(TransportError::Broken("cannot connect: refused".into()))
 }
 
-fn answer(status: u16, body: &str) -> Step {
+fn answer(status: u16, body: &str) -> ScriptedResponse {
     Ok(Response {
         status,
         headers: Vec::new(),
@@ -57,11 +57,11 @@ fn answer(status: u16, body: &str) -> Step {
     })
 }
 
-fn made() -> Step {
+fn created_response() -> ScriptedResponse {
     answer(201, r#"{"execution_id":"e"}"#)
 }
 
-fn problem(status: u16, code: &str, retry_after: Option<&str>) -> Step {
+fn problem(status: u16, code: &str, retry_after: Option<&str>) -> ScriptedResponse {
     let body = serde_json::json!({"status": status, "code": code, "detail": "because"});
     Ok(Response {
         status,
@@ -73,17 +73,20 @@ fn problem(status: u16, code: &str, retry_after: Option<&str>) -> Step {
     })
 }
 
-fn client(servers: &str, steps: impl IntoIterator<Item = Step>) -> (Client, Arc<Script>) {
-    let script = Arc::new(Script {
+fn client(
+    servers: &str,
+    steps: impl IntoIterator<Item = ScriptedResponse>,
+) -> (Client, Arc<ScriptedTransport>) {
+    let script = Arc::new(ScriptedTransport {
         steps: Mutex::new(steps.into_iter().collect()),
-        ..Script::default()
+        ..ScriptedTransport::default()
     });
-    let transport: Arc<dyn Transport> = Arc::<Script>::clone(&script);
+    let transport: Arc<dyn Transport> = Arc::<ScriptedTransport>::clone(&script);
     let client = Client::with_transport(servers.parse().unwrap(), transport, Options::default());
     (client, script)
 }
 
-fn urls(script: &Script) -> Vec<String> {
+fn urls(script: &ScriptedTransport) -> Vec<String> {
     script
         .seen
         .lock()
@@ -124,8 +127,11 @@ async fn a_repeated_post_carries_the_same_key_and_body() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_calls_have_two_keys_and_the_workers_calls_none() {
-    let (client, script) = client("a:1", [made(), made(), answer(200, "{}")]);
+async fn each_post_has_its_own_key_and_worker_requests_have_none() {
+    let (client, script) = client(
+        "a:1",
+        [created_response(), created_response(), answer(200, "{}")],
+    );
     let work = SubmitExecution::default();
     client.submit_execution(&work, false).await.unwrap();
     client.submit_execution(&work, false).await.unwrap();
@@ -157,7 +163,7 @@ async fn the_next_server_is_tried_at_once_and_then_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_all_servers_failed_there_is_a_pause_and_at_the_deadline_the_cause() {
+async fn the_client_backs_off_after_all_servers_fail_and_reports_the_cause() {
     let (client, script) = client("a:1,b:1", []);
     let began = Instant::now();
     let error = client.cluster().await.unwrap_err();
@@ -172,11 +178,11 @@ async fn when_all_servers_failed_there_is_a_pause_and_at_the_deadline_the_cause(
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_hangs_costs_one_try_and_the_deadline_holds() {
-    let script = Arc::new(Script {
+    let script = Arc::new(ScriptedTransport {
         hangs: true,
-        ..Script::default()
+        ..ScriptedTransport::default()
     });
-    let transport: Arc<dyn Transport> = Arc::<Script>::clone(&script);
+    let transport: Arc<dyn Transport> = Arc::<ScriptedTransport>::clone(&script);
     let client = Client::with_transport("a:1,b:1".parse().unwrap(), transport, Options::default());
     let began = Instant::now();
     let error = client.cluster().await.unwrap_err();
@@ -186,13 +192,13 @@ async fn a_server_that_hangs_costs_one_try_and_the_deadline_holds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_server_said_counts_more_than_a_try_cut_short_by_the_deadline() {
-    let script = Arc::new(Script {
+async fn a_server_error_is_preferred_to_the_final_timeout() {
+    let script = Arc::new(ScriptedTransport {
         steps: Mutex::new([problem(503, "no_quorum", None)].into()),
         hangs: true,
-        ..Script::default()
+        ..ScriptedTransport::default()
     });
-    let transport: Arc<dyn Transport> = Arc::<Script>::clone(&script);
+    let transport: Arc<dyn Transport> = Arc::<ScriptedTransport>::clone(&script);
     let options = Options {
         deadline: Duration::from_secs(3),
         ..Options::default()
@@ -228,7 +234,7 @@ async fn a_change_of_leader_is_not_waited_out_for_a_whole_second() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusals_are_not_repeated() {
+async fn rejected_requests_are_not_retried() {
     for status in [400, 404, 409, 412, 422] {
         let (client, script) = client("a:1", [problem(status, "invalid", None)]);
         let error = client.get_schedule("s").await.unwrap_err();
@@ -238,13 +244,13 @@ async fn refusals_are_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_post_whose_first_sending_is_still_at_work_is_waited_for() {
+async fn a_post_is_retried_while_its_first_attempt_is_in_progress() {
     let (client, script) = client(
         "a:1",
         [
             broken(),
             problem(409, "idempotency_in_progress", None),
-            made(),
+            created_response(),
         ],
     );
     client
@@ -255,7 +261,7 @@ async fn a_post_whose_first_sending_is_still_at_work_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_cannot_leave_their_place_in_the_path() {
+async fn names_are_percent_encoded_in_urls() {
     let (client, script) = client("a:1", [answer(200, "{}"), answer(200, "{\"items\":[]}")]);
     client.get_schedule("a/../b?c#d é").await.unwrap();
     let filter = ListFilter {
@@ -273,7 +279,7 @@ async fn names_cannot_leave_their_place_in_the_path() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn conditions_become_headers_and_headers_become_the_answer() {
+async fn preconditions_are_sent_and_response_headers_are_parsed() {
     let mut put = answer(200, "{\"schedule_id\":\"s\"}").unwrap();
     put.headers = [
         ("etag", "\"8123.0\""),
@@ -331,7 +337,7 @@ async fn a_batch_sends_payloads_as_they_are() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_no_punctual_server_is_said_so() {
+async fn the_error_says_when_a_server_is_not_punctual() {
     let (client, _) = client("a:1", [answer(404, "<html>nginx</html>")]);
     let error = client.cluster().await.unwrap_err();
     assert!(
@@ -387,7 +393,7 @@ async fn a_typed_task_submits_its_defaults_and_waits_for_its_result() {
     ];
     let (client, script) = client(
         "a:1",
-        [made()]
+        [created_response()]
             .into_iter()
             .chain(states.map(|body| answer(200, body))),
     );
@@ -417,7 +423,7 @@ async fn a_typed_task_submits_its_defaults_and_waits_for_its_result() {
 }
 
 #[tokio::test]
-async fn it_speaks_http() {
+async fn the_client_works_over_real_http() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();

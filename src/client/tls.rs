@@ -98,7 +98,7 @@ pub(super) fn reason(error: &(dyn StdError + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref() {
-            return Some(told(found));
+            return Some(describe_tls_error(found));
         }
         // `io::Error::source` skips the wrapped error, so use `get_ref` to reach it.
         let held = error.downcast_ref::<io::Error>();
@@ -110,7 +110,7 @@ pub(super) fn reason(error: &(dyn StdError + 'static)) -> Option<String> {
     None
 }
 
-fn told(error: &rustls::Error) -> String {
+fn describe_tls_error(error: &rustls::Error) -> String {
     let certificate = "the server's certificate";
     match error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => format!(
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_certificate_is_found_inside_other_errors_with_the_fix() {
+    fn a_nested_certificate_error_is_explained_with_a_hint() {
         let refused = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
         let error = io::Error::other(io::Error::other(refused));
         assert!(reason(&error).is_some_and(|why| why.contains("--ca-file")));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_no_certificate_is_refused() {
+    fn pem_without_a_valid_certificate_is_rejected() {
         for text in [
             "",
             "no PEM",

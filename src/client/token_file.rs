@@ -7,14 +7,14 @@ use parking_lot::Mutex;
 
 use super::{ApiToken, Body, Request, Response, Transport, TransportError};
 
-pub(super) struct Rereading {
+pub(super) struct TokenFileTransport {
     inner: Arc<dyn Transport>,
     /// The token that the client was created with. In each request, it is replaced by `latest`.
     first: ApiToken,
     latest: Mutex<ApiToken>,
 }
 
-impl Rereading {
+impl TokenFileTransport {
     pub(super) fn new(inner: Arc<dyn Transport>, token: &ApiToken) -> Self {
         Self {
             inner,
@@ -54,7 +54,7 @@ impl Rereading {
     }
 }
 
-impl Transport for Rereading {
+impl Transport for TokenFileTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         Box::pin(self.authorized(
             request,

@@ -9,16 +9,16 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 
-use super::call::Method;
 use super::error::Error;
+use super::request::Method;
 use super::tls::{self, Authorities};
 use super::token::ApiToken;
 
 /// Maximum number of bytes read from a response body.
-const ANSWER_MAX: usize = 512 << 20;
+const RESPONSE_MAX: usize = 512 << 20;
 /// Maximum wait for the next chunk of a streamed response. It is long because the server may reread all the data before
 /// it finishes.
-const SILENCE: Duration = Duration::from_secs(600);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for connecting. On loopback and local networks, this takes only milliseconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -143,7 +143,9 @@ impl HttpTransport {
             .redirect(reqwest::redirect::Policy::none())
             .user_agent(concat!("punctual/", env!("CARGO_PKG_VERSION")))
             .build()
-            .map_err(|e| Error::Settings(format!("the HTTP client cannot start: {}", chain(&e))))?;
+            .map_err(|e| {
+                Error::Settings(format!("the HTTP client cannot start: {}", root_cause(&e)))
+            })?;
         Ok(Self { http })
     }
 
@@ -181,7 +183,7 @@ impl HttpTransport {
 }
 
 /// Copies the status and headers of a response, without its body.
-pub(super) fn begun(answer: &reqwest::Response) -> Response {
+pub(super) fn response_head(answer: &reqwest::Response) -> Response {
     let headers = answer.headers().iter();
     let headers = headers.filter_map(|(name, value)| {
         let value = value.to_str().ok()?;
@@ -195,9 +197,9 @@ pub(super) fn begun(answer: &reqwest::Response) -> Response {
 }
 
 async fn read(mut answer: reqwest::Response) -> Result<Response, reqwest::Error> {
-    let mut response = begun(&answer);
+    let mut response = response_head(&answer);
     while let Some(chunk) = answer.chunk().await? {
-        if response.body.len() + chunk.len() > ANSWER_MAX {
+        if response.body.len() + chunk.len() > RESPONSE_MAX {
             break;
         }
         response.body.extend_from_slice(&chunk);
@@ -206,14 +208,14 @@ async fn read(mut answer: reqwest::Response) -> Result<Response, reqwest::Error>
 }
 
 /// Streams the body in chunks, waiting up to [`CHUNK_TIMEOUT`] for each.
-fn pieces(answer: reqwest::Response) -> Body {
+fn stream_body(answer: reqwest::Response) -> Body {
     let next = |answer: Option<reqwest::Response>| async move {
         let mut answer = answer?;
-        match tokio::time::timeout(SILENCE, answer.chunk()).await {
+        match tokio::time::timeout(CHUNK_TIMEOUT, answer.chunk()).await {
             Ok(Ok(Some(piece))) => Some((Ok(piece), Some(answer))),
             Ok(Ok(None)) => None,
-            Ok(Err(error)) => Some((Err(TransportError::Broken(chain(&error))), None)),
-            Err(_) => Some((Err(TransportError::TimedOut(SILENCE)), None)),
+            Ok(Err(error)) => Some((Err(TransportError::Broken(root_cause(&error))), None)),
+            Err(_) => Some((Err(TransportError::TimedOut(CHUNK_TIMEOUT)), None)),
         }
     };
     stream::unfold(Some(answer), next).boxed()
@@ -227,7 +229,7 @@ impl Transport for HttpTransport {
                 if e.is_timeout() {
                     TransportError::TimedOut(timeout)
                 } else {
-                    TransportError::Broken(chain(&e))
+                    TransportError::Broken(root_cause(&e))
                 }
             })
         })
@@ -235,12 +237,12 @@ impl Transport for HttpTransport {
 
     fn open(&self, request: Request) -> BoxFuture<'_, Result<(Response, Body), TransportError>> {
         Box::pin(async move {
-            let broken = |e: reqwest::Error| TransportError::Broken(chain(&e));
+            let broken = |e: reqwest::Error| TransportError::Broken(root_cause(&e));
             let timeout = request.timeout;
             let beginning = async {
                 let answer = self.prepared(request).send().await.map_err(broken)?;
                 if answer.status().as_u16() < 400 {
-                    return Ok((begun(&answer), pieces(answer)));
+                    return Ok((response_head(&answer), stream_body(answer)));
                 }
                 let refusal = read(answer).await.map_err(broken)?;
                 Ok((refusal, stream::empty().boxed()))
@@ -252,7 +254,7 @@ impl Transport for HttpTransport {
 }
 
 /// Describes an error by its root cause, which is more useful than reqwest's "error sending request".
-pub(super) fn chain(error: &reqwest::Error) -> String {
+pub(super) fn root_cause(error: &reqwest::Error) -> String {
     if let Some(reason) = tls::reason(error) {
         return reason;
     }

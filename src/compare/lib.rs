@@ -24,19 +24,19 @@ use serde::Serialize;
 
 use punctual_base::rule::{DayMatch, RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{Compiled, Fire, FireReason, ZoneData};
+use punctual_calendar::{CompiledRule, FireReason, FireTime, ZoneData};
 use punctual_wire::{Instant, Rule};
 
-mod process;
+mod cron_crate;
 
-use process::Process;
+use cron_crate::CronCrateScheduler;
 
 /// Length of the compared period: one year.
 const AHEAD: Millis = Millis(365 * 86_400_000);
 /// Maximum number of run times to examine. It is enough for every minute of a year.
 const STEPS_MAX: u64 = 1_000_000;
 /// The last year that the `cron` crate supports.
-const LAST_YEAR_THERE: &str = "2100";
+const CRON_CRATE_LAST_YEAR: &str = "2100";
 
 /// The input of a comparison: an expression, its time zone and the period.
 #[derive(Clone, Copy, Debug)]
@@ -158,13 +158,13 @@ fn within(steps_max: u64, question: Question<'_>, zones: &ZoneData) -> Result<Co
         let mut spec = RuleSpec::new(When::Cron(cron.to_owned()));
         spec.time_zone = Some(question.time_zone.to_owned());
         spec.day_match = day_match;
-        Compiled::new(&spec, zones, "default/compare").map_err(|errors| {
+        CompiledRule::new(&spec, zones, "default/compare").map_err(|errors| {
             let details: Vec<_> = errors.into_iter().map(|e| e.detail).collect();
             details.join("; ")
         })
     };
     let ours = compiled(question.cron, None);
-    let (schedule, compared_as) = match process::read(question.cron) {
+    let (schedule, compared_as) = match cron_crate::read(question.cron) {
         Ok(read) => read,
         // The `cron` crate rejects the expression, so there is nothing to compare.
         Err(refused) => return ours.map(|_| Comparison::refused_there(question.after, refused)),
@@ -178,11 +178,11 @@ fn within(steps_max: u64, question: Question<'_>, zones: &ZoneData) -> Result<Co
         (Err(refused), Err(_)) => return Err(refused),
     };
     let zone = here.time_zone().to_owned();
-    let Some(process) = Process::new(schedule, &zone, question.after) else {
+    let Some(process) = CronCrateScheduler::new(schedule, &zone, question.after) else {
         let refused = format!("chrono-tz does not know the time zone {zone}");
         return Ok(Comparison::refused_there(question.after, refused));
     };
-    let sides = Sides {
+    let sides = RuleInterpretations {
         here,
         as_there: as_there.ok(),
         by_name: compiled(&text, None).ok(),
@@ -226,18 +226,23 @@ fn short(rule: &Rule, zone: &str) -> serde_json::Value {
 
 /// Three interpretations of an expression, going step by step from Punctual's to the `cron` crate's. The step at which
 /// a run time changes identifies the reason for a difference.
-struct Sides {
+struct RuleInterpretations {
     /// The expression as Punctual interprets it.
-    here: Compiled,
+    here: CompiledRule,
     /// The expression with the `cron` crate's weekday numbering.
-    by_name: Option<Compiled>,
+    by_name: Option<CompiledRule>,
     /// Like `by_name`, but both day fields must match, which gives exactly the `cron` crate's local times. `None` if
     /// there are no such times.
-    as_there: Option<Compiled>,
+    as_there: Option<CompiledRule>,
 }
 
-impl Sides {
-    fn walk(&self, mut process: Process, question: Question<'_>, steps_max: u64) -> Comparison {
+impl RuleInterpretations {
+    fn walk(
+        &self,
+        mut process: CronCrateScheduler,
+        question: Question<'_>,
+        steps_max: u64,
+    ) -> Comparison {
         let end = question.after.plus(AHEAD);
         let (mut until, mut last) = (end, question.after);
         let mut differences = Vec::new();
@@ -300,8 +305,13 @@ impl Sides {
     }
 
     /// Finds why only one scheduler fires at `at`. `fire` is Punctual's run at that time, if any.
-    fn reason(&self, at: Timestamp, fire: Option<Fire>, process: &Process) -> Reason {
-        let names = |rule: &Compiled| {
+    fn reason(
+        &self,
+        at: Timestamp,
+        fire: Option<FireTime>,
+        process: &CronCrateScheduler,
+    ) -> Reason {
+        let names = |rule: &CompiledRule| {
             let next = rule.next(at.minus(Millis(1)));
             next.is_some_and(|f| f.nominal == at)
         };
@@ -321,7 +331,7 @@ impl Sides {
         }
         match fire.map(|f| f.reason) {
             Some(FireReason::GapEnd | FireReason::Shifted) => Reason::LostTime,
-            Some(_) if local.get(..4) > Some(LAST_YEAR_THERE) => Reason::YearsEnd,
+            Some(_) if local.get(..4) > Some(CRON_CRATE_LAST_YEAR) => Reason::YearsEnd,
             _ => Reason::RepeatedTime,
         }
     }

@@ -22,7 +22,7 @@ fn shown(comparison: &Comparison) -> Vec<String> {
 }
 
 #[test]
-fn day_fields_match_either_here_and_both_there() {
+fn punctual_matches_either_day_field_and_the_cron_crate_both() {
     let found = compared("0 9 1,15 * MON", "Europe/Berlin", "2026-01-01T12:00:00Z");
     assert_eq!(
         shown(&found)[..2],
@@ -56,14 +56,14 @@ fn weekday_numbers_are_a_day_apart() {
 }
 
 #[test]
-fn a_time_that_the_clock_skips_is_lost_there() {
+fn the_cron_crate_loses_a_time_that_the_clock_skips() {
     let found = compared("0 30 2 * * *", "Europe/Berlin", "2026-03-01T00:00:00Z");
     assert_eq!(shown(&found), ["2026-03-29T03:00:00+02 Here lost_time"]);
     assert_eq!(found.total, 1);
 }
 
 #[test]
-fn a_repeated_hour_is_silent_there() {
+fn the_cron_crate_does_not_fire_in_a_repeated_hour() {
     let found = compared(
         "0 */15 0-3 * 11 *",
         "America/New_York",
@@ -74,7 +74,7 @@ fn a_repeated_hour_is_silent_there() {
 }
 
 #[test]
-fn an_answer_that_has_passed_does_not_hold_up_the_comparison() {
+fn a_past_time_from_the_cron_crate_does_not_stall_the_comparison() {
     // At 01:20 in the repeated hour, the `cron` crate returns 01:30 of the first pass, which is in the past.
     let found = compared(
         "0 */15 * 1 11 *",
@@ -101,7 +101,7 @@ fn the_crate_ends_in_2100_and_its_zone_data_is_older() {
 }
 
 #[test]
-fn what_one_side_refuses_is_said_and_what_both_refuse_is_an_error() {
+fn one_rejection_is_reported_and_two_are_an_error() {
     let found = compared("0 0 22 L * *", "UTC", "2026-01-01T00:00:00Z");
     let refused = found.refused_there.unwrap();
     assert!(refused.contains("'L' specified"), "{refused}");

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::Problem;
 use super::keys::{Key, Scope, key};
-use super::typed::{count, list, list_of, path_of, plain, quoted, span, span_of, text};
+use super::toml_values::{count, list, list_of, path_of, plain, quoted, span, span_of, text};
 use punctual_base::rule::{RuleSpec, When};
-use punctual_calendar::{Compiled, ZoneData};
+use punctual_calendar::{CompiledRule, ZoneData};
 
 /// Scheduled backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,9 +36,9 @@ impl Default for BackupConfig {
     }
 }
 
-fn compile(cron: &str) -> Result<Compiled, String> {
+fn compile(cron: &str) -> Result<CompiledRule, String> {
     let spec = RuleSpec::new(When::Cron(cron.to_owned()));
-    Compiled::new(&spec, &ZoneData::bundled(), "backup").map_err(|errors| {
+    CompiledRule::new(&spec, &ZoneData::bundled(), "backup").map_err(|errors| {
         let details: Vec<String> = errors.into_iter().map(|error| error.detail).collect();
         details.join("; ")
     })
@@ -47,7 +47,7 @@ fn compile(cron: &str) -> Result<Compiled, String> {
 impl BackupConfig {
     /// The schedule, if one is set.
     #[must_use]
-    pub fn rule(&self) -> Option<Compiled> {
+    pub fn rule(&self) -> Option<CompiledRule> {
         compile(self.schedule.as_ref()?).ok()
     }
 

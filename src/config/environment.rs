@@ -46,7 +46,7 @@ fn paths() -> impl Iterator<Item = &'static str> {
 }
 
 /// Keys that the environment has set, each with the name of its source.
-pub(super) type Sources = Vec<(&'static str, String)>;
+pub(super) type KeySources = Vec<(&'static str, String)>;
 
 impl Environment {
     /// Whether the node can start without a configuration file, which requires `PUNCTUAL_DATA_DIR`.
@@ -83,8 +83,8 @@ impl Environment {
     }
 
     /// Stores the value of every variable in `config`.
-    pub(super) fn apply(&self, config: &mut ServeConfig) -> Result<Sources, Vec<Problem>> {
-        let (mut sources, mut problems) = (Sources::new(), Vec::new());
+    pub(super) fn apply(&self, config: &mut ServeConfig) -> Result<KeySources, Vec<Problem>> {
+        let (mut sources, mut problems) = (KeySources::new(), Vec::new());
         for path in paths().filter(|path| *path != PEER_SECRET) {
             let Some(text) = self.value(path) else {
                 continue;
@@ -126,11 +126,11 @@ impl Environment {
         &self,
         config: &mut ServeConfig,
         is_set: impl Fn(&str) -> bool,
-    ) -> Sources {
+    ) -> KeySources {
         let Some(limit) = config.memory_limit.or(self.memory_limit) else {
-            return Sources::new();
+            return KeySources::new();
         };
-        let mut sources = Sources::new();
+        let mut sources = KeySources::new();
         let mut is_derived = |path: &'static str| {
             if !is_set(path) {
                 sources.push((path, format!("memory limit of {} MiB", limit / MIB)));

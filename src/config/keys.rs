@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use toml::de::DeValue;
 
-use super::typed::{
+use super::toml_values::{
     address, boolean, bytes, clock, host_port, hosts, integer, list, name, path_of, plain, quoted,
     secrets, size_of, span, span_of, text, url,
 };

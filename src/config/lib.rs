@@ -28,15 +28,15 @@ mod backup;
 mod check;
 mod environment;
 pub mod keys;
-mod loaded;
+mod load;
 mod read;
 pub mod reference;
-mod typed;
+mod toml_values;
 pub mod value;
 
 pub use backup::BackupConfig;
 pub use environment::{Environment, variable_of};
-pub use loaded::{Loaded, Setting};
+pub use load::{Loaded, Setting};
 pub use read::{ConfigError, Problem};
 
 /// The complete configuration of one node.

@@ -95,13 +95,13 @@ impl fmt::Display for ConfigError {
 impl std::error::Error for ConfigError {}
 
 /// Line and column of each key that a file has.
-pub(super) type Places = BTreeMap<&'static str, (usize, usize)>;
+pub(super) type KeyPositions = BTreeMap<&'static str, (usize, usize)>;
 
 /// Reads a whole file; does not compare keys with each other.
-pub(super) fn parse(text: &str) -> Result<(ServeConfig, Places), Vec<Problem>> {
-    let mut reader = Reader {
+pub(super) fn parse(text: &str) -> Result<(ServeConfig, KeyPositions), Vec<Problem>> {
+    let mut reader = ConfigParser {
         text,
-        places: Places::new(),
+        places: KeyPositions::new(),
         problems: Vec::new(),
         config: ServeConfig::default(),
     };
@@ -120,14 +120,14 @@ pub(super) fn parse(text: &str) -> Result<(ServeConfig, Places), Vec<Problem>> {
     }
 }
 
-struct Reader<'t> {
+struct ConfigParser<'t> {
     text: &'t str,
-    places: Places,
+    places: KeyPositions,
     problems: Vec<Problem>,
     config: ServeConfig,
 }
 
-impl Reader<'_> {
+impl ConfigParser<'_> {
     fn syntax(&mut self, error: &toml::de::Error) {
         let place = error.span().map(|span| self.place(span.start));
         self.problems.push(Problem {

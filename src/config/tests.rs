@@ -121,7 +121,7 @@ fn mistakes_name_line_column_key_and_fix() {
 }
 
 #[test]
-fn a_duration_without_unit_is_refused_with_the_form() {
+fn a_duration_without_a_unit_is_rejected_with_a_hint() {
     let found = problems("[raft]\nheartbeat = \"5\"\n");
     assert!(
         found[0].starts_with(":2:13: raft.heartbeat: \"5\" is not a duration"),
@@ -261,7 +261,7 @@ fn a_secret_comes_from_the_file_named_or_the_environment_and_is_never_shown() {
 }
 
 #[test]
-fn flags_stand_over_the_file() {
+fn flags_override_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("p.toml");
     std::fs::write(&path, "listen = \"127.0.0.1:1\"\nnode_id = 9\n").unwrap();
@@ -325,7 +325,7 @@ fn the_effective_configuration_says_where_each_value_comes_from() {
 }
 
 #[test]
-fn contradictions_are_told_with_the_place_of_their_key() {
+fn contradictions_are_reported_with_the_position_of_their_key() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("p.toml");
     std::fs::write(&path, "node_id = 2\n\nclock = \"manual\"\n").unwrap();

@@ -9,7 +9,7 @@ mod control;
 mod schedule;
 
 use self::schedule::{NEW_SCHEDULE, SCHEDULE};
-use crate::show::encoded;
+use crate::formatting::encoded;
 
 /// An action that a user can start with a button and confirm in a form.
 pub(crate) struct Action {
@@ -21,16 +21,16 @@ pub(crate) struct Action {
     pub(crate) done: &'static str,
     /// Whether the action is destructive and cannot be undone.
     pub(crate) is_grave: bool,
-    pub(crate) source: Source,
+    pub(crate) source: InitialValues,
     /// Whether the form previews the result with a dry run first.
     pub(crate) is_tried: bool,
-    pub(crate) fields: &'static [Field],
-    pub(crate) then: Then,
+    pub(crate) fields: &'static [FormField],
+    pub(crate) then: NextPage,
 }
 
 /// The source of a form's initial values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum InitialValues {
     /// Empty fields.
     Nothing,
     /// The current object, read from the route with this id. Only changed fields are sent.
@@ -41,7 +41,7 @@ pub(crate) enum Source {
 
 /// The page to show after an action succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Then {
+pub(crate) enum NextPage {
     /// The page that the user came from.
     Back,
     /// The execution that the response names.
@@ -60,17 +60,17 @@ pub(crate) enum Then {
     List(&'static str),
 }
 
-pub(crate) struct Field {
+pub(crate) struct FormField {
     /// Where the value goes in the API request: a JSON pointer into the body, or the name of a query parameter.
     pub(crate) place: &'static str,
     pub(crate) label: &'static str,
     pub(crate) hint: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FieldKind,
     /// The heading of the group that starts with this field; empty if it continues a group.
     pub(crate) heading: &'static str,
 }
 
-impl Field {
+impl FormField {
     const fn starts(self, heading: &'static str) -> Self {
         Self { heading, ..self }
     }
@@ -78,7 +78,7 @@ impl Field {
 
 /// The type of value that a form field accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FieldKind {
     Text,
     /// Text of several lines.
     Lines,
@@ -94,8 +94,13 @@ pub(crate) enum Kind {
     Choice(&'static [&'static str]),
 }
 
-const fn field(place: &'static str, label: &'static str, hint: &'static str, kind: Kind) -> Field {
-    Field {
+const fn field(
+    place: &'static str,
+    label: &'static str,
+    hint: &'static str,
+    kind: FieldKind,
+) -> FormField {
+    FormField {
         place,
         label,
         hint,
@@ -104,116 +109,121 @@ const fn field(place: &'static str, label: &'static str, hint: &'static str, kin
     }
 }
 
-const REASON: Field = field("reason", "Reason", "Recorded in the audit log.", Kind::Text);
-const UNTIL: Field = field(
+const REASON: FormField = field(
+    "reason",
+    "Reason",
+    "Recorded in the audit log.",
+    FieldKind::Text,
+);
+const UNTIL: FormField = field(
     "/until",
     "Pause until",
     "For example 2027-03-01T09:00:00Z. If empty, it stays paused until it is resumed.",
-    Kind::Text,
+    FieldKind::Text,
 );
-const PAYLOAD: Field = field(
+const PAYLOAD: FormField = field(
     "/payload",
     "Payload",
     "JSON that is passed to the worker.",
-    Kind::Json,
+    FieldKind::Json,
 );
-const LABELS: Field = field(
+const LABELS: FormField = field(
     "/labels",
     "Labels",
     "One name=value per line.",
-    Kind::Pairs("="),
+    FieldKind::Pairs("="),
 );
-const ATTEMPTS: Field = field(
+const ATTEMPTS: FormField = field(
     "/retry/max_attempts",
     "Maximum attempts",
     "The first attempt counts too.",
-    Kind::Number,
+    FieldKind::Number,
 );
-const QUEUE: Field = field(
+const QUEUE: FormField = field(
     "/queue",
     "Queue",
     "Created automatically if it does not exist.",
-    Kind::Text,
+    FieldKind::Text,
 );
-const PRIORITY: Field = field(
+const PRIORITY: FormField = field(
     "/priority",
     "Priority",
     "From 0 (lowest) to 9 (highest).",
-    Kind::Number,
+    FieldKind::Number,
 );
-const MAX_LEASED: Field = field(
+const MAX_LEASED: FormField = field(
     "/max_leased",
     "Maximum running",
     "Executions beyond this number wait. No limit if empty.",
-    Kind::Number,
+    FieldKind::Number,
 );
-const DELAY: Field = field(
+const DELAY: FormField = field(
     "/delay",
     "Delay",
     "For example 10m. No delay if empty.",
-    Kind::Text,
+    FieldKind::Text,
 );
 
-const CANCEL_MODE: Field = field(
+const CANCEL_MODE: FormField = field(
     "/mode",
     "If an execution is running",
     "By default, the worker is asked to stop the job, and the execution ends once it has stopped.",
-    Kind::Choice(&["request", "now"]),
+    FieldKind::Choice(&["request", "now"]),
 );
 
 const fn action(
     call: &'static str,
     verb: &'static str,
     done: &'static str,
-    fields: &'static [Field],
+    fields: &'static [FormField],
 ) -> Action {
     Action {
         call,
         verb,
         done,
         is_grave: false,
-        source: Source::Nothing,
+        source: InitialValues::Nothing,
         is_tried: false,
         fields,
-        then: Then::Back,
+        then: NextPage::Back,
     }
 }
 
-const RATE: Field = field(
+const RATE: FormField = field(
     "/rate",
     "Maximum items per second",
     "A lower rate leaves more capacity for other jobs.",
-    Kind::Number,
+    FieldKind::Number,
 );
-const CANARY: Field = field(
+const CANARY: FormField = field(
     "/canary",
     "Trial executions",
     "When replaying or backfilling, run this many first. The rest start after these have been attempted.",
-    Kind::Number,
+    FieldKind::Number,
 );
-const MAX_FAILED: Field = field(
+const MAX_FAILED: FormField = field(
     "/max_failed",
     "Failure limit in percent",
     "The operation pauses if more than this percentage of its executions fail their first attempt.",
-    Kind::Number,
+    FieldKind::Number,
 );
 
 const ACTIONS: &[Action] = &[
     Action {
         is_tried: true,
-        then: Then::Schedule,
+        then: NextPage::Schedule,
         ..action("createSchedule", "New schedule", "Created.", NEW_SCHEDULE)
     },
     Action {
-        source: Source::Present("getSchedule"),
+        source: InitialValues::Present("getSchedule"),
         is_tried: true,
-        then: Then::Schedule,
+        then: NextPage::Schedule,
         ..action("patchSchedule", "Edit", "Saved.", SCHEDULE)
     },
     Action {
-        source: Source::Generation,
+        source: InitialValues::Generation,
         is_tried: true,
-        then: Then::Schedule,
+        then: NextPage::Schedule,
         ..action(
             "putSchedule",
             "Restore",
@@ -231,13 +241,13 @@ const ACTIONS: &[Action] = &[
                 "/catch_up",
                 "Catch up",
                 "Choose which of the runs that were missed during the pause start now.",
-                Kind::Choice(&["none", "latest", "all"]),
+                FieldKind::Choice(&["none", "latest", "all"]),
             ),
             REASON,
         ],
     ),
     Action {
-        then: Then::Execution,
+        then: NextPage::Execution,
         ..action(
             "triggerSchedule",
             "Run now",
@@ -247,7 +257,7 @@ const ACTIONS: &[Action] = &[
                     "/payload",
                     "Payload",
                     "JSON that replaces the schedule's payload for this run.",
-                    Kind::Json,
+                    FieldKind::Json,
                 ),
                 REASON,
             ],
@@ -255,7 +265,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_tried: true,
-        then: Then::Operation,
+        then: NextPage::Operation,
         ..action(
             "backfillSchedule",
             "Backfill",
@@ -265,19 +275,19 @@ const ACTIONS: &[Action] = &[
                     "/from",
                     "From",
                     "Start of the range, for example 2027-03-01T00:00:00Z.",
-                    Kind::Text,
+                    FieldKind::Text,
                 ),
                 field(
                     "/to",
                     "To",
                     "End of the range (exclusive), which must be in the past.",
-                    Kind::Text,
+                    FieldKind::Text,
                 ),
                 field(
                     "/chain",
                     "Whole chain",
                     "If true, also run the schedules that follow this one, and any parent that has not succeeded for that time.",
-                    Kind::Boolean,
+                    FieldKind::Boolean,
                 ),
                 RATE,
                 CANARY,
@@ -288,7 +298,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_tried: true,
-        then: Then::Operation,
+        then: NextPage::Operation,
         ..action(
             "createOperation",
             "Start operation",
@@ -309,7 +319,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_grave: true,
-        then: Then::List("schedules"),
+        then: NextPage::List("schedules"),
         ..action(
             "deleteSchedule",
             "Delete",
@@ -318,7 +328,7 @@ const ACTIONS: &[Action] = &[
         )
     },
     Action {
-        then: Then::Execution,
+        then: NextPage::Execution,
         ..action(
             "submitExecution",
             "New execution",
@@ -328,7 +338,7 @@ const ACTIONS: &[Action] = &[
                     "/kind",
                     "Kind",
                     "The job type, which selects the handler in the worker.",
-                    Kind::Text,
+                    FieldKind::Text,
                 ),
                 QUEUE,
                 PAYLOAD,
@@ -364,14 +374,14 @@ const ACTIONS: &[Action] = &[
                 "/due_at",
                 "New start time",
                 "For example 2027-03-01T09:00:00Z. Enter either this or a delay.",
-                Kind::Text,
+                FieldKind::Text,
             ),
             DELAY,
             REASON,
         ],
     ),
     Action {
-        then: Then::Execution,
+        then: NextPage::Execution,
         ..action(
             "replayExecution",
             "Replay",
@@ -381,7 +391,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_grave: true,
-        then: Then::List("executions"),
+        then: NextPage::List("executions"),
         ..action(
             "deleteExecution",
             "Delete",
@@ -392,7 +402,7 @@ const ACTIONS: &[Action] = &[
     action("pauseQueue", "Pause", "Paused.", &[REASON, UNTIL]),
     action("resumeQueue", "Resume", "Resumed.", &[REASON]),
     Action {
-        source: Source::Present("getQueue"),
+        source: InitialValues::Present("getQueue"),
         ..action(
             "putQueue",
             "Edit limits",
@@ -403,13 +413,13 @@ const ACTIONS: &[Action] = &[
                     "/max_pending",
                     "Maximum pending",
                     "When this many executions are waiting, new ones are rejected. No limit if empty.",
-                    Kind::Number,
+                    FieldKind::Number,
                 ),
                 field(
                     "/order",
                     "Order",
                     "The order in which executions start.",
-                    Kind::Choice(&["fair_first", "priority_first"]),
+                    FieldKind::Choice(&["fair_first", "priority_first"]),
                 ),
                 REASON,
             ],
@@ -418,7 +428,7 @@ const ACTIONS: &[Action] = &[
     action("pauseTenant", "Pause", "Paused.", &[REASON, UNTIL]),
     action("resumeTenant", "Resume", "Resumed.", &[REASON]),
     Action {
-        source: Source::Present("getTenant"),
+        source: InitialValues::Present("getTenant"),
         ..action(
             "putTenant",
             "Edit limits",
@@ -428,20 +438,20 @@ const ACTIONS: &[Action] = &[
                     "/weight",
                     "Weight",
                     "The tenant's share of each queue, relative to other tenants.",
-                    Kind::Number,
+                    FieldKind::Number,
                 ),
                 MAX_LEASED,
                 field(
                     "/schedules_max",
                     "Maximum schedules",
                     "No limit if empty.",
-                    Kind::Number,
+                    FieldKind::Number,
                 ),
                 field(
                     "/open_executions_max",
                     "Maximum unfinished executions",
                     "No limit if empty.",
-                    Kind::Number,
+                    FieldKind::Number,
                 ),
                 REASON,
             ],

@@ -3,19 +3,19 @@
 //! Each input is named after its JSON pointer or query parameter in that request, so the API's errors can be shown next
 //! to the right input.
 
-mod next;
+mod redirect;
 mod request;
 mod selection;
 
 use askama::Template;
 
-use crate::actions::{Action, Field, Kind, Source};
-use crate::frame::Frame;
-use crate::pages::{drawn, see};
-use crate::pointers::at;
+use crate::actions::{Action, FieldKind, FormField, InitialValues};
+use crate::formatting::is_local;
+use crate::json_pointers::at;
+use crate::layout::Layout;
+use crate::pages::{redirect_to, render};
 use crate::session;
-use crate::show::is_local;
-use crate::visitor::{Refused, Target, Visitor, read};
+use crate::visitor::{ActionEndpoint, PageError, Visitor, read};
 use punctual_api::reply::Reply;
 use punctual_validate::query::parse_query;
 use punctual_wire::v1::{Operation, Schedule};
@@ -33,9 +33,9 @@ const OFFERED: &str = "offered:";
 const GENERATIONS: &str = "100";
 
 /// The names and values of a submitted form.
-pub(crate) struct Fields(Vec<(String, String)>);
+pub(crate) struct FormValues(Vec<(String, String)>);
 
-impl Fields {
+impl FormValues {
     pub(crate) fn of(body: &[u8]) -> Self {
         let text = std::str::from_utf8(body).unwrap_or_default();
         Self(parse_query(text).unwrap_or_default())
@@ -47,7 +47,7 @@ impl Fields {
     }
 }
 
-impl Field {
+impl FormField {
     /// Whether the field is one of a schedule's alternative rules.
     fn is_rule(&self) -> bool {
         self.place.starts_with("/rule/") && self.place != "/rule/time_zone"
@@ -62,8 +62,8 @@ impl Field {
 }
 
 /// A form field with the values needed to render it.
-struct Input {
-    field: &'static Field,
+struct FormInput {
+    field: &'static FormField,
     value: String,
     /// The field's value in the stored object.
     before: String,
@@ -72,23 +72,26 @@ struct Input {
     error: String,
 }
 
-impl Input {
+impl FormInput {
     fn choices(&self) -> &'static [&'static str] {
         match self.field.kind {
-            Kind::Choice(words) => words,
-            Kind::Boolean => &["true", "false"],
+            FieldKind::Choice(words) => words,
+            FieldKind::Boolean => &["true", "false"],
             _ => &[],
         }
     }
 
     fn has_lines(&self) -> bool {
-        matches!(self.field.kind, Kind::Lines | Kind::Json | Kind::Pairs(_))
+        matches!(
+            self.field.kind,
+            FieldKind::Lines | FieldKind::Json | FieldKind::Pairs(_)
+        )
     }
 }
 
 /// The result of a dry run: a schedule's next times, or the items that a bulk operation would affect.
 #[derive(Default)]
-struct Tried {
+struct DryRunPreview {
     upcoming: Vec<NextOccurrence>,
     /// When a schedule with parents would run.
     after: Option<String>,
@@ -96,8 +99,8 @@ struct Tried {
     operation: Option<Operation>,
 }
 
-impl Tried {
-    fn read(reply: &Reply) -> Result<Self, Refused> {
+impl DryRunPreview {
+    fn read(reply: &Reply) -> Result<Self, PageError> {
         if let Ok(operation) = read::<Operation>(reply) {
             return Ok(Self {
                 operation: Some(operation),
@@ -119,8 +122,8 @@ impl Tried {
 
 #[derive(Template)]
 #[template(path = "action.html")]
-struct Form<'a> {
-    f: &'a Frame,
+struct FormPage<'a> {
+    f: &'a Layout,
     action: &'static Action,
     verb: &'static str,
     about: &'static str,
@@ -128,17 +131,17 @@ struct Form<'a> {
     object: &'a str,
     back: &'a str,
     given: Vec<(&'a str, &'a str)>,
-    inputs: Vec<Input>,
+    inputs: Vec<FormInput>,
     revision: String,
     key: &'a str,
     problem: Option<Problem>,
-    tried: Option<Tried>,
+    tried: Option<DryRunPreview>,
 }
 
-impl Form<'_> {
+impl FormPage<'_> {
     /// Whether the form has previewed a schedule, which confirming will save.
     fn saves(&self) -> bool {
-        let is_known = |tried: &Tried| tried.operation.is_none();
+        let is_known = |tried: &DryRunPreview| tried.operation.is_none();
         self.action.is_tried && self.tried.as_ref().is_some_and(is_known)
     }
 
@@ -160,36 +163,38 @@ impl Form<'_> {
 }
 
 /// The action and target object that a URL names.
-struct Doing<'a> {
+struct ActionContext<'a> {
     visitor: &'a Visitor,
     action: &'static Action,
-    target: Target,
+    target: ActionEndpoint,
     /// The object's current state. `begin` holds the form's initial values.
     present: Json,
     begin: Json,
 }
 
-impl<'a> Doing<'a> {
-    async fn new(visitor: &'a Visitor) -> Result<Self, Refused> {
+impl<'a> ActionContext<'a> {
+    async fn new(visitor: &'a Visitor) -> Result<Self, PageError> {
         let call = visitor.path().strip_prefix("/do/").unwrap_or_default();
-        let action = Action::named(call).ok_or_else(Refused::no_page)?;
+        let action = Action::named(call).ok_or_else(PageError::no_page)?;
         let named = |name: &str| visitor.param(name).map(str::to_owned);
-        let target = visitor.call_of(call, named).ok_or_else(Refused::no_page)?;
+        let target = visitor
+            .endpoint(call, named)
+            .ok_or_else(PageError::no_page)?;
         if !visitor.may(call) {
             let detail = "Your token's roles do not allow this action.";
-            return Err(Refused::new(403, "Permission denied", detail));
+            return Err(PageError::new(403, "Permission denied", detail));
         }
         let reader = match action.source {
-            Source::Nothing => None,
-            Source::Present(reader) => visitor.call_of(reader, named),
-            Source::Generation => visitor.call_of("getSchedule", named),
+            InitialValues::Nothing => None,
+            InitialValues::Present(reader) => visitor.endpoint(reader, named),
+            InitialValues::Generation => visitor.endpoint("getSchedule", named),
         };
         let present: Json = match &reader {
             None => Json::default(),
             Some(reader) => visitor.get(&reader.path, &[]).await?,
         };
         let begin = match (action.source, &reader) {
-            (Source::Generation, Some(reader)) => earlier(visitor, &reader.path).await?,
+            (InitialValues::Generation, Some(reader)) => earlier(visitor, &reader.path).await?,
             _ => present.clone(),
         };
         Ok(Self {
@@ -252,13 +257,13 @@ impl<'a> Doing<'a> {
     }
 
     /// Builds the form's inputs. `sent` has the submitted values if the form is being shown again.
-    fn inputs(&self, sent: Option<&Fields>, problem: Option<&Problem>) -> Vec<Input> {
-        let input = |field: &'static Field| {
+    fn inputs(&self, sent: Option<&FormValues>, problem: Option<&Problem>) -> Vec<FormInput> {
+        let input = |field: &'static FormField| {
             let now = field.text_of(&self.present);
             let offered = self
                 .visitor
                 .param(&format!("{OFFERED}{}", field.place))
-                .filter(|_| field.kind == Kind::Number);
+                .filter(|_| field.kind == FieldKind::Number);
             let begin = offered.map_or_else(|| field.text_of(&self.begin), str::to_owned);
             let typed = sent.and_then(|sent| sent.get(field.place)).map(plain);
             let before = sent
@@ -270,8 +275,8 @@ impl<'a> Doing<'a> {
                 (Some(typed), _) => typed,
                 (None, _) => begin,
             };
-            let is_news = self.action.source != Source::Nothing && value != now;
-            let mut input = Input {
+            let is_news = self.action.source != InitialValues::Nothing && value != now;
+            let mut input = FormInput {
                 field,
                 value,
                 before: now,
@@ -290,17 +295,17 @@ impl<'a> Doing<'a> {
 
     fn draw(
         &self,
-        f: &Frame,
-        sent: Option<&Fields>,
-        told: Result<Option<Tried>, Problem>,
-    ) -> Result<Reply, Refused> {
+        f: &Layout,
+        sent: Option<&FormValues>,
+        told: Result<Option<DryRunPreview>, Problem>,
+    ) -> Result<Reply, PageError> {
         let (tried, problem) = match told {
             Ok(tried) => (tried, None),
             Err(problem) => (None, Some(problem)),
         };
         let revision =
             at(&self.present, "/revision").and_then(|json| serde_json::from_str(json.text()).ok());
-        drawn(&Form {
+        render(&FormPage {
             f,
             action: self.action,
             verb: self.verb(),
@@ -327,7 +332,7 @@ fn plain(text: &str) -> String {
 }
 
 /// Reads the earlier schedule definition that the parameter `generation` names.
-async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, Refused> {
+async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, PageError> {
     let wanted = visitor.param("generation");
     let path = format!("{schedule}/generations");
     // Read raw JSON, so that every field of the definition is restored.
@@ -340,34 +345,34 @@ async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, Refused> {
         .find(|item| at(item, "/generation").is_some_and(|number| Some(number.text()) == wanted));
     found
         .and_then(|item| at(&item, "/schedule"))
-        .ok_or_else(|| Refused::new(404, "Version not found", "That version is no longer kept."))
+        .ok_or_else(|| PageError::new(404, "Version not found", "That version is no longer kept."))
 }
 
 /// Renders an action's form.
-pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
-    let doing = Doing::new(visitor).await?;
-    let f = Frame::new(visitor, "", doing.verb()).await.every(0);
+pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+    let doing = ActionContext::new(visitor).await?;
+    let f = Layout::new(visitor, "", doing.verb()).await.every(0);
     doing.draw(&f, None, Ok(None))
 }
 
 /// Handles a submitted form.
-pub(crate) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(crate) async fn posted(visitor: &Visitor) -> Result<Reply, PageError> {
     match visitor.path() {
         "/sign-in" => return session::sign_in(visitor).await,
         "/sign-out" => return session::sign_out(visitor).await,
         "/do/selected" => return selection::posted(visitor).await,
         _ => {}
     }
-    let doing = Doing::new(visitor).await?;
-    let sent = Fields::of(visitor.body());
+    let doing = ActionContext::new(visitor).await?;
+    let sent = FormValues::of(visitor.body());
     let is_trial = sent.get(TRY).is_some();
     let told = match doing.send(&sent, is_trial).await {
-        Ok(reply) if !is_trial => return Ok(see(&doing.next(&reply))),
-        Ok(reply) => Ok(Some(Tried::read(&reply)?)),
-        Err(problem) if problem.status == 401 => return Err(Refused::Problem(Box::new(problem))),
+        Ok(reply) if !is_trial => return Ok(redirect_to(&doing.next(&reply))),
+        Ok(reply) => Ok(Some(DryRunPreview::read(&reply)?)),
+        Err(problem) if problem.status == 401 => return Err(PageError::Problem(Box::new(problem))),
         Err(problem) => Err(problem),
     };
-    let f = Frame::new(visitor, "", doing.verb()).await.every(0);
+    let f = Layout::new(visitor, "", doing.verb()).await.every(0);
     // Show the form again with the submitted values.
     doing.draw(&f, Some(&sent), told)
 }

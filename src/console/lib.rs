@@ -11,18 +11,18 @@
 //! 3. Every page makes a limited number of limited reads, however large the cluster is, and works without JavaScript.
 
 mod actions;
-mod commands;
+mod bar_chart;
 mod form;
-mod frame;
+mod formatting;
+mod job_report;
+mod json_pointers;
+mod layout;
 mod navigation;
+mod page_cache;
 mod pages;
-mod plot;
-mod pointers;
-mod recent;
-mod report;
+mod run_chart;
 mod session;
-mod show;
-mod svg;
+mod shell_commands;
 mod terminal;
 #[cfg(test)]
 mod tests;
@@ -33,11 +33,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use punctual_api::Api;
-use punctual_api::pages::{Pages, Visit};
+use punctual_api::pages::{PageRequest, WebPages};
 use punctual_api::reply::Reply;
 
-use crate::recent::Recent;
-use crate::visitor::{Refused, Visitor};
+use crate::page_cache::PageCache;
+use crate::visitor::{PageError, Visitor};
 
 const STYLE: &str = concat!(
     include_str!("assets/console.css"),
@@ -50,7 +50,7 @@ const SCRIPT: &str = concat!(
 );
 
 /// The first path segments that belong to the console.
-const PLACES: &[&str] = &[
+const PATH_PREFIXES: &[&str] = &[
     "",
     "audit",
     "batches",
@@ -82,21 +82,21 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// A node's web console.
 #[derive(Debug, Default)]
 pub struct Console {
-    recent: Arc<Recent>,
+    recent: Arc<PageCache>,
 }
 
-impl Pages for Console {
+impl WebPages for Console {
     fn has(&self, path: &str) -> bool {
         let first = path.trim_start_matches('/').split('/').next();
-        first.is_some_and(|first| PLACES.contains(&first))
+        first.is_some_and(|first| PATH_PREFIXES.contains(&first))
     }
 
-    fn answer(&self, api: Arc<Api>, visit: Visit) -> BoxFuture<'static, Reply> {
+    fn respond(&self, api: Arc<Api>, visit: PageRequest) -> BoxFuture<'static, Reply> {
         Box::pin(answer(api, visit, Arc::clone(&self.recent)))
     }
 }
 
-async fn answer(api: Arc<Api>, visit: Visit, recent: Arc<Recent>) -> Reply {
+async fn answer(api: Arc<Api>, visit: PageRequest, recent: Arc<PageCache>) -> Reply {
     match visit.request.path.as_str() {
         "/console/console.css" => return asset("text/css; charset=utf-8", STYLE),
         "/console/console.js" => return asset("text/javascript; charset=utf-8", SCRIPT),
@@ -104,18 +104,18 @@ async fn answer(api: Arc<Api>, visit: Visit, recent: Arc<Recent>) -> Reply {
     }
     let visitor = Visitor::new(api, visit);
     let answered = match visitor.method() {
-        "GET" | "HEAD" => shown(&visitor, &recent).await,
+        "GET" | "HEAD" => render_cached(&visitor, &recent).await,
         "POST" if visitor.is_from_here() => form::posted(&visitor).await,
-        _ => Err(Refused::other_page()),
+        _ => Err(PageError::cross_origin()),
     };
     let mut reply = match answered {
         Ok(reply) => reply,
-        Err(refused) => pages::refused(&visitor, refused).await,
+        Err(refused) => pages::error_response(&visitor, refused).await,
     };
     if visitor.is_refresh() && !visitor.path().ends_with("/log") {
         reply = reply.with(
             "x-refresh-after-ms",
-            recent.next_turn().as_millis().to_string(),
+            recent.next_refresh_delay().as_millis().to_string(),
         );
     }
     if visitor.method() == "HEAD" {
@@ -128,13 +128,13 @@ async fn answer(api: Arc<Api>, visit: Visit, recent: Arc<Recent>) -> Reply {
 }
 
 /// Renders the requested page. A refresh may get a recently cached copy from a user with the same permissions.
-async fn shown(visitor: &Visitor, recent: &Recent) -> Result<Reply, Refused> {
-    let key = visitor.shared_as();
+async fn render_cached(visitor: &Visitor, recent: &PageCache) -> Result<Reply, PageError> {
+    let key = visitor.cache_key();
     if let Some(page) = key.as_deref().and_then(|key| recent.get(key)) {
         return Ok(Reply::raw(200, pages::HTML, page));
     }
     let began = tokio::time::Instant::now();
-    let reply = Box::pin(pages::shown(visitor)).await?;
+    let reply = Box::pin(pages::route_page(visitor)).await?;
     if let Some(key) = key.filter(|_| reply.status == 200) {
         recent.keep(key, began, &reply.body);
     }

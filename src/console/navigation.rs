@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use punctual_wire::{Page, Tenant};
 
-use crate::frame::Frame;
-use crate::show::encoded;
+use crate::formatting::encoded;
+use crate::layout::Layout;
 use crate::visitor::{Visitor, read};
 
 /// The lists that exist for each tenant and for all tenants.
@@ -102,7 +102,7 @@ pub(crate) fn list_address(tenant: &str, list: &str) -> String {
     }
 }
 
-impl Frame {
+impl Layout {
     pub(crate) fn menu(&self) -> Vec<(&'static str, Vec<Link>)> {
         let link = |(path, title): &(&str, &str)| Link {
             address: self.address_in(&self.tenant, path),

@@ -2,16 +2,15 @@
 //!
 //! Each page makes a few API reads and renders a template. Lists show fifty rows and a link to the next page.
 
-mod across;
 mod batches;
 mod chain;
 mod channels;
 mod cluster;
+mod cross_tenant;
 mod dead_letters;
 mod drift;
 mod execution;
 mod executions;
-mod find;
 mod forecast;
 mod hosts;
 mod log;
@@ -20,16 +19,17 @@ mod overview;
 mod plans;
 mod queues;
 mod schedules;
+mod search;
 
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::{Page, Problem};
 use serde::de::DeserializeOwned;
 
-use crate::frame::Frame;
+use crate::formatting::encoded;
+use crate::layout::Layout;
 use crate::navigation::{LISTS, Tenants, list_address};
-use crate::show::encoded;
-use crate::visitor::{Refused, Visitor};
+use crate::visitor::{PageError, Visitor};
 use crate::{form, session};
 
 pub(crate) const HTML: &str = "text/html; charset=utf-8";
@@ -37,7 +37,7 @@ pub(crate) const HTML: &str = "text/html; charset=utf-8";
 const ROWS: &str = "50";
 
 /// Renders the page for the requested URL.
-pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(crate) async fn route_page(visitor: &Visitor) -> Result<Reply, PageError> {
     let parts: Vec<String> = visitor.path().split('/').skip(1).map(decoded).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     match parts.as_slice() {
@@ -45,9 +45,11 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["sign-in", "sso"] => session::sso::start(visitor).await,
         ["sign-in", "callback"] => session::sso::callback(visitor).await,
         // Redirect to the sign-in page before any API request, so that the audit log gets no denial.
-        _ if !visitor.has_token() && !visitor.may("getOwnToken") => Err(Refused::new(401, "", "")),
+        _ if !visitor.has_token() && !visitor.may("getOwnToken") => {
+            Err(PageError::new(401, "", ""))
+        }
         [""] => overview::page(visitor).await,
-        ["find"] => find::page(visitor).await,
+        ["find"] => search::page(visitor).await,
         ["forecast"] => forecast::page(visitor).await,
         ["do", _] => form::page(visitor).await,
         ["operations"] => operations::all(visitor).await,
@@ -64,7 +66,9 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["audit"] => cluster::audit(visitor).await,
         [list] if LISTS.contains(list) => match Tenants::of(visitor).await.select("").as_str() {
             "" => list_in(visitor, "", list).await,
-            only => Err(Refused::See(list_address(only, list) + &visitor.filters())),
+            only => Err(PageError::Redirect(
+                list_address(only, list) + &visitor.filters(),
+            )),
         },
         ["t", tenant, list] if !tenant.is_empty() => list_in(visitor, tenant, list).await,
         ["t", tenant, "schedules", schedule] => schedules::one(visitor, tenant, schedule).await,
@@ -77,12 +81,12 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         }
         ["t", tenant, "batches", batch] => batches::one(visitor, tenant, batch).await,
         ["t", tenant, "dead-letters", group] => dead_letters::group(visitor, tenant, group).await,
-        _ => Err(Refused::no_page()),
+        _ => Err(PageError::no_page()),
     }
 }
 
 /// A list of one tenant or, if `tenant` is empty, of all tenants.
-async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, Refused> {
+async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, PageError> {
     match list {
         "schedules" => schedules::all(visitor, tenant).await,
         "executions" => executions::all(visitor, tenant).await,
@@ -90,7 +94,7 @@ async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, R
         "batches" => batches::all(visitor, tenant).await,
         "hosts" => hosts::all(visitor, tenant).await,
         "channels" => channels::all(visitor, tenant).await,
-        _ => Err(Refused::no_page()),
+        _ => Err(PageError::no_page()),
     }
 }
 
@@ -99,39 +103,41 @@ fn decoded(part: &str) -> String {
 }
 
 /// Renders a template into an HTML response.
-pub(crate) fn drawn(page: &impl Template) -> Result<Reply, Refused> {
-    let text = page.render().map_err(|error| Refused::unwritable(&error))?;
+pub(crate) fn render(page: &impl Template) -> Result<Reply, PageError> {
+    let text = page
+        .render()
+        .map_err(|error| PageError::render_failed(&error))?;
     Ok(Reply::raw(200, HTML, text))
 }
 
 /// A 303 redirect to `address`.
-pub(crate) fn see(address: &str) -> Reply {
+pub(crate) fn redirect_to(address: &str) -> Reply {
     Reply::raw(303, HTML, "").with("location", address)
 }
 
 #[derive(Template)]
 #[template(path = "refused.html")]
-struct NoPage<'a> {
-    f: &'a Frame,
+struct ErrorPage<'a> {
+    f: &'a Layout,
     problem: &'a Problem,
 }
 
 /// Turns a failure into an error page or a redirect.
-pub(crate) async fn refused(visitor: &Visitor, refused: Refused) -> Reply {
+pub(crate) async fn error_response(visitor: &Visitor, refused: PageError) -> Reply {
     let problem = match refused {
-        Refused::See(address) => return see(&address),
-        Refused::Problem(problem) if problem.status == 401 => {
-            return see(&format!("/sign-in?to={}", encoded(&visitor.address())));
+        PageError::Redirect(address) => return redirect_to(&address),
+        PageError::Problem(problem) if problem.status == 401 => {
+            return redirect_to(&format!("/sign-in?to={}", encoded(&visitor.address())));
         }
-        Refused::Problem(problem) => problem,
+        PageError::Problem(problem) => problem,
     };
     let title = match problem.title.is_empty() {
         true => "Something went wrong".to_owned(),
         false => problem.title.clone(),
     };
-    let f = &Frame::new(visitor, "", title).await.every(0);
+    let f = &Layout::new(visitor, "", title).await.every(0);
     let status = problem.status;
-    match drawn(&NoPage {
+    match render(&ErrorPage {
         f,
         problem: &problem,
     }) {
@@ -141,7 +147,7 @@ pub(crate) async fn refused(visitor: &Visitor, refused: Refused) -> Reply {
 }
 
 /// A page of a list.
-struct List<T> {
+struct PagedList<T> {
     items: Vec<T>,
     /// The URL of the next page.
     next: Option<String>,
@@ -150,9 +156,9 @@ struct List<T> {
     is_filtered: bool,
 }
 
-impl<T> List<T> {
-    fn map<U>(self, row: impl FnMut(T) -> U) -> List<U> {
-        List {
+impl<T> PagedList<T> {
+    fn map<U>(self, row: impl FnMut(T) -> U) -> PagedList<U> {
+        PagedList {
             items: self.items.into_iter().map(row).collect(),
             next: self.next,
             goes_on: self.goes_on,
@@ -167,7 +173,7 @@ async fn list<T: DeserializeOwned>(
     path: &str,
     filters: &[&str],
     fixed: &[(&str, &str)],
-) -> Result<List<T>, Refused> {
+) -> Result<PagedList<T>, PageError> {
     let asked = filters
         .iter()
         .filter_map(|name| Some((*name, visitor.param(name)?)));
@@ -187,7 +193,7 @@ async fn list<T: DeserializeOwned>(
             encoded(&cursor)
         )
     });
-    Ok(List {
+    Ok(PagedList {
         goes_on: page.items.is_empty() && next.is_some(),
         is_filtered: !asked.is_empty() || cursor.is_some(),
         items: page.items,

@@ -9,14 +9,14 @@ use askama::Template;
 use bytes::Bytes;
 use punctual_api::access::{Credential, PREFIX};
 use punctual_api::reply::Reply;
-use punctual_oidc::People;
+use punctual_oidc::UserSignIn;
 use punctual_wire::v1::{NewToken, Token};
 
-use crate::form::Fields;
-use crate::frame::Frame;
-use crate::pages::{drawn, see};
-use crate::show::{encoded, is_local};
-use crate::visitor::{Refused, Visitor, problem, read};
+use crate::form::FormValues;
+use crate::formatting::{encoded, is_local};
+use crate::layout::Layout;
+use crate::pages::{redirect_to, render};
+use crate::visitor::{PageError, Visitor, problem, read};
 
 /// Lifetime of the session cookie and its token, in seconds.
 const KEPT_SECONDS: u64 = 12 * 60 * 60;
@@ -52,8 +52,8 @@ fn cookie_named(name: &str, value: &str, seconds: u64) -> String {
 
 #[derive(Template)]
 #[template(path = "sign_in.html")]
-struct SignIn<'a> {
-    f: &'a Frame,
+struct SignInPage<'a> {
+    f: &'a Layout,
     /// The URL to redirect to after signing in.
     to: &'a str,
     /// The console's address for single sign-on, if that is configured.
@@ -64,22 +64,22 @@ struct SignIn<'a> {
 }
 
 /// Where to go after signing in.
-fn wanted(visitor: &Visitor) -> &str {
+fn return_url(visitor: &Visitor) -> &str {
     visitor.param("to").filter(|to| is_local(to)).unwrap_or("/")
 }
 
 /// Renders the sign-in page, or redirects a visitor who already has access.
-pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
     let is_in = visitor.has_token()
         && visitor
             .try_get::<Token>("/v1/tokens:self", &[])
             .await
             .is_some();
     if is_in || visitor.may("getOwnToken") && !visitor.has_token() {
-        return Err(Refused::See(wanted(visitor).to_owned()));
+        return Err(PageError::Redirect(return_url(visitor).to_owned()));
     }
     let was_lost = visitor.param("kept").is_some() && !visitor.has_token();
-    draw(visitor, wanted(visitor), None, was_lost)
+    draw(visitor, return_url(visitor), None, was_lost)
 }
 
 fn draw(
@@ -87,10 +87,10 @@ fn draw(
     to: &str,
     problem: Option<&str>,
     was_lost: bool,
-) -> Result<Reply, Refused> {
-    let f = &Frame::bare(visitor, "Sign in");
-    drawn(&SignIn {
-        sso: visitor.api().people().map(People::console_url),
+) -> Result<Reply, PageError> {
+    let f = &Layout::bare(visitor, "Sign in");
+    render(&SignInPage {
+        sso: visitor.api().login_issuer().map(UserSignIn::console_url),
         f,
         to,
         problem,
@@ -99,19 +99,19 @@ fn draw(
 }
 
 /// The sign-in page with the reason for a failure.
-fn failed(visitor: &Visitor, to: &str, why: &str) -> Result<Reply, Refused> {
+fn failed(visitor: &Visitor, to: &str, why: &str) -> Result<Reply, PageError> {
     draw(visitor, to, Some(&format!("Sign-in failed: {why}.")), false)
 }
 
 /// Sets the session cookie, and redirects to a page that checks that the browser stored it.
 fn signed_in(visitor: &Visitor, to: &str, secret: &str, seconds: u64) -> Reply {
-    see(&format!("/sign-in?kept=1&to={}", encoded(to)))
+    redirect_to(&format!("/sign-in?kept=1&to={}", encoded(to)))
         .with("set-cookie", cookie(visitor.cluster(), secret, seconds))
 }
 
 /// Handles the sign-in form: derives a session token from the entered token, and stores it in a cookie.
-pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
-    let fields = Fields::of(visitor.body());
+pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, PageError> {
+    let fields = FormValues::of(visitor.body());
     let token = fields.get("token").unwrap_or_default().trim().to_owned();
     let credential = match Credential::of_header(&format!("Bearer {token}")) {
         Ok(credential) => credential,
@@ -119,7 +119,7 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
             let problem = format!(
                 "This is not a token. A token is {PREFIX} followed by 64 hexadecimal digits."
             );
-            return draw(visitor, wanted(visitor), Some(&problem), false);
+            return draw(visitor, return_url(visitor), Some(&problem), false);
         }
     };
     // A derived token inherits all permissions except reading payloads, which must be requested explicitly.
@@ -141,23 +141,28 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
         .call_as(credential, "POST", mint, &[], body.into())
         .await;
     let secret = match read::<NewToken>(&reply) {
-        Ok(minted) => minted.secret,
+        Ok(generated) => generated.secret,
         // A derived token cannot derive another one, so use it directly as the session token.
         Err(_) if reply.status == 403 => token,
         Err(_) => {
             return draw(
                 visitor,
-                wanted(visitor),
+                return_url(visitor),
                 Some(&problem(&reply).detail),
                 false,
             );
         }
     };
-    Ok(signed_in(visitor, wanted(visitor), &secret, KEPT_SECONDS))
+    Ok(signed_in(
+        visitor,
+        return_url(visitor),
+        &secret,
+        KEPT_SECONDS,
+    ))
 }
 
 /// Clears the session cookie and revokes the session's token.
-pub(crate) async fn sign_out(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(crate) async fn sign_out(visitor: &Visitor) -> Result<Reply, PageError> {
     if let Some(token) = visitor.try_get::<Token>("/v1/tokens:self", &[]).await
         && token.parent.is_some()
     {
@@ -167,5 +172,5 @@ pub(crate) async fn sign_out(visitor: &Visitor) -> Result<Reply, Refused> {
             .call("DELETE", (&path, &reason), &[], Bytes::new())
             .await;
     }
-    Ok(see("/sign-in").with("set-cookie", cookie(visitor.cluster(), "", 0)))
+    Ok(redirect_to("/sign-in").with("set-cookie", cookie(visitor.cluster(), "", 0)))
 }

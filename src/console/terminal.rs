@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use anstyle_parse::{DefaultCharAccumulator, Params, Parser, Perform};
 
-use crate::show::Escaped;
+use crate::formatting::HtmlEscaped;
 
 /// Text attributes: the SGR code (ECMA-48) that sets one, the code that resets it, and its class.
 const ATTRIBUTES: [(u16, u16, &str); 4] = [
@@ -19,13 +19,13 @@ const ATTRIBUTES: [(u16, u16, &str); 4] = [
 
 /// Colours are numbers from 0 to 15.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Style {
+struct TextStyle {
     foreground: Option<u16>,
     background: Option<u16>,
     attributes: [bool; ATTRIBUTES.len()],
 }
 
-impl Style {
+impl TextStyle {
     fn attributes(self) -> impl Iterator<Item = (u16, u16, &'static str)> {
         let all = ATTRIBUTES.into_iter().zip(self.attributes);
         all.filter_map(|(attribute, is_set)| is_set.then_some(attribute))
@@ -95,15 +95,15 @@ fn nearest([r, g, b]: [u16; 3]) -> u16 {
 
 /// Collects HTML. The style carries over from one piece of text to the next.
 #[derive(Default)]
-pub(crate) struct Terminal {
+pub(crate) struct TerminalRenderer {
     html: String,
-    style: Style,
+    style: TextStyle,
     /// Text in the current style that is not yet in `html`.
     text: String,
 }
 
-impl Terminal {
-    /// Continues where another terminal stopped, given its [`Terminal::codes`].
+impl TerminalRenderer {
+    /// Continues where another terminal stopped, given its [`TerminalRenderer::codes`].
     pub(crate) fn resume(codes: &str) -> Self {
         let mut first = Self::default();
         first.write(&format!("\u{1b}[{codes}m"));
@@ -137,7 +137,7 @@ impl Terminal {
     /// Adds a line that the job did not print.
     pub(crate) fn mark(&mut self, text: &str) {
         self.flush();
-        _ = write!(self.html, "<mark>{}</mark>", Escaped(text));
+        _ = write!(self.html, "<mark>{}</mark>", HtmlEscaped(text));
     }
 
     pub(crate) fn into_html(mut self) -> String {
@@ -147,7 +147,7 @@ impl Terminal {
 
     fn flush(&mut self) {
         let (text, classes) = (std::mem::take(&mut self.text), self.style.classes());
-        let escaped = Escaped(&text);
+        let escaped = HtmlEscaped(&text);
         _ = match text.is_empty() || classes.is_empty() {
             true => write!(self.html, "{escaped}"),
             false => write!(self.html, "<span class=\"{classes}\">{escaped}</span>"),
@@ -155,7 +155,7 @@ impl Terminal {
     }
 }
 
-impl Perform for Terminal {
+impl Perform for TerminalRenderer {
     fn print(&mut self, c: char) {
         if !c.is_control() {
             self.text.push(c);
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     fn html(codes: &str, text: &str) -> String {
-        let mut terminal = Terminal::resume(codes);
+        let mut terminal = TerminalRenderer::resume(codes);
         terminal.write(&text.replace('^', "\u{1b}"));
         terminal.into_html()
     }
@@ -203,7 +203,10 @@ mod tests {
         ] {
             let expected = format!("<span class=\"{classes}\">a</span>b");
             assert_eq!(html("", &format!("^[{codes}ma^[mb")), expected);
-            assert_eq!(html(&Terminal::resume(codes).codes(), "a^[0mb"), expected);
+            assert_eq!(
+                html(&TerminalRenderer::resume(codes).codes(), "a^[0mb"),
+                expected
+            );
         }
     }
 

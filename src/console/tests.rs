@@ -7,8 +7,8 @@ use punctual_handlers::{self as handlers, openapi};
 use punctual_validate::problem::Code;
 use punctual_wire::Json;
 
-use crate::actions::{Action, Kind, Source};
-use crate::show::{self, Mark, Time};
+use crate::actions::{Action, FieldKind, InitialValues};
+use crate::formatting::{self, StatusBadge, TimeDisplay};
 use crate::visitor::is_leaderless;
 
 fn json(text: &str) -> Json {
@@ -18,7 +18,7 @@ fn json(text: &str) -> Json {
 #[test]
 fn json_keeps_numbers_texts_and_order_on_several_lines() {
     let text = r#"{"b":12345678901234567890.10,"a":[1,{}],"t":"a, \"b\": {c}","e":[]}"#;
-    let shown = show::json(&json(text));
+    let shown = formatting::json(&json(text));
     let lines = r#"{
   "b": 12345678901234567890.10,
   "a": [
@@ -29,13 +29,13 @@ fn json_keeps_numbers_texts_and_order_on_several_lines() {
   "e": []
 }"#;
     assert_eq!(shown, lines);
-    assert_eq!(show::json(&json(&shown)), lines);
+    assert_eq!(formatting::json(&json(&shown)), lines);
 }
 
 #[test]
-fn times_are_near_or_dates() {
+fn nearby_times_are_relative_and_others_show_the_date() {
     let now = Timestamp::from_millis(1_797_955_200_000);
-    let shown = |at| Time { at, now }.to_string();
+    let shown = |at| TimeDisplay { at, now }.to_string();
     let soon = shown(now.plus(Millis::secs(75)));
     assert!(
         soon.contains("16:01:15</time>") && soon.contains("in 1 m"),
@@ -44,24 +44,24 @@ fn times_are_near_or_dates() {
     assert!(shown(now.minus(Millis::hours(3))).contains("3 h ago"));
     assert!(shown(now.plus(Millis::days(2))).contains(">2026-12-24 16:00</time>"));
     assert_eq!(
-        show::local("2026-12-23T02:30:00+01:00[Europe/Berlin]"),
+        formatting::local("2026-12-23T02:30:00+01:00[Europe/Berlin]"),
         "Wed 2026-12-23 02:30:00"
     );
     assert_eq!(
-        show::prose("Zoë's since 2026-12-26T11:57:00.047Z, as attempt 3"),
+        formatting::prose("Zoë's since 2026-12-26T11:57:00.047Z, as attempt 3"),
         "Zoë's since 2026-12-26 11:57:00 UTC, as attempt 3"
     );
-    let lengths = [7, 1_940, 200_000, 7_260_000].map(show::measured);
+    let lengths = [7, 1_940, 200_000, 7_260_000].map(formatting::measured);
     assert_eq!(lengths, ["7 ms", "1.9 s", "3 m 20 s", "2 h 1 m"]);
     assert_eq!(
-        [0, 999, 1_204, 1_000_000].map(show::grouped),
+        [0, 999, 1_204, 1_000_000].map(formatting::grouped),
         ["0", "999", "1,204", "1,000,000"]
     );
 }
 
 #[test]
-fn nothing_that_others_wrote_becomes_markup() {
-    let shown = Mark::named("<script>&").to_string();
+fn untrusted_text_never_becomes_markup() {
+    let shown = StatusBadge::named("<script>&").to_string();
     assert!(shown.contains("&lt;script&gt;&amp;"), "{shown}");
     for (address, is_local) in [
         ("/t/a/schedules?x=1", true),
@@ -70,18 +70,18 @@ fn nothing_that_others_wrote_becomes_markup() {
         ("https://elsewhere.example", false),
         ("/a\r\nset-cookie: b", false),
     ] {
-        assert_eq!(show::is_local(address), is_local, "{address}");
+        assert_eq!(formatting::is_local(address), is_local, "{address}");
     }
 }
 
 #[test]
-fn a_node_without_a_majority_shows_what_it_knows() {
+fn only_leaderless_errors_fall_back_to_local_state() {
     let told = Code::ALL.iter().filter(|code| is_leaderless(code.as_str()));
     assert_eq!(told.collect::<Vec<_>>(), [&Code::NoLeader, &Code::NoQuorum]);
 }
 
 #[test]
-fn every_action_is_a_call_with_fields_that_the_contract_has() {
+fn every_action_matches_an_openapi_endpoint_and_its_fields() {
     let routes = Routes::new(handlers::all());
     let contract: serde_json::Value =
         serde_json::from_str(&openapi::document(&routes, "")).unwrap();
@@ -103,7 +103,7 @@ fn every_action_is_a_call_with_fields_that_the_contract_has() {
     };
     for action in Action::all() {
         let operation = find(action.call);
-        if let Source::Present(reader) = action.source {
+        if let InitialValues::Present(reader) = action.source {
             find(reader);
         }
         for field in action.fields {
@@ -131,7 +131,7 @@ fn every_action_is_a_call_with_fields_that_the_contract_has() {
             if field.place == "/each" {
                 // OpenAPI declares this field as a plain string, so that values can be added.
                 assert!(schema["description"].to_string().contains("`host`"), "{at}");
-            } else if let Kind::Choice(words) = field.kind {
+            } else if let FieldKind::Choice(words) = field.kind {
                 assert_eq!(schema["enum"], serde_json::json!(words), "{at}");
             }
         }

@@ -8,29 +8,29 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use crate::show::encoded;
-use crate::{commands, session};
+use crate::formatting::encoded;
+use crate::{session, shell_commands};
 use punctual_api::Api;
 use punctual_api::access::{Credential, hash};
-use punctual_api::call::Request;
-use punctual_api::dispatch::Origin;
-use punctual_api::pages::Visit;
+use punctual_api::dispatch::RequestOrigin;
+use punctual_api::pages::PageRequest;
 use punctual_api::reply::Reply;
-use punctual_api::routes::{Access, Matched};
+use punctual_api::request::Request;
+use punctual_api::routes::{RouteMatch, ServedBy};
 use punctual_base::time::Timestamp;
 use punctual_validate::problem::Code;
 use punctual_validate::query::parse_query;
 use punctual_wire::Problem;
 
 /// The reason why the requested page is not rendered: an error or a redirect.
-pub(crate) enum Refused {
+pub(crate) enum PageError {
     /// An error to display, usually from a rejected API request.
     Problem(Box<Problem>),
     /// A redirect to this URL.
-    See(String),
+    Redirect(String),
 }
 
-impl Refused {
+impl PageError {
     pub(crate) fn new(status: u16, title: &str, detail: impl Into<String>) -> Self {
         Self::Problem(Box::new(Problem {
             status,
@@ -49,14 +49,14 @@ impl Refused {
     }
 
     /// Creates the error for a form that was not submitted from this node's console.
-    pub(crate) fn other_page() -> Self {
+    pub(crate) fn cross_origin() -> Self {
         let detail =
             "Forms are accepted only from this node's console. Open the console and try again.";
         Self::new(403, "This request did not come from the console", detail)
     }
 
     /// Creates the error for a page that failed to render.
-    pub(crate) fn unwritable(error: &dyn fmt::Display) -> Self {
+    pub(crate) fn render_failed(error: &dyn fmt::Display) -> Self {
         Self::new(500, "The page could not be rendered", error.to_string())
     }
 }
@@ -64,19 +64,19 @@ impl Refused {
 /// The context of one console request: its parameters, the user's credential and access to the API.
 pub(crate) struct Visitor {
     api: Arc<Api>,
-    visit: Visit,
+    visit: PageRequest,
     /// The query, decoded.
     pub(crate) query: Vec<(String, String)>,
     credential: Credential,
     has_no_leader: AtomicBool,
     /// Whether further reads for this page may use the node's local state without contacting the leader.
-    is_content: AtomicBool,
+    allows_stale_reads: AtomicBool,
     /// The API reads made so far, as equivalent shell commands.
     pub(crate) commands: Arc<Mutex<String>>,
 }
 
 impl Visitor {
-    pub(crate) fn new(api: Arc<Api>, visit: Visit) -> Self {
+    pub(crate) fn new(api: Arc<Api>, visit: PageRequest) -> Self {
         let credential = match visit.request.credential {
             Credential::None => session::token_in(&visit.cookies, &api.config.cluster)
                 .map_or(Credential::None, |token| Credential::Token(hash(token))),
@@ -85,7 +85,7 @@ impl Visitor {
         Self {
             query: parse_query(&visit.request.query).unwrap_or_default(),
             has_no_leader: AtomicBool::new(false),
-            is_content: AtomicBool::new(false),
+            allows_stale_reads: AtomicBool::new(false),
             commands: Arc::default(),
             api,
             visit,
@@ -151,14 +151,14 @@ impl Visitor {
 
     /// Returns the key under which the page is cached for other visitors, or `None` if it must not be shared, as for
     /// forms.
-    pub(crate) fn shared_as(&self) -> Option<String> {
+    pub(crate) fn cache_key(&self) -> Option<String> {
         // Job logs are not cached, because they are out of date as soon as the job prints again.
         if !self.is_refresh() || self.path().starts_with("/do/") || self.path().ends_with("/log") {
             return None;
         }
         Some(format!(
             "{} {}?{}",
-            self.api.sight(self.credential)?,
+            self.api.permissions_key(self.credential)?,
             self.path(),
             self.visit.request.query
         ))
@@ -191,7 +191,7 @@ impl Visitor {
         matches!(self.credential, Credential::Token(_))
     }
 
-    /// Whether the form was submitted from this node's console. The presence of `Origin` is enough, because the server
+    /// Whether the form was submitted from this node's console. The presence of `RequestOrigin` is enough, because the server
     /// has already rejected other origins.
     pub(crate) fn is_from_here(&self) -> bool {
         self.visit.has_origin
@@ -216,11 +216,11 @@ impl Visitor {
     }
 
     /// Looks up the API route with this id, and fills in its path parameters from `named`.
-    pub(crate) fn call_of(
+    pub(crate) fn endpoint(
         &self,
         id: &str,
         named: impl Fn(&str) -> Option<String>,
-    ) -> Option<Target> {
+    ) -> Option<ActionEndpoint> {
         let route = self.api.routes().iter().find(|route| route.id == id)?;
         let mut path = String::new();
         for piece in route.pattern.split('{') {
@@ -232,7 +232,7 @@ impl Visitor {
                 }
             }
         }
-        Some(Target {
+        Some(ActionEndpoint {
             method: route.method,
             path,
             about: route.summary,
@@ -247,14 +247,14 @@ impl Visitor {
         &self,
         path: &str,
         query: &[(&str, &str)],
-    ) -> Result<T, Refused> {
-        let Matched::Route(route, parts) = self.api.routes().find("GET", path) else {
-            return Err(Refused::no_page());
+    ) -> Result<T, PageError> {
+        let RouteMatch::Route(route, parts) = self.api.routes().find("GET", path) else {
+            return Err(PageError::no_page());
         };
-        let is_read = route.access == Access::Read;
+        let is_read = route.access == ServedBy::Read;
         if !self.is_refresh() {
             let address = format!("{path}?{}", query_text(query));
-            let lines = commands::lines(
+            let lines = shell_commands::lines(
                 route.id,
                 &parts,
                 address.trim_end_matches('?'),
@@ -263,7 +263,7 @@ impl Visitor {
             self.commands.lock().push_str(&lines);
         }
         let stale = [query, &[("consistency", "stale")]].concat();
-        let is_content = is_read && self.is_content.load(Ordering::Relaxed);
+        let is_content = is_read && self.allows_stale_reads.load(Ordering::Relaxed);
         let reply = self.call(
             "GET",
             (path, if is_content { &stale } else { query }),
@@ -271,18 +271,18 @@ impl Visitor {
             Bytes::new(),
         );
         match read(&reply.await) {
-            Err(Refused::Problem(problem)) if is_leaderless(&problem.code) => {
+            Err(PageError::Problem(problem)) if is_leaderless(&problem.code) => {
                 self.has_no_leader.store(true, Ordering::Relaxed);
-                self.is_content.store(true, Ordering::Relaxed);
+                self.allows_stale_reads.store(true, Ordering::Relaxed);
                 match is_read && !is_content {
                     true => read(&self.call("GET", (path, &stale), &[], Bytes::new()).await),
-                    false => Err(Refused::Problem(problem)),
+                    false => Err(PageError::Problem(problem)),
                 }
             }
             read => {
                 // This node has now caught up with the leader, so the page's remaining reads can be local.
                 if is_read && read.is_ok() {
-                    self.is_content.store(true, Ordering::Relaxed);
+                    self.allows_stale_reads.store(true, Ordering::Relaxed);
                 }
                 read
             }
@@ -331,7 +331,7 @@ impl Visitor {
             body,
             ..self.visit.request.clone()
         };
-        self.api.answer(request, Origin::Client).await
+        self.api.respond(request, RequestOrigin::Client).await
     }
 }
 
@@ -350,7 +350,7 @@ pub(crate) fn is_leaderless(code: &str) -> bool {
 }
 
 /// The API endpoint that a console action uses.
-pub(crate) struct Target {
+pub(crate) struct ActionEndpoint {
     pub(crate) method: &'static str,
     pub(crate) path: String,
     /// The endpoint's summary from the OpenAPI document.
@@ -360,11 +360,11 @@ pub(crate) struct Target {
 }
 
 /// Parses the body of a successful response, or returns the response's error.
-pub(crate) fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T, Refused> {
+pub(crate) fn read<T: DeserializeOwned>(reply: &Reply) -> Result<T, PageError> {
     if reply.status >= 300 {
-        return Err(Refused::Problem(Box::new(problem(reply))));
+        return Err(PageError::Problem(Box::new(problem(reply))));
     }
-    serde_json::from_slice(&reply.body).map_err(|error| Refused::unwritable(&error))
+    serde_json::from_slice(&reply.body).map_err(|error| PageError::render_failed(&error))
 }
 
 /// Parses the body of an error response.

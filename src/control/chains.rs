@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::native;
+use super::native_resources;
 use punctual_api::Api;
 use punctual_api::access::Rights;
-use punctual_api::chains::{depths, never_meets, note_missing, times_of};
+use punctual_api::chains::{depths, mismatch_warning, note_missing, times_of};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::limits::CHAIN_REACH;
 use punctual_base::rule::When;
 use punctual_model::control::{DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName};
-use punctual_state::desired::plan::Request;
-use punctual_state::reader::Reader;
-use punctual_validate::issues::Issues;
+use punctual_state::desired_state::plan::PlannerInput;
+use punctual_state::reader::StateReader;
+use punctual_validate::field_errors::ValidationErrors;
 use punctual_validate::problem::Error;
 use punctual_wire::{Manifest, Warning};
 
@@ -36,16 +36,16 @@ fn parents(name: &ResourceName, state: Option<&DesiredState>) -> Option<Vec<Reso
 
 /// Rejects a newly named parent that neither exists nor has a manifest in `request`.
 pub(super) fn check(
-    reader: &Reader<'_>,
-    request: &Request,
+    reader: &StateReader<'_>,
+    request: &PlannerInput,
     change: &PlannedChange,
 ) -> Result<(), Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let named = parents(&change.name, change.after.as_ref()).unwrap_or_default();
     for (i, parent) in named.iter().enumerate() {
         let wanted = request.wanted.get(parent).and_then(Option::as_ref);
         let is_valid = wanted.is_some_and(|state| state.foreign.is_none())
-            || native::schedule(reader, parent)?.is_some()
+            || native_resources::schedule(reader, parent)?.is_some()
             || parents(&change.name, change.before.as_ref())
                 .is_some_and(|old| old.contains(parent));
         if !is_valid {
@@ -57,7 +57,7 @@ pub(super) fn check(
 }
 
 /// Sorts the schedules that `changes` writes by their depth in their chains. All other changes keep their places.
-pub(super) fn order(request: &Request, changes: &mut [PlannedChange]) {
+pub(super) fn order(request: &PlannerInput, changes: &mut [PlannedChange]) {
     let wanted = request.wanted.iter();
     let graph: BTreeMap<_, _> = wanted
         .filter_map(|(name, state)| Some((name.clone(), parents(name, state.as_ref())?)))
@@ -77,7 +77,7 @@ pub(crate) fn warnings(
     rights: &Rights,
     manifests: &[Manifest],
 ) -> Result<Vec<Warning>, Error> {
-    let checker = native::checker(api, api.leader.now())?;
+    let checker = native_resources::checker(api, api.leader.now())?;
     let is_native = |manifest: &&Manifest| {
         manifest
             .provider
@@ -117,7 +117,7 @@ pub(crate) fn warnings(
         .filter(|(_, spec)| spec.contains("\"after_schedules\""));
     let warning = |(name, spec): (&ResourceName, &&str)| {
         let ((tenant, _), child) = (name.schedule()?, checker.definition(name, spec).ok()?);
-        let mut warning = never_meets(&child.spec.rule, checker.now.shown(), |id| {
+        let mut warning = mismatch_warning(&child.spec.rule, checker.now.shown(), |id| {
             times(&tenant, id)
         })?;
         warning.detail = format!("{}: {}", name.name, warning.detail);

@@ -6,21 +6,21 @@
 
 use serde_json::Value;
 
-use super::shown;
+use super::responses;
 use punctual_api::Api;
 use punctual_api::access::{Rights, covers};
-use punctual_api::call::Call;
+use punctual_api::request::Call;
 use punctual_api::routes::Route;
 use punctual_model::access::TokenSpec;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::control::{
     ChangePlan, DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName, ResourceSpec,
 };
-use punctual_state::control::Registry;
-use punctual_state::desired::plan::Request;
+use punctual_state::control::ResourceRegistry;
+use punctual_state::desired_state::plan::PlannerInput;
 use punctual_validate::problem::{Code, Error};
 
-const OPEN: &[&str] = &[
+const SCOPED_TOKEN_ROUTES: &[&str] = &[
     "acceptDrift",
     "applyPlan",
     "approvePlan",
@@ -45,7 +45,7 @@ const OPEN: &[&str] = &[
 /// Lets a route of the control plane accept tokens with grants, and checks the plan or resource in its path.
 pub(crate) fn guarded(route: Route) -> Route {
     Route {
-        takes_grants: OPEN.contains(&route.id),
+        takes_grants: SCOPED_TOKEN_ROUTES.contains(&route.id),
         guard: Some(check_granted),
         ..route
     }
@@ -53,27 +53,31 @@ pub(crate) fn guarded(route: Route) -> Route {
 
 fn is_granted(rights: &Rights, name: &str, list: fn(&TokenSpec) -> &[String]) -> bool {
     let mut granted = rights.token.iter().flat_map(|token| list(&token.spec));
-    rights.is_whole() || granted.any(|pattern| covers(pattern, name))
+    rights.is_unscoped() || granted.any(|pattern| covers(pattern, name))
 }
 
-fn reaches_collection(rights: &Rights, name: &str) -> bool {
+fn can_access_collection(rights: &Rights, name: &str) -> bool {
     is_granted(rights, name, |spec| &spec.collections)
 }
 
-pub(crate) fn reaches_provider(rights: &Rights, name: &str) -> bool {
+pub(crate) fn can_access_provider(rights: &Rights, name: &str) -> bool {
     name == NATIVE || is_granted(rights, name, |spec| &spec.providers)
 }
 
 /// Returns the reason why the token may not use a resource with this desired state, or `None` if it may.
-fn objection(rights: &Rights, name: &ResourceName, state: &DesiredState) -> Option<&'static str> {
-    if rights.is_whole() {
+fn denial_reason(
+    rights: &Rights,
+    name: &ResourceName,
+    state: &DesiredState,
+) -> Option<&'static str> {
+    if rights.is_unscoped() {
         return None;
     }
     let reaches_queue = || {
         let spec: Value = serde_json::from_str(&state.spec).unwrap_or_default();
         name.kind == ResourceKind::Schedule
             && (state.foreign.is_some()
-                || rights.reaches_queue(spec["queue"].as_str().unwrap_or("default")))
+                || rights.allows_queue(spec["queue"].as_str().unwrap_or("default")))
     };
     if !matches!(
         name.kind,
@@ -82,40 +86,40 @@ fn objection(rights: &Rights, name: &ResourceName, state: &DesiredState) -> Opti
         Some(
             "a token that is limited to some tenants can manage only schedules, calendars and channels",
         )
-    } else if !name.tenant().is_some_and(|it| rights.reaches_tenant(it)) {
+    } else if !name.tenant().is_some_and(|it| rights.allows_tenant(it)) {
         Some("the token cannot access this tenant")
-    } else if !reaches_provider(rights, &state.provider) {
+    } else if !can_access_provider(rights, &state.provider) {
         Some("the token was not granted this provider (--for-provider)")
-    } else if !rights.reaches_all_queues() && !reaches_queue() {
+    } else if !rights.allows_all_queues() && !reaches_queue() {
         Some("the token cannot access all queues that this resource affects")
     } else {
         None
     }
 }
 
-pub(crate) fn reaches_resource(rights: &Rights, row: &ResourceSpec) -> bool {
-    reaches_collection(rights, &row.collection)
-        && objection(rights, &row.name, &row.desired).is_none()
+pub(crate) fn can_access_resource(rights: &Rights, row: &ResourceSpec) -> bool {
+    can_access_collection(rights, &row.collection)
+        && denial_reason(rights, &row.name, &row.desired).is_none()
 }
 
-fn objection_to_change(rights: &Rights, change: &PlannedChange) -> Option<&'static str> {
+fn change_denial_reason(rights: &Rights, change: &PlannedChange) -> Option<&'static str> {
     let mut sides = change.before.iter().chain(&change.after);
-    sides.find_map(|side| objection(rights, &change.name, side))
+    sides.find_map(|side| denial_reason(rights, &change.name, side))
 }
 
 /// Whether the token may see the plan, which requires access to all of its changes.
-pub(crate) fn reaches_plan(
+pub(crate) fn can_access_plan(
     rights: &Rights,
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     plan: &ChangePlan,
 ) -> Result<bool, Error> {
-    if rights.is_whole() || !reaches_collection(rights, &plan.frozen.collection) {
-        return Ok(rights.is_whole());
+    if rights.is_unscoped() || !can_access_collection(rights, &plan.frozen.collection) {
+        return Ok(rights.is_unscoped());
     }
     let changes = registry.changes(plan)?;
     Ok(changes
         .iter()
-        .all(|change| objection_to_change(rights, change).is_none()))
+        .all(|change| change_denial_reason(rights, change).is_none()))
 }
 
 fn forbidden(name: &ResourceName, why: &str) -> Error {
@@ -126,7 +130,7 @@ fn forbidden(name: &ResourceName, why: &str) -> Error {
 }
 
 pub(super) fn check_collection(rights: &Rights, collection: &str) -> Result<(), Error> {
-    if reaches_collection(rights, collection) {
+    if can_access_collection(rights, collection) {
         return Ok(());
     }
     let detail = format!(
@@ -138,15 +142,18 @@ pub(super) fn check_collection(rights: &Rights, collection: &str) -> Result<(), 
 /// Runs before the request is planned, so that no planning error reveals another team's resources.
 pub(super) fn check_request(
     rights: &Rights,
-    registry: Registry<'_>,
-    request: &Request,
+    registry: ResourceRegistry<'_>,
+    request: &PlannerInput,
 ) -> Result<(), Error> {
-    if rights.is_whole() {
+    if rights.is_unscoped() {
         return Ok(());
     }
     check_collection(rights, &request.collection)?;
     for (name, wanted) in &request.wanted {
-        if let Some(why) = wanted.as_ref().and_then(|it| objection(rights, name, it)) {
+        if let Some(why) = wanted
+            .as_ref()
+            .and_then(|it| denial_reason(rights, name, it))
+        {
             return Err(forbidden(name, why));
         }
         let job = wanted
@@ -161,7 +168,7 @@ pub(super) fn check_request(
         {
             if registry
                 .resource(holder)?
-                .is_some_and(|row| !reaches_resource(rights, &row))
+                .is_some_and(|row| !can_access_resource(rights, &row))
             {
                 return Err(forbidden(
                     name,
@@ -177,19 +184,19 @@ pub(super) fn check_request(
 /// because an adoption changes an existing object that no manifest describes.
 pub(super) fn check_changes(rights: &Rights, changes: &[PlannedChange]) -> Result<(), Error> {
     changes.iter().try_for_each(|change| {
-        objection_to_change(rights, change).map_or(Ok(()), |why| Err(forbidden(&change.name, why)))
+        change_denial_reason(rights, change).map_or(Ok(()), |why| Err(forbidden(&change.name, why)))
     })
 }
 
 /// A plan or resource that the token cannot access is reported as not found.
 pub(super) fn check_names(
     rights: &Rights,
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     plan: Option<&String>,
     resource: Option<&String>,
 ) -> Result<(), Error> {
     if let Some(id) = plan
-        && !reaches_plan(rights, registry, &shown::plan_row(registry, id)?)?
+        && !can_access_plan(rights, registry, &responses::plan_row(registry, id)?)?
     {
         return Err(ControlRefusal::PlanNotFound.into());
     }
@@ -199,7 +206,7 @@ pub(super) fn check_names(
         .transpose()?
         .flatten()
     {
-        Some(row) if !reaches_resource(rights, &row) => Err(shown::no_resource()),
+        Some(row) if !can_access_resource(rights, &row) => Err(responses::no_resource()),
         _ => Ok(()),
     }
 }
@@ -207,9 +214,14 @@ pub(super) fn check_names(
 /// Checks the plan or resource in the path of a request.
 pub(crate) fn check_granted(api: &Api, call: &Call) -> Result<(), Error> {
     let (plan, resource) = (call.path.get("plan"), call.path.get("resource"));
-    if call.rights.is_whole() || plan.or(resource).is_none() {
+    if call.rights.is_unscoped() || plan.or(resource).is_none() {
         return Ok(());
     }
     let (view, ..) = api.replica.view();
-    check_names(&call.rights, Registry(view.as_ref()), plan, resource)
+    check_names(
+        &call.rights,
+        ResourceRegistry(view.as_ref()),
+        plan,
+        resource,
+    )
 }

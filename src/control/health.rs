@@ -6,32 +6,32 @@
 
 use std::ops::ControlFlow;
 
-use super::shown::{self, attribution};
-use super::{grants, runs};
+use super::responses::{self, attribution};
+use super::{grants, run_health};
 use punctual_api::access::Rights;
 use punctual_base::time::Timestamp;
-use punctual_manifest::expressions;
-use punctual_model::brake::{Brake, BrakeScope, BrakeState};
+use punctual_manifest::cron_expressions;
+use punctual_model::circuit_breaker::{Brake, BrakeScope, BrakeState};
 use punctual_model::control::{PlannedChange, ResourceKind, ResourceName, ResourceSpec, plan_id};
 use punctual_model::provider::{
     BlockedBy, DriftClass, DriftKind, ProviderInstance, QuarantineCause, Reconciliation,
     StepPurpose, StepStatus,
 };
-use punctual_state::desired::freeze::spec_hash;
-use punctual_state::desired::{drift, steps};
-use punctual_state::reader::Reader;
+use punctual_state::desired_state::plan_hash::spec_hash;
+use punctual_state::desired_state::{drift, steps};
+use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 use punctual_wire::v1::ResourceHealth;
 use punctual_wire::{self as wire, SyncState, limits, system, v1};
 
 /// Computes health from one view of the state, with one caller's permissions, at one time.
-pub(crate) struct Onlooker<'a> {
-    pub(crate) reader: &'a Reader<'a>,
+pub(crate) struct HealthReader<'a> {
+    pub(crate) reader: &'a StateReader<'a>,
     pub(crate) rights: &'a Rights,
     pub(crate) now: Timestamp,
 }
 
-impl Onlooker<'_> {
+impl HealthReader<'_> {
     fn is_fresh(&self, provider: &ProviderInstance, at: Timestamp) -> bool {
         self.now.since(at).0 <= 3 * provider.settings.scan_every.0
     }
@@ -43,7 +43,7 @@ impl Onlooker<'_> {
             .get(system::queue(name).as_str())
             .and_then(|no| reader.queues.get(no));
         let breaker = queue
-            .and_then(|queue| reader.brakes.get(&BrakeScope::Queue(queue.id.clone())))
+            .and_then(|queue| reader.breakers.get(&BrakeScope::Queue(queue.id.clone())))
             .map(Brake::state);
         let paused = queue.is_some_and(|queue| queue.paused.is_some());
         let stale = row.scan_error.is_some()
@@ -151,7 +151,7 @@ impl Onlooker<'_> {
             after: Some(seen),
             ..PlannedChange::default()
         };
-        let fields = shown::changes(self.rights, &[change], 1)
+        let fields = responses::changes(self.rights, &[change], 1)
             .pop()
             .unwrap_or_default()
             .fields;
@@ -168,22 +168,23 @@ impl Onlooker<'_> {
         let row = self.reader.registry().reconciliation(&spec.name)?;
         let mut health = match &row {
             Some(row) => self.sync_at_provider(spec, row)?,
-            None => of_own(spec),
+            None => native_health(spec),
         };
         if spec.name.kind == ResourceKind::Provider && health.sync == SyncState::Deleting {
             health.action = self.in_use(&spec.name.name)?;
         }
-        let is_soaking = health.sync == SyncState::Pending && row.iter().any(runs::is_soaking);
+        let is_soaking =
+            health.sync == SyncState::Pending && row.iter().any(run_health::is_soaking);
         let finding = match row.as_ref().filter(|_| spec.desired.foreign.is_some()) {
             _ if health.sync != SyncState::InSync && !is_soaking => None,
-            Some(row) => runs::at_provider(row, self.rights.sees_payloads()),
-            None => runs::in_this_scheduler(self.reader, spec, self.now)?,
+            Some(row) => run_health::at_provider(row, self.rights.sees_payloads()),
+            None => run_health::in_this_scheduler(self.reader, spec, self.now)?,
         };
         let state = finding
             .as_ref()
             .map_or(health.sync.as_str(), |it| it.health);
         state.clone_into(&mut health.health);
-        if let Some(runs::Finding { problem, fix, .. }) = finding {
+        if let Some(run_health::RunHealthProblem { problem, fix, .. }) = finding {
             let others = health.action.iter().map(|other| format!("; {other}"));
             health.action = Some(format!("{problem}: {fix}") + &others.collect::<String>());
             health.run_problem = Some(problem);
@@ -207,7 +208,7 @@ impl Onlooker<'_> {
         spec: &ResourceSpec,
         row: &Reconciliation,
     ) -> Result<v1::ResourceHealth, Error> {
-        let (registry, mut health) = (self.reader.registry(), of_own(spec));
+        let (registry, mut health) = (self.reader.registry(), native_health(spec));
         let provider = registry
             .provider(row.watched().unwrap_or_default().0)?
             .unwrap_or_default();
@@ -241,11 +242,11 @@ impl Onlooker<'_> {
                 .paused_until
                 .filter(|until| self.now < *until)
                 .map(Into::into);
-            health.flaps = drift::flaps(row, self.now).len() as u64;
+            health.flaps = drift::recent_repairs(row, self.now).len() as u64;
             // Plans reject such an expression, but an earlier release may have applied it.
             if health.sync == SyncState::InSync
                 && drift::is_enabled(&spec.desired)
-                && let Some(why) = expressions::job_never_runs(shown.kind, &spec.desired.spec)
+                && let Some(why) = cron_expressions::job_never_runs(shown.kind, &spec.desired.spec)
             {
                 (health.sync, health.action) = (SyncState::Drifted, Some(why));
                 health.drift = Some(wire::Drift {
@@ -274,7 +275,7 @@ impl Onlooker<'_> {
             )?;
             for spec in page
                 .iter()
-                .filter(|it| grants::reaches_resource(self.rights, it))
+                .filter(|it| grants::can_access_resource(self.rights, it))
             {
                 if visit(spec, self.health(spec)?)?.is_break() {
                     return Ok(());
@@ -289,7 +290,7 @@ impl Onlooker<'_> {
 }
 
 /// Computes a resource's health as if it were one of Punctual's own objects, ignoring any external provider.
-fn of_own(spec: &ResourceSpec) -> v1::ResourceHealth {
+fn native_health(spec: &ResourceSpec) -> v1::ResourceHealth {
     let forced = spec.drift.as_ref();
     wire::Fields::<v1::ResourceHealth> {
         resource: spec.name.to_string(),
@@ -330,7 +331,7 @@ fn sync(row: &Reconciliation, operation: &wire::ResourceOperation, is_fresh: boo
     }
 }
 
-fn way_out(cause: QuarantineCause, provider: &str) -> String {
+fn quarantine_advice(cause: QuarantineCause, provider: &str) -> String {
     match cause {
         QuarantineCause::Conflict => format!(
             "the job at {provider} has another owner: take it over with `punctual quarantine resolve`, or prune it"
@@ -350,7 +351,7 @@ fn way_out(cause: QuarantineCause, provider: &str) -> String {
 fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<String> {
     let (provider, _) = row.watched()?;
     if let Some(cause) = row.quarantine {
-        return Some(way_out(cause, provider));
+        return Some(quarantine_advice(cause, provider));
     }
     let finding = row
         .operation
@@ -383,7 +384,7 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
                     finding.policy, finding.detail
                 )
             }
-            (_, Some(BlockedBy::DueTime), _) if runs::is_soaking(row) => {
+            (_, Some(BlockedBy::DueTime), _) if run_health::is_soaking(row) => {
                 "the move cannot finish until a run of the new job succeeds: check the new job and its worker, or go back to the old job with `punctual resource undo`".to_owned()
             }
             _ if row.operation.blocked == Some(BlockedBy::Paused) => {

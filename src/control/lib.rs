@@ -11,31 +11,31 @@
 //! 2. The state machine checks each step again (`state::control`). The checks here only make a plan fail before its
 //!    first change.
 
-mod applying;
+mod apply_plan;
 mod chains;
 mod endpoints;
 mod grants;
 mod health;
 pub mod metrics;
-mod native;
+mod native_resources;
 mod planning;
+mod provider_checks;
 mod provider_plan;
+mod provider_scans;
 mod quota;
 mod repairs;
-mod reporting;
-mod retrying;
-mod review;
+mod responses;
 mod rollout;
-mod runs;
-mod scanning;
-mod shown;
+mod run_health;
+mod step_reports;
 mod summary;
+mod unhealthy_jobs;
 
 use std::sync::Arc;
 
 use crate::endpoints::{plans, providers, resources};
 use punctual_api::access::{Right, Rights};
-use punctual_api::call::Call;
+use punctual_api::request::Call;
 use punctual_api::routes::Route;
 use punctual_model::command::Actor;
 use punctual_model::control::ResourceKind;
@@ -67,7 +67,7 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
             ResourceKind::Schedule => (Right::Produce, "producer"),
             ResourceKind::Queue | ResourceKind::Calendar => (Right::Operate, "operator"),
             ResourceKind::Channel => {
-                punctual_api::access::may_define(&call.rights)?;
+                punctual_api::access::may_define_channel(&call.rights)?;
                 (Right::Operate, "operator")
             }
             ResourceKind::Tenant | ResourceKind::Policy | ResourceKind::Provider => {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use crate::summary::{control_summary, health_states};
 use punctual_api::Api;
-use punctual_leader::metric::{Figure, Value};
+use punctual_leader::metric::{MetricSample, Value};
 use punctual_validate::problem::Error;
 use punctual_wire::BrakeState;
 use punctual_wire::v1::ControlSummary;
 
 /// A summary is cached for this multiple of the time that it took to compute.
-const KEPT: u64 = 20;
+const CACHE_TIME_FACTOR: u64 = 20;
 
 punctual_leader::metrics! {
     /// Metrics of manifests, plans and providers.
@@ -64,44 +64,44 @@ punctual_leader::metrics! {
     }
 }
 
-fn collection_figures(summary: &ControlSummary, all: &mut Vec<Figure>) {
+fn collection_metrics(summary: &ControlSummary, all: &mut Vec<MetricSample>) {
     use ControlMetric as M;
     for (name, it) in &summary.collections {
         let name = name.as_str();
         for state in health_states() {
             let count = it.resources.get(state).copied().unwrap_or_default();
-            all.push(M::CollectionResources.figure(&[name, state], Value::Whole(count)));
+            all.push(M::CollectionResources.sample(&[name, state], Value::Whole(count)));
         }
-        all.push(M::CollectionDriftAge.figure(&[name], Value::seconds(it.drift_age_ms)));
+        all.push(M::CollectionDriftAge.sample(&[name], Value::seconds(it.drift_age_ms)));
         let unfinished = it.unfinished_plans.len() as u64;
-        all.push(M::Unfinished.figure(&[name], Value::Whole(unfinished)));
+        all.push(M::Unfinished.sample(&[name], Value::Whole(unfinished)));
     }
 }
 
 /// Returns the cached summary, and recomputes it if it has expired. May block on the store.
 pub fn recent_summary(api: &Api) -> Result<Arc<ControlSummary>, Error> {
-    let (mut counted, clock) = (api.metrics.counted.lock(), api.runtime.clock());
+    let (mut counted, clock) = (api.metrics.control_summary.lock(), api.runtime.clock());
     let began = clock.monotonic().0;
     if counted.1 <= began {
         let summary = Arc::new(control_summary(api)?);
         *counted = (
             summary,
-            began + clock.monotonic().0.saturating_sub(began) * KEPT,
+            began + clock.monotonic().0.saturating_sub(began) * CACHE_TIME_FACTOR,
         );
     }
     Ok(Arc::clone(&counted.0))
 }
 
-pub fn control_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
+pub fn control_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     use ControlMetric as M;
     let (summary, now) = (recent_summary(api)?, api.leader.now().shown());
     let it = &*summary;
-    collection_figures(it, all);
+    collection_metrics(it, all);
     for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
         all.extend(
             counts
                 .iter()
-                .map(|(label, count)| metric.figure(&[label], Value::Whole(*count))),
+                .map(|(label, count)| metric.sample(&[label], Value::Whole(*count))),
         );
     }
     for (metric, value) in [
@@ -112,7 +112,7 @@ pub fn control_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
         (M::Awaiting, Value::Whole(it.awaiting_approval)),
         (M::ApprovalAge, Value::seconds(it.approval_age_ms)),
     ] {
-        all.push(metric.figure(&[], value));
+        all.push(metric.sample(&[], value));
     }
     for provider in &it.providers {
         let label = &[provider.name.as_str()];
@@ -127,12 +127,12 @@ pub fn control_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
             (M::Throttled, provider.throttled_total),
             (M::Resolved, provider.resolved_total),
         ] {
-            all.push(metric.figure(label, Value::Whole(value)));
+            all.push(metric.sample(label, Value::Whole(value)));
         }
         all.extend(
             provider
                 .watermark
-                .map(|at| M::ScanAge.figure(label, Value::seconds(now.since(at.0).0))),
+                .map(|at| M::ScanAge.sample(label, Value::seconds(now.since(at.0).0))),
         );
     }
     Ok(())

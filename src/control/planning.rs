@@ -6,27 +6,29 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::native::{self, plan_item};
-use super::{chains, grants, quota, repairs, retrying, rollout, shown};
-use crate::review;
+use super::native_resources::{self, plan_item};
+use super::{chains, grants, quota, repairs, responses, rollout, unhealthy_jobs};
+use crate::provider_checks;
 use punctual_api::Api;
-use punctual_api::access::{Rights, person};
-use punctual_api::actions::{Purpose, ROUNDS, unexpected};
-use punctual_api::call::Call;
+use punctual_api::access::{Rights, principal_name};
+use punctual_api::actions::{ROUNDS, WriteContext, unexpected};
+use punctual_api::request::Call;
 use punctual_base::feature;
 use punctual_base::time::Millis;
-use punctual_manifest::{Checker, about, check_name, inherited, note_below, wrong};
+use punctual_manifest::{
+    ManifestChecker, add_nested_errors, check_name, field_error, queue_defaults, with_resource_name,
+};
 use punctual_model::command::Envelope;
 use punctual_model::command::control::{ControlRefusal, ForceWrite, PutPlan, PutPlanPart};
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::control::{ChangeAction, ChangePlan, PlanPart, ResourceName, Signed};
-use punctual_state::control::Registry;
-use punctual_state::desired::freeze::{freeze, size};
-use punctual_state::desired::plan::{Planned, Present, Request, plan};
-use punctual_state::desired::steps::AUTOMATIC;
-use punctual_state::reader::Reader;
-use punctual_state::rehearsal::Rehearsal;
-use punctual_validate::issues::{At, Issues};
+use punctual_state::control::ResourceRegistry;
+use punctual_state::desired_state::plan::{CurrentResources, PlannerInput, PlannerOutput, plan};
+use punctual_state::desired_state::plan_hash::{freeze, size};
+use punctual_state::desired_state::steps::AUTOMATIC;
+use punctual_state::dry_run::DryRunState;
+use punctual_state::reader::StateReader;
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
@@ -35,7 +37,7 @@ const HOLD: Millis = Millis::days(1);
 const PARTS_AT_ONCE: usize = 8;
 
 /// The input from which a plan is created.
-pub(crate) enum Source {
+pub(crate) enum PlanSource {
     Manifests(wire::CreatePlan),
     History(wire::CreateRollback),
     /// The observed state of the named resource, whose drift is to be accepted.
@@ -48,26 +50,26 @@ pub(crate) enum Source {
 
 /// A validated [`PlanSource`].
 #[derive(Default)]
-struct Asked {
-    request: Request,
+struct ValidatedPlanRequest {
+    request: PlannerInput,
     hold: Option<Millis>,
     source_ref: Option<String>,
     /// The index of each resource's manifest in the request body.
-    places: BTreeMap<ResourceName, usize>,
+    manifest_indexes: BTreeMap<ResourceName, usize>,
 }
 
-impl Asked {
+impl ValidatedPlanRequest {
     fn of(
-        source: &Source,
+        source: &PlanSource,
         rights: &Rights,
-        reader: &Reader<'_>,
-        checker: &Checker,
+        reader: &StateReader<'_>,
+        checker: &ManifestChecker,
     ) -> Result<Self, Error> {
         let registry = reader.registry();
         let (request, origin) = match source {
-            Source::Manifests(body) => return Self::of_manifests(body, reader, checker),
-            Source::History(body) => {
-                if !rights.is_whole() {
+            PlanSource::Manifests(body) => return Self::of_manifests(body, reader, checker),
+            PlanSource::History(body) => {
+                if !rights.is_unscoped() {
                     grants::check_names(
                         rights,
                         registry,
@@ -77,20 +79,24 @@ impl Asked {
                 }
                 return Self::of_history(body, registry);
             }
-            Source::Drift(name) => (
-                review::acceptance(registry, checker, name)?,
+            PlanSource::Drift(name) => (
+                provider_checks::acceptance(registry, checker, name)?,
                 format!("drift of {name}"),
             ),
-            Source::Repairs(body) => {
-                let mut issues = Issues::default();
-                check_name(&mut issues, &At::Root.key("collection"), &body.collection);
+            PlanSource::Repairs(body) => {
+                let mut issues = ValidationErrors::default();
+                check_name(
+                    &mut issues,
+                    &FieldPath::Root.key("collection"),
+                    &body.collection,
+                );
                 issues.finish()?;
                 (
                     repairs::request(registry, rights, body)?,
                     "drift fix".to_owned(),
                 )
             }
-            Source::HeldRepairs(collection) => (
+            PlanSource::HeldRepairs(collection) => (
                 repairs::request_held(registry, collection)?,
                 "drift".to_owned(),
             ),
@@ -105,67 +111,71 @@ impl Asked {
     /// Computes and validates the changes that lead to the requested state.
     fn planned(
         &mut self,
-        source: &Source,
+        source: &PlanSource,
         rights: &Rights,
-        reader: &Reader<'_>,
-        checker: &Checker,
-    ) -> Result<Planned, Error> {
+        reader: &StateReader<'_>,
+        checker: &ManifestChecker,
+    ) -> Result<PlannerOutput, Error> {
         grants::check_request(rights, reader.registry(), &self.request)?;
         let mut present = self.present(reader, checker)?;
         // A collection can be shared, and a team's prune must leave the others' resources alone.
         present
             .resources
-            .retain(|_, row| grants::reaches_resource(rights, row));
-        if !matches!(source, Source::History(_) | Source::Drift(_)) {
-            retrying::adjust(reader.registry(), &mut self.request, &mut present)?;
+            .retain(|_, row| grants::can_access_resource(rights, row));
+        if !matches!(source, PlanSource::History(_) | PlanSource::Drift(_)) {
+            unhealthy_jobs::adjust(reader.registry(), &mut self.request, &mut present)?;
         }
-        let mut planned = plan(&self.request, &present).map_err(shown::refused)?;
+        let mut planned = plan(&self.request, &present).map_err(responses::planning_error)?;
         grants::check_changes(rights, &planned.changes)?;
         chains::order(&self.request, &mut planned.changes);
-        let mut review = review::Review::default();
+        let mut review = provider_checks::ChangeValidator::default();
         for change in &mut planned.changes {
             change.is_repair &= feature::GOVERNED_REPAIRS.is_in(checker.level);
             review
                 .check(reader, change)
                 .and_then(|()| chains::check(reader, &self.request, change))
-                .map_err(|error| self.blame(&change.name, error))?;
+                .map_err(|error| self.locate_error(&change.name, error))?;
         }
         match quota::exceeded(reader, &planned.changes)? {
-            Some((name, refusal)) => Err(self.blame(name, refusal.into())),
+            Some((name, refusal)) => Err(self.locate_error(name, refusal.into())),
             None => Ok(planned),
         }
     }
 
     fn of_manifests(
         body: &wire::CreatePlan,
-        reader: &Reader<'_>,
-        checker: &Checker,
+        reader: &StateReader<'_>,
+        checker: &ManifestChecker,
     ) -> Result<Self, Error> {
-        let mut issues = Issues::default();
-        check_name(&mut issues, &At::Root.key("collection"), &body.collection);
+        let mut issues = ValidationErrors::default();
+        check_name(
+            &mut issues,
+            &FieldPath::Root.key("collection"),
+            &body.collection,
+        );
         issues.length(
-            &At::Root.key("source_ref"),
+            &FieldPath::Root.key("source_ref"),
             body.source_ref.as_ref().map_or(0, String::len),
             &limits::REASON_BYTES,
         );
         let mut asked = Self {
-            request: Request {
+            request: PlannerInput {
                 collection: body.collection.clone(),
                 prune: body.prune.unwrap_or_default(),
                 allow_mass_prune: body.allow_mass_prune.unwrap_or_default(),
                 adopt: body.adopt.unwrap_or_default(),
                 unpin: body.unpin.unwrap_or_default(),
-                ..Request::default()
+                ..PlannerInput::default()
             },
-            hold: body
-                .hold
-                .map(|span| issues.span(&At::Root.key("hold"), span, &limits::PRUNE_HOLD_MS)),
+            hold: body.hold.map(|span| {
+                issues.span(&FieldPath::Root.key("hold"), span, &limits::PRUNE_HOLD_MS)
+            }),
             source_ref: body.source_ref.clone(),
-            places: BTreeMap::new(),
+            manifest_indexes: BTreeMap::new(),
         };
         issues.finish()?;
-        let all = checker.all(&body.manifests)?;
-        for (name, (place, state)) in inherited::fill(all, &body.manifests, reader, checker)? {
+        let all = checker.check_all(&body.manifests)?;
+        for (name, (place, state)) in queue_defaults::fill(all, &body.manifests, reader, checker)? {
             if let Some(version) = body
                 .manifests
                 .get(place)
@@ -173,28 +183,31 @@ impl Asked {
             {
                 asked.request.expected.insert(name.clone(), version);
             }
-            asked.places.insert(name.clone(), place);
+            asked.manifest_indexes.insert(name.clone(), place);
             asked.request.wanted.insert(name, Some(state));
         }
         Ok(asked)
     }
 
-    fn of_history(body: &wire::CreateRollback, registry: Registry<'_>) -> Result<Self, Error> {
-        let mut request = Request {
+    fn of_history(
+        body: &wire::CreateRollback,
+        registry: ResourceRegistry<'_>,
+    ) -> Result<Self, Error> {
+        let mut request = PlannerInput {
             is_rollback: true,
             unpin: true,
-            ..Request::default()
+            ..PlannerInput::default()
         };
         let target = match (&body.plan, &body.resource, body.version) {
             (Some(id), None, None) => {
-                undo(&shown::plan_row(registry, id)?, registry, &mut request)?;
+                undo(&responses::plan_row(registry, id)?, registry, &mut request)?;
                 id
             }
             (None, Some(name), version) => {
-                let row = shown::resource_row(registry, name)?;
+                let row = responses::resource_row(registry, name)?;
                 let version = version.unwrap_or(row.version - 1);
                 let Some(old) = registry.version(&row.name, version)? else {
-                    return Err(wrong(
+                    return Err(field_error(
                         "/version",
                         "invalid",
                         format!("{name} has no earlier version {version}; see its history"),
@@ -207,7 +220,7 @@ impl Asked {
                 name
             }
             _ => {
-                return Err(wrong(
+                return Err(field_error(
                     "/plan",
                     "invalid",
                     "give either the field plan, or the field resource with an optional version",
@@ -222,17 +235,17 @@ impl Asked {
     }
 
     /// Rewrites `error` so that it points to the manifest of `name`.
-    fn blame(&self, name: &ResourceName, mut error: Error) -> Error {
+    fn locate_error(&self, name: &ResourceName, mut error: Error) -> Error {
         if error.code == Code::TenantNotFound {
-            error = wrong(
+            error = field_error(
                 "",
                 "tenant_not_found",
                 "the resource's tenant does not exist; add a manifest of kind Tenant",
             );
         }
-        if let Some(place) = self.places.get(name) {
-            let mut issues = Issues::default();
-            note_below(
+        if let Some(place) = self.manifest_indexes.get(name) {
+            let mut issues = ValidationErrors::default();
+            add_nested_errors(
                 &mut issues,
                 &format!("/manifests/{place}/spec"),
                 error.clone(),
@@ -243,13 +256,17 @@ impl Asked {
                 .map(|noted| noted.errors)
                 .unwrap_or_default();
         }
-        about(name, error)
+        with_resource_name(name, error)
     }
 
-    fn present(&self, reader: &Reader<'_>, checker: &Checker) -> Result<Present, Error> {
+    fn present(
+        &self,
+        reader: &StateReader<'_>,
+        checker: &ManifestChecker,
+    ) -> Result<CurrentResources, Error> {
         let registry = reader.registry();
         let members = registry.resources(Some(&self.request.collection), None, usize::MAX)?;
-        let mut present = Present::default();
+        let mut present = CurrentResources::default();
         present
             .resources
             .extend(members.into_iter().map(|row| (row.name.clone(), row)));
@@ -266,10 +283,10 @@ impl Asked {
                     .is_none_or(|row| row.drift.is_some())
             {
                 let found = match wanted.foreign {
-                    Some(_) => review::observe(registry, name, wanted)?
+                    Some(_) => provider_checks::observe(registry, name, wanted)?
                         .map(|job| (Default::default(), job.spec)),
-                    None => native::observe(reader, checker, name, &wanted.spec)
-                        .map_err(|error| about(name, error))?,
+                    None => native_resources::observe(reader, checker, name, &wanted.spec)
+                        .map_err(|error| with_resource_name(name, error))?,
                 };
                 present
                     .observed
@@ -281,7 +298,11 @@ impl Asked {
 }
 
 /// Fills `request` with the state from before the applied changes of `plan`.
-fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Result<(), Error> {
+fn undo(
+    plan: &ChangePlan,
+    registry: ResourceRegistry<'_>,
+    request: &mut PlannerInput,
+) -> Result<(), Error> {
     request.collection.clone_from(&plan.frozen.collection);
     for change in registry
         .changes(plan)?
@@ -316,23 +337,26 @@ fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Res
 }
 
 /// A plan that is not stored yet.
-struct Draft {
+struct DraftPlan {
     put: PutPlan,
     parts: Vec<PlanPart>,
     changes: Vec<wire::PlanChange>,
     kept: Vec<String>,
 }
 
-fn draft(api: &Api, call: &Call, source: &Source) -> Result<Draft, Error> {
+fn draft(api: &Api, call: &Call, source: &PlanSource) -> Result<DraftPlan, Error> {
     let (checker, copy) = (
-        native::checker(api, api.leader.now())?,
-        Arc::new(api.replica.rehearsal()?),
+        native_resources::checker(api, api.leader.now())?,
+        Arc::new(api.replica.dry_run()?),
     );
     let reader = copy.read();
     let registry = reader.registry();
-    let mut asked = Asked::of(source, &call.rights, &reader, &checker)?;
+    let mut asked = ValidatedPlanRequest::of(source, &call.rights, &reader, &checker)?;
     let planned = asked.planned(source, &call.rights, &reader, &checker)?;
-    let (mut issues, at) = (Issues::default(), At::Root.key("manifests"));
+    let (mut issues, at) = (
+        ValidationErrors::default(),
+        FieldPath::Root.key("manifests"),
+    );
     issues.length(&at, planned.changes.len(), &limits::MANIFESTS);
     issues.length(
         &at,
@@ -348,18 +372,18 @@ fn draft(api: &Api, call: &Call, source: &Source) -> Result<Draft, Error> {
         collection,
         &planned.changes,
     )?;
-    let changes = shown::changes(&call.rights, &planned.changes, limits::PAGE_SIZE.longest());
+    let changes = responses::changes(&call.rights, &planned.changes, limits::PAGE_SIZE.longest());
     let (frozen, parts) = freeze(collection, asked.hold.unwrap_or(HOLD), planned.changes);
     let all = parts.iter().flat_map(|part| &part.changes);
     rollout::check_rejections(registry, &frozen.hash, all, checker.now)?;
     drop(reader);
-    rehearse_parts(api, call, &copy, &asked, &parts)?;
-    Ok(Draft {
+    dry_run_parts(api, call, &copy, &asked, &parts)?;
+    Ok(DraftPlan {
         put: PutPlan {
             frozen,
             author: match source {
-                Source::HeldRepairs(_) => AUTOMATIC.to_owned(),
-                _ => person(call),
+                PlanSource::HeldRepairs(_) => AUTOMATIC.to_owned(),
+                _ => principal_name(call),
             },
             source_ref: asked.source_ref,
             evaluation,
@@ -375,23 +399,23 @@ fn draft(api: &Api, call: &Call, source: &Source) -> Result<Draft, Error> {
     })
 }
 
-fn rehearse_parts(
+fn dry_run_parts(
     api: &Api,
     call: &Call,
-    copy: &Arc<Rehearsal>,
-    asked: &Asked,
+    copy: &Arc<DryRunState>,
+    asked: &ValidatedPlanRequest,
     parts: &[PlanPart],
 ) -> Result<(), Error> {
     let call = Call {
-        rehearsal: Some(Arc::clone(copy)),
+        dry_run: Some(Arc::clone(copy)),
         ..call.clone()
     };
-    let purpose = Purpose::unkeyed(None);
+    let purpose = WriteContext::unkeyed(None);
     for part in parts {
         let (mut names, mut commands) = (Vec::new(), Vec::new());
         for change in &part.changes {
-            let item =
-                plan_item(api, &call, change).map_err(|error| asked.blame(&change.name, error))?;
+            let item = plan_item(api, &call, change)
+                .map_err(|error| asked.locate_error(&change.name, error))?;
             for write in item.unwrap_or_default().writes {
                 names.push(&change.name);
                 commands.push(api.envelope(&call, &purpose, ForceWrite { write }.into()));
@@ -405,7 +429,7 @@ fn rehearse_parts(
             if let Outcome::Refused(refusal) = outcome
                 && refusal != Refusal::Superseded
             {
-                return Err(asked.blame(name, refusal.into()));
+                return Err(asked.locate_error(name, refusal.into()));
             }
         }
     }
@@ -416,16 +440,16 @@ fn rehearse_parts(
 pub(crate) async fn create_plan(
     api: &Arc<Api>,
     call: &Call,
-    source: Source,
+    source: PlanSource,
 ) -> Result<v1::Plan, Error> {
-    let (source, purpose) = (Arc::new(source), Purpose::unkeyed(call.reason(None)?));
+    let (source, purpose) = (Arc::new(source), WriteContext::unkeyed(call.reason(None)?));
     // Create one plan at a time, because each holds its changes and a copy of the state in memory.
     let _turn = api.locks.hold("planning".to_owned()).await;
     for _ in 0..ROUNDS {
         // An empty plan writes nothing, so without a barrier this node might not notice that it has lost leadership.
         api.consensus.read_barrier().await?;
         let (own, source) = (call.clone(), Arc::clone(&source));
-        let Draft {
+        let DraftPlan {
             put,
             parts,
             changes,
@@ -453,9 +477,9 @@ pub(crate) async fn create_plan(
                 }
                 other => other?,
             }
-            shown::plan_row(api.state(call).registry(), &hash)?
+            responses::plan_row(api.state(call).registry(), &hash)?
         };
-        let mut created = shown::plan(&plan, now);
+        let mut created = responses::plan(&plan, now);
         (created.changes, created.kept) = (changes, kept);
         return Ok(created);
     }
@@ -465,16 +489,12 @@ pub(crate) async fn create_plan(
 async fn upload(
     api: &Arc<Api>,
     call: &Call,
-    purpose: &Purpose,
+    purpose: &WriteContext,
     put: PutPlan,
     parts: Vec<PlanPart>,
 ) -> Result<(), Error> {
     let (hash, base_hash) = (put.frozen.hash.clone(), put.frozen.base_hash.clone());
-    let stored = match api
-        .carry_or_refuse(call, purpose, put.into())
-        .await?
-        .outcome
-    {
+    let stored = match api.submit_or_fail(call, purpose, put.into()).await?.outcome {
         Outcome::Processed { done } => done as usize,
         other => return Err(unexpected(&other)),
     };
@@ -490,7 +510,7 @@ async fn upload(
             };
             commands.push(api.envelope(call, purpose, put.into()));
         }
-        for answer in api.carry_all(call, commands).await? {
+        for answer in api.submit_all(call, commands).await? {
             answer?;
         }
     }

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::native;
+use crate::native_resources;
 use punctual_api::Api;
-use punctual_api::call::Call;
+use punctual_api::request::Call;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_calendar::planner;
@@ -42,11 +42,11 @@ pub(crate) fn provider_item(
         "rule": {"every": Span::from(settings.scan_every), "jitter": Span::from(Millis(settings.scan_every.0 / 10))},
         "retry": {"max_attempts": 1_000, "initial_backoff": "1s", "max_backoff": "30s"},
     });
-    let defined = native::checker(api, now)?.definition(&scans, &spec.to_string())?;
+    let defined = native_resources::checker(api, now)?.definition(&scans, &spec.to_string())?;
     let ((tenant, id), reader) = (schedule_id(&scans)?, api.state(call));
     let (no, present) = (
         reader.tenant_numbers.get(&tenant).copied(),
-        native::schedule(&reader, &scans)?,
+        native_resources::schedule(&reader, &scans)?,
     );
     let first = no.is_none().then(|| {
         ObjectWrite::PutTenant(PutTenant {
@@ -66,7 +66,7 @@ pub(crate) fn provider_item(
             .as_ref()
             .map(|(row, status)| planner::seen(row, status)),
         basis: reader
-            .almanac
+            .calendar_data
             .basis(no.unwrap_or(TenantNo::DEFAULT), &defined.spec.rule),
         tenant,
         id,

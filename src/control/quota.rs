@@ -9,12 +9,12 @@ use serde_json::Value;
 use punctual_base::feature;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::control::{ChangeAction, PlannedChange, ResourceKind, ResourceName};
-use punctual_state::reader::Reader;
+use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 
 /// The first schedule that would exceed its tenant's quota.
 pub(super) fn exceeded<'a>(
-    reader: &Reader<'_>,
+    reader: &StateReader<'_>,
     changes: &'a [PlannedChange],
 ) -> Result<Option<(&'a ResourceName, Refusal)>, Error> {
     let (mut limits, mut counts) = (BTreeMap::new(), BTreeMap::new());

@@ -7,33 +7,33 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::planning::{Source, create_plan};
-use super::{as_leader, grants, native};
+use super::planning::{PlanSource, create_plan};
+use super::{as_leader, grants, native_resources};
 use punctual_api::Api;
 use punctual_api::access::Rights;
-use punctual_api::actions::Purpose;
-use punctual_api::call::Call;
+use punctual_api::actions::WriteContext;
+use punctual_api::request::Call;
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_manifest::Checker;
+use punctual_manifest::ManifestChecker;
 use punctual_model::command::control::{PlanReview, ReviewPlan};
 use punctual_model::control::{
     ChangeAction, ChangePlan, ControlState, Evaluation, PlannedChange, ResourceName, ResourceSpec,
     RuleEffect,
 };
 use punctual_model::provider::{BlockedBy, Reconciliation, StepPurpose, StepStatus};
-use punctual_state::control::Registry;
-use punctual_state::desired::plan::Request;
-use punctual_state::desired::steps::{self, AUTOMATIC};
-use punctual_state::desired::{gate, verdict};
+use punctual_state::control::ResourceRegistry;
+use punctual_state::desired_state::plan::PlannerInput;
+use punctual_state::desired_state::steps::{self, AUTOMATIC};
+use punctual_state::desired_state::{evaluation_summary, plan_status};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
 /// Time window in which one author's repairs in one collection count together towards a policy's limits.
-const TOGETHER: Millis = Millis::hours(1);
+const REPAIR_COUNT_WINDOW: Millis = Millis::hours(1);
 
 /// Describes an operation as a planned change, so that policies can evaluate it.
-fn change_of(registry: Registry<'_>, row: &Reconciliation) -> Result<PlannedChange, Error> {
+fn change_of(registry: ResourceRegistry<'_>, row: &Reconciliation) -> Result<PlannedChange, Error> {
     let (operation, desired) = (&row.operation, &row.site.desired);
     let before = match operation.purpose {
         StepPurpose::Repair => Some(desired.clone()),
@@ -53,7 +53,10 @@ fn change_of(registry: Registry<'_>, row: &Reconciliation) -> Result<PlannedChan
 
 /// Returns the changes that policies evaluate for an operation. Taking over another owner's job counts as an adoption,
 /// in addition to any move or deletion.
-fn changes_of(registry: Registry<'_>, row: &Reconciliation) -> Result<Vec<PlannedChange>, Error> {
+fn changes_of(
+    registry: ResourceRegistry<'_>,
+    row: &Reconciliation,
+) -> Result<Vec<PlannedChange>, Error> {
     let change = change_of(registry, row)?;
     if !change.is_repair || !row.subject().takes_over {
         return Ok(vec![change]);
@@ -66,7 +69,10 @@ fn changes_of(registry: Registry<'_>, row: &Reconciliation) -> Result<Vec<Planne
     Ok(own.into_iter().chain([adoption]).collect())
 }
 
-fn rows_of(registry: Registry<'_>, members: &[ResourceSpec]) -> Result<Vec<Reconciliation>, Error> {
+fn rows_of(
+    registry: ResourceRegistry<'_>,
+    members: &[ResourceSpec],
+) -> Result<Vec<Reconciliation>, Error> {
     let external = members.iter().filter(|it| it.desired.foreign.is_some());
     let rows = external.filter_map(|it| registry.reconciliation(&it.name).transpose());
     Ok(rows.collect::<Result<_, _>>()?)
@@ -83,57 +89,60 @@ fn limits_blast_radius(policies: &ControlState) -> bool {
 }
 
 fn is_held_automatic(row: &Reconciliation) -> bool {
-    steps::is_held(row) && row.operation.author == AUTOMATIC && row.quarantine.is_none()
+    steps::awaits_approval(row) && row.operation.author == AUTOMATIC && row.quarantine.is_none()
 }
 
 /// Builds a plan request for the stored version of each resource, so that the plan changes those that drifted or
 /// failed.
 pub(super) fn request(
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     rights: &Rights,
     fix: &wire::FixDrift,
-) -> Result<Request, Error> {
+) -> Result<PlannerInput, Error> {
     let members = registry.resources(Some(&fix.collection), None, usize::MAX)?;
     let selected = members.into_iter().filter(|row| {
         let is_there = fix
             .provider
             .as_ref()
             .is_none_or(|name| *name == row.desired.provider);
-        is_there && row.held_until.is_none() && grants::reaches_resource(rights, row)
+        is_there && row.held_until.is_none() && grants::can_access_resource(rights, row)
     });
-    Ok(Request {
+    Ok(PlannerInput {
         collection: fix.collection.clone(),
         wanted: selected.map(|row| (row.name, Some(row.desired))).collect(),
         is_partial: true,
-        ..Request::default()
+        ..PlannerInput::default()
     })
 }
 
 /// As [`request`], for the automatic repairs that wait for approval.
-pub(super) fn request_held(registry: Registry<'_>, collection: &str) -> Result<Request, Error> {
+pub(super) fn request_held(
+    registry: ResourceRegistry<'_>,
+    collection: &str,
+) -> Result<PlannerInput, Error> {
     let members = registry.resources(Some(collection), None, usize::MAX)?;
     let held = rows_of(registry, &members)?
         .into_iter()
         .filter(is_held_automatic);
-    Ok(Request {
+    Ok(PlannerInput {
         collection: collection.to_owned(),
         wanted: held.map(|row| (row.name, Some(row.site.desired))).collect(),
         is_partial: true,
-        ..Request::default()
+        ..PlannerInput::default()
     })
 }
 
 /// Makes a plan require the same approvals as the waiting repairs that it contains. Otherwise, a mass repair could
 /// avoid approval by being split into small plans.
 pub(super) fn inherit_approvers(
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     changes: &[PlannedChange],
     evaluation: &mut Evaluation,
 ) -> Result<(), Error> {
     for change in changes.iter().filter(|change| change.is_repair) {
         let row = registry
             .reconciliation(&change.name)?
-            .filter(steps::is_held);
+            .filter(steps::awaits_approval);
         let held = row.map(|row| row.operation.evaluation);
         let Some(held) = held.filter(|it| it.policy_version == evaluation.policy_version) else {
             continue;
@@ -191,12 +200,15 @@ pub(crate) fn preview(
         steps::approvals_missing(&row.operation),
     );
     let may_block = row.operation.purpose != StepPurpose::Undo;
-    let (blocked, action) = if may_block && gate::says(evaluation, RuleEffect::Deny) {
-        (BlockedBy::PolicyRecheck, verdict::describe(evaluation))
+    let (blocked, action) = if may_block && plan_status::has_effect(evaluation, RuleEffect::Deny) {
+        (
+            BlockedBy::PolicyRecheck,
+            evaluation_summary::describe(evaluation),
+        )
     } else if missing > 0 {
         (BlockedBy::Approval, Some(advice(&row)))
-    } else if may_block && gate::says(evaluation, RuleEffect::Wait) {
-        (BlockedBy::Window, verdict::describe(evaluation))
+    } else if may_block && plan_status::has_effect(evaluation, RuleEffect::Wait) {
+        (BlockedBy::Window, evaluation_summary::describe(evaluation))
     } else {
         return;
     };
@@ -212,7 +224,7 @@ pub(crate) async fn evaluate_operation(
     call: &Call,
     name: &ResourceName,
 ) -> Result<Option<(Reconciliation, Evaluation)>, Error> {
-    let checker = native::checker(api, api.leader.now())?;
+    let checker = native_resources::checker(api, api.leader.now())?;
     let (row, policies, changes) = {
         let reader = api.state(call);
         let registry = reader.registry();
@@ -223,22 +235,22 @@ pub(crate) async fn evaluate_operation(
             return Ok(None);
         };
         let policies = registry.state()?;
-        if gate::is_current(&row.operation.evaluation, &policies, checker.now) {
+        if plan_status::is_current(&row.operation.evaluation, &policies, checker.now) {
             return Ok(None);
         }
         let changes = changes_of(registry, &row)?;
         (row, policies, changes)
     };
     if row.operation.repair_at.is_none() || !limits_blast_radius(&policies) {
-        let evaluation = checker.judge(&policies, &row.collection, (&changes, &[]), &[]);
+        let evaluation = checker.evaluate_policies(&policies, &row.collection, &changes, &[], &[]);
         return Ok(Some((row, evaluation)));
     }
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        let (registry, mut recent) = (Registry(view.as_ref()), Vec::new());
+        let (registry, mut recent) = (ResourceRegistry(view.as_ref()), Vec::new());
         let members = registry.resources(Some(&row.collection), None, usize::MAX)?;
         for other in rows_of(registry, &members)? {
-            let counts = |at| other.step().is_some() || checker.now.since(at) < TOGETHER;
+            let counts = |at| other.step().is_some() || checker.now.since(at) < REPAIR_COUNT_WINDOW;
             if other.name != row.name
                 && other.operation.author == row.operation.author
                 && other.operation.repair_at.is_some_and(counts)
@@ -246,7 +258,8 @@ pub(crate) async fn evaluate_operation(
                 recent.push(change_of(registry, &other)?);
             }
         }
-        let evaluation = checker.judge(&policies, &row.collection, (&changes, &recent), &members);
+        let evaluation =
+            checker.evaluate_policies(&policies, &row.collection, &changes, &recent, &members);
         Ok(Some((row, evaluation)))
     })
     .await
@@ -254,18 +267,21 @@ pub(crate) async fn evaluate_operation(
 
 /// Updates the plans for repairs that wait for approval, after a step or a scan. A failure is only logged, because the
 /// next scan tries again.
-pub(super) async fn plan_held_repairs(api: &Arc<Api>, call: &Call, after: After) {
+pub(super) async fn plan_held_repairs(api: &Arc<Api>, call: &Call, after: RepairPlanTrigger) {
     let has_policies = api
         .state(call)
         .registry()
         .state()
         .is_ok_and(|it| !it.policies.is_empty());
-    if call.rehearsal.is_some() || !has_policies {
+    if call.dry_run.is_some() || !has_policies {
         return;
     }
-    let (call, waits_for_others) = (as_leader(call), matches!(after, After::Step(_)));
+    let (call, waits_for_others) = (as_leader(call), matches!(after, RepairPlanTrigger::Step(_)));
     let collections = api.long_read(move |api| {
-        after.collections(Registry(api.replica.view().0.as_ref()), api.leader.now())
+        after.collections(
+            ResourceRegistry(api.replica.view().0.as_ref()),
+            api.leader.now(),
+        )
     });
     for collection in collections.await.unwrap_or_default() {
         if let Err(error) = plan_held(api, &call, collection.clone(), waits_for_others).await {
@@ -288,9 +304,9 @@ async fn plan_held(
     let name = collection.clone();
     let survey = api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        Survey::of(api, Registry(view.as_ref()), &name)
+        RepairPlanStatus::of(api, ResourceRegistry(view.as_ref()), &name)
     });
-    let Survey {
+    let RepairPlanStatus {
         has_unevaluated,
         needs_plan,
         outdated,
@@ -300,7 +316,7 @@ async fn plan_held(
     }
     let mut newest = String::new();
     if needs_plan {
-        newest = create_plan(api, call, Source::HeldRepairs(collection))
+        newest = create_plan(api, call, PlanSource::HeldRepairs(collection))
             .await?
             .plan_hash;
     }
@@ -310,24 +326,24 @@ async fn plan_held(
             review: PlanReview::Stale(name),
         };
         let _unless_it_has_ended = api
-            .carry(call, &Purpose::unkeyed(None), command.into())
+            .submit(call, &WriteContext::unkeyed(None), command.into())
             .await?;
     }
     Ok(())
 }
 
 /// An event that may have changed which repairs wait for approval.
-pub(super) enum After {
+pub(super) enum RepairPlanTrigger {
     /// An automatic repair in this collection was evaluated.
     Step(String),
     /// This provider was scanned.
     Scan(String),
 }
 
-impl After {
+impl RepairPlanTrigger {
     fn collections(
         self,
-        registry: Registry<'_>,
+        registry: ResourceRegistry<'_>,
         now: Timestamp,
     ) -> Result<BTreeSet<String>, Error> {
         let provider = match self {
@@ -359,11 +375,11 @@ fn is_untouched(plan: &ChangePlan, now: Timestamp) -> bool {
     plan.author.by == AUTOMATIC
         && plan.applied == 0
         && plan.approvals.is_empty()
-        && gate::closed(plan, now).is_none()
+        && plan_status::closed(plan, now).is_none()
 }
 
 /// The result of comparing a collection's unapproved repairs with its existing plans.
-struct Survey {
+struct RepairPlanStatus {
     /// Whether some automatic repairs are not evaluated yet, and so may soon need approval too.
     has_unevaluated: bool,
     needs_plan: bool,
@@ -371,8 +387,8 @@ struct Survey {
     outdated: Vec<(String, ResourceName)>,
 }
 
-impl Survey {
-    fn of(api: &Api, registry: Registry<'_>, collection: &str) -> Result<Self, Error> {
+impl RepairPlanStatus {
+    fn of(api: &Api, registry: ResourceRegistry<'_>, collection: &str) -> Result<Self, Error> {
         let (now, policies) = (api.leader.now(), registry.state()?);
         let rows = rows_of(
             registry,
@@ -387,7 +403,7 @@ impl Survey {
             has_unevaluated: rows.iter().any(|row| {
                 row.step().is_some()
                     && row.operation.author == AUTOMATIC
-                    && !gate::is_current(&row.operation.evaluation, &policies, now)
+                    && !plan_status::is_current(&row.operation.evaluation, &policies, now)
             }),
             needs_plan: !held.is_empty(),
             outdated: Vec::new(),
@@ -397,7 +413,7 @@ impl Survey {
             .into_iter()
             .filter(|it| it.frozen.collection == collection)
         {
-            let stands = plan.rejected.is_some() || gate::closed(&plan, now).is_none();
+            let stands = plan.rejected.is_some() || plan_status::closed(&plan, now).is_none();
             let is_same_size = plan.frozen.change_count() as usize == held.len();
             if !(is_untouched(&plan, now) || (stands && is_same_size)) {
                 continue;
@@ -405,7 +421,11 @@ impl Survey {
             let changes = registry.changes(&plan)?;
             let is_same = changes.iter().all(|it| it.is_repair)
                 && changes.iter().map(|it| &it.name).eq(held.iter().copied());
-            if is_same && registry.moved(&api.replica.resident(), &changes)?.is_none() {
+            if is_same
+                && registry
+                    .first_stale(&api.replica.memory(), &changes)?
+                    .is_none()
+            {
                 survey.needs_plan = false;
             } else if let Some(first) = changes.first().filter(|_| is_untouched(&plan, now)) {
                 survey
@@ -419,8 +439,8 @@ impl Survey {
 
 /// Evaluates the policies in `state` for changes to a collection.
 pub(crate) fn evaluate(
-    checker: &Checker,
-    registry: Registry<'_>,
+    checker: &ManifestChecker,
+    registry: ResourceRegistry<'_>,
     state: &ControlState,
     collection: &str,
     changes: &[PlannedChange],
@@ -429,7 +449,7 @@ pub(crate) fn evaluate(
         true => Vec::new(),
         false => registry.resources(Some(collection), None, usize::MAX)?,
     };
-    let mut evaluation = checker.judge(state, collection, (changes, &[]), &members);
+    let mut evaluation = checker.evaluate_policies(state, collection, changes, &[], &members);
     inherit_approvers(registry, changes, &mut evaluation)?;
     Ok(evaluation)
 }

@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use super::shown;
+use super::responses;
 use punctual_base::time::Timestamp;
 use punctual_model::control::{ChangePlan, PlannedChange, ResourceName, plan_id};
 use punctual_model::provider::{StepKind, StepPurpose, StepStatus};
-use punctual_state::control::Registry;
-use punctual_state::desired::gate;
+use punctual_state::control::ResourceRegistry;
+use punctual_state::desired_state::plan_status;
 use punctual_validate::problem::{Code, Error};
 
 /// The next action in a plan's rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum RolloutAction {
     /// Apply up to this many changes.
     Apply(usize),
     /// Wait until the providers have finished a wave.
@@ -27,7 +27,7 @@ pub(super) enum Next {
 
 /// The rejected plans and unfinished rollouts whose remaining changes are all among `changes`.
 fn predecessors<'a>(
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     hash: &str,
     changes: impl Iterator<Item = &'a PlannedChange>,
     now: Timestamp,
@@ -44,7 +44,7 @@ fn predecessors<'a>(
     for plan in registry.plans()? {
         let is_rolling = plan.applied > 0
             && plan.evaluation.waves.is_some()
-            && gate::closed(&plan, now).is_none();
+            && plan_status::closed(&plan, now).is_none();
         let left = plan.frozen.change_count().saturating_sub(plan.applied) as usize;
         if plan.frozen.hash == hash || !(is_rolling || plan.rejected.is_some()) || left > own.len()
         {
@@ -67,7 +67,7 @@ fn check_not_rejected(plans: &[ChangePlan]) -> Result<(), Error> {
             let id = plan_id(&plan.frozen.hash);
             let detail = format!(
                 "this plan is blocked because it repeats the changes of plan {id}: {}",
-                shown::rejection(plan)
+                responses::rejection(plan)
             );
             Err(Error::new(Code::PlanRejected, detail))
         }
@@ -76,7 +76,7 @@ fn check_not_rejected(plans: &[ChangePlan]) -> Result<(), Error> {
 
 /// Fails if the plan with this hash contains a rejected plan.
 pub(super) fn check_rejections<'a>(
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     hash: &str,
     changes: impl Iterator<Item = &'a PlannedChange>,
     now: Timestamp,
@@ -85,17 +85,17 @@ pub(super) fn check_rejections<'a>(
 }
 
 pub(super) fn next(
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     plan: &ChangePlan,
     now: Timestamp,
-) -> Result<Next, Error> {
+) -> Result<RolloutAction, Error> {
     if plan.applied == 0 {
         let changes = registry.changes(plan)?;
         let earlier = predecessors(registry, &plan.frozen.hash, changes.iter(), now)?;
         check_not_rejected(&earlier)?;
         for other in &earlier {
             let next = next_of_waves(registry, other)?;
-            if !matches!(next, Next::Apply(_)) {
+            if !matches!(next, RolloutAction::Apply(_)) {
                 return Ok(next);
             }
         }
@@ -104,9 +104,12 @@ pub(super) fn next(
 }
 
 /// Only changes at providers count towards a wave, because the others cannot fail after they are applied.
-fn next_of_waves(registry: Registry<'_>, plan: &ChangePlan) -> Result<Next, Error> {
+fn next_of_waves(
+    registry: ResourceRegistry<'_>,
+    plan: &ChangePlan,
+) -> Result<RolloutAction, Error> {
     let Some((waves, policy)) = &plan.evaluation.waves else {
-        return Ok(Next::Apply(usize::MAX));
+        return Ok(RolloutAction::Apply(usize::MAX));
     };
     let changes = registry.changes(plan)?;
     let (done, left) = changes.split_at(changes.len().min(plan.applied as usize));
@@ -116,10 +119,10 @@ fn next_of_waves(registry: Registry<'_>, plan: &ChangePlan) -> Result<Next, Erro
         (waves.size as usize).max(1),
         started.len(),
     );
-    let room = count
+    let space_left = count
         .checked_sub(first)
         .map_or_else(|| first - count, |later| size - later % size);
-    let is_between_waves = count >= first && room == size;
+    let is_between_waves = count >= first && space_left == size;
     if is_between_waves && left.iter().any(PlannedChange::reaches_provider) {
         let (failed, is_running) = outcomes(registry, &started)?;
         if let Some(example) = failed.first()
@@ -129,24 +132,26 @@ fn next_of_waves(registry: Registry<'_>, plan: &ChangePlan) -> Result<Next, Erro
                 "{} of {count} changes failed at their providers, such as {example} (too many failures for the gradual rollout of policy {policy})",
                 failed.len()
             );
-            return Ok(Next::Stop(plan.frozen.hash.clone(), why));
+            return Ok(RolloutAction::Stop(plan.frozen.hash.clone(), why));
         }
         if is_running {
-            return Ok(Next::Wait);
+            return Ok(RolloutAction::Wait);
         }
     }
     let mut external = left
         .iter()
         .enumerate()
         .filter(|(_, it)| it.reaches_provider());
-    Ok(Next::Apply(
-        external.nth(room).map_or(usize::MAX, |(place, _)| place),
+    Ok(RolloutAction::Apply(
+        external
+            .nth(space_left)
+            .map_or(usize::MAX, |(place, _)| place),
     ))
 }
 
 /// The resources whose operation has failed, and whether any operation is still running.
 fn outcomes<'a>(
-    registry: Registry<'_>,
+    registry: ResourceRegistry<'_>,
     changes: &[&'a PlannedChange],
 ) -> Result<(Vec<&'a ResourceName>, bool), Error> {
     let (mut failed, mut is_running) = (Vec::new(), false);

@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use super::health::Onlooker;
+use super::health::HealthReader;
 use punctual_api::Api;
 use punctual_api::access::Rights;
-use punctual_api::call::Call;
+use punctual_api::request::Call;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::{
     ChangePlan, Evaluation, PlanStatus, ResourceSpec, RuleEffect, plan_id,
 };
 use punctual_model::provider::{DriftClass, StepPurpose};
-use punctual_state::desired::gate;
+use punctual_state::desired_state::plan_status;
 use punctual_validate::problem::Error;
 use punctual_wire::v1::{ControlSummary, ResourceHealth};
 use punctual_wire::{Severity, SyncState, health_state, limits, v1};
@@ -33,13 +33,13 @@ fn count_denial(summary: &mut v1::ControlSummary, evaluation: &Evaluation) {
     if let Some(finding) = evaluation
         .findings
         .first()
-        .filter(|_| gate::says(evaluation, RuleEffect::Deny))
+        .filter(|_| plan_status::has_effect(evaluation, RuleEffect::Deny))
     {
         *summary.denials.entry(finding.rule.clone()).or_default() += 1;
     }
 }
 
-impl Onlooker<'_> {
+impl HealthReader<'_> {
     fn age(&self, oldest: &mut u64, since: Timestamp) {
         *oldest = self.now.since(since).0.max(*oldest);
     }
@@ -76,12 +76,12 @@ impl Onlooker<'_> {
 
     /// Whether a plan stopped half way, and no later plan has taken over its remaining changes.
     fn is_unfinished(&self, plan: &ChangePlan) -> Result<bool, Error> {
-        if plan.applied == 0 || gate::closed(plan, self.now).is_some() {
+        if plan.applied == 0 || plan_status::closed(plan, self.now).is_some() {
             return Ok(false);
         }
         let registry = self.reader.registry();
         let rest = registry.part_from(plan, plan.applied)?;
-        if registry.moved(self.reader, &rest)?.is_some() {
+        if registry.first_stale(self.reader, &rest)?.is_some() {
             return Ok(false);
         }
         let last = registry.part_from(plan, plan.applied - 1)?;
@@ -94,7 +94,7 @@ impl Onlooker<'_> {
     fn count_plan(&self, all: &mut ControlSummary, plan: &ChangePlan) -> Result<(), Error> {
         // Derive the latest planning time from the expiry, because planning again does not update `author.at`.
         let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
-        match gate::status(plan, self.now) {
+        match plan_status::status(plan, self.now) {
             PlanStatus::AwaitingApproval => {
                 all.awaiting_approval += 1;
                 self.age(&mut all.approval_age_ms, plan.author.at);
@@ -115,14 +115,14 @@ impl Onlooker<'_> {
 
 /// Counts by health the resources that were last changed by one plan.
 #[derive(Default)]
-struct Tally {
+struct PlanHealthCounts {
     total: u64,
     updating: u64,
     /// Number of unhealthy resources in each state.
     unhealthy: BTreeMap<String, u64>,
 }
 
-impl Tally {
+impl PlanHealthCounts {
     fn count(&mut self, health: &ResourceHealth) {
         let operation = health.operation.as_ref();
         let is_undone = operation.is_some_and(|it| it.purpose == StepPurpose::Undo);
@@ -162,9 +162,9 @@ impl Tally {
 }
 
 pub(crate) fn control_summary(api: &Api) -> Result<ControlSummary, Error> {
-    let (now, copy) = (api.leader.now(), api.replica.rehearsal()?);
+    let (now, copy) = (api.leader.now(), api.replica.dry_run()?);
     let reader = &copy.read();
-    let onlooker = Onlooker {
+    let onlooker = HealthReader {
         reader,
         rights: &Rights::everything(),
         now,
@@ -194,13 +194,13 @@ pub(crate) fn with_outcomes(
     let has_succeeded = |plan: &v1::Plan| plan.status == PlanStatus::Succeeded;
     let done = plans.iter().filter(|plan| has_succeeded(plan));
     let collections: BTreeSet<_> = done.map(|plan| plan.collection.as_str()).collect();
-    let mut tallies = BTreeMap::<String, Tally>::new();
+    let mut tallies = BTreeMap::<String, PlanHealthCounts>::new();
     if !collections.is_empty() {
-        let copy = match call.rehearsal.clone() {
+        let copy = match call.dry_run.clone() {
             Some(copy) => copy,
-            None => api.replica.rehearsal()?.into(),
+            None => api.replica.dry_run()?.into(),
         };
-        let onlooker = Onlooker {
+        let onlooker = HealthReader {
             reader: &copy.read(),
             rights: &call.rights,
             now: api.leader.now(),

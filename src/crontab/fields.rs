@@ -13,17 +13,17 @@ pub const ALIASES: [&str; 7] = [
 
 /// The parsed time fields of a crontab line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Time {
+pub(super) struct ParsedTimeFields {
     /// The cron expression, in Punctual's syntax.
     pub(super) cron: String,
     /// Notes for the user about the expression.
     pub(super) notes: Vec<String>,
     /// The first list item that cron does not support, although Punctual might.
-    pub(super) strange: Option<String>,
+    pub(super) unsupported_item: Option<String>,
 }
 
 /// The valid values of one of cron's five time fields.
-struct Field {
+struct CronField {
     name: &'static str,
     min: u16,
     max: u16,
@@ -37,10 +37,15 @@ pub const MONTHS: [&str; 12] = [
 ];
 pub const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
-const fn field(name: &'static str, min: u16, max: u16, names: &'static [&'static str]) -> Field {
+const fn field(
+    name: &'static str,
+    min: u16,
+    max: u16,
+    names: &'static [&'static str],
+) -> CronField {
     // Weekdays have only seven distinct values, because both 0 and 7 mean Sunday.
     let size = if names.len() == 7 { 7 } else { max - min + 1 };
-    Field {
+    CronField {
         name,
         min,
         max,
@@ -49,7 +54,7 @@ const fn field(name: &'static str, min: u16, max: u16, names: &'static [&'static
     }
 }
 
-const FIELDS: [Field; 5] = [
+const FIELDS: [CronField; 5] = [
     field("minute", 0, 59, &[]),
     field("hour", 0, 23, &[]),
     field("day of month", 1, 31, &[]),
@@ -81,7 +86,7 @@ pub(super) fn split(
     text: &str,
     dialect: Dialect,
     flavour: Flavour,
-) -> Result<(Time, &str), String> {
+) -> Result<(ParsedTimeFields, &str), String> {
     if let Some(word) = text.strip_prefix('@') {
         let (word, rest) = split_word(word);
         let cron = alias(word, rest)?;
@@ -91,9 +96,9 @@ pub(super) fn split(
                 "{first:?} is where the command should be: write @{word} or the time fields, not both"
             ));
         }
-        let time = Time {
+        let time = ParsedTimeFields {
             cron,
-            ..Time::default()
+            ..ParsedTimeFields::default()
         };
         return Ok((time, rest));
     }
@@ -108,7 +113,7 @@ pub(super) fn split(
     let time = if count == 5 {
         unix(&fields, flavour)?
     } else {
-        longer(&fields, dialect)?
+        extended_fields(&fields, dialect)?
     };
     Ok((time, rest))
 }
@@ -183,7 +188,7 @@ fn alias(word: &str, rest: &str) -> Result<String, String> {
 }
 
 /// Parses the six or seven time fields of other schedulers, whose syntax matches Punctual's.
-fn longer(fields: &[&str], dialect: Dialect) -> Result<Time, String> {
+fn extended_fields(fields: &[&str], dialect: Dialect) -> Result<ParsedTimeFields, String> {
     let mut cron = fields.join(" ");
     if dialect == Dialect::Years && fields.len() == 6 {
         cron.insert_str(0, "0 ");
@@ -210,15 +215,15 @@ fn longer(fields: &[&str], dialect: Dialect) -> Result<Time, String> {
             }
         ));
     }
-    Ok(Time {
+    Ok(ParsedTimeFields {
         cron,
-        ..Time::default()
+        ..ParsedTimeFields::default()
     })
 }
 
 /// Parses the five standard time fields, following cron's rules.
-fn unix(fields: &[&str], flavour: Flavour) -> Result<Time, String> {
-    let mut time = Time::default();
+fn unix(fields: &[&str], flavour: Flavour) -> Result<ParsedTimeFields, String> {
+    let mut time = ParsedTimeFields::default();
     let mut texts = Vec::with_capacity(5);
     for (text, field) in fields.iter().zip(&FIELDS) {
         let mut items = Vec::new();
@@ -231,9 +236,14 @@ fn unix(fields: &[&str], flavour: Flavour) -> Result<Time, String> {
     Ok(time)
 }
 
-impl Field {
+impl CronField {
     /// Translates one item of a comma-separated list into Punctual's syntax.
-    fn item(&self, item: &str, flavour: Flavour, time: &mut Time) -> Result<String, String> {
+    fn item(
+        &self,
+        item: &str,
+        flavour: Flavour,
+        time: &mut ParsedTimeFields,
+    ) -> Result<String, String> {
         let name = self.name;
         if item.contains('~') {
             return Err(format!(
@@ -253,7 +263,7 @@ impl Field {
         };
         if !plain {
             // Only record the item for now. If the `calendar` crate rejects it too, its error message is better.
-            time.strange.get_or_insert_with(|| item.to_owned());
+            time.unsupported_item.get_or_insert_with(|| item.to_owned());
             return Ok(item.to_owned());
         }
         if let (Some(step), None) = (step, range)
@@ -266,7 +276,7 @@ impl Field {
         }
         let ends = range.and_then(|(a, b)| Some((self.value(a)?, self.value(b)?)));
         let body = match ends {
-            Some((from, to)) if from > to => self.backwards((from, to), item, step, flavour)?,
+            Some((from, to)) if from > to => self.backwards(from, to, item, step, flavour)?,
             _ => body.to_owned(),
         };
         Ok(match step {
@@ -278,7 +288,8 @@ impl Field {
     /// Handles a range whose end is before its start. It is an error, except that cronie reads a final Sunday as day 7.
     fn backwards(
         &self,
-        (from, to): (u16, u16),
+        from: u16,
+        to: u16,
         item: &str,
         step: Option<&str>,
         flavour: Flavour,
@@ -304,7 +315,7 @@ impl Field {
     }
 
     /// Caps a step at the field's size, as the `calendar` crate requires. Either way, only the first value matches.
-    fn step(&self, step: &str, item: &str, time: &mut Time) -> String {
+    fn step(&self, step: &str, item: &str, time: &mut ParsedTimeFields) -> String {
         let larger = step.parse::<u32>().is_ok_and(|n| n > u32::from(self.size))
             && step.bytes().all(|b| b.is_ascii_digit());
         if !larger {

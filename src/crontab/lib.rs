@@ -33,12 +33,12 @@ use punctual_base::time::Millis;
 use punctual_client::worker::process::USER_LABEL;
 use punctual_wire::Span;
 
+mod detect_format;
 mod fields;
-mod foreign;
 pub mod line;
 mod origin;
 mod plan;
-mod user;
+mod user_column;
 
 pub use fields::{ALIASES, MONTHS, WEEKDAYS, looks_like_field};
 pub use origin::schedule_id;

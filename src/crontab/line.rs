@@ -41,7 +41,7 @@ pub fn read(text: &str) -> Line<'_> {
         return Line::Empty;
     }
     if let Some(setting) = setting(text) {
-        return match why_refused(setting) {
+        return match rejection_reason(setting) {
             None => Line::Setting(setting),
             Some(reason) => Line::Bad(reason),
         };
@@ -100,7 +100,7 @@ fn quoted(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Explains why an assignment is rejected, if cron would accept it but it is clearly a mistake.
-fn why_refused(setting: Setting<'_>) -> Option<String> {
+fn rejection_reason(setting: Setting<'_>) -> Option<String> {
     let Setting { name, value, .. } = setting;
     if name.is_empty() {
         return Some("has no name before the =".into());

@@ -28,10 +28,10 @@ pub struct Known {
 
 /// The user, command and standard input that identify a job. Its times, time zone and variables may change between
 /// imports.
-type Work<'a> = (Option<&'a str>, &'a str, Option<&'a str>);
+type JobIdentity<'a> = (Option<&'a str>, &'a str, Option<&'a str>);
 
 impl Known {
-    fn work(&self) -> Work<'_> {
+    fn work(&self) -> JobIdentity<'_> {
         let text = |name| self.payload.get(name).and_then(Value::as_str);
         (
             text("user"),
@@ -69,7 +69,7 @@ impl Job {
         loose(&self.command, self.stdin.as_deref())
     }
 
-    fn work(&self) -> Work<'_> {
+    fn work(&self) -> JobIdentity<'_> {
         (self.user.as_deref(), &self.command, self.stdin.as_deref())
     }
 }

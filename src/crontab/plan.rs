@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::line::{BLANKS, Line, Setting, as_debian, ends_in_quotes, percent, read, split_word};
-use super::user::{Place, begins_with_user, column, is_user, place};
-use super::{Check, Dialect, Flavour, Job, Options, Plan, Refusal, UserColumn, fields, foreign};
+use super::user_column::{CrontabLocation, begins_with_user, column, is_user, place};
+use super::{
+    Check, Dialect, Flavour, Job, Options, Plan, Refusal, UserColumn, detect_format, fields,
+};
 
 /// cronie's default `PATH`. The worker defaults to Debian's shorter one.
 const PATH_OF_CRONIE: &str = "/usr/bin:/bin:/usr/sbin:/sbin";
@@ -29,12 +31,12 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
         Ok(_) => lines().map(text).collect(),
         Err(error) => lines().map(|_| Err(error.to_string())).collect(),
     };
-    let mut reader = Reader::new(&texts, options, check);
+    let mut reader = CrontabParser::new(&texts, options, check);
     for (i, (line, bytes)) in texts.iter().zip(lines()).enumerate() {
         match line {
             Ok(text) => reader.line(i + 1, text),
             Err(reason) => {
-                reader.refuse(i + 1, &String::from_utf8_lossy(bytes), reason.clone());
+                reader.reject(i + 1, &String::from_utf8_lossy(bytes), reason.clone());
             }
         }
     }
@@ -83,16 +85,16 @@ fn text(line: &[u8]) -> Result<&str, String> {
     }
 }
 
-struct Reader<'a> {
+struct CrontabParser<'a> {
     options: &'a Options<'a>,
     check: &'a Check<'a>,
-    place: Place,
+    place: CrontabLocation,
     is_anacrontab: bool,
     env: BTreeMap<String, String>,
     plan: Plan,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> CrontabParser<'a> {
     /// Creates the parser. It first scans the whole file to detect the user column and the cron implementation.
     fn new(
         lines: &[Result<&'a str, String>],
@@ -120,13 +122,13 @@ impl<'a> Reader<'a> {
                 rest
             }
         };
-        let (flavour, flavour_reason) = foreign::flavour(options.flavour, texts(), command);
+        let (flavour, flavour_reason) = detect_format::flavour(options.flavour, texts(), command);
         let named = options.path.and_then(|p| p.rsplit('/').next()) == Some("anacrontab");
         Self {
             options,
             check,
             place,
-            is_anacrontab: named || foreign::is_anacrontab(texts()),
+            is_anacrontab: named || detect_format::is_anacrontab(texts()),
             env: BTreeMap::new(),
             plan: Plan {
                 user_column,
@@ -154,7 +156,9 @@ impl<'a> Reader<'a> {
             Line::Setting(_) if self.is_anacrontab => Ok(()),
             Line::Setting(setting) => self.setting(setting),
             Line::Bad(reason) => Err(reason),
-            Line::Job { text, .. } if self.is_anacrontab => Err(foreign::refuse_anacron(text)),
+            Line::Job { text, .. } if self.is_anacrontab => {
+                Err(detect_format::anacron_rejection(text))
+            }
             Line::Job { quiet, text } => match self.job(number, quiet, text) {
                 Ok(job) => {
                     self.plan.jobs.push(job);
@@ -165,11 +169,11 @@ impl<'a> Reader<'a> {
         };
         match done {
             Ok(()) => self.plan.ignored += 1,
-            Err(reason) => self.refuse(number, text, reason),
+            Err(reason) => self.reject(number, text, reason),
         }
     }
 
-    fn refuse(&mut self, line: usize, text: &str, reason: String) {
+    fn reject(&mut self, line: usize, text: &str, reason: String) {
         self.plan.refusals.push(Refusal::new(line, text, reason));
     }
 
@@ -248,7 +252,7 @@ impl<'a> Reader<'a> {
         let (time, rest) = fields::split(text, self.options.dialect, self.plan.flavour)?;
         let time_zone = self.zone();
         (self.check)(&time.cron, &time_zone)?;
-        if let Some(item) = time.strange {
+        if let Some(item) = time.unsupported_item {
             return Err(format!(
                 "{item:?} is syntax from other schedulers, which cron rejects or misreads; to use it anyway, create the \
                  schedule with `punctual schedule put`"
@@ -324,8 +328,8 @@ impl<'a> Reader<'a> {
                     notes.push(text);
                 }
                 let user = match &self.place {
-                    Place::Spool(user) => Some(user.clone()),
-                    Place::System | Place::Other => None,
+                    CrontabLocation::Spool(user) => Some(user.clone()),
+                    CrontabLocation::System | CrontabLocation::Other => None,
                 };
                 Ok((user, rest))
             }

@@ -30,7 +30,7 @@ fn only(plan: &Plan) -> &Job {
     &plan.jobs[0]
 }
 
-fn refusal(text: &str) -> String {
+fn rejection_of(text: &str) -> String {
     let plan = read(text);
     assert!(plan.jobs.is_empty(), "{plan:?}");
     plan.refusals[0].reason.clone()
@@ -46,7 +46,7 @@ fn fields_and_command_are_separated_by_any_blanks() {
 }
 
 #[test]
-fn blank_lines_and_comments_say_nothing() {
+fn blank_lines_and_comments_are_ignored() {
     let plan = read("\n   \n# 0 5 * * * off\n  # indented\n");
     assert!(plan.jobs.is_empty() && plan.refusals.is_empty() && plan.notes.is_empty());
 }
@@ -107,19 +107,19 @@ fn percent_begins_the_input_and_later_ones_end_its_lines() {
 }
 
 #[test]
-fn aliases_are_kept_and_reboot_is_refused_with_the_reason() {
+fn aliases_are_kept_and_reboot_is_rejected_with_the_reason() {
     for alias in [
         "yearly", "annually", "monthly", "weekly", "daily", "midnight", "hourly",
     ] {
         let plan = read(&format!("@{alias} x\n"));
         assert_eq!(only(&plan).cron, format!("@{alias}"));
     }
-    assert!(refusal("@reboot /usr/bin/start").contains("is not a time that can be scheduled"));
-    assert!(refusal("0~59 1 * * * x").contains("random"));
+    assert!(rejection_of("@reboot /usr/bin/start").contains("is not a time that can be scheduled"));
+    assert!(rejection_of("0~59 1 * * * x").contains("random"));
 }
 
 #[test]
-fn incomplete_lines_are_refused_with_their_number() {
+fn incomplete_lines_are_rejected_with_their_number() {
     let plan = read("ok=1\n5 4 * * *\nnonsense\n* * * * * fine\n@daily\n");
     let lines: Vec<_> = plan.refusals.iter().map(|r| r.line).collect();
     assert_eq!(lines, [2, 3, 5]);
@@ -129,7 +129,7 @@ fn incomplete_lines_are_refused_with_their_number() {
 }
 
 #[test]
-fn what_the_check_refuses_is_refused_with_its_reason() {
+fn a_failed_check_rejects_the_line_with_its_reason() {
     let options = Options {
         user_column: UserColumn::No,
         flavour: None,
@@ -155,7 +155,7 @@ fn what_the_check_refuses_is_refused_with_its_reason() {
 }
 
 #[test]
-fn a_told_user_column_wins_over_the_path() {
+fn an_explicit_user_column_overrides_the_path() {
     let text = "17 * * * * root cd / && run-parts --report /etc/cron.hourly\n";
     let plan = read_with(text, UserColumn::Yes, None);
     assert_eq!(only(&plan).payload()["user"], "root");
@@ -176,7 +176,7 @@ fn a_quiet_mark_is_noted_and_removed() {
 }
 
 #[test]
-fn line_ends_of_other_systems_and_a_missing_one_are_taken_and_noted() {
+fn crlf_and_a_missing_final_newline_are_accepted_with_a_note() {
     let plan = read("A=1\r\n0 1 * * * x\r\n\r\n0 2 * * * y");
     assert_eq!(plan.jobs[0].command, "x");
     assert_eq!(plan.jobs[0].env["A"], "1");
@@ -187,7 +187,7 @@ fn line_ends_of_other_systems_and_a_missing_one_are_taken_and_noted() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_refused_with_their_line() {
+fn invalid_bytes_are_rejected_with_their_line() {
     let options = Options {
         user_column: UserColumn::Auto,
         flavour: None,
@@ -207,7 +207,7 @@ fn bytes_that_are_no_text_are_refused_with_their_line() {
 }
 
 #[test]
-fn a_schedule_runs_once_late_never_and_may_overlap_as_under_cron() {
+fn schedules_have_one_attempt_skip_missed_runs_and_may_overlap() {
     let plan = read("SHELL=/bin/bash\n30 2 * * 1 backup | gzip%in\n");
     let job = only(&plan);
     let schedule = job.schedule("night", "web1:/etc/crontab", Millis::minutes(1));

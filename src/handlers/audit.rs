@@ -5,31 +5,31 @@ use std::sync::Arc;
 use crate::{range_filter, words};
 use punctual_api::Api;
 use punctual_api::access::Rights;
-use punctual_api::call::Call;
 use punctual_api::cursor::ListQuery;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{TenantId, TenantNo};
 use punctual_model::command::outcome::Refusal;
 use punctual_model::history::AuditRecord;
-use punctual_state::reader::lists::{AuditRange, Listing};
-use punctual_validate::convert::audit::{OBJECTS, audit_out, link_out, parts_of};
+use punctual_state::reader::lists::{AuditRange, ListReader};
+use punctual_validate::convert::audit::{OBJECTS, audit_out, audit_target, link_out};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
 /// The tenant number under which records about the cluster, tenants, queues and kinds are stored.
-const NOBODY: TenantNo = TenantNo(0);
+const NO_TENANT: TenantNo = TenantNo(0);
 
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/audit", "listAudit", handler!(list))
-            .says(
+            .summary(
                 "audit",
                 "Lists audit records, newest first. Records are kept for 90 days.",
             )
             .reads()
-            .narrows()
+            .scoped()
             .lists()
             .param("tenant", "string", "Only records about this tenant and its objects.")
             .param(
@@ -42,29 +42,29 @@ pub(crate) fn routes() -> Vec<Route> {
             .param("id", "string", "Only objects of this name.")
             .param("since", "instant", "Only records from this time or later.")
             .param("until", "instant", "Before it.")
-            .gives_page::<v1::AuditRecord>("A page.")
-            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+            .page_response::<v1::AuditRecord>("A page.")
+            .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("GET", "/v1/audit/chain", "listAuditChain", handler!(chain))
-            .says("audit", "Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it.")
+            .summary("audit", "Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it.")
             .reads()
             .lists()
-            .gives_page::<wire::AuditLink>("A page of the chain. The audit log is intact if no item on any page has a `problem`.")
-            .refuses(&[Code::InvalidCursor]),
+            .page_response::<wire::AuditLink>("A page of the chain. The audit log is intact if no item on any page has a `problem`.")
+            .errors(&[Code::InvalidCursor]),
     ]
 }
 
 /// Selects the audit records to list.
-struct Filter {
+struct AuditFilter {
     tenant: Option<String>,
     objects: Option<Vec<&'static str>>,
     id: Option<String>,
     rights: Arc<Rights>,
 }
 
-impl Filter {
+impl AuditFilter {
     fn keeps(&self, record: &AuditRecord) -> bool {
-        let parts = parts_of(record);
-        self.rights.reads_about(&parts)
+        let parts = audit_target(record);
+        self.rights.allows_audit_record(&parts)
             && self
                 .objects
                 .as_ref()
@@ -83,19 +83,19 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let objects = words(&query, "object", &known(), |word| {
         OBJECTS.iter().copied().find(|object| *object == word)
     })?;
-    let filter = Filter {
+    let filter = AuditFilter {
         tenant: query.filter("tenant").map(str::to_owned),
         objects,
         id: query.filter("id").map(str::to_owned),
         rights: Arc::clone(&call.rights),
     };
-    let is_reached = |tenant: &String| filter.rights.reaches_tenant(tenant);
+    let is_reached = |tenant: &String| filter.rights.allows_tenant(tenant);
     if !filter.tenant.as_ref().is_none_or(is_reached) {
         return Err(Refusal::TenantNotFound.into());
     }
     let (since, until) = range_filter(&query, "since", "until")?;
     let page = api.long_read(move |api| {
-        let listing = Listing::of(&api.replica);
+        let listing = ListReader::of(&api.replica);
         let owners = owners(api, &listing, filter.tenant.as_deref())?;
         let range = AuditRange {
             owners,
@@ -117,20 +117,20 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 /// The tenant numbers whose records are searched. Changes to a tenant itself are stored under [`NO_TENANT`].
-fn owners(api: &Api, listing: &Listing, tenant: Option<&str>) -> Result<Vec<TenantNo>, Error> {
+fn owners(api: &Api, listing: &ListReader, tenant: Option<&str>) -> Result<Vec<TenantNo>, Error> {
     let wanted = tenant
         .map(TenantId::new)
         .transpose()
         .map_err(|why| Error::parameter("query:tenant", format!("the name {why}")))?;
     let deleted = listing.deleted_tenants()?;
-    let resident = api.replica.resident();
-    let all = resident
+    let memory = api.replica.memory();
+    let all = memory
         .tenant_numbers
         .iter()
         .chain(deleted.iter().map(|row| (&row.id, &row.number)));
     let meant = all.filter(|(id, _)| wanted.as_ref().is_none_or(|wanted| wanted == *id));
-    let owners: Vec<_> = meant.map(|(_, no)| *no).chain([NOBODY]).collect();
-    if owners == [NOBODY] {
+    let owners: Vec<_> = meant.map(|(_, no)| *no).chain([NO_TENANT]).collect();
+    if owners == [NO_TENANT] {
         return Err(Refusal::TenantNotFound.into());
     }
     Ok(owners)
@@ -139,7 +139,8 @@ fn owners(api: &Api, listing: &Listing, tenant: Option<&str>) -> Result<Vec<Tena
 async fn chain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let page = api.long_read(move |api| {
-        let found = Listing::of(&api.replica).audit_chain(query.position.as_deref(), query.size());
+        let found =
+            ListReader::of(&api.replica).audit_chain(query.position.as_deref(), query.size());
         let detail = "the records at the cursor have been pruned; start again without the cursor";
         let found = found.ok_or_else(|| Error::new(Code::InvalidCursor, detail))?;
         Ok(wire::Page {

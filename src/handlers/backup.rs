@@ -15,26 +15,26 @@ use tokio::sync::mpsc::{Sender, channel};
 
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::call::Call;
-use punctual_api::reply::{Pieces, Reply};
+use punctual_api::reply::{Reply, StreamedBody};
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::fault::Fault;
 use punctual_base::rt::blocking;
 use punctual_base::time::Millis;
 use punctual_base::{limits, record};
-use punctual_state::backup::archive::Packing;
+use punctual_state::backup::archive::ArchiveWriter;
 use punctual_state::backup::manifest::Manifest;
-use punctual_state::replica::token_of;
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
+use punctual_state::replica::log_index_of;
 use punctual_validate::problem::{Code, Error};
 
 /// Number of chunks that are read ahead of the connection.
-const AHEAD: usize = 2;
+const READ_AHEAD: usize = 2;
 /// Minimum average download speed of a backup, after its first minute.
-const BYTES_A_SECOND: u64 = 1 << 20;
-const LEAST_TIME: Duration = Duration::from_secs(60);
+const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
+const GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// The `Retry-After` delay while the node is sending the maximum number of backups.
-const PAUSE: Millis = Millis::secs(30);
+const RETRY_AFTER: Millis = Millis::secs(30);
 const TAR: &str = "application/x-tar";
 const BYTES: &str = "application/octet-stream";
 const LOG_PAGE: u64 = 1 << 20;
@@ -43,38 +43,38 @@ const LOG_PAGE: u64 = 1 << 20;
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/cluster/backup", "getBackup", handler!(get))
-            .says(
+            .summary(
                 "cluster",
                 "A tar archive of the whole state at one log entry, including payloads. Its last file, `manifest`, lists the \
                  others; a backup without it is incomplete. `punctual backup` verifies and restores it.",
             )
             .reads()
             .needs(Right::Administer)
-            .gives_bare(200, "The backup.", TAR)
-            .refuses(&[Code::TooManyRequests]),
+            .raw_response(200, "The backup.", TAR)
+            .errors(&[Code::TooManyRequests]),
         Route::new("GET", "/v1/cluster/log", "getLog", handler!(log))
-            .says("cluster", "This node's log entries in their internal format, including payloads, about 1 MiB per request. Used \
+            .summary("cluster", "This node's log entries in their internal format, including payloads, about 1 MiB per request. Used \
              by `punctual store verify --peer`.")
             .reads()
             .param("from_index", "integer", "Index of the first entry to return. If that entry was purged, the oldest remaining entry is first.")
             .needs(Right::Administer)
-            .gives_bare(200, "The entries.", BYTES),
+            .raw_response(200, "The entries.", BYTES),
     ]
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let place = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         let detail = "this node is already sending the maximum number of backups; use another node or retry later";
-        Error::new(Code::TooManyRequests, detail).after(PAUSE)
+        Error::new(Code::TooManyRequests, detail).after(RETRY_AFTER)
     })?;
     if call.request.method == "HEAD" {
         return Ok(Reply::raw(200, TAR, Bytes::new()));
     }
     let packing = api.long_read(|api| Ok(pack(api)?)).await?;
     let (index, total) = (packing.manifest().index, packing.total());
-    let (sender, source) = channel(AHEAD);
-    let seconds = total / BYTES_A_SECOND;
-    let deadline = LEAST_TIME.saturating_add(Duration::from_secs(seconds));
+    let (sender, source) = channel(READ_AHEAD);
+    let seconds = total / MIN_BYTES_PER_SECOND;
+    let deadline = GRACE_PERIOD.saturating_add(Duration::from_secs(seconds));
     let sending = Arc::clone(&api);
     let task = async move {
         tracing::info!(index, bytes = total, "sending a backup");
@@ -90,7 +90,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         drop(place);
     };
     let _ends_by_itself = api.runtime.spawn("backup", Box::pin(task));
-    Ok(Reply::pieces(TAR, Pieces::new(Some(total), source)).at_index(index))
+    Ok(Reply::stream(TAR, StreamedBody::new(Some(total), source)).at_index(index))
 }
 
 async fn log(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -105,28 +105,32 @@ async fn log(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::raw(200, BYTES, Bytes::from(bytes)))
 }
 
-fn pack(api: &Api) -> Result<Packing, Fault> {
+fn pack(api: &Api) -> Result<ArchiveWriter, Fault> {
     let checkpoint = api.replica.store().checkpoint()?;
-    let state = Resident::load(checkpoint.view()?.as_ref())?;
+    let state = MemoryState::load(checkpoint.view()?.as_ref())?;
     let about = Manifest {
         cluster: api.config.cluster.clone(),
         cluster_id: state.cluster.id,
-        index: token_of(&state),
+        index: log_index_of(&state),
         log_time: state.applied.now.shown(),
         taken_at: api.runtime.clock().wall(),
         version: api.config.version.to_owned(),
         level: state.cluster.level(),
-        zones: api.compiler.zones(&state.almanac).release().to_owned(),
+        zones: api
+            .compiler
+            .zones(&state.calendar_data)
+            .release()
+            .to_owned(),
         files: Vec::new(),
     };
-    Ok(Packing::new(checkpoint, about))
+    Ok(ArchiveWriter::new(checkpoint, about))
 }
 
 /// Reads and sends the archive in chunks, until it ends or the client disconnects.
-async fn send(api: &Api, mut packing: Packing, sender: Sender<io::Result<Bytes>>) {
+async fn send(api: &Api, mut packing: ArchiveWriter, sender: Sender<io::Result<Bytes>>) {
     loop {
         let read = blocking(api.runtime.as_ref(), move || {
-            let piece = packing.piece();
+            let piece = packing.next_chunk();
             (packing, piece)
         });
         let Some((rest, piece)) = read.await else {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use punctual_api::Api;
-use punctual_api::call::Call;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_validate::problem::Error;
 use punctual_wire::BackupStatus;
@@ -17,20 +17,20 @@ pub(super) fn route() -> Route {
         "getBackupStatus",
         handler!(get),
     )
-    .says(
+    .summary(
         "cluster",
         "Shows the last good scheduled backup, and why the latest attempt failed.",
     )
     .reads()
-    .narrows()
-    .gives::<BackupStatus>(
+    .scoped()
+    .response::<BackupStatus>(
         200,
         "The status. It is empty for a token that is limited to some tenants or queues.",
     )
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    match call.rights.is_whole() {
+    match call.rights.is_unscoped() {
         true => Reply::json(200, &backup_status(&api)),
         false => Reply::json(200, &BackupStatus::default()),
     }
@@ -43,7 +43,7 @@ pub(crate) fn backup_status(api: &Api) -> BackupStatus {
         return status;
     }
     let now = api.leader.now();
-    let state = api.replica.resident();
+    let state = api.replica.memory();
     if let Some(last) = &state.cluster.last_backup {
         status.succeeded_at = Some(last.started_at.into());
         status.age_ms = Some(now.since(last.started_at).0);

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use super::executions::submitted;
 use punctual_api::Api;
-use punctual_api::actions::{self, Done};
-use punctual_api::call::Call;
-use punctual_api::http_jobs::{Requests, warnings_about_items};
+use punctual_api::actions::{self, WriteResult};
+use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_model::batch::{BatchAction, BatchState, JobBatch, SteerBatch};
 use punctual_model::command::outcome::Refusal;
@@ -20,15 +20,15 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
 const COLLECTION: &str = "/v1/tenants/{tenant}/batches";
-const STEER: &[Code] = &[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed];
+const ACTION_ERRORS: &[Code] = &[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed];
 
 #[must_use]
 pub(super) fn routes() -> Vec<Route> {
     let write = |pattern, id, handler: Handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("batches", summary)
+            .summary("batches", summary)
             .writes()
-            .refuses(STEER)
+            .errors(ACTION_ERRORS)
     };
     let changed = "The batch; `X-Outcome` says whether it changed.";
     let mut rows = vec![
@@ -39,25 +39,25 @@ pub(super) fn routes() -> Vec<Route> {
             "Creates a batch: a group of executions with counters, and follow-ups that are submitted when it ends. Add members by submitting executions with `?batch=ID`.",
         )
         .adds_work()
-        .may_take::<wire::CreateBatch>()
-        .gives::<wire::Batch>(201, "The new batch.")
-        .gives::<wire::Batch>(200, "The result of a dry run.")
-        .refuses(&[Code::TenantNotFound, Code::QueueNotAllowed, Code::QuotaExceeded]),
+        .optional_request::<wire::CreateBatch>()
+        .response::<wire::Batch>(201, "The new batch.")
+        .response::<wire::Batch>(200, "The result of a dry run.")
+        .errors(&[Code::TenantNotFound, Code::QueueNotAllowed, Code::QuotaExceeded]),
         write(
             "/v1/tenants/{tenant}/batches/{batch}:seal",
             "sealBatch",
             handler!(seal),
             "Seals a batch, so that it ends when all its members have ended.",
         )
-        .gives::<wire::Batch>(200, changed),
+        .response::<wire::Batch>(200, changed),
         write(
             "/v1/tenants/{tenant}/batches/{batch}:cancel",
             "cancelBatch",
             handler!(cancel),
             "Cancels a batch and its unfinished members. Its `on_success`, `on_failure` and `on_end` jobs are not submitted.",
         )
-        .may_take::<wire::Cancel>()
-        .gives::<wire::Batch>(200, changed),
+        .optional_request::<wire::Cancel>()
+        .response::<wire::Batch>(200, changed),
         write(
             "/v1/tenants/{tenant}/batches/{batch}:retry",
             "retryBatch",
@@ -65,19 +65,19 @@ pub(super) fn routes() -> Vec<Route> {
             "Replays the failed members of a batch. For a schedule with `each: host`, this creates a new batch that skips the hosts that succeeded.",
         )
         .adds_work()
-        .gives::<wire::Batch>(200, "The batch in which the members run again."),
+        .response::<wire::Batch>(200, "The batch in which the members run again."),
     ];
     rows.extend(read::routes());
     rows
 }
 
 /// The batch that the path names.
-fn named(api: &Api, call: &Call) -> Result<JobBatch, Error> {
+fn batch_in_path(api: &Api, call: &Call) -> Result<JobBatch, Error> {
     actions::batches::visible_batch(api, call, &call.tenant()?, call.part("batch"))
 }
 
 /// Builds the response to a write: the current state of the batch that the outcome names.
-fn reply(api: &Api, call: &Call, status: u16, done: &Done) -> Result<Reply, Error> {
+fn reply(api: &Api, call: &Call, status: u16, done: &WriteResult) -> Result<Reply, Error> {
     let (tenant, (written, id)) = (call.tenant()?, submitted(done)?);
     let reader = api.state(call);
     let row = reader.batch(tenant_no(&reader, &tenant)?, &id)?;
@@ -89,7 +89,7 @@ fn reply(api: &Api, call: &Call, status: u16, done: &Done) -> Result<Reply, Erro
         BatchState::Running.as_str().clone_into(&mut coming.state);
         coming
     });
-    shown.batch_id = call.told_id(&id).unwrap_or_default();
+    shown.batch_id = call.shown_id(&id).unwrap_or_default();
     Ok(Reply::json(status, &shown)?
         .at_index(done.index)
         .outcome(written)
@@ -99,7 +99,7 @@ fn reply(api: &Api, call: &Call, status: u16, done: &Done) -> Result<Reply, Erro
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::CreateBatch = call.body_or_default()?;
     let tenant = call.tenant()?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let follow_ups = [
         ("on_success", &body.on_success),
         ("on_failure", &body.on_failure),
@@ -111,41 +111,41 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             Some((
                 tenant.as_str(),
                 field,
-                Requests::of_submission(job.as_ref()?),
+                HttpJobRequests::of_submission(job.as_ref()?),
             ))
         }),
     );
     let done = actions::batches::create_batch(&api, &call, &tenant, body, &purpose).await?;
-    Ok(reply(&api, &call, 201, &done)?.warning_of(&warnings))
+    Ok(reply(&api, &call, 201, &done)?.with_warnings(&warnings))
 }
 
 async fn seal(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    steer(&api, &call, BatchAction::Seal, None).await
+    submit_action(&api, &call, BatchAction::Seal, None).await
 }
 
 async fn cancel(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Cancel = call.body_or_default()?;
     let action = BatchAction::Cancel(body.mode.unwrap_or_default());
-    steer(&api, &call, action, body.reason).await
+    submit_action(&api, &call, action, body.reason).await
 }
 
 async fn retry(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    steer(&api, &call, BatchAction::Retry, None).await
+    submit_action(&api, &call, BatchAction::Retry, None).await
 }
 
-async fn steer(
+async fn submit_action(
     api: &Arc<Api>,
     call: &Call,
     action: BatchAction,
     reason: Option<String>,
 ) -> Result<Reply, Error> {
-    let purpose = api.purpose(call, reason)?;
+    let purpose = api.write_context(call, reason)?;
     let command = SteerBatch {
         tenant: call.tenant()?,
-        id: named(api, call)?.id,
+        id: batch_in_path(api, call)?.id,
         action,
     };
-    let done = match api.carry(call, &purpose, command.into()).await? {
+    let done = match api.submit(call, &purpose, command.into()).await? {
         Err(Refusal::NotFinal) => {
             let detail = "the run has not finished on all hosts; retry it when it has ended";
             return Err(Error::new(Code::NotFinal, detail));

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use super::{deleted_reply, moves, precondition, written_reply};
+use super::{deleted_reply, moved_times, precondition, written_reply};
 use punctual_api::Api;
-use punctual_api::actions::Done;
-use punctual_api::call::{Call, no_name};
+use punctual_api::actions::WriteResult;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::{Call, invalid_name};
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{CalendarId, Revision, TenantNo};
 use punctual_base::rule::CalendarSpec;
-use punctual_model::almanac::CalendarVersion;
+use punctual_model::calendars::CalendarVersion;
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::PutCalendar;
-use punctual_state::reader::Reader;
+use punctual_state::reader::StateReader;
 use punctual_validate::convert::calendar::{spec, spec_out};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
@@ -28,47 +28,51 @@ const GENERATIONS: &str = "/v1/tenants/{tenant}/calendars/{calendar}/generations
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("PUT", ITEM, "putCalendar", handler!(put))
-            .says("calendars", "Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the times \
+            .summary("calendars", "Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the times \
                 that would change.")
-            .writes().conditional().param("cursor", "string", moves::CURSOR)
-            .takes::<wire::Calendar>()
-            .gives::<wire::Calendar>(201, "Created.")
-            .gives::<wire::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[Code::TenantNotFound, Code::RevisionMismatch, Code::QuotaReached, Code::InvalidCursor]),
+            .writes().conditional().param("cursor", "string", moved_times::CURSOR)
+            .request::<wire::Calendar>()
+            .response::<wire::Calendar>(201, "Created.")
+            .response::<wire::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[Code::TenantNotFound, Code::RevisionMismatch, Code::QuotaReached, Code::InvalidCursor]),
         Route::new("GET", ITEM, "getCalendar", handler!(get))
-            .says("calendars", "Reads a calendar.").reads()
-            .gives::<wire::Calendar>(200, "The calendar.")
-            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound]),
+            .summary("calendars", "Reads a calendar.").reads()
+            .response::<wire::Calendar>(200, "The calendar.")
+            .errors(&[Code::TenantNotFound, Code::CalendarNotFound]),
         Route::new("GET", ALL, "listCalendars", handler!(list))
-            .says("calendars", "Lists calendars by name.").reads().lists()
-            .gives_page::<wire::Calendar>("A page.")
-            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+            .summary("calendars", "Lists calendars by name.").reads().lists()
+            .page_response::<wire::Calendar>("A page.")
+            .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("GET", GENERATIONS, "listCalendarGenerations", handler!(generations))
-            .says("calendars", "Lists a calendar's last ten definitions, newest first.").reads().lists()
-            .gives_page::<wire::Calendar>("A page.")
-            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
+            .summary("calendars", "Lists a calendar's last ten definitions, newest first.").reads().lists()
+            .page_response::<wire::Calendar>("A page.")
+            .errors(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
         Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete))
-            .says("calendars", "Deletes a calendar that no schedule uses.").writes().conditional()
-            .gives_bare(204, "Deleted.", "")
-            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::CalendarInUse, Code::RevisionMismatch]),
+            .summary("calendars", "Deletes a calendar that no schedule uses.").writes().conditional()
+            .raw_response(204, "Deleted.", "")
+            .errors(&[Code::TenantNotFound, Code::CalendarNotFound, Code::CalendarInUse, Code::RevisionMismatch]),
     ]
 }
 
 fn name(call: &Call) -> Result<CalendarId, Error> {
     CalendarId::new(call.part("calendar"))
-        .map_err(|e| no_name("calendar", Code::InvalidParameter, &e))
+        .map_err(|e| invalid_name("calendar", Code::InvalidParameter, &e))
 }
 
 /// A calendar version with its status, copied so that it can be formatted after the state lock is released.
-struct Found {
+struct CalendarSnapshot {
     id: CalendarId,
     version: CalendarVersion,
     status: wire::CalendarStatus,
 }
 
-impl Found {
+impl CalendarSnapshot {
     /// The definitions of a calendar, newest first.
-    fn all(reader: &Reader<'_>, tenant: TenantNo, id: &CalendarId) -> Result<Vec<Self>, Error> {
+    fn all(
+        reader: &StateReader<'_>,
+        tenant: TenantNo,
+        id: &CalendarId,
+    ) -> Result<Vec<Self>, Error> {
         let (schedules, cluster) = (reader.calendar_use(tenant, id.as_str())?, &reader.cluster);
         let one = |version: &CalendarVersion| {
             let is_pending =
@@ -85,7 +89,7 @@ impl Found {
                 status,
             }
         };
-        match reader.almanac.versions(tenant, id.as_str()) {
+        match reader.calendar_data.versions(tenant, id.as_str()) {
             [] => Err(Refusal::CalendarNotFound.into()),
             versions => Ok(versions.iter().map(one).collect()),
         }
@@ -100,7 +104,7 @@ impl Found {
         wire::Calendar {
             calendar: Some(self.id.to_string()),
             generation: Some(self.version.generation),
-            revision: call.told(self.version.revision),
+            revision: call.shown_revision(self.version.revision),
             status: Some(self.status),
             ..spec_out(&self.version.spec)
         }
@@ -112,7 +116,7 @@ fn latest(
     call: &Call,
     moves: Option<wire::Moves>,
 ) -> Result<(wire::Calendar, Revision), Error> {
-    let mut found = Found::named(api, call)?
+    let mut found = CalendarSnapshot::named(api, call)?
         .into_iter()
         .next()
         .ok_or(Refusal::CalendarNotFound)?;
@@ -128,12 +132,12 @@ fn as_written(
     call: &Call,
     (spec, revision): &(CalendarSpec, Revision),
 ) -> Result<(wire::Calendar, Revision), Error> {
-    let mut versions = Found::named(api, call).into_iter().flatten();
+    let mut versions = CalendarSnapshot::named(api, call).into_iter().flatten();
     let shown = match versions.find(|found| found.version.revision == *revision) {
         Some(found) => found.shown(call),
         None => wire::Calendar {
             calendar: Some(name(call)?.to_string()),
-            revision: call.told(*revision),
+            revision: call.shown_revision(*revision),
             ..spec_out(spec)
         },
     };
@@ -145,27 +149,27 @@ async fn write(
     call: &Call,
     spec: Option<CalendarSpec>,
     expect: Expect,
-) -> Result<Done, Error> {
+) -> Result<WriteResult, Error> {
     let command = PutCalendar {
         tenant: call.tenant()?,
         id: name(call)?,
         spec: spec.map(Arc::new),
         expect,
     };
-    let purpose = api.purpose(call, None)?;
-    let done = api.carry_or_refuse(call, &purpose, command.into()).await;
+    let purpose = api.write_context(call, None)?;
+    let done = api.submit_or_fail(call, &purpose, command.into()).await;
     done.map_err(|error| precondition(call, error))
 }
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let (body, query): (wire::Calendar, _) = (call.body()?, moves::query(&call)?);
+    let (body, query): (wire::Calendar, _) = (call.body()?, moved_times::query(&call)?);
     let (id, expect) = (name(&call)?, call.expect(body.revision.as_deref())?);
     let spec = api.long_read(move |_| spec(body, &id)).await?;
     let done = write(&api, &call, Some(spec.clone()), expect).await?;
     if let Some(first) = super::first_written(&done, spec) {
         return written_reply(&done, &as_written(&api, &call, &first)?);
     }
-    let moves = moves::of_dry_run(&api, &call, query, Some(call.tenant()?)).await?;
+    let moves = moved_times::of_dry_run(&api, &call, query, Some(call.tenant()?)).await?;
     written_reply(&done, &latest(&api, &call, moves)?)
 }
 
@@ -185,10 +189,14 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let reader = api.state(&call);
     let mut all = Vec::new();
     for row in reader
-        .almanac
+        .calendar_data
         .of_tenant(tenant_no(&reader, &call.tenant()?)?)
     {
-        all.extend(Found::all(&reader, row.tenant, &row.id)?.into_iter().next());
+        all.extend(
+            CalendarSnapshot::all(&reader, row.tenant, &row.id)?
+                .into_iter()
+                .next(),
+        );
     }
     drop(reader);
     page_of(
@@ -199,7 +207,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let newest_first = |found: Found| {
+    let newest_first = |found: CalendarSnapshot| {
         (
             (u64::MAX - found.version.generation).to_string(),
             found.shown(&call),
@@ -207,6 +215,8 @@ async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     page_of(
         &ListQuery::of(&call)?,
-        Found::named(&api, &call)?.into_iter().map(newest_first),
+        CalendarSnapshot::named(&api, &call)?
+            .into_iter()
+            .map(newest_first),
     )
 }

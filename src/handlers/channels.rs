@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::{deleted_reply, precondition, written_reply};
 use punctual_api::Api;
-use punctual_api::access::{Rights, may_define};
-use punctual_api::actions::{self, Done, unexpected};
-use punctual_api::call::{Call, no_name};
+use punctual_api::access::{Rights, may_define_channel};
+use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::http_jobs::{channel_warnings, lacks_channel_senders};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::{Call, invalid_name};
 use punctual_api::routes::{Route, handler};
 use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, ExecutionId, Revision, TenantNo};
@@ -21,8 +21,8 @@ use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
 use punctual_validate::convert::channel;
-use punctual_validate::issues::At;
-use punctual_validate::problem::{Code, Error, unwritable};
+use punctual_validate::field_errors::FieldPath;
+use punctual_validate::problem::{Code, Error, serialisation_error};
 use punctual_wire::{self as wire, Concern, ConcernObject, Json, Span};
 
 const ALL: &str = "/v1/tenants/{tenant}/channels";
@@ -38,53 +38,53 @@ const NOT_STARTED: &str = "no node picked up the test message; check that http_c
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("PUT", ITEM, "putChannel", handler!(put))
-            .says(
+            .summary(
                 "channels",
                 "Creates or replaces a channel for notifications.",
             )
             .writes()
             .conditional()
-            .takes::<wire::Channel>()
-            .gives::<wire::Channel>(201, "Created.")
-            .gives::<wire::Channel>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[
+            .request::<wire::Channel>()
+            .response::<wire::Channel>(201, "Created.")
+            .response::<wire::Channel>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[
                 Code::TenantNotFound,
                 Code::RevisionMismatch,
                 Code::QuotaReached,
             ]),
         Route::new("GET", ITEM, "getChannel", handler!(get))
-            .says("channels", "Reads a channel with its delivery status.")
+            .summary("channels", "Reads a channel with its delivery status.")
             .reads()
-            .gives::<wire::Channel>(200, "The channel.")
-            .refuses(&[Code::TenantNotFound, Code::ChannelNotFound]),
+            .response::<wire::Channel>(200, "The channel.")
+            .errors(&[Code::TenantNotFound, Code::ChannelNotFound]),
         Route::new("GET", ALL, "listChannels", handler!(list))
-            .says("channels", "Lists channels by name.")
+            .summary("channels", "Lists channels by name.")
             .reads()
             .lists()
-            .gives_page::<wire::Channel>("A page.")
-            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+            .page_response::<wire::Channel>("A page.")
+            .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("DELETE", ITEM, "deleteChannel", handler!(delete))
-            .says(
+            .summary(
                 "channels",
                 "Deletes a channel. Jobs that still name it notify only their other channels.",
             )
             .writes()
             .conditional()
-            .gives_bare(204, "Deleted.", "")
-            .refuses(&[
+            .raw_response(204, "Deleted.", "")
+            .errors(&[
                 Code::TenantNotFound,
                 Code::ChannelNotFound,
                 Code::RevisionMismatch,
             ]),
         Route::new("POST", TEST, "testChannel", handler!(test))
-            .says(
+            .summary(
                 "channels",
                 "Sends a test message and waits for the result. A dry run sends nothing.",
             )
             .writes()
             .waits()
-            .gives::<wire::ChannelTest>(200, "Whether the message was delivered.")
-            .refuses(&[
+            .response::<wire::ChannelTest>(200, "Whether the message was delivered.")
+            .errors(&[
                 Code::TenantNotFound,
                 Code::ChannelNotFound,
                 Code::QueueNotAllowed,
@@ -94,7 +94,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn name(call: &Call) -> Result<ChannelId, Error> {
-    ChannelId::new(call.part("channel")).map_err(|e| no_name("channel", Code::InvalidParameter, &e))
+    ChannelId::new(call.part("channel"))
+        .map_err(|e| invalid_name("channel", Code::InvalidParameter, &e))
 }
 
 fn not_found() -> Error {
@@ -106,9 +107,9 @@ fn shown(call: &Call, row: &Channel) -> wire::Channel {
     status.delivered_at = row.delivered_at.map(Into::into);
     status.failing_since = row.failure.as_ref().map(|failure| failure.since.into());
     status.error = row.failure.as_ref().map(|failure| failure.error.clone());
-    let mut shown = channel::shown(&row.definition, call.rights.sees_payloads());
+    let mut shown = channel::channel_definition_out(&row.definition, call.rights.sees_payloads());
     shown.channel = Some(row.id.to_string());
-    shown.revision = call.told(row.revision);
+    shown.revision = call.shown_revision(row.revision);
     shown.status = Some(status);
     shown
 }
@@ -121,7 +122,7 @@ fn find(api: &Api, call: &Call) -> Result<Channel, Error> {
 
 fn with_warnings(api: &Api, call: &Call, row: &Channel) -> (wire::Channel, Revision) {
     let mut out = shown(call, row);
-    let whole = channel::shown(&row.definition, true);
+    let whole = channel::channel_definition_out(&row.definition, true);
     out.status.get_or_insert_default().warnings =
         channel_warnings(api, call.part("tenant"), &whole);
     (out, row.revision)
@@ -132,20 +133,20 @@ async fn write(
     call: &Call,
     definition: Option<String>,
     expect: Expect,
-) -> Result<Done, Error> {
+) -> Result<WriteResult, Error> {
     let command = PutChannel {
         tenant: call.tenant()?,
         id: name(call)?,
         definition,
         expect,
     };
-    let purpose = api.purpose(call, None)?;
-    let done = api.carry_or_refuse(call, &purpose, command.into()).await;
+    let purpose = api.write_context(call, None)?;
+    let done = api.submit_or_fail(call, &purpose, command.into()).await;
     done.map_err(|error| precondition(call, error))
 }
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    may_define(&call.rights)?;
+    may_define_channel(&call.rights)?;
     let (body, id): (wire::Channel, _) = (call.body()?, name(&call)?);
     let expect = call.expect(body.revision.as_deref())?;
     let definition = channel::definition(body, &id)?;
@@ -201,7 +202,7 @@ fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecut
     let (label, value) = http_job::LABEL;
     Ok(wire::SubmitExecution {
         kind: Some(KIND.to_owned()),
-        payload: Json::from_value(&payload).map_err(|error| unwritable(&error))?,
+        payload: Json::from_value(&payload).map_err(|error| serialisation_error(&error))?,
         priority: Some(9),
         labels: Some([(LABEL.to_owned(), id.to_string())].into()),
         requires: Some([(label.to_owned(), value.to_owned())].into()),
@@ -220,16 +221,22 @@ fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecut
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (row, tenant) = (find(&api, &call)?, call.tenant()?);
     let job = test_job(&api, &call, &row.id)?;
-    let command =
-        actions::executions::submission(&api, &call, &At::Root, job, (&tenant, api.leader.now()))?;
-    let purpose = api.purpose(&call, None)?;
-    let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
+    let command = actions::executions::submission(
+        &api,
+        &call,
+        &FieldPath::Root,
+        job,
+        &tenant,
+        api.leader.now(),
+    )?;
+    let purpose = api.write_context(&call, None)?;
+    let done = api.submit_or_fail(&call, &purpose, command.into()).await?;
     let Outcome::Submitted { execution, .. } = &done.outcome else {
         return Err(unexpected(&done.outcome));
     };
     let mut result = wire::ChannelTest::default();
-    result.execution_id = call.told_id(execution).unwrap_or_default();
-    result.error = match call.rehearsal {
+    result.execution_id = call.shown_id(execution).unwrap_or_default();
+    result.error = match call.dry_run {
         Some(_) => Some("a dry run sends nothing".to_owned()),
         None => wait_for_test(&api, &row, execution).await?,
     };
@@ -269,10 +276,10 @@ async fn wait_for_test(
 /// Lists the channels that cannot deliver, for the overview. They count as cluster problems, because the released enum
 /// `ConcernObject` cannot gain a variant.
 pub(super) fn concerns(api: &Api, rights: &Rights) -> Vec<Concern> {
-    let (now, state) = (api.leader.now(), api.replica.resident());
+    let (now, state) = (api.leader.now(), api.replica.memory());
     let mut all = Vec::new();
     let mut add = |tenant: &str, id: &ChannelId, problem: String| {
-        if rights.reaches_tenant(tenant) {
+        if rights.allows_tenant(tenant) {
             all.push(Concern {
                 object: ConcernObject::Cluster,
                 tenant: Some(tenant.to_owned()),

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::pauses::carry_pause;
+use crate::pauses::submit_pause;
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::call::Call;
 use punctual_api::members::change_members;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_base::time::Millis;
 use punctual_base::{record, width};
@@ -17,17 +17,17 @@ use punctual_model::command::admin::PauseScope;
 use punctual_raft::{ConsensusStatus, MembershipError, NodeAddress};
 use punctual_validate::convert::paused;
 use punctual_validate::defaults;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 /// How long a joining node may take to catch up with the log.
 const CATCH_UP: Duration = Duration::from_secs(60);
 /// A node's reported clock and feature level are shown only if the report is at most this old.
-const CLOCK_SHOWN: Millis = Millis::secs(10);
+const REPORT_MAX_AGE: Millis = Millis::secs(10);
 /// How long the leader may take to start using an accepted clock.
-const CLOCK_FOLLOWED: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const ACCEPT_CLOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
@@ -38,7 +38,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 fn act(pattern: &'static str, id: &'static str, handler: Handler, summary: &'static str) -> Route {
     Route::new("POST", pattern, id, handler)
-        .says("cluster", summary)
+        .summary("cluster", summary)
         .asks_leader()
 }
 
@@ -46,13 +46,13 @@ fn members_and_log() -> Vec<Route> {
     const MEMBERSHIP: &[Code] = &[Code::MembershipInProgress, Code::MembershipRefused];
     vec![
         Route::new("GET", "/v1/cluster", "getCluster", handler!(get))
-            .says(
+            .summary(
                 "cluster",
                 "Shows the cluster's status as the responding node sees it.",
             )
             .reads()
             .at_any_time()
-            .gives::<wire::Cluster>(200, "The cluster."),
+            .response::<wire::Cluster>(200, "The cluster."),
         act(
             "/v1/cluster/members",
             "addMember",
@@ -60,9 +60,9 @@ fn members_and_log() -> Vec<Route> {
             "Adds an empty node to the cluster, and responds when it has become a voter.",
         )
         .waits()
-        .takes::<wire::AddMember>()
-        .gives::<wire::Member>(200, "The member.")
-        .refuses(&[
+        .request::<wire::AddMember>()
+        .response::<wire::Member>(200, "The member.")
+        .errors(&[
             Code::MembershipInProgress,
             Code::MembershipRefused,
             Code::MemberBehind,
@@ -73,8 +73,8 @@ fn members_and_log() -> Vec<Route> {
             handler!(remove_member),
             "Removes a node, dead or alive; its id is never used again.",
         )
-        .gives_bare(204, "Removed.", "")
-        .refuses(MEMBERSHIP),
+        .raw_response(204, "Removed.", "")
+        .errors(MEMBERSHIP),
         act(
             "/v1/cluster:transfer-leadership",
             "transferLeadership",
@@ -82,26 +82,26 @@ fn members_and_log() -> Vec<Route> {
             "Hands leadership to another voter.",
         )
         .needs(Right::Operate)
-        .may_take::<wire::TransferLeadership>()
-        .gives::<wire::Transferred>(200, "Whether another node is now the leader."),
+        .optional_request::<wire::TransferLeadership>()
+        .response::<wire::Transferred>(200, "Whether another node is now the leader."),
         act(
             "/v1/cluster:accept-clock",
             "acceptClock",
             handler!(accept_clock),
             "Accepts the leader's current wall clock, and responds once the cluster uses that time.",
         )
-        .gives::<wire::LeaderClock>(200, "The clock."),
+        .response::<wire::LeaderClock>(200, "The clock."),
         Route::new(
             "POST",
             "/v1/cluster:snapshot",
             "takeSnapshot",
             handler!(snapshot),
         )
-        .says(
+        .summary(
             "cluster",
             "Takes a snapshot on the responding node and purges its log.",
         )
-        .gives_bare(204, "Taken.", ""),
+        .raw_response(204, "Taken.", ""),
     ]
 }
 
@@ -115,9 +115,9 @@ fn pauses() -> Vec<Route> {
         )
         .needs(Right::Operate)
         .writes()
-        .may_take::<wire::Pause>()
-        .refuses(&[Code::QuotaReached])
-        .gives::<wire::Cluster>(200, "The cluster."),
+        .optional_request::<wire::Pause>()
+        .errors(&[Code::QuotaReached])
+        .response::<wire::Cluster>(200, "The cluster."),
         act(
             "/v1/cluster:resume",
             "resumeCluster",
@@ -126,9 +126,9 @@ fn pauses() -> Vec<Route> {
         )
         .needs(Right::Operate)
         .writes()
-        .may_take::<wire::Pause>()
-        .refuses(&[Code::QuotaReached])
-        .gives::<wire::Cluster>(200, "The cluster."),
+        .optional_request::<wire::Pause>()
+        .errors(&[Code::QuotaReached])
+        .response::<wire::Cluster>(200, "The cluster."),
     ]
 }
 
@@ -138,15 +138,15 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> 
     let clocks = api.consensus.peer_clocks();
     let said = |id: u64| {
         let said = clocks.iter().find(|c| c.node == id)?;
-        (said.age(now) <= CLOCK_SHOWN).then_some(said)
+        (said.age(now) <= REPORT_MAX_AGE).then_some(said)
     };
     let reads = |id: u64| match id == status.id {
         true => Some(record::level()),
-        false => said(id).map(|said| said.reads),
+        false => said(id).map(|said| said.supported_level),
     };
     let one = |id: u64, address: &NodeAddress, voter: bool| wire::Member {
         node: id,
-        name: punctual_raft::name_of(id),
+        name: punctual_raft::configured_id(id),
         peer: address.peer.clone(),
         api: address.api.clone(),
         voter,
@@ -170,7 +170,7 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> 
 
 pub(super) fn clock(api: &Api) -> wire::LeaderClock {
     let state = api.leader.clock();
-    let cluster = &api.replica.resident().cluster;
+    let cluster = &api.replica.memory().cluster;
     let corrections = &cluster.corrections;
     wire::LeaderClock {
         confirmed: state.accepted,
@@ -187,23 +187,23 @@ fn shown(api: &Api, call: &Call) -> wire::Cluster {
     let status = api.consensus.status();
     let leads = status.is_leader();
     // Query the leader before taking the state lock, because the leader takes that lock too.
-    let figures = match leads {
-        true => api.leader.figures(),
+    let metrics = match leads {
+        true => api.leader.metrics(),
         false => Vec::new(),
     };
-    let clock = (leads && api.leader.in_office()).then(|| clock(api));
-    let resident = api.state(call);
+    let clock = (leads && api.leader.is_leading()).then(|| clock(api));
+    let memory = api.state(call);
     let sum = |of: fn(&punctual_model::tenant::TenantUsage) -> u64| {
-        resident.usage.values().map(of).fold(0, u64::saturating_add)
+        memory.usage.values().map(of).fold(0, u64::saturating_add)
     };
     let count = width::to_u64;
     wire::Cluster {
         node: api.config.node,
         version: api.config.version.to_owned(),
-        feature_level: resident.cluster.level(),
+        feature_level: memory.cluster.level(),
         leader: status.leader,
         term: status.term,
-        in_office: leads.then(|| api.leader.in_office()),
+        in_office: leads.then(|| api.leader.is_leading()),
         members: members(api, &status),
         joint: status.members.joint,
         last_log_index: status.last_log,
@@ -212,25 +212,30 @@ fn shown(api: &Api, call: &Call) -> wire::Cluster {
         snapshot_index: status.snapshot,
         purged_index: status.purged,
         quorum_ack_age_ms: status.quorum_ack_age_ms,
-        tzdata: Some(api.compiler.zones(&resident.almanac).release().to_owned()),
-        paused: resident.cluster.paused.as_ref().map(paused),
-        log_time: has_begun(resident.applied.now).then(|| resident.applied.now.into()),
+        tzdata: Some(
+            api.compiler
+                .zones(&memory.calendar_data)
+                .release()
+                .to_owned(),
+        ),
+        paused: memory.cluster.paused.as_ref().map(paused),
+        log_time: has_begun(memory.applied.now).then(|| memory.applied.now.into()),
         clock,
         totals: wire::ClusterLimits {
-            tenants: count(resident.tenants.len()),
-            queues: count(resident.queues.len()),
+            tenants: count(memory.tenants.len()),
+            queues: count(memory.queues.len()),
             schedules: sum(|u| u.schedules),
             open_executions: sum(|u| u.open),
-            leased: count(resident.leases.len()),
+            leased: count(memory.leases.len()),
         },
-        figures: figures
+        figures: metrics
             .iter()
-            .filter_map(|figure| {
-                let labels = figure.metric.labels.iter().zip(&figure.labels);
-                let name = labels.fold(figure.metric.name.to_owned(), |name, (label, value)| {
+            .filter_map(|metric| {
+                let labels = metric.metric.labels.iter().zip(&metric.labels);
+                let name = labels.fold(metric.metric.name.to_owned(), |name, (label, value)| {
                     format!("{name},{label}={value}")
                 });
-                let value = figure.value.number()?;
+                let value = metric.value.number()?;
                 Some(wire::Figure { name, value })
             })
             .collect(),
@@ -243,8 +248,8 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::AddMember = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     if body.node == 0 {
         issues.add(
             &root.key("node"),
@@ -273,7 +278,7 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         peer: body.peer,
         api: body.api,
     };
-    if call.rehearsal.is_some() {
+    if call.dry_run.is_some() {
         return would_add(&api, body.node, address, body.voter);
     }
     let change = change_members(&api, &call).await;
@@ -305,7 +310,7 @@ fn would_add(
     let known = members.learners.get(&node).or(members.voters.get(&node));
     if known.is_some_and(|known| *known != address) {
         let why = format!("node {node} is already a member with another address");
-        return Err(MembershipError::Refused(why).into());
+        return Err(MembershipError::Rejected(why).into());
     }
     let member = wire::Member {
         node,
@@ -327,7 +332,7 @@ async fn promote(api: &Api, node: u64) -> Result<(), Error> {
         loop {
             match api.consensus.promote(node).await {
                 Err(MembershipError::Behind { .. } | MembershipError::InProgress) => {
-                    tokio::time::sleep(LOOK_EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 ended => return ended,
             }
@@ -360,7 +365,7 @@ async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let node: u64 = text
         .parse()
         .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a valid node id")))?;
-    if call.rehearsal.is_none() {
+    if call.dry_run.is_none() {
         let change = change_members(&api, &call).await;
         if is_leader_that_can_leave(&api, node) {
             change.record_removal_of(node).await;
@@ -368,7 +373,7 @@ async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         api.consensus.remove(node).await?;
         change.record().await;
     } else if api.consensus.status().members.voters.keys().eq([&node]) {
-        return Err(MembershipError::Refused("the last voter cannot be removed".into()).into());
+        return Err(MembershipError::Rejected("the last voter cannot be removed".into()).into());
     }
     Ok(Reply::empty())
 }
@@ -378,11 +383,11 @@ async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if let Some(to) = body.to
         && !api.consensus.status().members.voters.contains_key(&to)
     {
-        let mut issues = Issues::default();
+        let mut issues = ValidationErrors::default();
         issues.add_at("/to".into(), "invalid", format!("node {to} is not a voter"));
         issues.finish()?;
     }
-    let transferred = call.rehearsal.is_none() && api.consensus.transfer_leader(body.to).await;
+    let transferred = call.dry_run.is_none() && api.consensus.transfer_leader(body.to).await;
     let answer = wire::Transferred {
         transferred,
         leader: api.consensus.status().leader,
@@ -391,14 +396,14 @@ async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    if call.rehearsal.is_some() {
+    if call.dry_run.is_some() {
         return Reply::json(200, &clock(&api));
     }
     api.leader.accept_clock();
     // The node repeats its start of leadership to adopt the clock, so wait until it is leading again.
-    let accepted = tokio::time::timeout(CLOCK_FOLLOWED, async {
-        while !(api.leader.clock().accepted && api.leader.in_office()) {
-            tokio::time::sleep(LOOK_EVERY).await;
+    let accepted = tokio::time::timeout(ACCEPT_CLOCK_TIMEOUT, async {
+        while !(api.leader.clock().accepted && api.leader.is_leading()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     });
     match accepted.await {
@@ -411,7 +416,7 @@ async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn snapshot(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    if call.rehearsal.is_none() {
+    if call.dry_run.is_none() {
         api.consensus.trigger_snapshot().await;
     }
     Ok(Reply::empty())
@@ -426,7 +431,7 @@ async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
-    let done = carry_pause(&api, &call, PauseScope::Cluster, is_paused).await?;
+    let done = submit_pause(&api, &call, PauseScope::Cluster, is_paused).await?;
     Ok(Reply::json(200, &shown(&api, &call))?
         .at_index(done.index)
         .replayed(done.is_replayed))

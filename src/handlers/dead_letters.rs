@@ -7,26 +7,26 @@ use super::operations;
 use crate::operations::read_operation;
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::actions::{self, Done, unexpected};
-use punctual_api::call::Call;
+use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_model::command::admin::{AdminCommand, PutDeadLetterLimit};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_validate::convert::execution_name;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, OperationAction, limits, v1};
 
 pub(super) fn routes() -> Vec<Route> {
     let act = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("executions", summary)
+            .summary("executions", summary)
             .writes()
-            .takes::<wire::DeadLetterChoice>()
-            .gives::<v1::DeadLetterResults>(200, "A result for each id, or the bulk operation.")
-            .refuses(&[
+            .request::<wire::DeadLetterChoice>()
+            .response::<v1::DeadLetterResults>(200, "A result for each id, or the bulk operation.")
+            .errors(&[
                 Code::TenantNotFound,
                 Code::QueueNotAllowed,
                 Code::QuotaExceeded,
@@ -47,24 +47,24 @@ pub(super) fn routes() -> Vec<Route> {
             "Deletes dead letters: up to 1,000 by id, or all that match.",
         ),
         Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit))
-            .says("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current limit.")
+            .summary("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current limit.")
             .writes()
             .needs(Right::Operate)
-            .takes::<wire::DeadLetterLimit>()
-            .gives::<wire::DeadLetterLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[Code::QueueNotFound]),
+            .request::<wire::DeadLetterLimit>()
+            .response::<wire::DeadLetterLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[Code::QueueNotFound]),
     ]
 }
 
 async fn put_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::DeadLetterLimit = call.body()?;
     let queue = call.queue()?;
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let max = body
         .max
         .map(|max| issues.number(&root.key("max"), max, &limits::DEAD_LETTERS_KEPT));
     issues.finish()?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let object = format!("queue {queue}");
     let command = AdminCommand::PutDeadLetterLimit(PutDeadLetterLimit { queue, max });
     let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
@@ -87,7 +87,7 @@ async fn discard(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn act(api: &Arc<Api>, call: &Call, action: OperationAction) -> Result<Reply, Error> {
     let body: wire::DeadLetterChoice = call.body()?;
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let place = root.key("execution_ids");
     let names = match (body.execution_ids, body.filter) {
         (None, Some(filter)) => return by_filter(api, call, action, filter, body.reason).await,
@@ -106,12 +106,12 @@ async fn act(api: &Arc<Api>, call: &Call, action: OperationAction) -> Result<Rep
         .map(|(i, text)| execution_name(&mut issues, &place.index(i), text))
         .collect();
     let ids = issues.finish_with(ids)?;
-    let purpose = api.purpose(call, body.reason)?;
+    let purpose = api.write_context(call, body.reason)?;
     let tenant = call.tenant()?;
-    tenant_no(&api.replica.resident(), &tenant)?;
+    tenant_no(&api.replica.memory(), &tenant)?;
     api.check_batch(&purpose, tenant.as_str(), ids.len())?;
     let results =
-        actions::executions::deal_with_dead_letters(api, call, &tenant, (action, ids), &purpose)
+        actions::executions::process_dead_letters(api, call, &tenant, action, ids, &purpose)
             .await?;
     let index = results.iter().flatten().map(|done| done.index).max();
     let items = names
@@ -135,7 +135,7 @@ async fn act(api: &Arc<Api>, call: &Call, action: OperationAction) -> Result<Rep
 fn result_of(
     call: &Call,
     execution_id: String,
-    result: Result<Done, Refusal>,
+    result: Result<WriteResult, Refusal>,
 ) -> wire::DeadLetterResult {
     let (status, replay, problem) = match result.map(|done| done.outcome).map_err(Error::from) {
         Ok(Outcome::Submitted {
@@ -154,7 +154,7 @@ fn result_of(
     };
     wire::DeadLetterResult {
         execution_id,
-        replayed_as: replay.filter(|_| call.rehearsal.is_none()),
+        replayed_as: replay.filter(|_| call.dry_run.is_none()),
         result: wire::ItemStatus { status, problem },
     }
 }
@@ -179,8 +179,8 @@ async fn by_filter(
         set: None,
     };
     let (done, found) = operations::begin(api, call, wanted).await?;
-    let mut operation = read_operation(api, call, operations::wrote(&done)?.1)?;
-    if call.rehearsal.is_some() {
+    let mut operation = read_operation(api, call, operations::written_operation(&done)?.1)?;
+    if call.dry_run.is_some() {
         operation.sample = found.sample;
     }
     let mut answer = v1::DeadLetterResults::default();

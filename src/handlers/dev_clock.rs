@@ -11,41 +11,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use punctual_api::Api;
-use punctual_api::call::Call;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::QueueId;
 use punctual_base::time::Timestamp;
 use punctual_model::command::Envelope;
 use punctual_model::command::admin::AdvanceWatermarks;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 /// How long a request waits for the leader to process everything that became due.
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// Time limit for `until_idle`. Clients often time out after a minute.
-const WALK: Duration = Duration::from_secs(50);
+const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 /// How long `until_idle` waits for a worker to claim a ready job.
 const TAKEN_WITHIN: Duration = Duration::from_secs(1);
 
 #[must_use]
 pub(super) fn route() -> Route {
     Route::new("POST", "/v1/dev/clock:advance", "advanceClock", handler!(advance))
-        .says(
+        .summary(
             "system",
             "Advances the clock of `serve --dev --clock manual`. Responds when everything that became due has been processed, or \
              after 10 s (50 s with `until_idle`).",
         )
-        .takes::<wire::AdvanceClock>()
-        .gives::<wire::ClockNow>(200, "The clock after the change.")
-        .refuses(&[Code::ClockNotManual])
+        .request::<wire::AdvanceClock>()
+        .response::<wire::ClockNow>(200, "The clock after the change.")
+        .errors(&[Code::ClockNotManual])
 }
 
 async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::AdvanceClock = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let by = issues.span(&root.key("by"), body.by, &limits::CLOCK_ADVANCE_MS);
     issues.finish()?;
     let clock = api.runtime.clock();
@@ -56,14 +56,14 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         ));
     }
     let until = clock.wall().plus(by);
-    if call.rehearsal.is_some() {
+    if call.dry_run.is_some() {
         let now = wire::Instant(until);
         return Reply::json(200, &wire::ClockNow { now, left_ms: 0 });
     }
     // Wait for due work, so that the caller sees it afterwards. The clock moves even if there is no leader or the wait
     // times out.
     if body.until_idle.unwrap_or_default() {
-        if let Ok(walked) = tokio::time::timeout(WALK, walk(&api, until)).await {
+        if let Ok(walked) = tokio::time::timeout(STEP_TIMEOUT, step_until(&api, until)).await {
             walked?;
         }
     } else {
@@ -71,8 +71,8 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let _late = tokio::time::timeout(CATCH_UP, api.leader.caught_up(until.logged())).await;
     }
     // A restarted node restores the time from its log, so write a no-op entry with the new time.
-    let stamp = Envelope::leader(AdvanceWatermarks { levels: Vec::new() }.into());
-    let _late = tokio::time::timeout(CATCH_UP, api.leader.submit(vec![stamp])).await;
+    let timestamp = Envelope::leader(AdvanceWatermarks { levels: Vec::new() }.into());
+    let _late = tokio::time::timeout(CATCH_UP, api.leader.submit(vec![timestamp])).await;
     let now = clock.wall();
     let answer = wire::ClockNow {
         now: wire::Instant(now),
@@ -82,13 +82,13 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 /// Steps the clock from one due time to the next, up to `until`. It stops while workers are busy.
-async fn walk(api: &Api, until: Timestamp) -> Result<(), Error> {
+async fn step_until(api: &Api, until: Timestamp) -> Result<(), Error> {
     let clock = api.runtime.clock();
     let mut patience = TAKEN_WITHIN;
     loop {
         let now = clock.wall();
         let opens = api.leader.caught_up(now.logged()).await?;
-        if is_at_work(api, &mut patience).await? {
+        if workers_are_busy(api, &mut patience).await? {
             continue;
         }
         if now >= until {
@@ -102,7 +102,7 @@ async fn walk(api: &Api, until: Timestamp) -> Result<(), Error> {
 }
 
 fn first_lease_end(api: &Api) -> Option<Timestamp> {
-    let state = api.replica.resident();
+    let state = api.replica.memory();
     state
         .leases
         .values()
@@ -113,13 +113,13 @@ fn first_lease_end(api: &Api) -> Option<Timestamp> {
 /// Whether a job is running, or is ready in a queue that has a worker. If so, this waits for the next state change. If
 /// no worker claims a job within `patience`, ready jobs are ignored until a worker holds a lease again. A worker that
 /// is silent for a whole lease duration in real time counts as dead.
-async fn is_at_work(api: &Api, patience: &mut Duration) -> Result<bool, Error> {
+async fn workers_are_busy(api: &Api, patience: &mut Duration) -> Result<bool, Error> {
     let index = api.consensus.applied(0).await?;
     let workers = api.leader.workers();
     let serves_all = workers.iter().any(|worker| worker.queues.is_empty());
     let served: BTreeSet<&QueueId> = workers.iter().flat_map(|worker| &worker.queues).collect();
     let (leased, ready) = {
-        let state = api.replica.resident();
+        let state = api.replica.memory();
         let names = |no| state.queues.get(no).is_some_and(|q| served.contains(&q.id));
         let is_served = |no| serves_all || names(no);
         let mut lines = state.counts.iter();

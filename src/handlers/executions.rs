@@ -1,28 +1,28 @@
 //! Handles the endpoints that submit, read, list, cancel and delete executions.
 
-mod again;
 mod batch;
-mod groups;
-mod source;
+mod dead_letter_groups;
+mod paging;
+mod rerun;
 
 use std::sync::Arc;
 
-use self::source::Source;
+use self::paging::ExecutionPager;
 use crate::{deleted_reply, words};
 use punctual_api::Api;
-use punctual_api::actions::{self, Done, unexpected};
-use punctual_api::call::Call;
+use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::ListQuery;
-use punctual_api::http_jobs::{Requests, warnings_about};
-use punctual_api::reads::{Image, read_execution, show_execution, tenant_no};
+use punctual_api::http_jobs::{HttpJobRequests, warnings_about};
+use punctual_api::reads::{ExecutionDetail, read_execution, show_execution, tenant_no};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
-use punctual_state::reader::Found;
-use punctual_state::reader::lists::{Listing, Selector};
+use punctual_state::reader::StoredExecution;
+use punctual_state::reader::lists::{JobSelector, ListReader};
 use punctual_validate::convert::execution::cancelled_out;
 use punctual_validate::convert::filters::state_filter;
 use punctual_validate::problem::{Code, Error};
@@ -42,8 +42,8 @@ const ITEM: &str = "/v1/tenants/{tenant}/executions/{execution}";
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     let mut rows = writes();
-    rows.extend(again::routes());
-    rows.push(groups::route());
+    rows.extend(rerun::routes());
+    rows.push(dead_letter_groups::route());
     rows.extend(reads());
     rows
 }
@@ -62,16 +62,16 @@ fn writes() -> Vec<Route> {
     ];
     vec![
         Route::new("POST", COLLECTION, "submitExecution", handler!(submit))
-            .says("executions", "Submits work, to run now or later.")
+            .summary("executions", "Submits work, to run now or later.")
             .writes()
             .param("keep_latest", "boolean", KEEP_LATEST)
             .param("batch", "string", BATCH)
             .param("added_by", "string", ADDED_BY)
             .adds_work()
-            .takes::<wire::SubmitExecution>()
-            .gives::<v1::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
-            .gives::<v1::Execution>(200, "An existing execution, or the result of a dry run.")
-            .refuses(SUBMIT),
+            .request::<wire::SubmitExecution>()
+            .response::<v1::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
+            .response::<v1::Execution>(200, "An existing execution, or the result of a dry run.")
+            .errors(SUBMIT),
         batch::route().param("keep_latest", "boolean", KEEP_LATEST).param("batch", "string", BATCH).param("added_by", "string", ADDED_BY),
         Route::new(
             "POST",
@@ -79,24 +79,24 @@ fn writes() -> Vec<Route> {
             "cancelExecution",
             handler!(cancel),
         )
-        .says(
+        .summary(
             "executions",
             "Cancels an execution, or asks its worker to stop.",
         )
         .writes()
         .conditional()
-        .may_take::<wire::Cancel>()
-        .gives::<wire::CancelResult>(200, "The outcome of the cancel request.")
-        .refuses(&[
+        .optional_request::<wire::Cancel>()
+        .response::<wire::CancelResult>(200, "The outcome of the cancel request.")
+        .errors(&[
             Code::TenantNotFound,
             Code::ExecutionNotFound,
             Code::RevisionMismatch,
         ]),
         Route::new("DELETE", ITEM, "deleteExecution", handler!(delete))
-            .says("executions", "Deletes a final execution from history.")
+            .summary("executions", "Deletes a final execution from history.")
             .writes()
-            .gives_bare(204, "Deleted.", "")
-            .refuses(&[
+            .raw_response(204, "Deleted.", "")
+            .errors(&[
                 Code::TenantNotFound,
                 Code::ExecutionNotFound,
                 Code::NotFinal,
@@ -107,7 +107,7 @@ fn writes() -> Vec<Route> {
 fn reads() -> Vec<Route> {
     let list = |pattern, id, handler, summary| {
         Route::new("GET", pattern, id, handler)
-            .says("executions", summary)
+            .summary("executions", summary)
             .reads()
             .lists()
             .param(
@@ -135,15 +135,15 @@ fn reads() -> Vec<Route> {
             .param("finished_to", "instant", "Ended before this time.")
             .param("prefix", "string", "Only ids with this prefix.")
             .param("contains", "string", CONTAINS)
-            .gives_page::<v1::Execution>(
+            .page_response::<v1::Execution>(
                 "A page of executions: open first, then finished, newest id first.",
             )
-            .refuses(&[Code::TenantNotFound, Code::InvalidCursor])
+            .errors(&[Code::TenantNotFound, Code::InvalidCursor])
     };
     let states = "Execution states, separated by commas. `running` is an alias of `leased`, and `failed` of `dead_lettered`.";
     vec![
         Route::new("GET", ITEM, "getExecution", handler!(get))
-            .says(
+            .summary(
                 "executions",
                 "Reads an execution with its attempts, or waits for its result.",
             )
@@ -154,8 +154,8 @@ fn reads() -> Vec<Route> {
                 "string",
                 "`full` (default) or `basic`, which leaves the payload out.",
             )
-            .gives::<v1::Execution>(200, "The execution.")
-            .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound]),
+            .response::<v1::Execution>(200, "The execution.")
+            .errors(&[Code::TenantNotFound, Code::ExecutionNotFound]),
         list(
             COLLECTION,
             "listExecutions",
@@ -175,15 +175,24 @@ fn reads() -> Vec<Route> {
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::SubmitExecution = call.body()?;
     let tenant = call.tenant()?;
-    let purpose = api.purpose(&call, None)?;
-    let warnings = warnings_about(&api, tenant.as_str(), &Requests::of_submission(&body));
+    let purpose = api.write_context(&call, None)?;
+    let warnings = warnings_about(
+        &api,
+        tenant.as_str(),
+        &HttpJobRequests::of_submission(&body),
+    );
     let done = actions::executions::submit_execution(&api, &call, &tenant, body, purpose).await?;
-    Ok(made_reply(&api, &call, &tenant, &done)?.warning_of(&warnings))
+    Ok(submit_reply(&api, &call, &tenant, &done)?.with_warnings(&warnings))
 }
 
 /// Builds the response to a submission or replay. It shows a new execution as created, and an existing one in its
 /// current state.
-fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<Reply, Error> {
+fn submit_reply(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    done: &WriteResult,
+) -> Result<Reply, Error> {
     let (written, id) = submitted(done)?;
     let status = if written == Written::Existing {
         200
@@ -192,10 +201,10 @@ fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<
     };
     // An existing execution is always read, because that checks whether the caller can access its queue.
     let reply = if written != Written::Existing && call.request.prefers("return=minimal") {
-        let only = serde_json::json!({"execution_id": call.told_id(&id).unwrap_or_default()});
+        let only = serde_json::json!({"execution_id": call.shown_id(&id).unwrap_or_default()});
         Reply::json(status, &only)?.with("preference-applied", "return=minimal")
     } else {
-        let (shown, revision) = shown_after(api, call, (tenant, &id), done)?;
+        let (shown, revision) = shown_after(api, call, tenant, &id, done)?;
         Reply::json(status, &shown)?.etag(revision)
     };
     Ok(reply
@@ -209,12 +218,13 @@ fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<
 fn shown_after(
     api: &Api,
     call: &Call,
-    (tenant, id): (&TenantId, &ExecutionId),
-    done: &Done,
+    tenant: &TenantId,
+    id: &ExecutionId,
+    done: &WriteResult,
 ) -> Result<(v1::Execution, Revision), Error> {
     let image = match submitted(done) {
-        Ok((Written::Created | Written::Replaced, _)) => Image::CreatedAt(done.index),
-        _ => Image::Basic,
+        Ok((Written::Created | Written::Replaced, _)) => ExecutionDetail::CreatedAt(done.index),
+        _ => ExecutionDetail::Basic,
     };
     match read_execution(api, call, tenant, id, image) {
         Err(error) if error.code == Code::ExecutionNotFound => {
@@ -226,7 +236,7 @@ fn shown_after(
     }
 }
 
-pub(crate) fn submitted(done: &Done) -> Result<(Written, ExecutionId), Error> {
+pub(crate) fn submitted(done: &WriteResult) -> Result<(Written, ExecutionId), Error> {
     match &done.outcome {
         Outcome::Submitted {
             written, execution, ..
@@ -251,7 +261,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             let reader = api.replica.read();
             let no = tenant_no(&reader, &tenant)?;
             match reader.execution(no, &id)? {
-                Some(Found::Open(..)) => Some(no),
+                Some(StoredExecution::Open(..)) => Some(no),
                 _ => None,
             }
         };
@@ -262,7 +272,11 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         api.consensus.read_barrier().await?;
     }
     let is_full = is_full && call.rights.sees_payloads();
-    let image = if is_full { Image::Full } else { Image::Basic };
+    let image = if is_full {
+        ExecutionDetail::Full
+    } else {
+        ExecutionDetail::Basic
+    };
     let (shown, revision) = read_execution(&api, &call, &tenant, &id, image)?;
     Ok(Reply::json(200, &shown)?.etag(revision))
 }
@@ -285,20 +299,20 @@ async fn list(
     states: Option<Vec<ExecutionState>>,
 ) -> Result<Reply, Error> {
     let tenant = call.tenant()?;
-    let (selection, mut search) = source::filters(&query, states)?;
+    let (selection, mut search) = paging::filters(&query, states)?;
     let label = selection.label.clone();
     let schedule = selection.schedule.clone();
     let (no, selector) = {
-        let resident = api.replica.resident();
-        let reached = call.rights.queues_of(&resident);
-        let selector = Selector::new(&resident, selection, reached);
-        (tenant_no(&resident, &tenant)?, selector)
+        let memory = api.replica.memory();
+        let reached = call.rights.queues_of(&memory);
+        let selector = JobSelector::new(&memory, selection, reached);
+        (tenant_no(&memory, &tenant)?, selector)
     };
     let rights = Arc::clone(&call.rights);
     let page = api.long_read(move |api| {
-        let (listing, indexed_label) = source::listing_for(&api.replica, no, label);
+        let (listing, indexed_label) = paging::listing_for(&api.replica, no, label);
         search.indexed_label = indexed_label;
-        let source = Source {
+        let source = ExecutionPager {
             listing: &listing,
             tenant: no,
             schedule: schedule.as_ref(),
@@ -310,8 +324,8 @@ async fn list(
         let now = api.leader.now().max(listing.now());
         for found in &found.items {
             let payload = payload(&listing, no, found, query.is_full)?;
-            let shown = show_execution((&api.replica.resident(), now), &tenant, found, payload);
-            items.push(rights.shown_execution(shown));
+            let shown = show_execution(&api.replica.memory(), now, &tenant, found, payload);
+            items.push(rights.redact_execution(shown));
         }
         Ok(wire::Page {
             items,
@@ -322,9 +336,9 @@ async fn list(
 }
 
 fn payload(
-    listing: &Listing,
+    listing: &ListReader,
     tenant: TenantNo,
-    found: &Found,
+    found: &StoredExecution,
     is_full: bool,
 ) -> Result<Option<Vec<u8>>, Error> {
     if !is_full {
@@ -340,7 +354,7 @@ fn payload(
 
 async fn cancel(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Cancel = call.body_or_default()?;
-    let purpose = api.purpose(&call, body.reason)?;
+    let purpose = api.write_context(&call, body.reason)?;
     let mode = body.mode.unwrap_or_default();
     let (tenant, id) = (call.tenant()?, call.execution()?);
     let target = (tenant.clone(), id.clone());
@@ -363,7 +377,7 @@ async fn cancel(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let target = (call.tenant()?, call.execution()?);
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let done = actions::executions::delete_execution(&api, &call, target, &purpose).await?;
     Ok(deleted_reply(&done))
 }

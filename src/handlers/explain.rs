@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::call::Call;
 use punctual_api::explain::{explain_execution, explain_queue, explain_schedule};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
@@ -21,33 +21,33 @@ pub(crate) fn routes() -> Vec<Route> {
         "explainExecution",
         handler!(execution),
     )
-    .says(
+    .summary(
         "executions",
         "Explains what an execution is waiting for: each pause or limit that blocks it, who set it, and when it ends.",
     )
-    .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound]);
+    .errors(&[Code::TenantNotFound, Code::ExecutionNotFound]);
     let schedule = Route::new(
         "GET",
         "/v1/tenants/{tenant}/schedules/{schedule}:explain",
         "explainSchedule",
         handler!(schedule),
     )
-    .says(
+    .summary(
         "schedules",
         "Explains whether a schedule fires, what will block its next occurrence, and what its open executions are waiting for.",
     )
-    .refuses(&[Code::TenantNotFound, Code::ScheduleNotFound]);
+    .errors(&[Code::TenantNotFound, Code::ScheduleNotFound]);
     let queue = Route::new(
         "GET",
         "/v1/queues/{queue}:explain",
         "explainQueue",
         handler!(queue),
     )
-    .says(
+    .summary(
         "queues",
         "Explains what a queue's ready executions are waiting for, grouped by their requirements.",
     )
-    .refuses(&[Code::QueueNotFound]);
+    .errors(&[Code::QueueNotFound]);
     let rows = [
         (execution, "explainExecutionByPost"),
         (schedule, "explainScheduleByPost"),
@@ -57,8 +57,8 @@ pub(crate) fn routes() -> Vec<Route> {
         let get = get
             .asks_leader()
             .needs(Right::Read)
-            .narrows()
-            .gives::<wire::Explanation>(200, "The explanation.");
+            .scoped()
+            .response::<wire::Explanation>(200, "The explanation.");
         let post = Route {
             method: "POST",
             id,

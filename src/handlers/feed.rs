@@ -9,16 +9,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc::{Sender, channel};
 
-use self::consumer::Consumer;
+use self::consumer::FeedConsumer;
 use punctual_api::Api;
 use punctual_api::actions::{self, unexpected};
-use punctual_api::call::Call;
-use punctual_api::reply::{Pieces, Reply};
-use punctual_api::routes::{Route, Waits, handler};
+use punctual_api::reply::{Reply, StreamedBody};
+use punctual_api::request::Call;
+use punctual_api::routes::{LongPoll, Route, handler};
 use punctual_model::command::admin::{AdminCommand, PutFeed};
 use punctual_model::command::outcome::Outcome;
 use punctual_validate::defaults;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
@@ -26,7 +26,7 @@ const STREAM: &str = "text/event-stream";
 /// Maximum time between two messages of a stream.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// How long a stream waits for a client that has stopped reading.
-const UNREAD: Duration = Duration::from_secs(30);
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Vec<Route> {
     const AFTER: &str = "Where to start: after a log index, an `event_id` or a `next` value; `oldest`; or `now` (default).";
@@ -35,9 +35,9 @@ pub(super) fn routes() -> Vec<Route> {
         "Streams changes as server-sent events, in order. `Last-Event-ID` overrides `after`.";
     let events = |pattern, id, handler, summary| {
         Route::new("GET", pattern, id, handler)
-            .says("feed", summary)
+            .summary("feed", summary)
             .reads()
-            .narrows()
+            .scoped()
             .param("after", "string", AFTER)
             .param("tenant", "string", "Only events of this tenant.")
             .param("action", "string", ACTION)
@@ -51,7 +51,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "string",
                 "Only events about executions of this kind.",
             )
-            .refuses(&[Code::EventsGone, Code::FeedDisabled, Code::TenantNotFound])
+            .errors(&[Code::EventsGone, Code::FeedDisabled, Code::TenantNotFound])
     };
     let polls = events(
         "/v1/events:poll",
@@ -61,33 +61,33 @@ pub(super) fn routes() -> Vec<Route> {
     )
     .param("page_size", "integer", "Most events.")
     .param("wait_ms", "integer", "How long to wait for an event.")
-    .gives::<wire::FeedEvents>(
+    .response::<wire::FeedEvents>(
         200,
         "The events, if any, and the position for the next request.",
     );
     vec![
-        events("/v1/events", "streamEvents", handler!(stream), STREAMS).gives_bare(
+        events("/v1/events", "streamEvents", handler!(stream), STREAMS).raw_response(
             200,
             "The `data` of each message is a `FeedEvent`.",
             STREAM,
         ),
         Route {
-            waits: Waits::Asked,
+            waits: LongPoll::IfAsked,
             ..polls
         },
         Route::new("GET", "/v1/feed", "getFeed", handler!(get))
-            .says("feed", "Whether the change feed is on, and its retention.")
+            .summary("feed", "Whether the change feed is on, and its retention.")
             .reads()
-            .narrows()
-            .gives::<wire::Feed>(200, "The settings."),
+            .scoped()
+            .response::<wire::Feed>(200, "The settings."),
         Route::new("PUT", "/v1/feed", "putFeed", handler!(put))
-            .says(
+            .summary(
                 "feed",
                 "Turns the change feed on or off, or sets its retention.",
             )
             .writes()
-            .takes::<wire::Feed>()
-            .gives::<wire::Feed>(200, "The settings."),
+            .request::<wire::Feed>()
+            .response::<wire::Feed>(200, "The settings."),
     ]
 }
 
@@ -99,13 +99,17 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Feed = call.body()?;
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let keep = body.retention.unwrap_or(defaults::FEED_RETENTION.into());
-    let keep = issues.span(&At::Root.key("retention"), keep, &limits::RETENTION_MS);
+    let keep = issues.span(
+        &FieldPath::Root.key("retention"),
+        keep,
+        &limits::RETENTION_MS,
+    );
     issues.finish()?;
     let retention = (body.enabled != Some(false)).then_some(keep);
     let command = AdminCommand::PutFeed(PutFeed { retention });
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let done =
         actions::admin::administer(&api, &call, "feed".to_owned(), &purpose, command).await?;
     let Outcome::Written { written, .. } = done.outcome else {
@@ -125,14 +129,14 @@ async fn poll(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         api.consensus.read_barrier().await?;
     }
     let size = call.number("page_size", &limits::PAGE_SIZE)?;
-    let mut consumer = Consumer::new(api, call, size.unwrap_or(defaults::PAGE_SIZE))?;
+    let mut consumer = FeedConsumer::new(api, call, size.unwrap_or(defaults::PAGE_SIZE))?;
     Reply::json(200, &consumer.next(wait).await?)
 }
 
 async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let is_head = call.request.method == "HEAD";
     let request_id = call.request.request_id.clone();
-    let mut consumer = Consumer::new(Arc::clone(&api), call, defaults::PAGE_SIZE)?;
+    let mut consumer = FeedConsumer::new(Arc::clone(&api), call, defaults::PAGE_SIZE)?;
     // Read the first page before sending the status, so that an expired position gets a 410.
     let first = consumer.next(Duration::ZERO).await?;
     if is_head {
@@ -150,12 +154,12 @@ async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         if let Err(error) = ended {
             let problem = serde_json::to_string(&error.to_wire(&request_id)).unwrap_or_default();
             let last = format!("event: problem\ndata: {problem}\n\n");
-            let _unread = sender.send_timeout(Ok(last.into()), UNREAD).await;
+            let _unread = sender.send_timeout(Ok(last.into()), SEND_TIMEOUT).await;
         }
     };
-    let task = punctual_api::offload::Caller::current().pays_for(task);
+    let task = punctual_api::offload::Caller::current().charge(task);
     let _ends_by_itself = api.runtime.spawn("events", Box::pin(task));
-    Ok(Reply::pieces(STREAM, Pieces::new(None, source))
+    Ok(Reply::stream(STREAM, StreamedBody::new(None, source))
         .with("cache-control", "no-store")
         .with("x-accel-buffering", "no"))
 }
@@ -163,7 +167,7 @@ async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 /// Sends pages of events until the client disconnects or stops reading.
 async fn send(
     api: &Api,
-    consumer: &mut Consumer,
+    consumer: &mut FeedConsumer,
     mut page: wire::FeedEvents,
     sender: &Sender<io::Result<Bytes>>,
 ) -> Result<(), Error> {
@@ -171,7 +175,7 @@ async fn send(
         let mut text = String::new();
         for event in &page.events {
             let data = serde_json::to_string(event)
-                .map_err(|error| punctual_validate::problem::unwritable(&error))?;
+                .map_err(|error| punctual_validate::problem::serialisation_error(&error))?;
             text += &format!("id: {}\ndata: {data}\n\n", event.event_id);
         }
         if page.events.is_empty() {
@@ -179,7 +183,11 @@ async fn send(
             // until it expired.
             text = format!("id: {}\n\n", page.next);
         }
-        if sender.send_timeout(Ok(text.into()), UNREAD).await.is_err() {
+        if sender
+            .send_timeout(Ok(text.into()), SEND_TIMEOUT)
+            .await
+            .is_err()
+        {
             return Ok(());
         }
         page = consumer.next(HEARTBEAT).await?;

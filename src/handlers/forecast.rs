@@ -8,18 +8,18 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use punctual_api::call::Call;
 use punctual_api::leases::queue_name_of;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_api::{Api, reads};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
-use punctual_calendar::Compiled;
+use punctual_calendar::CompiledRule;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{ScheduleState, ScheduleStatus};
-use punctual_state::reader::lists::Listing;
+use punctual_state::reader::lists::ListReader;
 use punctual_validate::deadline::is_out_of_time;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
@@ -30,18 +30,18 @@ const SAMPLE_MIN: u64 = 500;
 
 pub(super) fn route() -> Route {
     Route::new("GET", "/v1/forecast", "getForecast", handler!(get))
-        .says(
+        .summary(
             "schedules",
             "Forecasts occurrences per minute. With many schedules, the result is estimated from a sample.",
         )
         .reads()
-        .narrows()
+        .scoped()
         .param("start", "instant", "When the forecast starts, rounded down to a minute. Default: now.")
         .param("minutes", "integer", "Length of the forecast in minutes.")
         .param("tenant", "string", "Only schedules of this tenant.")
         .param("queue", "string", "Only schedules of this queue.")
-        .gives::<wire::Forecast>(200, "The forecast.")
-        .refuses(&[Code::TenantNotFound])
+        .response::<wire::Forecast>(200, "The forecast.")
+        .errors(&[Code::TenantNotFound])
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -56,7 +56,7 @@ fn forecast(api: &Api, call: &Call) -> Result<wire::Forecast, Error> {
         call.instant("start")?
             .unwrap_or_else(|| api.leader.now().shown()),
     );
-    let mut load = Load {
+    let mut load = LoadByMinute {
         start,
         minutes: vec![0; width::to_usize(length)],
     };
@@ -97,20 +97,15 @@ fn forecast(api: &Api, call: &Call) -> Result<wire::Forecast, Error> {
 
 /// The requested tenants that the caller can access, each with its number of schedules.
 fn tenants(api: &Api, call: &Call) -> Result<Vec<(TenantNo, u64)>, Error> {
-    let (resident, only) = (api.replica.resident(), call.param("tenant")?);
+    let (memory, only) = (api.replica.memory(), call.param("tenant")?);
     let is_meant =
-        |name: &str| only.is_none_or(|only| only == name) && call.rights.reaches_tenant(name);
-    let meant = resident
+        |name: &str| only.is_none_or(|only| only == name) && call.rights.allows_tenant(name);
+    let meant = memory
         .tenants
         .iter()
         .filter(|(_, row)| is_meant(row.id.as_str()));
     let meant: Vec<_> = meant
-        .map(|(no, _)| {
-            (
-                *no,
-                resident.usage.get(no).map_or(0, |usage| usage.schedules),
-            )
-        })
+        .map(|(no, _)| (*no, memory.usage.get(no).map_or(0, |usage| usage.schedules)))
         .collect();
     match only.is_some() && meant.is_empty() {
         true => Err(Refusal::TenantNotFound.into()),
@@ -124,7 +119,7 @@ fn sample(
     tenants: &[(TenantNo, u64)],
     total: u64,
 ) -> Result<Vec<(u64, TenantNo, ScheduleId)>, Error> {
-    let listing = Listing::of(&api.replica);
+    let listing = ListReader::of(&api.replica);
     let (drawn_from, most) = (
         total.min(limits::FORECAST_NAMES.max),
         limits::FORECAST_SAMPLE.max,
@@ -153,12 +148,12 @@ fn minute_of(at: Timestamp) -> Timestamp {
     at.minus(Millis(at.since(Timestamp::MIN).0 % MINUTE.0))
 }
 
-struct Load {
+struct LoadByMinute {
     start: Timestamp,
     minutes: Vec<u64>,
 }
 
-impl Load {
+impl LoadByMinute {
     /// Adds a schedule's occurrences, if it matches the filters and fires in the forecast period.
     fn read(
         &mut self,
@@ -176,7 +171,7 @@ impl Load {
         };
         let queue = queue_name_of(&reader, row.queue);
         if call.param("queue")?.is_some_and(|only| only != queue)
-            || !call.rights.reaches_queue(&queue)
+            || !call.rights.allows_queue(&queue)
         {
             return Ok(None);
         }
@@ -211,7 +206,7 @@ impl Load {
     /// Adds the occurrences from `first` on, and returns their number. Takes at most one step per forecast minute.
     fn add(
         &mut self,
-        rule: &Compiled,
+        rule: &CompiledRule,
         status: &ScheduleStatus,
         first: Timestamp,
         max: Option<u64>,

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use super::deleted_reply;
 use punctual_api::Api;
 use punctual_api::access::Rights;
-use punctual_api::actions::Done;
-use punctual_api::call::Call;
+use punctual_api::actions::WriteResult;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::leases::EVERY_QUEUE;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_model::host::{FORGET_AFTER, Host, HostWorker, RetireHost};
@@ -24,19 +24,19 @@ use punctual_wire as wire;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/tenants/{tenant}/hosts", "listHosts", handler!(list))
-            .says("hosts", "Lists the known values of the worker label `host`, by name.")
+            .summary("hosts", "Lists the known values of the worker label `host`, by name.")
             .reads()
             .lists()
-            .gives_page::<wire::Host>("A page of hosts.")
-            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+            .page_response::<wire::Host>("A page of hosts.")
+            .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("DELETE", "/v1/tenants/{tenant}/hosts/{host}", "retireHost", handler!(retire))
-            .says(
+            .summary(
                 "hosts",
                 "Retires a host, so that later runs do not wait for it. Stop its workers first, or it is recorded again.",
             )
             .writes()
-            .gives_bare(204, "Retired.", "")
-            .refuses(&[Code::TenantNotFound, Code::HostNotFound]),
+            .raw_response(204, "Retired.", "")
+            .errors(&[Code::TenantNotFound, Code::HostNotFound]),
     ]
 }
 
@@ -46,7 +46,7 @@ fn known(api: &Api, call: &Call, tenant: &TenantId) -> Result<BTreeMap<String, V
     let own = reader.hosts(Some(tenant_no(&reader, tenant)?))?;
     let shared = reader.hosts(None)?;
     drop(reader);
-    let is_reached = |queue: &QueueId| call.rights.reaches_queue(queue.as_str());
+    let is_reached = |queue: &QueueId| call.rights.allows_queue(queue.as_str());
     let mut hosts: BTreeMap<String, Vec<Host>> = BTreeMap::new();
     for mut row in own.into_iter().chain(shared) {
         row.workers
@@ -61,7 +61,7 @@ fn known(api: &Api, call: &Call, tenant: &TenantId) -> Result<BTreeMap<String, V
 fn host_out(rights: &Rights, name: &str, rows: &[Host]) -> wire::Host {
     let described = rows
         .iter()
-        .filter(|row| row.tenant.is_some() || rights.reaches_all_tenants());
+        .filter(|row| row.tenant.is_some() || rights.allows_all_tenants());
     let workers: Vec<&HostWorker> = described
         .flat_map(|row| &row.workers)
         .map(|(w, _)| w)
@@ -73,7 +73,7 @@ fn host_out(rights: &Rights, name: &str, rows: &[Host]) -> wire::Host {
             labels.entry(label).or_default().insert(value);
         }
         let named = worker.queues.iter().map(QueueId::as_str);
-        queues.extend(named.filter(|queue| rights.reaches_queue(queue)));
+        queues.extend(named.filter(|queue| rights.allows_queue(queue)));
         queues.extend(worker.queues.is_empty().then_some(EVERY_QUEUE));
     }
     let last_seen_at = rows.iter().map(Host::last_seen_at).max();
@@ -111,11 +111,11 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (tenant, name) = (call.tenant()?, call.part("host").to_owned());
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     // An idempotency record is stored under the command's tenant, and a shared host has no tenant.
     for owner in [tenant.as_str(), ""] {
-        if let Some(answer) = api.recall(purpose.key, owner)? {
-            return Ok(deleted_reply(&Done::of(answer)?));
+        if let Some(answer) = api.stored_outcome(purpose.key, owner)? {
+            return Ok(deleted_reply(&WriteResult::of(answer)?));
         }
     }
     let (asking, owner) = (call.clone(), tenant.clone());
@@ -123,7 +123,7 @@ async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .long_read(move |api| known(api, &asking, &owner))
         .await?;
     let rows = hosts.remove(&name).unwrap_or_default();
-    let may_retire = |row: &&Host| row.tenant.is_some() || call.rights.reaches_all_tenants();
+    let may_retire = |row: &&Host| row.tenant.is_some() || call.rights.allows_all_tenants();
     let mut last = None;
     // Only the last command has the idempotency key, so that a retry after a partial failure finishes the work.
     let mut retired = rows.iter().filter(may_retire).peekable();
@@ -133,7 +133,7 @@ async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             name: name.clone(),
         };
         let purpose = purpose.with_key(purpose.key.filter(|_| retired.peek().is_none()));
-        last = Some(api.carry_or_refuse(&call, &purpose, command.into()).await?);
+        last = Some(api.submit_or_fail(&call, &purpose, command.into()).await?);
     }
     match last {
         Some(done) => Ok(deleted_reply(&done)),

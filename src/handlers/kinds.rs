@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::pauses;
 use punctual_api::Api;
-use punctual_api::call::Call;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_base::ids::Kind;
 use punctual_model::command::admin::PauseScope;
@@ -19,19 +19,19 @@ use punctual_wire as wire;
 pub(crate) fn routes() -> Vec<Route> {
     let act = |pattern, id, handler: Handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("kinds", summary)
+            .summary("kinds", summary)
             .writes()
-            .may_take::<wire::Pause>()
-            .gives::<wire::KindPause>(200, "The kind.")
-            .refuses(&[Code::QuotaReached])
+            .optional_request::<wire::Pause>()
+            .response::<wire::KindPause>(200, "The kind.")
+            .errors(&[Code::QuotaReached])
     };
     vec![
         Route::new("GET", "/v1/kinds", "listPausedKinds", handler!(list))
-            .says("kinds", "Lists the kinds that are paused, by name.")
+            .summary("kinds", "Lists the kinds that are paused, by name.")
             .reads()
             .lists()
-            .gives_page::<wire::KindPause>("A page.")
-            .refuses(&[Code::InvalidCursor]),
+            .page_response::<wire::KindPause>("A page.")
+            .errors(&[Code::InvalidCursor]),
         act(
             "/v1/kinds/{kind}:pause",
             "pauseKind",
@@ -49,8 +49,8 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let resident = api.replica.resident();
-    let all = resident.cluster.paused_kinds.iter().map(|(kind, pause)| {
+    let memory = api.replica.memory();
+    let all = memory.cluster.paused_kinds.iter().map(|(kind, pause)| {
         let shown = wire::KindPause {
             kind: kind.to_string(),
             paused: Some(paused(pause)),

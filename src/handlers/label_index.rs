@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use punctual_api::Api;
 use punctual_api::actions::{self, unexpected};
-use punctual_api::call::Call;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_model::command::admin::AdminCommand;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::label_index::{LabelState, PutIndexedLabels};
 use punctual_validate::convert::label_name;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
@@ -22,30 +22,30 @@ pub(super) fn routes() -> Vec<Route> {
     let put = "Sets the labels that are indexed for fast searches. Existing executions are indexed in the background.";
     vec![
         Route::new("PUT", PATH, "putIndexedLabels", handler!(put_labels))
-            .says("tenants", put)
+            .summary("tenants", put)
             .writes()
-            .takes::<wire::IndexedLabels>()
-            .gives::<wire::IndexedLabels>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[Code::TenantNotFound, Code::QuotaReached]),
+            .request::<wire::IndexedLabels>()
+            .response::<wire::IndexedLabels>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[Code::TenantNotFound, Code::QuotaReached]),
         Route::new("GET", PATH, "getIndexedLabels", handler!(get_labels))
-            .says("tenants", "Shows the labels that a tenant indexes.")
+            .summary("tenants", "Shows the labels that a tenant indexes.")
             .reads()
-            .gives::<wire::IndexedLabels>(200, "The indexed labels.")
-            .refuses(&[Code::TenantNotFound]),
+            .response::<wire::IndexedLabels>(200, "The indexed labels.")
+            .errors(&[Code::TenantNotFound]),
     ]
 }
 
 async fn put_labels(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::IndexedLabels = call.body()?;
     let tenant = call.tenant()?;
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let at = root.key("labels");
     issues.length(&at, body.labels.len(), &limits::INDEXED_LABELS);
     for (place, name) in body.labels.iter().enumerate() {
         label_name(&mut issues, &at.index(place), name);
     }
     issues.finish()?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let object = format!("tenant {tenant}");
     let labels = body.labels.into_iter().collect();
     let command = AdminCommand::PutIndexedLabels(PutIndexedLabels { tenant, labels });

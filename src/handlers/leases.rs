@@ -1,28 +1,28 @@
 //! Handles the endpoints with which workers claim, renew and end leases, and operators revoke them.
 
-mod claimed;
+mod claim_response;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use punctual_api::access::Right;
-use punctual_api::actions::{self, Purpose};
-use punctual_api::call::Call;
-use punctual_api::logs::write::{self, Output, last_logs};
+use punctual_api::actions::{self, WriteContext};
+use punctual_api::logs::write::{self, JobOutput, last_logs};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_api::{Api, leases as lease};
 use punctual_base::ids::{QueueId, TenantId, WorkerId};
 use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
 use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
 use punctual_validate::convert::{execution_name, tenant};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 /// Maximum time for which the reports inside a claim count against `tenant_writes`.
-const REPORTS_WRITTEN: Duration = Duration::from_millis(250);
+const REPORT_PERMIT_TIME: Duration = Duration::from_millis(250);
 /// A response with more payload bytes than this is encoded off the serving threads.
 const LARGE_PAYLOADS: usize = 512 * 1024;
 /// A response with more parent results than this may be large, so it is encoded off the serving threads.
@@ -37,9 +37,9 @@ pub(crate) fn routes() -> Vec<Route> {
 
 fn row(pattern: &'static str, id: &'static str, handler: Handler, summary: &'static str) -> Route {
     Route::new("POST", pattern, id, handler)
-        .says("leases", summary)
+        .summary("leases", summary)
         .asks_leader()
-        .narrows()
+        .scoped()
 }
 
 fn claims() -> Vec<Route> {
@@ -52,8 +52,8 @@ fn claims() -> Vec<Route> {
         )
         .waits()
         .repeated_by("request_id")
-        .takes::<v1::Claim>()
-        .gives::<v1::ClaimResult>(200, "Leases; the list may be empty."),
+        .request::<v1::Claim>()
+        .response::<v1::ClaimResult>(200, "Leases; the list may be empty."),
         row(
             "/v1/leases:claim",
             "claim",
@@ -62,8 +62,8 @@ fn claims() -> Vec<Route> {
         )
         .waits()
         .repeated_by("request_id")
-        .takes::<v1::Claim>()
-        .gives::<v1::ClaimResult>(200, "Leases; the list may be empty."),
+        .request::<v1::Claim>()
+        .response::<v1::ClaimResult>(200, "Leases; the list may be empty."),
     ]
 }
 
@@ -78,8 +78,8 @@ fn reports() -> Vec<Route> {
             "Renews leases.",
         )
         .vital()
-        .takes::<wire::RenewLeases>()
-        .gives::<wire::ReportResults>(200, results),
+        .request::<wire::RenewLeases>()
+        .response::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:complete",
             "completeLeases",
@@ -87,9 +87,9 @@ fn reports() -> Vec<Route> {
             "Reports success.",
         )
         .vital()
-        .takes::<v1::CompleteLeases>()
-        .gives::<wire::ReportResults>(200, results)
-        .refuses(&[Code::PayloadTooLarge]),
+        .request::<v1::CompleteLeases>()
+        .response::<wire::ReportResults>(200, results)
+        .errors(&[Code::PayloadTooLarge]),
         row(
             "/v1/leases:fail",
             "failLeases",
@@ -97,8 +97,8 @@ fn reports() -> Vec<Route> {
             "Reports failure.",
         )
         .vital()
-        .takes::<v1::FailLeases>()
-        .gives::<wire::ReportResults>(200, results),
+        .request::<v1::FailLeases>()
+        .response::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:release",
             "releaseLeases",
@@ -106,8 +106,8 @@ fn reports() -> Vec<Route> {
             "Releases leases without using an attempt.",
         )
         .vital()
-        .takes::<v1::ReleaseLeases>()
-        .gives::<wire::ReportResults>(200, results),
+        .request::<v1::ReleaseLeases>()
+        .response::<wire::ReportResults>(200, results),
         row(
             "/v1/leases:report",
             "reportLeases",
@@ -115,9 +115,9 @@ fn reports() -> Vec<Route> {
             "Reports completions, failures and releases together.",
         )
         .vital()
-        .takes::<v1::ReportLeases>()
-        .gives::<wire::ReportResults>(200, results)
-        .refuses(&[Code::PayloadTooLarge]),
+        .request::<v1::ReportLeases>()
+        .response::<wire::ReportResults>(200, results)
+        .errors(&[Code::PayloadTooLarge]),
         row(
             "/v1/leases:revoke",
             "revokeLeases",
@@ -126,9 +126,9 @@ fn reports() -> Vec<Route> {
         )
         .needs(Right::Operate)
         .param("reason", "string", "A reason for the audit log.")
-        .takes::<wire::RevokeLeases>()
-        .gives::<wire::RevokeResult>(200, "The number of leases revoked.")
-        .refuses(&[Code::TenantNotFound]),
+        .request::<wire::RevokeLeases>()
+        .response::<wire::RevokeResult>(200, "The number of leases revoked.")
+        .errors(&[Code::TenantNotFound]),
     ]
 }
 
@@ -142,47 +142,47 @@ async fn claim_several(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Reply, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let mut body: v1::Claim = call.body()?;
     let logs = write::outputs(&mut issues, std::mem::take(&mut body.logs));
-    let claim = lease::claim(&mut issues, body, queue, &mut || api.draw());
+    let claim = lease::claim(&mut issues, body, queue, &mut || api.random_u32());
     let mut claim = issues.finish_with(claim)?;
     for queue in &claim.queues {
-        call.reaches_queue(queue)?;
+        call.check_queue(queue)?;
     }
-    if claim.queues.is_empty() && !call.rights.reaches_all_queues() {
+    if claim.queues.is_empty() && !call.rights.allows_all_queues() {
         let detail = "the token can access only some queues; name them instead of \"*\"";
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
     claim.owner = call.rights.owner();
-    claim.tenants = call.rights.tenants_of(&api.replica.resident());
+    claim.tenants = call.rights.tenants_of(&api.replica.memory());
     let (label, value) = wire::http_call::LABEL;
     claim.shares_slots =
         claim.tenants.is_none() && claim.labels.get(label).is_some_and(|shown| shown == value);
     let items: Vec<LeaseRef> = claim.reports.iter().map(|r| r.lease.clone()).collect();
-    let heard = heard(&api, &call, &mut claim.reports);
-    if call.rehearsal.is_some() {
+    let heard = retain_allowed(&api, &call, &mut claim.reports);
+    if call.dry_run.is_some() {
         // A dry run returns no leases, because a worker might run them.
-        let results = Box::pin(actions::leases::rehearse_reports(
+        let results = Box::pin(actions::leases::dry_run_reports(
             &api,
             &call,
             claim.worker,
             claim.reports,
         ))
         .await?;
-        let reports = lease::results_out(&items, &woven(&heard, results));
+        let reports = lease::results_out(&items, &fill_denied(&heard, results));
         let mut answer = v1::ClaimResult::default();
         answer.reports = reports;
         answer.server_time = Some(api.leader.now().into());
-        answer.accepts_logs = lease::accepts_logs(&api.replica.resident());
-        return claimed::reply(&api, answer, &[]);
+        answer.accepts_logs = lease::accepts_logs(&api.replica.memory());
+        return claim_response::reply(&api, answer, &[]);
     }
-    let chunks = put_logs_first(&api, &call, (&claim.worker, logs), &mut claim.reports).await;
+    let chunks = put_logs_first(&api, &call, &claim.worker, logs, &mut claim.reports).await;
     let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
     let mut claiming = std::pin::pin!(api.leader.claim(claim));
     // The reports are written first. The rest of a long poll must not count against the tenant.
     let early = match paced {
-        Some(_paced) => tokio::time::timeout(REPORTS_WRITTEN, &mut claiming)
+        Some(_paced) => tokio::time::timeout(REPORT_PERMIT_TIME, &mut claiming)
             .await
             .ok(),
         None => None,
@@ -192,13 +192,13 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         None => claiming.await?,
     };
     claimed.reports.drain(..chunks.min(claimed.reports.len()));
-    claimed.reports = woven(&heard, claimed.reports);
+    claimed.reports = fill_denied(&heard, claimed.reports);
     let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
     let is_large =
-        bytes > LARGE_PAYLOADS || claimed::parent_count(&claimed.leases) > INLINE_PARENTS;
+        bytes > LARGE_PAYLOADS || claim_response::parent_count(&claimed.leases) > INLINE_PARENTS;
     let reply = move |api: &Api| {
-        let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
-        claimed::reply(api, answer, &claimed.leases)
+        let answer = lease::claimed_out(&claimed, &items, &api.replica.memory());
+        claim_response::reply(api, answer, &claimed.leases)
     };
     match is_large {
         true => api.long_read(reply).await,
@@ -208,55 +208,56 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
 
 async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::RenewLeases = call.body()?;
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::renewals(&mut issues, body.leases);
-    said(api, &call, issues, worker, (items, Vec::new())).await
+    submit_reports(api, &call, issues, worker, items, Vec::new()).await
 }
 
 async fn complete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let body: v1::CompleteLeases = call.body()?;
     let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::completions(&mut issues, body.leases);
-    said(api, &call, issues, worker, (items, logs)).await
+    submit_reports(api, &call, issues, worker, items, logs).await
 }
 
 async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let body: v1::FailLeases = call.body()?;
     let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
-    let items = lease::failures(&mut issues, body.leases, &mut || api.draw());
-    said(api, &call, issues, worker, (items, logs)).await
+    let items = lease::failures(&mut issues, body.leases, &mut || api.random_u32());
+    submit_reports(api, &call, issues, worker, items, logs).await
 }
 
 async fn release(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let body: v1::ReleaseLeases = call.body()?;
     let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
-    let items = lease::releases(&mut issues, body.leases, &mut || api.draw());
-    said(api, &call, issues, worker, (items, logs)).await
+    let items = lease::releases(&mut issues, body.leases, &mut || api.random_u32());
+    submit_reports(api, &call, issues, worker, items, logs).await
 }
 
 async fn report(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let body: v1::ReportLeases = call.body()?;
     let logs = write::outputs(&mut issues, body.logs);
     let worker = lease::required_worker(&mut issues, &body.worker_id);
-    let root = At::Root;
+    let root = FieldPath::Root;
     let place = root.key("leases");
-    let items = lease::report_items(&mut issues, &place, body.leases, &mut || api.draw());
-    said(api, &call, issues, worker, (items, logs)).await
+    let items = lease::report_items(&mut issues, &place, body.leases, &mut || api.random_u32());
+    submit_reports(api, &call, issues, worker, items, logs).await
 }
 
 /// Inserts the last chunks of each log before the reports that end the leases. Returns the number of chunks.
 async fn put_logs_first(
     api: &Api,
     call: &Call,
-    (worker, logs): (&WorkerId, Vec<Output>),
+    worker: &WorkerId,
+    logs: Vec<JobOutput>,
     items: &mut Vec<ReportItem>,
 ) -> usize {
     if logs.is_empty() {
@@ -270,9 +271,9 @@ async fn put_logs_first(
 }
 
 /// Removes reports on leases that the caller cannot access. Returns, for each original item, whether it was kept.
-fn heard(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
-    let resident = api.replica.resident();
-    let is_heard = |item: &ReportItem| call.rights.reaches_named(&resident, &item.lease);
+fn retain_allowed(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
+    let memory = api.replica.memory();
+    let is_heard = |item: &ReportItem| call.rights.allows_report(&memory, &item.lease);
     let heard: Vec<bool> = items.iter().map(is_heard).collect();
     let mut left = heard.iter().copied();
     items.retain(|_| left.next().unwrap_or(true));
@@ -280,7 +281,7 @@ fn heard(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
 }
 
 /// Restores one result per original item. Items that [`retain_allowed`] removed are reported as unknown leases.
-fn woven(heard: &[bool], results: Vec<ReportResult>) -> Vec<ReportResult> {
+fn fill_denied(heard: &[bool], results: Vec<ReportResult>) -> Vec<ReportResult> {
     let mut results = results.into_iter();
     let reason = LostReason::Unknown;
     let one = |is_heard: &bool| match is_heard {
@@ -291,20 +292,21 @@ fn woven(heard: &[bool], results: Vec<ReportResult>) -> Vec<ReportResult> {
 }
 
 /// Submits a worker's reports to the leader in commands of limited size, and responds with one result per item.
-async fn said(
+async fn submit_reports(
     api: Arc<Api>,
     call: &Call,
-    issues: Issues,
+    issues: ValidationErrors,
     worker: Option<WorkerId>,
-    (mut items, logs): (Vec<ReportItem>, Vec<Output>),
+    mut items: Vec<ReportItem>,
+    logs: Vec<JobOutput>,
 ) -> Result<Reply, Error> {
     let worker = issues.finish_with(worker)?;
     let references: Vec<LeaseRef> = items.iter().map(|item| item.lease.clone()).collect();
-    let heard = heard(&api, call, &mut items);
-    let mut results = match call.rehearsal {
+    let heard = retain_allowed(&api, call, &mut items);
+    let mut results = match call.dry_run {
         None => Vec::with_capacity(references.len()),
         Some(_) => {
-            Box::pin(actions::leases::rehearse_reports(
+            Box::pin(actions::leases::dry_run_reports(
                 &api,
                 call,
                 worker.clone(),
@@ -313,7 +315,7 @@ async fn said(
             .await?
         }
     };
-    let chunks = put_logs_first(&api, call, (&worker, logs), &mut items).await;
+    let chunks = put_logs_first(&api, call, &worker, logs, &mut items).await;
     let worker = (worker, call.rights.owner());
     let _paced = api.shares.reports.pace(call, items.len()).await?;
     let calls = items
@@ -327,7 +329,7 @@ async fn said(
         index = index.max(reported.index);
     }
     results.drain(..chunks.min(results.len()));
-    let results = woven(&heard, results);
+    let results = fill_denied(&heard, results);
     let answer = wire::ReportResults {
         results: lease::results_out(&references, &results),
         drain,
@@ -338,8 +340,8 @@ async fn said(
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::RevokeLeases = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let place = root.key("leases");
     issues.length(&place, body.leases.len(), &limits::BATCH_ITEMS);
     let mut wanted = Vec::new();
@@ -353,18 +355,18 @@ async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         wanted.push((owner.zip(id), item.fencing_token));
     }
     issues.finish()?;
-    let purpose = Purpose::unkeyed(call.reason(body.reason)?);
+    let purpose = WriteContext::unkeyed(call.reason(body.reason)?);
     let leases = {
-        let resident = api.replica.resident();
+        let memory = api.replica.memory();
         let mut leases = Vec::with_capacity(wanted.len());
         for (name, token) in wanted {
             let Some((owner, id)) = name else { continue };
-            if !call.rights.reaches_tenant(owner.as_str()) {
+            if !call.rights.allows_tenant(owner.as_str()) {
                 return Err(Refusal::TenantNotFound.into());
             }
-            let tenant = tenant_no(&resident, &owner)?;
-            let live = resident.lease(tenant, &id);
-            let live = live.filter(|l| call.rights.reaches_lease(&resident, l));
+            let tenant = tenant_no(&memory, &owner)?;
+            let live = memory.lease(tenant, &id);
+            let live = live.filter(|l| call.rights.allows_lease(&memory, l));
             let Some(lease) = live.filter(|l| token.is_none_or(|t| t == l.fencing_token)) else {
                 continue;
             };
@@ -373,7 +375,7 @@ async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 attempt: lease.attempt,
                 fencing_token: lease.fencing_token,
             };
-            let draw = api.draw();
+            let draw = api.random_u32();
             leases.push(ExpireItem {
                 tenant,
                 lease,

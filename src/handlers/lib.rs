@@ -18,9 +18,9 @@ mod audit;
 mod backup;
 mod backup_status;
 mod batches;
-mod brakes;
 mod calendars;
 mod channels;
+mod circuit_breakers;
 mod cluster;
 mod dead_letters;
 mod dev_clock;
@@ -35,7 +35,7 @@ mod leases;
 mod logs;
 pub mod manifest_schema;
 mod metrics;
-mod moves;
+mod moved_times;
 pub mod openapi;
 mod operations;
 mod overview;
@@ -60,10 +60,10 @@ mod tests;
 use serde::Serialize;
 
 use punctual_api::access::Right;
-use punctual_api::actions::{Done, unexpected};
-use punctual_api::call::Call;
+use punctual_api::actions::{WriteResult, unexpected};
 use punctual_api::cursor::ListQuery;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::Route;
 use punctual_base::ids::Revision;
 use punctual_base::time::Timestamp;
@@ -91,7 +91,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Operate, queues::routes()));
     rows.extend(needing(Right::Operate, kinds::routes()));
     rows.extend(needing(Right::Operate, throttles::routes()));
-    rows.extend(needing(Right::Operate, brakes::routes()));
+    rows.extend(needing(Right::Operate, circuit_breakers::routes()));
     rows.extend(needing(Right::Operate, tenants::routes()));
     rows.extend(needing(Right::Operate, label_index::routes()));
     rows.push(tenant_deletion::route());
@@ -120,7 +120,7 @@ fn needing(right: Right, mut rows: Vec<Route>) -> Vec<Route> {
 
 /// For a replayed request, returns its definition and the revision of the original write. Given the current revision
 /// instead, a client could unknowingly overwrite someone else's change.
-fn first_written<T>(done: &Done, asked: T) -> Option<(T, Revision)> {
+fn first_written<T>(done: &WriteResult, asked: T) -> Option<(T, Revision)> {
     match done.outcome {
         Outcome::Written { revision, .. } if done.is_replayed => Some((asked, revision)),
         _ => None,
@@ -128,7 +128,7 @@ fn first_written<T>(done: &Done, asked: T) -> Option<(T, Revision)> {
 }
 
 /// Builds the response to a write that created or updated an object.
-fn written_reply<T: Serialize>(done: &Done, shown: &(T, Revision)) -> Result<Reply, Error> {
+fn written_reply<T: Serialize>(done: &WriteResult, shown: &(T, Revision)) -> Result<Reply, Error> {
     let (Outcome::Written { written, .. } | Outcome::Schedule { written, .. }) = done.outcome
     else {
         return Err(unexpected(&done.outcome));
@@ -146,7 +146,7 @@ fn written_reply<T: Serialize>(done: &Done, shown: &(T, Revision)) -> Result<Rep
 }
 
 /// Builds the response to a deletion.
-fn deleted_reply(done: &Done) -> Reply {
+fn deleted_reply(done: &WriteResult) -> Reply {
     Reply::empty()
         .at_index(done.index)
         .outcome(Written::Deleted)

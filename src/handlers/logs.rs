@@ -9,18 +9,18 @@ use tokio::sync::mpsc::{Sender, channel};
 
 use punctual_api::access::Right;
 use punctual_api::actions::{self, unexpected};
-use punctual_api::call::Call;
 use punctual_api::logs::read::LogReader;
 use punctual_api::logs::write::{self, append_logs};
 use punctual_api::offload::Caller;
-use punctual_api::reply::{Pieces, Reply};
-use punctual_api::routes::{Route, Waits, handler};
+use punctual_api::reply::{Reply, StreamedBody};
+use punctual_api::request::Call;
+use punctual_api::routes::{LongPoll, Route, handler};
 use punctual_api::{Api, leases as lease};
 use punctual_model::command::admin::AdminCommand;
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::log::PutLogLimit;
-use punctual_validate::issues::{At, Issues};
-use punctual_validate::problem::{Code, Error, unwritable};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
+use punctual_validate::problem::{Code, Error, serialisation_error};
 use punctual_wire::{self as wire, limits};
 
 const STREAM: &str = "text/event-stream";
@@ -29,42 +29,42 @@ const LIMIT: &str = "/v1/queues/{queue}/log-limit";
 /// Maximum time between two messages of a stream. It is well below the read timeouts of proxies.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// How long a response waits for a client that reads nothing.
-const UNREAD: Duration = Duration::from_secs(30);
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Sink = Sender<io::Result<Bytes>>;
+type BodySender = Sender<io::Result<Bytes>>;
 
 pub(super) fn routes() -> Vec<Route> {
     let mut rows = reads();
     rows.extend([
         Route::new("POST", "/v1/leases:log", "appendLogs", handler!(append))
-            .says(
+            .summary(
                 "leases",
                 "Appends output to the logs of running jobs. It does not renew their leases.",
             )
             .asks_leader()
-            .narrows()
+            .scoped()
             .needs(Right::Work)
-            .takes::<wire::AppendLogs>()
-            .gives::<wire::AppendLogsResult>(200, "A result for each item, in order."),
+            .request::<wire::AppendLogs>()
+            .response::<wire::AppendLogsResult>(200, "A result for each item, in order."),
         Route::new("GET", LIMIT, "getLogLimit", handler!(get_limit))
-            .says(
+            .summary(
                 "queues",
                 "Reads how much of each attempt's log a queue keeps.",
             )
             .reads()
-            .narrows()
-            .gives::<wire::LogLimit>(200, "The limit.")
-            .refuses(&[Code::QueueNotFound]),
+            .scoped()
+            .response::<wire::LogLimit>(200, "The limit.")
+            .errors(&[Code::QueueNotFound]),
         Route::new("PUT", LIMIT, "putLogLimit", handler!(put_limit))
-            .says(
+            .summary(
                 "queues",
                 "Sets how much of each attempt's log a queue keeps; `{}` restores the default.",
             )
             .writes()
             .needs(Right::Operate)
-            .takes::<wire::LogLimit>()
-            .gives::<wire::LogLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[Code::QueueNotFound]),
+            .request::<wire::LogLimit>()
+            .response::<wire::LogLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[Code::QueueNotFound]),
     ]);
     rows
 }
@@ -73,7 +73,7 @@ fn reads() -> Vec<Route> {
     const ATTEMPT: &str = "An attempt number, or `all`. By default the log starts at the latest attempt and continues with later ones.";
     let read = |pattern, id, handler, summary| {
         Route::new("GET", pattern, id, handler)
-            .says("executions", summary)
+            .summary("executions", summary)
             .reads()
             .param("attempt", "string", ATTEMPT)
             .param(
@@ -86,7 +86,7 @@ fn reads() -> Vec<Route> {
                 "integer",
                 "Without a cursor: start this many bytes before the end.",
             )
-            .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound])
+            .errors(&[Code::TenantNotFound, Code::ExecutionNotFound])
     };
     let pages = read(
         "/v1/tenants/{tenant}/executions/{execution}/logs",
@@ -95,31 +95,35 @@ fn reads() -> Vec<Route> {
         "Reads a page of an execution's log, or waits for more. The token must be able to see payloads.",
     )
     .param("wait_ms", "integer", "How long to wait for output.")
-    .gives::<wire::LogPage>(200, "The output, if any, and the cursor for the next request.");
+    .response::<wire::LogPage>(200, "The output, if any, and the cursor for the next request.");
     vec![
-        Route { waits: Waits::Asked, ..pages },
+        Route { waits: LongPoll::IfAsked, ..pages },
         read(
             "/v1/tenants/{tenant}/executions/{execution}/logs:stream",
             "streamExecutionLogs",
             handler!(stream),
             "Streams an execution's log as server-sent events until it is finished. `Last-Event-ID` overrides `cursor`.",
         )
-        .gives_bare(200, "The `data` of each message is a `LogPage`.", STREAM),
+        .raw_response(200, "The `data` of each message is a `LogPage`.", STREAM),
         read(
             "/v1/tenants/{tenant}/executions/{execution}/logs:download",
             "downloadExecutionLogs",
             handler!(download),
             "Downloads an execution's log so far.",
         )
-        .gives_bare(200, "The bytes that the job wrote, unfiltered, with a marker line for each gap.", BYTES),
+        .raw_response(200, "The bytes that the job wrote, unfiltered, with a marker line for each gap.", BYTES),
     ]
 }
 
 async fn append(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::AppendLogs = call.body()?;
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let worker = lease::required_worker(&mut issues, &body.worker_id);
-    issues.length(&At::Root.key("logs"), body.logs.len(), &limits::BATCH_ITEMS);
+    issues.length(
+        &FieldPath::Root.key("logs"),
+        body.logs.len(),
+        &limits::BATCH_ITEMS,
+    );
     let outputs = write::outputs(&mut issues, body.logs);
     let worker = issues.finish_with(worker)?;
     Reply::json(200, &append_logs(&api, &call, &worker, &outputs).await?)
@@ -139,12 +143,12 @@ async fn get_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn put_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::LogLimit = call.body()?;
     let queue = call.queue()?;
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let max_bytes = body
         .max_bytes
         .map(|max| issues.number(&root.key("max_bytes"), max, &limits::LOG_BYTES));
     issues.finish()?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let object = format!("queue {queue}");
     let command = AdminCommand::PutLogLimit(PutLogLimit { queue, max_bytes });
     let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
@@ -174,7 +178,7 @@ fn streamed<F>(
     api: &Arc<Api>,
     call: Call,
     media: &'static str,
-    send: impl FnOnce(LogReader, Sink) -> F,
+    send: impl FnOnce(LogReader, BodySender) -> F,
 ) -> Result<Reply, Error>
 where
     F: Future<Output = ()> + Send + 'static,
@@ -199,15 +203,15 @@ where
     };
     let _ends_by_itself = api
         .runtime
-        .spawn("log", Box::pin(Caller::current().pays_for(task)));
-    Ok(Reply::pieces(media, Pieces::new(None, source))
+        .spawn("log", Box::pin(Caller::current().charge(task)));
+    Ok(Reply::stream(media, StreamedBody::new(None, source))
         .with("cache-control", "no-store")
         .with("x-accel-buffering", "no"))
 }
 
-async fn abort(sink: &Sink, reason: &str) {
+async fn abort(sink: &BodySender, reason: &str) {
     let _unread = sink
-        .send_timeout(Err(io::Error::other(reason.to_owned())), UNREAD)
+        .send_timeout(Err(io::Error::other(reason.to_owned())), SEND_TIMEOUT)
         .await;
 }
 
@@ -217,23 +221,28 @@ async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         if let Err(error) = send_events(&node, reader, &sink).await {
             let problem = serde_json::to_string(&error.to_wire(&request_id)).unwrap_or_default();
             let last = format!("event: problem\ndata: {problem}\n\n");
-            let _unread = sink.send_timeout(Ok(last.into()), UNREAD).await;
+            let _unread = sink.send_timeout(Ok(last.into()), SEND_TIMEOUT).await;
         }
     })
 }
 
-async fn send_events(api: &Api, mut reader: LogReader, sink: &Sink) -> Result<(), Error> {
+async fn send_events(api: &Api, mut reader: LogReader, sink: &BodySender) -> Result<(), Error> {
     let (mut wait, mut was_cut_off) = (Duration::ZERO, false);
     loop {
         let page = reader.page(wait).await?;
         let is_quiet = page.entries.is_empty() && !page.finished;
         let mut text = format!("id: {}\n", page.next_cursor);
         if !is_quiet {
-            let data = serde_json::to_string(&page).map_err(|error| unwritable(&error))?;
+            let data = serde_json::to_string(&page).map_err(|error| serialisation_error(&error))?;
             text += &format!("data: {data}\n");
         }
         text.push('\n');
-        if sink.send_timeout(Ok(text.into()), UNREAD).await.is_err() || page.finished {
+        if sink
+            .send_timeout(Ok(text.into()), SEND_TIMEOUT)
+            .await
+            .is_err()
+            || page.finished
+        {
             return Ok(());
         }
         // Check that this node is not partitioned, which would look like a silent job. Tolerate one failure, which may
@@ -260,7 +269,7 @@ async fn download(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(reply.with("content-disposition", disposition))
 }
 
-async fn send_bytes(mut reader: LogReader, sink: &Sink) -> Result<(), Error> {
+async fn send_bytes(mut reader: LogReader, sink: &BodySender) -> Result<(), Error> {
     let (mut attempt, mut is_line_open) = (None, false);
     while let Some(part) = reader.raw().await? {
         let mut bytes = Vec::new();
@@ -278,7 +287,11 @@ async fn send_bytes(mut reader: LogReader, sink: &Sink) -> Result<(), Error> {
             is_line_open = segment.bytes.last().is_some_and(|last| *last != b'\n');
             bytes.extend(segment.bytes);
         }
-        if sink.send_timeout(Ok(bytes.into()), UNREAD).await.is_err() {
+        if sink
+            .send_timeout(Ok(bytes.into()), SEND_TIMEOUT)
+            .await
+            .is_err()
+        {
             return Err(Error::new(Code::Internal, "the client stopped reading"));
         }
     }

@@ -55,7 +55,7 @@ pub fn json_schema() -> Value {
         manifest["allOf"] = by_kind.into();
         manifest["properties"]["kind"] = json!({"description": "The kind of object that the manifest describes.", "enum": ResourceKind::ALL});
     }
-    let reached = reached(all);
+    let reached = referenced_schemas(all);
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "Punctual manifest",
@@ -65,7 +65,7 @@ pub fn json_schema() -> Value {
 }
 
 /// The schemas that `Manifest` references directly or indirectly, changed to reject unknown fields.
-fn reached(mut all: Map<String, Value>) -> Map<String, Value> {
+fn referenced_schemas(mut all: Map<String, Value>) -> Map<String, Value> {
     let (mut found, mut left) = (Map::new(), vec!["Manifest".to_owned()]);
     while let Some(name) = left.pop() {
         let Some(mut schema) = all.remove(&name) else {

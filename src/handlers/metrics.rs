@@ -13,19 +13,19 @@ use punctual_api::reads::backlog;
 use punctual_base::fault::Fault;
 use punctual_base::ids::QueueNo;
 use punctual_base::width;
-use punctual_control::metrics::control_figures;
+use punctual_control::metrics::control_metrics;
 use punctual_leader::clock::age;
-use punctual_leader::ends::{OTHER, QUEUES_MAX};
-use punctual_leader::metric::{Figure, Value};
-use punctual_model::brake::{BrakeScope, BrakeState};
+use punctual_leader::metric::{MetricSample, Value};
+use punctual_leader::outcome_metrics::{OTHER, QUEUES_MAX};
+use punctual_model::circuit_breaker::{BrakeScope, BrakeState};
 use punctual_model::queue::Queue;
 use punctual_raft::Role;
-use punctual_state::reader::lists::{Listing, Size};
+use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_validate::problem::Error;
 
 /// Maximum number of ready queues (one per queue and tenant) whose oldest execution is looked up. Each takes a few
 /// seeks.
-const LINES_READ: usize = 2_000;
+const READY_QUEUES_MAX: usize = 2_000;
 /// Maximum number of schedules that get their own time series.
 const SCHEDULES_MAX: usize = 500;
 
@@ -40,27 +40,27 @@ fn seconds(millis: i64) -> f64 {
 /// Any storage fault.
 pub(crate) fn metrics_text(api: &Api) -> Result<String, Error> {
     let mut all = api.metrics.list();
-    all.push(NodeMetric::Denied.figure(&[], Value::Whole(api.access.denied())));
+    all.push(NodeMetric::Denied.sample(&[], Value::Whole(api.access.denied())));
     let backup = backup_status(api);
     let is_failing = backup.error.is_some();
-    all.push(NodeMetric::BackupFailing.figure(&[], Value::Whole(is_failing.into())));
+    all.push(NodeMetric::BackupFailing.sample(&[], Value::Whole(is_failing.into())));
     all.extend(
         backup
             .age_ms
-            .map(|ms| NodeMetric::BackupAge.figure(&[], Value::seconds(ms))),
+            .map(|ms| NodeMetric::BackupAge.sample(&[], Value::seconds(ms))),
     );
-    all.extend(api.leader.figures());
-    raft_figures(api, &mut all);
-    clock_figures(api, &mut all);
-    total_figures(api, &mut all);
-    queue_figures(api, &mut all)?;
-    schedule_figures(api, &mut all)?;
-    control_figures(api, &mut all)?;
+    all.extend(api.leader.metrics());
+    raft_metrics(api, &mut all);
+    clock_metrics(api, &mut all);
+    total_metrics(api, &mut all);
+    queue_metrics(api, &mut all)?;
+    schedule_metrics(api, &mut all)?;
+    control_metrics(api, &mut all)?;
     all.extend(aliases::of(&all));
     text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
 }
 
-fn raft_figures(api: &Api, all: &mut Vec<Figure>) {
+fn raft_metrics(api: &Api, all: &mut Vec<MetricSample>) {
     let status = api.consensus.status();
     let index = |index: Option<u64>| index.unwrap_or(0);
     let is_running = status.running && status.role != Role::Stopped;
@@ -75,90 +75,90 @@ fn raft_figures(api: &Api, all: &mut Vec<Figure>) {
         (NodeMetric::Snapshot, index(status.snapshot)),
         (NodeMetric::LogBytes, status.log_bytes),
     ] {
-        all.push(metric.figure(&[], Value::Whole(value)));
+        all.push(metric.sample(&[], Value::Whole(value)));
     }
-    all.push(NodeMetric::Build.figure(&[api.config.version], Value::Whole(1)));
+    all.push(NodeMetric::Build.sample(&[api.config.version], Value::Whole(1)));
     let ack = Value::seconds(status.quorum_ack_age_ms.unwrap_or(0));
-    all.push(NodeMetric::QuorumAckAge.figure(&[], ack));
+    all.push(NodeMetric::QuorumAckAge.sample(&[], ack));
     if let Some(age) = status.snapshot_age_ms {
-        all.push(NodeMetric::SnapshotAge.figure(&[], Value::seconds(age)));
+        all.push(NodeMetric::SnapshotAge.sample(&[], Value::seconds(age)));
     }
     if let Some(free) = (api.free_bytes)() {
-        all.push(NodeMetric::FreeBytes.figure(&[], Value::Whole(free)));
+        all.push(NodeMetric::FreeBytes.sample(&[], Value::Whole(free)));
     }
     let last = index(status.last_log);
     for (node, held) in &status.replicated {
         let lag = Value::Whole(last.saturating_sub(index(*held)));
-        all.push(NodeMetric::MemberLag.figure(&[&node.to_string()], lag));
+        all.push(NodeMetric::MemberLag.sample(&[&node.to_string()], lag));
     }
 }
 
-fn clock_figures(api: &Api, all: &mut Vec<Figure>) {
+fn clock_metrics(api: &Api, all: &mut Vec<MetricSample>) {
     let clock = api.runtime.clock();
     let (wall, now) = (clock.wall(), clock.monotonic());
     for peer in api.consensus.peer_clocks() {
         let value = Value::Real(seconds(peer.ahead_ms(wall, now)));
-        all.push(NodeMetric::ClockAhead.figure(&[&peer.node.to_string()], value));
+        all.push(NodeMetric::ClockAhead.sample(&[&peer.node.to_string()], value));
         if let Some(differs) = peer.differs {
             let value = Value::Whole(differs.into());
-            all.push(NodeMetric::StateDiffers.figure(&[&peer.node.to_string()], value));
+            all.push(NodeMetric::StateDiffers.sample(&[&peer.node.to_string()], value));
         }
     }
     if let Some(ends_at) = (api.certificate_expiry)() {
         let left = Value::Real(seconds(ends_at.millis() - wall.millis()));
-        all.push(NodeMetric::CertificateLeft.figure(&[], left));
+        all.push(NodeMetric::CertificateLeft.sample(&[], left));
     }
-    let age = age(api.replica.resident().applied.now.shown(), wall);
-    all.push(NodeMetric::LogTimeAge.figure(&[], Value::seconds(age.0)));
+    let age = age(api.replica.memory().applied.now.shown(), wall);
+    all.push(NodeMetric::LogTimeAge.sample(&[], Value::seconds(age.0)));
 }
 
-fn total_figures(api: &Api, all: &mut Vec<Figure>) {
-    let resident = api.replica.resident();
+fn total_metrics(api: &Api, all: &mut Vec<MetricSample>) {
+    let memory = api.replica.memory();
     for noun in BrakeScope::NOUNS {
         for state in BrakeState::ALL {
-            let brakes = resident.brakes.values();
+            let brakes = memory.breakers.values();
             let count = brakes
                 .filter(|row| row.scope.noun() == noun && row.state() == *state)
                 .count();
             all.push(
                 NodeMetric::Brakes
-                    .figure(&[noun, state.as_str()], Value::Whole(width::to_u64(count))),
+                    .sample(&[noun, state.as_str()], Value::Whole(width::to_u64(count))),
             );
         }
     }
-    let schedules = resident.usage.values().map(|u| u.schedules);
+    let schedules = memory.usage.values().map(|u| u.schedules);
     for (metric, value) in [
-        (NodeMetric::Tenants, width::to_u64(resident.tenants.len())),
+        (NodeMetric::Tenants, width::to_u64(memory.tenants.len())),
         (
             NodeMetric::Schedules,
             schedules.fold(0, u64::saturating_add),
         ),
-        (NodeMetric::Leases, width::to_u64(resident.leases.len())),
+        (NodeMetric::Leases, width::to_u64(memory.leases.len())),
     ] {
-        all.push(metric.figure(&[], Value::Whole(value)));
+        all.push(metric.sample(&[], Value::Whole(value)));
     }
 }
 
-fn schedule_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Fault> {
-    let listing = Listing::of(&api.replica);
-    let resident = api.replica.resident();
-    let mut tenants = resident.tenant_numbers.clone();
-    tenants.retain(|_, no| resident.usage.get(no).is_some_and(|u| u.schedules > 0));
-    drop(resident);
-    let mut room = SCHEDULES_MAX;
+fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault> {
+    let listing = ListReader::of(&api.replica);
+    let memory = api.replica.memory();
+    let mut tenants = memory.tenant_numbers.clone();
+    tenants.retain(|_, no| memory.usage.get(no).is_some_and(|u| u.schedules > 0));
+    drop(memory);
+    let mut space_left = SCHEDULES_MAX;
     for (tenant, no) in tenants {
-        if room == 0 {
+        if space_left == 0 {
             break;
         }
         for (row, status) in listing
-            .schedules((no, ""), None, Size::of(room), |_, _| true)?
+            .schedules(no, "", None, PageLimits::of(space_left), |_, _| true)?
             .items
         {
             let at = Value::Real(seconds(
                 status.succeeded_at.map_or(0, |at| at.shown().millis()),
             ));
-            all.push(NodeMetric::LastSuccess.figure(&[tenant.as_str(), row.id.as_str()], at));
-            room = room.saturating_sub(1);
+            all.push(NodeMetric::LastSuccess.sample(&[tenant.as_str(), row.id.as_str()], at));
+            space_left = space_left.saturating_sub(1);
         }
     }
     Ok(())
@@ -166,11 +166,11 @@ fn schedule_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Fault> {
 
 /// Adds each queue's open executions and the age of its oldest ready one. Queues after the first [`QUEUES_MAX`] share
 /// one label.
-fn queue_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
+fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let queues: Vec<(QueueNo, String)> = {
-        let resident = api.replica.resident();
+        let memory = api.replica.memory();
         let named = |(no, row): (&QueueNo, &Queue)| (*no, row.id.to_string());
-        resident.queues.iter().map(named).collect()
+        memory.queues.iter().map(named).collect()
     };
     let now = api.leader.now();
     let mut open: BTreeMap<(&str, &str), u64> = BTreeMap::new();
@@ -192,8 +192,11 @@ fn queue_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
             *open.entry((name, state)).or_default() += count;
         }
         *backlogs.entry(name).or_default() += backlog::slots_wanted(&reader, *no, now);
-        lines += reader.lines_of(*no).filter(|(_, c)| c.ready > 0).count();
-        let oldest = match depth.ready > 0 && lines <= LINES_READ {
+        lines += reader
+            .tenant_counts(*no)
+            .filter(|(_, c)| c.ready > 0)
+            .count();
+        let oldest = match depth.ready > 0 && lines <= READY_QUEUES_MAX {
             true => reader.oldest_ready(*no)?,
             false => None,
         };
@@ -201,13 +204,13 @@ fn queue_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
         *wait = oldest.map_or(0, |at| now.since(at).0).max(*wait);
     }
     for ((queue, state), count) in open {
-        all.push(NodeMetric::Executions.figure(&[queue, state], Value::Whole(count)));
+        all.push(NodeMetric::Executions.sample(&[queue, state], Value::Whole(count)));
     }
     for (queue, count) in backlogs {
-        all.push(NodeMetric::Backlog.figure(&[queue], Value::Whole(count)));
+        all.push(NodeMetric::Backlog.sample(&[queue], Value::Whole(count)));
     }
     for (queue, ms) in waits {
-        all.push(NodeMetric::OldestReady.figure(&[queue], Value::seconds(ms)));
+        all.push(NodeMetric::OldestReady.sample(&[queue], Value::seconds(ms)));
     }
     Ok(())
 }

@@ -22,11 +22,11 @@ use utoipa::openapi::{
     Required, Schema,
 };
 
-use crate::openapi::schemas::Uses;
+use crate::openapi::schemas::SchemaUsage;
 use punctual_api::Api;
 use punctual_api::access::Right;
 use punctual_api::reply::PROBLEM;
-use punctual_api::routes::{Access, Param, Route, Routes, SchemaUse};
+use punctual_api::routes::{BodySchema, QueryParam, Route, Routes, ServedBy};
 use punctual_validate::defaults;
 use punctual_validate::problem::Code;
 use punctual_wire::Problem;
@@ -109,12 +109,12 @@ pub fn document(routes: &Routes, version: &str) -> String {
 }
 
 /// Normalises the schemas and adds the list of error codes, for the docs page and for client generators.
-fn finished(document: &utoipa::openapi::OpenApi, uses: &Uses) -> String {
+fn finished(document: &utoipa::openapi::OpenApi, uses: &SchemaUsage) -> String {
     let mut value = serde_json::to_value(document).unwrap_or_default();
     if let Some(all) = value.pointer_mut("/components/schemas")
         && let Some(all) = all.as_object_mut()
     {
-        schemas::settle(all, uses);
+        schemas::normalize(all, uses);
     }
     let codes: Vec<serde_json::Value> = Code::ALL
         .iter()
@@ -131,18 +131,18 @@ fn finished(document: &utoipa::openapi::OpenApi, uses: &Uses) -> String {
     value.to_string()
 }
 
-fn schema_uses(routes: &Routes) -> Uses {
-    let mut uses = Uses::default();
-    uses.answered.insert(Problem::name().into_owned());
-    uses.sent
+fn schema_uses(routes: &Routes) -> SchemaUsage {
+    let mut uses = SchemaUsage::default();
+    uses.responses.insert(Problem::name().into_owned());
+    uses.requests
         .insert(punctual_wire::ProviderSpec::name().into_owned());
     for route in routes.iter() {
         let answers = route
-            .answers
+            .responses
             .iter()
             .filter_map(|(_, _, used)| used.as_ref());
-        uses.answered.extend(answers.map(|used| used.name.clone()));
-        uses.sent.extend(body_name(route));
+        uses.responses.extend(answers.map(|used| used.name.clone()));
+        uses.requests.extend(body_name(route));
         if let Some((used, _)) = route.body.as_ref().filter(|_| route.method == "PATCH") {
             uses.patched.insert(used.name.clone());
         }
@@ -166,11 +166,11 @@ fn add_schema<T: utoipa::ToSchema>(schemas: &mut BTreeMap<String, RefOr<Schema>>
     schemas.extend(found);
 }
 
-fn uses(route: &Route) -> impl Iterator<Item = &SchemaUse> {
+fn uses(route: &Route) -> impl Iterator<Item = &BodySchema> {
     let body = route.body.iter().map(|(used, _)| used);
     body.chain(
         route
-            .answers
+            .responses
             .iter()
             .filter_map(|(_, _, used)| used.as_ref()),
     )
@@ -225,7 +225,7 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
             .build();
         builder = builder.request_body(Some(body));
     }
-    for (status, about, used) in &route.answers {
+    for (status, about, used) in &route.responses {
         let mut response = ResponseBuilder::new().description(*about);
         if let Some(used) = used {
             let content = ContentBuilder::new().schema(Some(reference(used))).build();
@@ -252,9 +252,9 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
 
 fn description(route: &Route) -> String {
     let who = match route.access {
-        Access::Local => "Served by the node that receives the request.",
-        Access::Read => "Served by any node; linearizable by default.",
-        Access::Leader => "Served by the leader; other nodes forward the request.",
+        ServedBy::Local => "Served by the node that receives the request.",
+        ServedBy::Read => "Served by any node; linearizable by default.",
+        ServedBy::Leader => "Served by the leader; other nodes forward the request.",
     };
     let full = route.adds_work.then_some(&Code::DiskReserve);
     let codes: BTreeSet<String> = route
@@ -336,7 +336,7 @@ fn text(name: &str) -> ObjectBuilder {
         .pattern(fields::pattern(name))
 }
 
-fn query_parameter(param: Param) -> Parameter {
+fn query_parameter(param: QueryParam) -> Parameter {
     let kind = match param.kind {
         "integer" => Type::Integer,
         "boolean" => Type::Boolean,
@@ -367,7 +367,7 @@ fn query_parameter(param: Param) -> Parameter {
         .build()
 }
 
-fn reference(used: &SchemaUse) -> RefOr<Schema> {
+fn reference(used: &BodySchema) -> RefOr<Schema> {
     let item = Ref::from_schema_name(used.name.as_str());
     if !used.page {
         return RefOr::Ref(item);

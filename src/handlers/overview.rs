@@ -3,7 +3,7 @@
 //! Invariant: it reads in-memory state and a limited number of rows, however large the cluster is. Managed resources
 //! are counted in the same way as for metrics.
 
-mod groups;
+mod batches_and_hosts;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -12,21 +12,21 @@ use crate::backup_status::backup_status;
 use crate::{cluster, operations};
 use punctual_api::Api;
 use punctual_api::access::{Right, Rights};
-use punctual_api::call::Call;
-use punctual_api::disk::Space;
+use punctual_api::disk::DiskSpace;
 use punctual_api::reads::show_execution;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::fault::Fault;
 use punctual_base::time::duration::rough;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_control::metrics::recent_summary;
-use punctual_leader::hour::Activity;
+use punctual_leader::recent_activity::ActivityCounts;
 use punctual_model::history::DeadGroup;
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
-use punctual_state::reader::lists::Listing;
+use punctual_state::reader::lists::ListReader;
 use punctual_validate::convert::filters::group_name;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Concern, ConcernObject as About, v1};
@@ -34,12 +34,12 @@ use punctual_wire::{self as wire, Concern, ConcernObject as About, v1};
 /// Maximum number of problems listed. The rest are only counted.
 const SHOWN: usize = 20;
 /// Maximum number of tenants checked for dead letters, and of queues checked for late jobs.
-const LOOKED_INTO: usize = 50;
+const CHECKED_MAX: usize = 50;
 /// A group of dead letters is reported for this long after its latest failure.
-const NEWS: Millis = Millis::days(1);
+const RECENT: Millis = Millis::days(1);
 /// A ready job counts as late after this long if nothing runs in its queue. Otherwise [`LATE_IF_BUSY`] applies.
-const UNSERVED: Millis = Millis::secs(10);
-const CROWDED: Millis = Millis::minutes(5);
+const LATE_IF_IDLE: Millis = Millis::secs(10);
+const LATE_IF_BUSY: Millis = Millis::minutes(5);
 /// An error message is cut to this length.
 const MESSAGE_BYTES: usize = 200;
 /// A node is reported as behind if it lacks at least this many log entries.
@@ -47,16 +47,16 @@ const BEHIND: u64 = 10_000;
 
 pub(super) fn route() -> Route {
     Route::new("GET", "/v1/overview", "getOverview", handler!(get))
-        .says("cluster", "Shows problems that need attention, most severe first, and the load and lateness of the last hour.")
+        .summary("cluster", "Shows problems that need attention, most severe first, and the load and lateness of the last hour.")
         .asks_leader()
         .needs(Right::Read)
-        .narrows()
-        .gives::<wire::Overview>(200, "Dead letters are listed for up to 50 tenants. The list of queues has the 50 queues with the most ready jobs.")
+        .scoped()
+        .response::<wire::Overview>(200, "Dead letters are listed for up to 50 tenants. The list of queues has the 50 queues with the most ready jobs.")
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let found = api.long_read(move |api| {
-        let look = Look {
+        let look = ProblemFinder {
             api,
             rights: &call.rights,
             now: api.leader.now(),
@@ -67,15 +67,15 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             look.queues()?,
             look.operations(),
             super::channels::concerns(api, &call.rights),
-            groups::blocked_batches(api, &call.rights)?,
-            groups::shared_host_names(api, &call.rights, look.now),
+            batches_and_hosts::blocked_batches(api, &call.rights)?,
+            batches_and_hosts::shared_host_names(api, &call.rights, look.now),
         ]
         .concat();
         let mut answer = wire::Overview::default();
-        if call.rights.is_whole() {
+        if call.rights.is_unscoped() {
             all.extend(look.cluster());
             all.extend(control(&*recent_summary(api)?));
-            let (minutes, mut hour) = (api.leader.last_hour(), Activity::default());
+            let (minutes, mut hour) = (api.leader.last_hour(), ActivityCounts::default());
             for (from, minute) in &minutes {
                 hour.join(minute);
                 answer.minutes.push(activity_out(*from, minute));
@@ -91,7 +91,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &found.await?)
 }
 
-fn activity_out(from: Timestamp, activity: &Activity) -> wire::Activity {
+fn activity_out(from: Timestamp, activity: &ActivityCounts) -> wire::Activity {
     wire::Activity {
         from: Some(wire::Instant(from)),
         started: activity.started(),
@@ -166,21 +166,21 @@ fn control(summary: &v1::ControlSummary) -> Vec<Concern> {
 }
 
 /// Finds the problems that one caller may see.
-struct Look<'a> {
+struct ProblemFinder<'a> {
     api: &'a Api,
     rights: &'a Rights,
     now: Timestamp,
 }
 
-impl Look<'_> {
+impl ProblemFinder<'_> {
     fn cluster(&self) -> Vec<Concern> {
         let mut all = Vec::new();
         let mut add = |condition, detail| all.push(concern(About::Cluster, "", condition, detail));
-        let pause = self.api.replica.resident().cluster.paused.clone();
+        let pause = self.api.replica.memory().cluster.paused.clone();
         let late = self.api.leader.oldest_due().map(|at| self.now.since(at));
         if let Some(pause) = pause {
             add("paused", format!("Everything is {}", paused(&pause)));
-        } else if let Some(late) = late.filter(|late| *late >= UNSERVED) {
+        } else if let Some(late) = late.filter(|late| *late >= LATE_IF_IDLE) {
             add("late", format!("Schedules are firing {} late", rough(late)));
         }
         if !self.api.leader.clock().accepted {
@@ -195,7 +195,7 @@ impl Look<'_> {
         let status = self.api.consensus.status();
         let reserve = self.api.config.disk_reserve;
         if let Some(free) = (self.api.free_bytes)()
-            && let Some(warning) = Space::of(free, reserve).warning(free, reserve)
+            && let Some(warning) = DiskSpace::of(free, reserve).warning(free, reserve)
         {
             add(
                 "disk",
@@ -226,18 +226,18 @@ impl Look<'_> {
     }
 
     fn dead_letters(&self) -> Result<Vec<Concern>, Fault> {
-        let listing = Listing::of(&self.api.replica);
-        let tenants = self.api.replica.resident().tenant_numbers.clone();
+        let listing = ListReader::of(&self.api.replica);
+        let tenants = self.api.replica.memory().tenant_numbers.clone();
         let reached = tenants
             .iter()
-            .filter(|(name, _)| self.rights.reaches_tenant(name.as_str()));
+            .filter(|(name, _)| self.rights.allows_tenant(name.as_str()));
         let mut recent = Vec::new();
-        for (tenant, no) in reached.take(LOOKED_INTO) {
+        for (tenant, no) in reached.take(CHECKED_MAX) {
             let (groups, _) = listing.dead_groups(*no)?;
-            let resident = self.api.replica.resident();
+            let memory = self.api.replica.memory();
             let groups = groups.into_iter().filter(|(_, row)| {
-                self.now.since(row.last_at) <= NEWS
-                    && self.rights.reaches_work_in(&resident, row.queue)
+                self.now.since(row.last_at) <= RECENT
+                    && self.rights.allows_work_in(&memory, row.queue)
             });
             recent.extend(groups.map(|(group, row)| (tenant, *no, group, row)));
         }
@@ -250,12 +250,7 @@ impl Look<'_> {
                 None => None,
             };
             let latest = latest.map(|found| {
-                show_execution(
-                    (&self.api.replica.resident(), self.now),
-                    tenant,
-                    &found,
-                    None,
-                )
+                show_execution(&self.api.replica.memory(), self.now, tenant, &found, None)
             });
             let detail = self.failure(&row, latest.as_ref());
             all.push(Concern {
@@ -295,7 +290,7 @@ impl Look<'_> {
             1 => "1 dead letter".to_owned(),
             count => format!("latest of {count} dead letters"),
         };
-        match self.api.replica.resident().queue_name(group.queue) {
+        match self.api.replica.memory().queue_name(group.queue) {
             Some(queue) => format!("{text} ({count} in {queue})"),
             None => format!("{text} ({count})"),
         }
@@ -303,7 +298,7 @@ impl Look<'_> {
 
     /// Lists the recently flagged schedules that are still paused after failures, or overdue for a success.
     fn schedules(&self) -> Result<Vec<Concern>, Fault> {
-        let troubled = self.api.replica.resident().cluster.troubled.clone();
+        let troubled = self.api.replica.memory().cluster.troubled.clone();
         let mut all = Vec::new();
         for (no, id) in troubled.iter().rev() {
             // Take the state lock separately for each schedule, because it blocks the state machine.
@@ -311,10 +306,10 @@ impl Look<'_> {
             let tenant = reader
                 .tenants
                 .get(no)
-                .filter(|row| self.rights.reaches_tenant(row.id.as_str()));
+                .filter(|row| self.rights.allows_tenant(row.id.as_str()));
             let found = reader
                 .schedule(*no, id)?
-                .filter(|(row, _)| self.rights.reaches_work_in(&reader, row.queue));
+                .filter(|(row, _)| self.rights.allows_work_in(&reader, row.queue));
             let Some((tenant, (_, status))) = tenant.zip(found) else {
                 continue;
             };
@@ -350,25 +345,25 @@ impl Look<'_> {
 
     fn queues(&self) -> Result<Vec<Concern>, Fault> {
         let mut waiting = Vec::new();
-        let resident = self.api.replica.resident();
-        for (no, row) in &resident.queues {
-            let depth = punctual_api::reads::backlog(&resident, *no);
-            if depth.ready > 0 && self.rights.reaches_queue(row.id.as_str()) {
+        let memory = self.api.replica.memory();
+        for (no, row) in &memory.queues {
+            let depth = punctual_api::reads::backlog(&memory, *no);
+            if depth.ready > 0 && self.rights.allows_queue(row.id.as_str()) {
                 waiting.push((*no, row.id.clone(), row.paused.clone(), depth));
             }
         }
-        drop(resident);
+        drop(memory);
         waiting.sort_by_key(|(.., depth)| Reverse(depth.ready));
         let mut all = Vec::new();
-        for (no, name, pause, depth) in waiting.into_iter().take(LOOKED_INTO) {
+        for (no, name, pause, depth) in waiting.into_iter().take(CHECKED_MAX) {
             let oldest = self.api.replica.read().oldest_ready(no)?;
             let wait = self.now.since(oldest.unwrap_or(self.now));
             let (condition, why) = match pause {
                 Some(pause) => ("paused", paused(&pause)),
-                None if depth.leased == 0 && wait >= UNSERVED => {
+                None if depth.leased == 0 && wait >= LATE_IF_IDLE => {
                     ("late", "none is running".to_owned())
                 }
-                None if wait >= CROWDED => ("late", format!("{} running", depth.leased)),
+                None if wait >= LATE_IF_BUSY => ("late", format!("{} running", depth.leased)),
                 None => continue,
             };
             let detail = format!(
@@ -385,12 +380,12 @@ impl Look<'_> {
     }
 
     fn operations(&self) -> Vec<Concern> {
-        let resident = self.api.replica.resident();
+        let memory = self.api.replica.memory();
         let one = |row: &punctual_model::operation::Operation| {
             let punctual_model::operation::OperationState::Paused(pause) = &row.state else {
                 return None;
             };
-            let shown = operations::shown(&resident, self.rights, row)?;
+            let shown = operations::shown(&memory, self.rights, row)?;
             let detail = format!(
                 "Operation {} ({}) is {}",
                 row.id,
@@ -403,6 +398,6 @@ impl Look<'_> {
                 ..concern(About::Operation, &row.id.to_string(), "paused", detail)
             })
         };
-        resident.operations.values().filter_map(one).collect()
+        memory.operations.values().filter_map(one).collect()
     }
 }

@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use crate::written_reply;
 use punctual_api::Api;
-use punctual_api::actions::{self, Done};
-use punctual_api::call::Call;
+use punctual_api::actions::{self, WriteResult};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_base::ids::Revision;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::admin::PauseScope;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
@@ -24,21 +24,21 @@ pub(super) async fn set_pause<T: Serialize>(
     is_paused: bool,
     shown: impl Fn() -> Result<(T, Revision), Error>,
 ) -> Result<Reply, Error> {
-    written_reply(&carry_pause(api, call, scope, is_paused).await?, &shown()?)
+    written_reply(&submit_pause(api, call, scope, is_paused).await?, &shown()?)
 }
 
 /// Validates and submits a pause or resume, without building the response.
-pub(super) async fn carry_pause(
+pub(super) async fn submit_pause(
     api: &Arc<Api>,
     call: &Call,
     scope: PauseScope,
     is_paused: bool,
-) -> Result<Done, Error> {
+) -> Result<WriteResult, Error> {
     let body: wire::Pause = call.body_or_default()?;
-    let purpose = api.purpose(call, body.reason.clone())?;
+    let purpose = api.write_context(call, body.reason.clone())?;
     // Replay a retried request before validation, because its `until` may have passed since.
-    if let Some(answer) = api.recall(purpose.key, "")? {
-        return Ok(Done::of(answer)?);
+    if let Some(answer) = api.stored_outcome(purpose.key, "")? {
+        return Ok(WriteResult::of(answer)?);
     }
     let end = pause_end(api, is_paused, &body)?;
     actions::admin::set_pause(api, call, scope, is_paused, end, &purpose).await
@@ -50,7 +50,7 @@ fn pause_end(
     is_paused: bool,
     body: &wire::Pause,
 ) -> Result<(Option<Timestamp>, Option<Millis>), Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let until = body.until.map(|i| i.0);
     let now = api.leader.now().shown();
     match until {
@@ -71,7 +71,7 @@ fn pause_end(
         }
         _ => {}
     }
-    let root = At::Root;
+    let root = FieldPath::Root;
     let ramp = body
         .ramp
         .map(|ramp| issues.span(&root.key("ramp"), ramp, &wire::limits::RAMP_MS));

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::{deleted_reply, pauses, precondition, written_reply};
-use punctual_api::call::Call;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reads::{backlog, queue_no};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_api::{Api, actions};
 use punctual_base::ids::{QueueId, Revision};
@@ -14,9 +14,9 @@ use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PauseScope, PutQueue};
 use punctual_model::command::outcome::Refusal;
 use punctual_model::queue::QueueSpec;
-use punctual_state::reader::lists::{Listing, Size};
+use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_validate::convert::queue::{add_counts, queue_out, queue_spec, queue_spec_out};
-use punctual_validate::issues::Issues;
+use punctual_validate::field_errors::ValidationErrors;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
@@ -32,11 +32,11 @@ pub(crate) fn routes() -> Vec<Route> {
 fn pauses() -> Vec<Route> {
     let act = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("queues", summary)
+            .summary("queues", summary)
             .writes()
-            .may_take::<wire::Pause>()
-            .gives::<wire::Queue>(200, "The queue.")
-            .refuses(&[Code::QueueNotFound, Code::QuotaReached])
+            .optional_request::<wire::Pause>()
+            .response::<wire::Queue>(200, "The queue.")
+            .errors(&[Code::QueueNotFound, Code::QuotaReached])
     };
     vec![
         act(
@@ -58,38 +58,38 @@ fn definitions() -> Vec<Route> {
     const NONE: &[Code] = &[Code::QueueNotFound];
     vec![
         Route::new("PUT", ITEM, "putQueue", handler!(put))
-            .says(
+            .summary(
                 "queues",
                 "Creates or replaces a queue; sending the same content again changes nothing.",
             )
             .writes()
             .conditional()
-            .takes::<wire::Queue>()
-            .gives::<wire::Queue>(201, "Created.")
-            .gives::<wire::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[Code::RevisionMismatch, Code::QuotaReached]),
+            .request::<wire::Queue>()
+            .response::<wire::Queue>(201, "Created.")
+            .response::<wire::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[Code::RevisionMismatch, Code::QuotaReached]),
         Route::new("GET", ITEM, "getQueue", handler!(get))
-            .says("queues", "Reads a queue.")
+            .summary("queues", "Reads a queue.")
             .reads()
-            .narrows()
-            .gives::<wire::Queue>(200, "The queue.")
-            .refuses(NONE),
+            .scoped()
+            .response::<wire::Queue>(200, "The queue.")
+            .errors(NONE),
         Route::new("GET", "/v1/queues", "listQueues", handler!(list))
-            .says("queues", "Lists queues by name.")
+            .summary("queues", "Lists queues by name.")
             .reads()
-            .narrows()
+            .scoped()
             .lists()
-            .gives_page::<wire::Queue>("A page.")
-            .refuses(&[Code::InvalidCursor]),
+            .page_response::<wire::Queue>("A page.")
+            .errors(&[Code::InvalidCursor]),
         Route::new("DELETE", ITEM, "deleteQueue", handler!(delete))
-            .says(
+            .summary(
                 "queues",
                 "Deletes a queue that has no open executions and that no schedule uses.",
             )
             .writes()
             .conditional()
-            .gives_bare(204, "Deleted.", "")
-            .refuses(&[
+            .raw_response(204, "Deleted.", "")
+            .errors(&[
                 Code::QueueNotFound,
                 Code::QueueInUse,
                 Code::Protected,
@@ -101,14 +101,14 @@ fn definitions() -> Vec<Route> {
             "queueStats",
             handler!(stats),
         )
-        .says(
+        .summary(
             "queues",
             "Shows a queue's depth by state and tenant, and its oldest due time.",
         )
         .reads()
-        .narrows()
-        .gives::<v1::QueueStats>(200, "The figures.")
-        .refuses(NONE),
+        .scoped()
+        .response::<v1::QueueStats>(200, "The figures.")
+        .errors(NONE),
     ]
 }
 
@@ -128,10 +128,10 @@ fn shown_as(
         (Err(_), Some((spec, revision))) => {
             let shown = wire::Queue {
                 queue: Some(id.to_string()),
-                revision: call.told(*revision),
+                revision: call.shown_revision(*revision),
                 ..queue_spec_out(spec)
             };
-            return Ok((call.rights.shown_queue(shown), *revision));
+            return Ok((call.rights.redact_queue(shown), *revision));
         }
         (no, _) => no?,
     };
@@ -144,17 +144,17 @@ fn shown_as(
         (row.spec, row.revision) = first;
     }
     let shown = wire::Queue {
-        revision: call.told(row.revision),
+        revision: call.shown_revision(row.revision),
         ..queue_out(&row, backlog(&reader, no))
     };
-    Ok((call.rights.shown_queue(shown), row.revision))
+    Ok((call.rights.redact_queue(shown), row.revision))
 }
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Queue = call.body()?;
     let queue = call.queue()?;
     let expect = call.expect(body.revision.as_deref())?;
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let spec = queue_spec(&mut issues, body, &queue);
     issues.finish()?;
     let command = AdminCommand::PutQueue(PutQueue {
@@ -162,7 +162,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         spec: spec.clone(),
         expect,
     });
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let object = format!("queue {queue}");
     let done = actions::admin::administer(&api, &call, object, &purpose, command).await;
     let done = done.map_err(|e| precondition(&call, e))?;
@@ -177,13 +177,13 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let resident = api.replica.resident();
+    let memory = api.replica.memory();
     let rights = &call.rights;
-    let reached = resident.queue_numbers.iter();
-    let reached = reached.filter(|(id, _)| rights.reaches_queue(id.as_str()));
+    let reached = memory.queue_numbers.iter();
+    let reached = reached.filter(|(id, _)| rights.allows_queue(id.as_str()));
     let all = reached.filter_map(|(id, no)| {
-        let shown = queue_out(resident.queues.get(no)?, backlog(&resident, *no));
-        Some((id.as_str(), rights.shown_queue(shown)))
+        let shown = queue_out(memory.queues.get(no)?, backlog(&memory, *no));
+        Some((id.as_str(), rights.redact_queue(shown)))
     });
     page_of(&query, all)
 }
@@ -191,7 +191,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let queue = call.queue()?;
     let expect = call.expect(None)?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let object = format!("queue {queue}");
     let command = AdminCommand::DeleteQueue(DeleteQueue {
         queue: queue.clone(),
@@ -206,19 +206,19 @@ async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 /// Adds the name of a schedule that uses the queue, if there is one, to a `queue_in_use` error.
 async fn in_use(api: &Arc<Api>, queue: QueueId, refusal: Error) -> Result<Error, Error> {
     let found = api.long_read(move |api| {
-        let listing = Listing::of(&api.replica);
+        let listing = ListReader::of(&api.replica);
         let (no, tenant) = {
-            let resident = api.replica.resident();
-            let no = queue_no(&resident, &queue)?;
-            let mut lines = resident.lines_of(no);
+            let memory = api.replica.memory();
+            let no = queue_no(&memory, &queue)?;
+            let mut lines = memory.tenant_counts(no);
             let line = lines.find(|(_, counts)| counts.schedules > 0);
-            let row = line.and_then(|(tenant, _)| Some((tenant, resident.tenants.get(&tenant)?)));
+            let row = line.and_then(|(tenant, _)| Some((tenant, memory.tenants.get(&tenant)?)));
             (no, row.map(|(tenant, row)| (tenant, row.id.clone())))
         };
         let Some((tenant, name)) = tenant else {
             return Ok(None);
         };
-        let found = listing.schedules((tenant, ""), None, Size::of(1), |s, _| s.queue == no)?;
+        let found = listing.schedules(tenant, "", None, PageLimits::of(1), |s, _| s.queue == no)?;
         let schedule = found.items.into_iter().next();
         Ok(schedule.map(|(schedule, _)| (schedule.id, name)))
     });
@@ -253,18 +253,18 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     // Use the current time for waiting times, because log time does not advance in an idle cluster.
     let now = api.leader.now();
     let rights = Arc::clone(&call.rights);
-    let figures = api.long_read(move |api| {
+    let metrics = api.long_read(move |api| {
         let reader = api.replica.read();
         let now = now.max(reader.now());
         let no = queue_no(&reader, &queue)?;
         let oldest = reader.oldest_ready(no)?;
-        let tenants = reader.lines_of(no).filter(|(_, c)| c.open() > 0);
+        let tenants = reader.tenant_counts(no).filter(|(_, c)| c.open() > 0);
         let tenants =
             tenants
                 .take(limits::STATS_TENANTS.longest())
                 .filter_map(|(tenant, counts)| {
                     let row = reader.tenants.get(&tenant)?;
-                    let row = Some(row).filter(|row| rights.reaches_tenant(row.id.as_str()))?;
+                    let row = Some(row).filter(|row| rights.allows_tenant(row.id.as_str()))?;
                     let own = reader.queues.get(&no)?.spec.weights.get(&row.id).copied();
                     let mut backlog = wire::Backlog::default();
                     add_counts(&mut backlog, counts);
@@ -289,5 +289,5 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         };
         Ok(v1::QueueStats::from(stats))
     });
-    Reply::json(200, &figures.await?)
+    Reply::json(200, &metrics.await?)
 }

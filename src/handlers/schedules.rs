@@ -1,8 +1,8 @@
 //! Defines the routes for schedules. The handlers are in the submodules.
 
-mod act;
 mod backfill;
 mod chain;
+mod lifecycle;
 mod read;
 mod write;
 
@@ -24,12 +24,12 @@ pub(crate) fn routes() -> Vec<Route> {
     rows
 }
 
-const GONE: &[Code] = &[
+const DELETE_ERRORS: &[Code] = &[
     Code::TenantNotFound,
     Code::ScheduleNotFound,
     Code::RevisionMismatch,
 ];
-const PUT: &[Code] = &[
+const PUT_ERRORS: &[Code] = &[
     Code::TenantNotFound,
     Code::RevisionMismatch,
     Code::ScheduleCycle,
@@ -38,7 +38,7 @@ const PUT: &[Code] = &[
     Code::QueueNotAllowed,
     Code::Contended,
 ];
-const CREATE: &[Code] = &[
+const CREATE_ERRORS: &[Code] = &[
     Code::TenantNotFound,
     Code::AlreadyExists,
     Code::ScheduleCycle,
@@ -49,7 +49,7 @@ const CREATE: &[Code] = &[
 
 fn puts() -> Vec<Route> {
     let put = Route::new("PUT", ITEM, "putSchedule", handler!(write::put))
-        .says("schedules", "Creates or replaces a schedule; sending the same content again changes nothing.")
+        .summary("schedules", "Creates or replaces a schedule; sending the same content again changes nothing.")
         .writes()
         .adds_work()
         .conditional()
@@ -58,10 +58,10 @@ fn puts() -> Vec<Route> {
             "string",
             "What happens to runs of the old definition that are due but have not fired. `keep` (default) fires them; `drop` records them as skipped with the reason `superseded`.",
         )
-        .takes::<v1::Schedule>()
-        .gives::<v1::Schedule>(201, "Created.")
-        .gives::<v1::Schedule>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-        .refuses(PUT);
+        .request::<v1::Schedule>()
+        .response::<v1::Schedule>(201, "Created.")
+        .response::<v1::Schedule>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+        .errors(PUT_ERRORS);
     let mut patch = put.clone().param(
         "payload",
         "string",
@@ -72,7 +72,7 @@ fn puts() -> Vec<Route> {
     patch.summary =
         "Updates a schedule with a JSON merge patch (RFC 7396) of its GET representation.";
     patch.handler = handler!(write::patch);
-    patch.answers.retain(|(status, ..)| *status == 200);
+    patch.responses.retain(|(status, ..)| *status == 200);
     vec![
         put,
         patch,
@@ -82,41 +82,41 @@ fn puts() -> Vec<Route> {
             "createSchedule",
             handler!(write::create),
         )
-        .says(
+        .summary(
             "schedules",
             "Creates a schedule. Its name is generated if omitted.",
         )
         .writes()
         .adds_work()
-        .takes::<v1::Schedule>()
-        .gives::<v1::Schedule>(201, "Created.")
-        .gives::<v1::Schedule>(
+        .request::<v1::Schedule>()
+        .response::<v1::Schedule>(201, "Created.")
+        .response::<v1::Schedule>(
             200,
             "The result of a dry run: the object that would be created.",
         )
-        .refuses(CREATE),
+        .errors(CREATE_ERRORS),
         Route::new(
             "POST",
             "/v1/tenants/{tenant}/schedules:batch",
             "putSchedules",
             handler!(write::batch),
         )
-        .says(
+        .summary(
             "schedules",
             "Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own.",
         )
         .writes()
         .adds_work()
-        .takes::<v1::ScheduleBatch>()
-        .gives::<wire::ScheduleBatchResult>(200, "A result for each item, in order.")
-        .refuses(&[Code::TenantNotFound]),
+        .request::<v1::ScheduleBatch>()
+        .response::<wire::ScheduleBatchResult>(200, "A result for each item, in order.")
+        .errors(&[Code::TenantNotFound]),
         delete(),
     ]
 }
 
 fn delete() -> Route {
-    Route::new("DELETE", ITEM, "deleteSchedule", handler!(act::delete))
-        .says("schedules", "Deletes a schedule; its open executions stay unless `cancel_open` is given.")
+    Route::new("DELETE", ITEM, "deleteSchedule", handler!(lifecycle::delete))
+        .summary("schedules", "Deletes a schedule; its open executions stay unless `cancel_open` is given.")
         .writes()
         .param(
             "cancel_open",
@@ -124,8 +124,8 @@ fn delete() -> Route {
             "Also cancels the schedule's open executions. `request` asks the workers of running ones to stop; `now` ends their leases.",
         )
         .conditional()
-        .gives_bare(204, "Deleted.", "")
-        .refuses(GONE)
+        .raw_response(204, "Deleted.", "")
+        .errors(DELETE_ERRORS)
 }
 
 fn actions() -> Vec<Route> {
@@ -139,39 +139,39 @@ fn actions() -> Vec<Route> {
     ];
     let action = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("schedules", summary)
+            .summary("schedules", summary)
             .writes()
-            .refuses(ACT)
+            .errors(ACT)
     };
     vec![
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:pause",
             "pauseSchedule",
-            handler!(act::pause),
+            handler!(lifecycle::pause),
             "Pauses a schedule until it is resumed.",
         )
         .conditional()
-        .may_take::<wire::PauseSchedule>()
-        .gives::<v1::Schedule>(200, "The schedule."),
+        .optional_request::<wire::PauseSchedule>()
+        .response::<v1::Schedule>(200, "The schedule."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:resume",
             "resumeSchedule",
-            handler!(act::resume),
+            handler!(lifecycle::resume),
             "Resumes a schedule. Occurrences missed during the pause run only if requested.",
         )
         .conditional()
-        .may_take::<wire::ResumeSchedule>()
-        .gives::<v1::ResumeResult>(200, "The schedule, and the numbers of occurrences caught up and skipped."),
+        .optional_request::<wire::ResumeSchedule>()
+        .response::<v1::ResumeResult>(200, "The schedule, and the numbers of occurrences caught up and skipped."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:trigger",
             "triggerSchedule",
-            handler!(act::trigger),
+            handler!(lifecycle::trigger),
             "Runs a schedule now, in addition to its regular occurrences.",
         )
         .adds_work()
-        .may_take::<wire::TriggerSchedule>()
-        .gives::<wire::TriggerResult>(201, "The execution that was created.")
-        .gives::<wire::TriggerResult>(200, "The result of a dry run: the object that would be created."),
+        .optional_request::<wire::TriggerSchedule>()
+        .response::<wire::TriggerResult>(201, "The execution that was created.")
+        .response::<wire::TriggerResult>(200, "The result of a dry run: the object that would be created."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:backfill",
             "backfillSchedule",
@@ -184,9 +184,9 @@ fn actions() -> Vec<Route> {
             "boolean",
             "Leaves out the times that already succeeded or are still open. The range must be within the retention of successful executions.",
         )
-        .takes::<v1::Backfill>()
-        .gives::<v1::Operation>(201, "It has begun.")
-        .gives::<v1::Operation>(
+        .request::<v1::Backfill>()
+        .response::<v1::Operation>(201, "It has begun.")
+        .response::<v1::Operation>(
             200,
             "The result of a dry run: the number of occurrences, and the first ones.",
         ),
@@ -196,14 +196,14 @@ fn actions() -> Vec<Route> {
 fn reads() -> Vec<Route> {
     const NONE: &[Code] = &[Code::TenantNotFound, Code::ScheduleNotFound];
     vec![
-        Route::new("GET", "/v1/upcoming", "listUpcoming", handler!(read::soon))
-            .says("schedules", "Lists upcoming occurrences, by time.")
+        Route::new("GET", "/v1/upcoming", "listUpcoming", handler!(read::list_upcoming))
+            .summary("schedules", "Lists upcoming occurrences, by time.")
             .needs(Right::Read)
-            .narrows()
+            .scoped()
             .reads()
             .param("count", "integer", "How many.")
             .param("tenant", "string", "Only schedules of this tenant.")
-            .gives::<wire::UpcomingOccurrences>(
+            .response::<wire::UpcomingOccurrences>(
                 200,
                 "The next occurrence of each schedule that fires soon.",
             ),
@@ -213,20 +213,20 @@ fn reads() -> Vec<Route> {
             "scheduleDays",
             handler!(read::days),
         )
-        .says(
+        .summary(
             "schedules",
             "Counts a schedule's execution outcomes for each of the last 35 days.",
         )
         .reads()
-        .gives::<wire::ScheduleDays>(200, "One entry per day, including days without executions.")
-        .refuses(NONE),
+        .response::<wire::ScheduleDays>(200, "One entry per day, including days without executions.")
+        .errors(NONE),
         Route::new("GET", ITEM, "getSchedule", handler!(read::get))
-            .says("schedules", "Reads a schedule.")
+            .summary("schedules", "Reads a schedule.")
             .reads()
-            .gives::<v1::Schedule>(200, "The schedule.")
-            .refuses(NONE),
+            .response::<v1::Schedule>(200, "The schedule.")
+            .errors(NONE),
         Route::new("GET", COLLECTION, "listSchedules", handler!(read::list))
-            .says("schedules", "Lists schedules by name.")
+            .summary("schedules", "Lists schedules by name.")
             .reads()
             .lists()
             .param(
@@ -258,8 +258,8 @@ fn reads() -> Vec<Route> {
                 "string",
                 "Only schedules whose last execution ended in this state.",
             )
-            .gives_page::<v1::Schedule>("A page.")
-            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+            .page_response::<v1::Schedule>("A page.")
+            .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
     ]
 }
 
@@ -277,35 +277,35 @@ fn times() -> Vec<Route> {
             "nextOccurrences",
             handler!(read::next),
         )
-        .says(
+        .summary(
             "schedules",
             "The next occurrences of a schedule as it is defined now.",
         )
         .reads()
         .param("count", "integer", "How many.")
-        .gives::<wire::NextOccurrences>(200, "The occurrences.")
-        .refuses(NONE),
+        .response::<wire::NextOccurrences>(200, "The occurrences.")
+        .errors(NONE),
         Route::new(
             "GET",
             "/v1/tenants/{tenant}/schedules/{schedule}/occurrences",
             "listOccurrences",
             handler!(read::occurrences),
         )
-        .says(
+        .summary(
             "schedules",
             "Lists a schedule's history: the outcome of each occurrence, newest first.",
         )
         .reads()
         .lists()
-        .gives_page::<v1::OccurrenceRecord>("A page; open executions come first.")
-        .refuses(PAGE),
+        .page_response::<v1::OccurrenceRecord>("A page; open executions come first.")
+        .errors(PAGE),
         Route::new(
             "GET",
             "/v1/tenants/{tenant}/schedules/{schedule}/generations",
             "listGenerations",
             handler!(read::generations),
         )
-        .says(
+        .summary(
             "schedules",
             "Lists a schedule's current definition and the 99 before it, newest first.",
         )
@@ -316,18 +316,18 @@ fn times() -> Vec<Route> {
             "string",
             "`basic` (default) omits payloads, and `full` includes them.",
         )
-        .gives_page::<v1::Generation>("A page.")
-        .refuses(PAGE),
+        .page_response::<v1::Generation>("A page.")
+        .errors(PAGE),
         Route::new(
             "POST",
             "/v1/schedules:preview",
             "previewSchedule",
             handler!(read::preview),
         )
-        .says("schedules", "Previews a rule without storing it.")
-        .needs(Right::Known)
-        .takes::<wire::Preview>()
-        .gives::<wire::PreviewResult>(200, "The occurrences and any warnings.")
-        .refuses(&[Code::NotSupported]),
+        .summary("schedules", "Previews a rule without storing it.")
+        .needs(Right::AnyToken)
+        .request::<wire::Preview>()
+        .response::<wire::PreviewResult>(200, "The occurrences and any warnings.")
+        .errors(&[Code::NotSupported]),
     ]
 }

@@ -5,20 +5,20 @@
 
 use std::sync::Arc;
 
-use crate::tokens::{hold_children, write};
+use crate::tokens::{lock_children, write};
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::access::notes::note_denial;
-use punctual_api::actions::Purpose;
-use punctual_api::call::Call;
+use punctual_api::access::recorder::note_denial;
+use punctual_api::actions::WriteContext;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::limits;
 use punctual_model::access::{Token, TokenSpec};
 use punctual_model::command::admin::{PutToken, RevokeToken};
 use punctual_model::command::{Actor, Expect};
-use punctual_oidc::{self as oidc, Attempt, Identity};
-use punctual_validate::issues::{At, Issues};
+use punctual_oidc::{self as oidc, Identity, SignInAttempt};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
@@ -27,8 +27,8 @@ pub(super) fn routes() -> Vec<Route> {
         route
             .needs(Right::Open)
             .asks_leader()
-            .gives::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
-            .refuses(&[
+            .response::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
+            .errors(&[
                 Code::SsoNotConfigured,
                 Code::Unauthenticated,
                 Code::Forbidden,
@@ -37,20 +37,20 @@ pub(super) fn routes() -> Vec<Route> {
             ])
     };
     let mut redeem_code = signs_in(Route::new("POST", "/v1/sso:redeem", "redeemCode", handler!(redeem)))
-        .says("tokens", "Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run, because a code works only once.")
-        .takes::<wire::RedeemCode>();
+        .summary("tokens", "Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run, because a code works only once.")
+        .request::<wire::RedeemCode>();
     redeem_code.params.clear();
     vec![
         Route::new("GET", "/v1/sso", "getSso", handler!(provider))
-            .says("tokens", "Shows where people sign in with OpenID Connect.")
+            .summary("tokens", "Shows where people sign in with OpenID Connect.")
             .needs(Right::Open)
-            .gives::<wire::SsoProvider>(200, "The identity provider.")
-            .refuses(&[Code::SsoNotConfigured, Code::IssuerUnavailable]),
+            .response::<wire::SsoProvider>(200, "The identity provider.")
+            .errors(&[Code::SsoNotConfigured, Code::IssuerUnavailable]),
         redeem_code,
         signs_in(Route::new("POST", "/v1/sso:exchange", "exchangeJwt", handler!(exchange)))
-            .says("tokens", "Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token.")
-            .takes::<wire::ExchangeJwt>()
-            .gives::<v1::NewToken>(200, "A dry run: the secret is empty."),
+            .summary("tokens", "Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token.")
+            .request::<wire::ExchangeJwt>()
+            .response::<v1::NewToken>(200, "A dry run: the secret is empty."),
     ]
 }
 
@@ -72,7 +72,7 @@ fn error_of(error: &oidc::Error) -> Error {
 }
 
 fn require(fields: &[(&'static str, &str)]) -> Result<(), Error> {
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     for (name, value) in fields {
         match value.is_empty() {
             true => issues.add(&root.key(name), "required", "is required"),
@@ -83,7 +83,9 @@ fn require(fields: &[(&'static str, &str)]) -> Result<(), Error> {
 }
 
 async fn provider(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    let people = api.people().ok_or_else(|| not_configured("oidc.issuer"))?;
+    let people = api
+        .login_issuer()
+        .ok_or_else(|| not_configured("oidc.issuer"))?;
     let mut shown = wire::SsoProvider::default();
     shown.issuer = people.issuer().to_owned();
     shown.authorization_url = people
@@ -96,9 +98,11 @@ async fn provider(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 async fn redeem(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::RedeemCode = call.body()?;
     require(&[("code", &body.code), ("code_verifier", &body.code_verifier)])?;
-    let people = api.people().ok_or_else(|| not_configured("oidc.issuer"))?;
+    let people = api
+        .login_issuer()
+        .ok_or_else(|| not_configured("oidc.issuer"))?;
     let (attempt, now) = (
-        Attempt::resume(&body.code_verifier),
+        SignInAttempt::resume(&body.code_verifier),
         api.runtime.clock().wall(),
     );
     let verified = people.redeem(&body.code, &attempt, now).await;
@@ -132,7 +136,7 @@ async fn sign_in(
     }
     let error = error_of(&rejected);
     if matches!(error.code, Code::Unauthenticated | Code::Forbidden)
-        && let Some(route) = api.routes.row(&call.request.method, &call.request.path)
+        && let Some(route) = api.routes.route(&call.request.method, &call.request.path)
     {
         note_denial(api, route, &call.actor, error.code);
     }
@@ -150,7 +154,7 @@ pub(crate) async fn start_session(
         grant,
         lifetime,
     } = identity;
-    let _one_at_a_time = hold_children(api, &name).await;
+    let _one_at_a_time = lock_children(api, &name).await;
     let now = api.leader.now();
     let session = TokenSpec {
         secrets: Vec::new(),
@@ -165,7 +169,7 @@ pub(crate) async fn start_session(
     };
     let (known, oldest) = {
         let state = api.state(call);
-        let is_session = |row: &&Token| row.spec.parent == session.parent && row.holds(now);
+        let is_session = |row: &&Token| row.spec.parent == session.parent && row.is_valid_at(now);
         let sessions = || state.tokens.values().filter(is_session);
         let is_full = sessions().count() >= limits::SESSIONS_MAX.longest();
         let oldest = sessions()
@@ -190,13 +194,13 @@ pub(crate) async fn start_session(
         expect: known.map_or(Expect::Absent, |_| Expect::Any),
     };
     if let Some(token) = oldest {
-        let purpose = Purpose::unkeyed(Some("replaced by a newer session".to_owned()));
+        let purpose = WriteContext::unkeyed(Some("replaced by a newer session".to_owned()));
         let _may_have_expired = api
-            .carry(call, &purpose, RevokeToken { token }.into())
+            .submit(call, &purpose, RevokeToken { token }.into())
             .await?;
     }
-    let purpose = Purpose::unkeyed(Some("single sign-on".to_owned()));
-    api.carry_or_refuse(call, &purpose, parent.into()).await?;
+    let purpose = WriteContext::unkeyed(Some("single sign-on".to_owned()));
+    api.submit_or_fail(call, &purpose, parent.into()).await?;
     let token = name.session(api.runtime.random_u64() >> 32);
     write(api, call, token, session, Expect::Absent).await
 }

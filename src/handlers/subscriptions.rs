@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use punctual_api::Api;
 use punctual_api::actions::unexpected;
-use punctual_api::call::Call;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::ChannelId;
 use punctual_model::channel::{PutSubscription, Subscriber};
 use punctual_model::command::outcome::{Outcome, Refusal};
-use punctual_model::notice::Notify;
-use punctual_state::resident::Resident;
+use punctual_model::notification::Notify;
+use punctual_state::memory::MemoryState;
 use punctual_validate::convert::notify;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
@@ -24,18 +24,18 @@ const QUEUE: &str = "/v1/queues/{queue}/notify";
 pub(super) fn routes() -> Vec<Route> {
     let put = |pattern, id, summary, missing: &'static [Code]| {
         Route::new("PUT", pattern, id, handler!(put))
-            .says("channels", summary)
+            .summary("channels", summary)
             .writes()
-            .takes::<wire::Notify>()
-            .gives::<wire::Notify>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(missing)
+            .request::<wire::Notify>()
+            .response::<wire::Notify>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(missing)
     };
     let get = |pattern, id, summary, missing: &'static [Code]| {
         Route::new("GET", pattern, id, handler!(get))
-            .says("channels", summary)
+            .summary("channels", summary)
             .reads()
-            .gives::<wire::Notify>(200, "The settings; `{}` if there are none.")
-            .refuses(missing)
+            .response::<wire::Notify>(200, "The settings; `{}` if there are none.")
+            .errors(missing)
     };
     let (tenant, queue) = (&[Code::TenantNotFound], &[Code::QueueNotFound]);
     vec![
@@ -63,12 +63,12 @@ pub(super) fn routes() -> Vec<Route> {
             "Reads the notification settings of a queue.",
             queue,
         )
-        .narrows(),
+        .scoped(),
     ]
 }
 
 /// The tenant or queue that the path names, which must exist.
-fn subscriber(state: &Resident, call: &Call) -> Result<Subscriber, Error> {
+fn subscriber(state: &MemoryState, call: &Call) -> Result<Subscriber, Error> {
     if call.path.contains_key("tenant") {
         let tenant = call.tenant()?;
         return tenant_no(state, &tenant).map(|_| Subscriber::Tenant(tenant));
@@ -81,18 +81,18 @@ fn subscriber(state: &Resident, call: &Call) -> Result<Subscriber, Error> {
 }
 
 fn shown(settings: Option<&Notify>) -> wire::Notify {
-    settings.map_or_else(wire::Notify::default, |it| notify::shown(it, false))
+    settings.map_or_else(wire::Notify::default, |it| notify::notify_out(it, false))
 }
 
 /// Validates the settings and checks that their channels exist, because a misspelt name would silence every alert. For
 /// a queue, the channel may belong to any tenant.
 fn checked(
-    state: &Resident,
+    state: &MemoryState,
     who: &Subscriber,
     body: wire::Notify,
 ) -> Result<Option<Notify>, Error> {
-    let mut issues = Issues::default();
-    let settings = notify::shared(&mut issues, &At::Root, body);
+    let mut issues = ValidationErrors::default();
+    let settings = notify::shared(&mut issues, &FieldPath::Root, body);
     let exists = |id: &ChannelId| match who {
         Subscriber::Tenant(tenant) => state.channel(tenant, id).is_some(),
         Subscriber::Queue(_) => state.channels.keys().any(|(_, other)| other == id),
@@ -100,7 +100,7 @@ fn checked(
     for id in settings.iter().flat_map(|it| &it.channels) {
         if !exists(id) {
             let detail = format!("the channel {id} does not exist; create it first");
-            issues.add(&At::Root.key("channels"), "invalid", detail);
+            issues.add(&FieldPath::Root.key("channels"), "invalid", detail);
         }
     }
     issues.finish().map(|()| settings)
@@ -115,14 +115,14 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         (subscriber, settings)
     };
     if let Some(settings) = &settings {
-        call.reaches_queue(&settings.queue)?;
+        call.check_queue(&settings.queue)?;
     }
-    let (purpose, out) = (api.purpose(&call, None)?, shown(settings.as_ref()));
+    let (purpose, out) = (api.write_context(&call, None)?, shown(settings.as_ref()));
     let command = PutSubscription {
         subscriber,
         notify: settings.map(Box::new),
     };
-    let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
+    let done = api.submit_or_fail(&call, &purpose, command.into()).await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use crate::dev_clock;
 use crate::metrics::metrics_text;
 use punctual_api::Api;
-use punctual_api::access::first::has_admin;
-use punctual_api::access::{Login, Right};
-use punctual_api::call::Call;
+use punctual_api::access::first_token::has_admin;
+use punctual_api::access::{AuthMode, Right};
 use punctual_api::forward::with_leader_id;
 use punctual_api::http_jobs::http_worker_runs;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::feature;
 use punctual_model::policy::RetryPolicy;
 use punctual_validate::convert::policy;
 use punctual_validate::defaults;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
@@ -28,23 +28,23 @@ const TEXT: &str = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 pub(crate) fn routes() -> Vec<Route> {
     let page = |pattern, id, handler, media, summary| {
         Route::new("GET", pattern, id, handler)
-            .says("system", summary)
+            .summary("system", summary)
             .needs(Right::Open)
-            .gives_bare(200, "The page.", media)
+            .raw_response(200, "The page.", media)
     };
     vec![
         Route::new("GET", "/healthz", "health", handler!(health))
-            .says("system", "Liveness check: whether the process is working.")
+            .summary("system", "Liveness check: whether the process is working.")
             .needs(Right::Open)
             .vital()
-            .gives::<wire::Health>(200, "It does.")
-            .gives::<wire::Health>(503, "It does not."),
+            .response::<wire::Health>(200, "It does.")
+            .response::<wire::Health>(503, "It does not."),
         Route::new("GET", "/readyz", "readiness", handler!(readiness))
-            .says("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
+            .summary("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
             .needs(Right::Open)
             .vital()
-            .gives::<wire::Health>(200, "It can.")
-            .gives::<wire::Health>(503, "It cannot."),
+            .response::<wire::Health>(200, "It can.")
+            .response::<wire::Health>(503, "It cannot."),
         page("/metrics", "metrics", handler!(metrics), TEXT, "Metrics in the Prometheus text format.").needs(Right::Read),
         page("/openapi.json", "openapi", handler!(openapi), "application/json", "This document."),
         page("/", "home", handler!(home), HTML, "Links to the main endpoints."),
@@ -58,14 +58,14 @@ pub(crate) fn routes() -> Vec<Route> {
             "Script of the docs page.",
         ),
         Route::new("GET", "/v1/limits", "getLimits", handler!(get_limits))
-            .says("system", "Lists all limits and defaults of the API.")
+            .summary("system", "Lists all limits and defaults of the API.")
             .needs(Right::Open)
-            .gives::<limits::Limits>(200, "The bounds."),
+            .response::<limits::Limits>(200, "The bounds."),
         Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries))
-            .says("executions", "Previews the delays of a retry policy.")
-            .needs(Right::Known)
-            .takes::<wire::RetryPreview>()
-            .gives::<wire::RetryPreviewResult>(200, "The delays."),
+            .summary("executions", "Previews the delays of a retry policy.")
+            .needs(Right::AnyToken)
+            .request::<wire::RetryPreview>()
+            .response::<wire::RetryPreviewResult>(200, "The delays."),
         dev_clock::route(),
     ]
 }
@@ -106,7 +106,7 @@ async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 
 async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     let status = api.consensus.status();
-    let is_left_out = api.consensus.is_left_out();
+    let is_left_out = api.consensus.is_isolated();
     let leader = match status.leader {
         Some(id) if is_left_out => {
             format!(
@@ -130,7 +130,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         let detail = "part of the state cannot be read; the log names the file. Check the disk, and restore a backup";
         checks.push(check("state", false, detail));
     }
-    if api.config.login == Login::Required {
+    if api.config.login == AuthMode::Required {
         let detail = "this check passes once an admin token exists; a new cluster creates one as soon as its nodes have found each other";
         checks.push(check("access", has_admin(&api), detail));
     }
@@ -138,7 +138,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     if status.is_leader() {
         let detail =
             "the leader has rebuilt its in-memory state, fires schedules and grants leases";
-        checks.push(check("office", api.leader.in_office(), detail));
+        checks.push(check("office", api.leader.is_leading(), detail));
         let clock = super::cluster::clock(&api);
         let detail = match clock.confirmed {
             // The node still counts as ready, because an operator cannot speed up this adjustment.
@@ -170,7 +170,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
     let runs = http_worker_runs(api)?;
     // A leader at feature level 1 rejects the worker's claims. That must not stall a rolling upgrade.
-    let is_upgrading = !api.replica.resident().cluster.has(feature::HTTP_WORKER);
+    let is_upgrading = !api.replica.memory().cluster.has(feature::HTTP_WORKER);
     let detail = match runs {
         true => "the built-in HTTP worker is running",
         false => "the built-in HTTP worker is not running and will be restarted; see the log",
@@ -217,13 +217,13 @@ async fn docs_script(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
 }
 
 async fn get_limits(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    Reply::json(200, &limits::served(punctual_validate::defaults::served()))
+    Reply::json(200, &limits::served(punctual_validate::defaults::by_name()))
 }
 
 async fn retries(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::RetryPreview = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let count = body.count.unwrap_or(defaults::DELAYS);
     let count = issues.count(&root.key("count"), count, &limits::PREVIEW_COUNT);
     let retry = policy::retry(&mut issues, &root.key("retry"), Some(body.retry));

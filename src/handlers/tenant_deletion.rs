@@ -2,27 +2,27 @@
 
 use std::sync::Arc;
 
-use super::operations::began_reply;
-use punctual_api::call::Call;
+use super::operations::started_reply;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_api::{Api, actions};
 use punctual_base::time::{Millis, duration};
-use punctual_leader::operations::Count;
+use punctual_leader::bulk_steps::MatchCount;
 use punctual_model::command::admin::{AdminCommand, DeleteTenant};
 use punctual_validate::defaults;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{limits, v1};
 
 pub(super) fn route() -> Route {
-    const SAYS: &str = "Pauses and closes a tenant now, and deletes all its data after a hold period. Abort the operation to keep the tenant.";
+    const SUMMARY: &str = "Pauses and closes a tenant now, and deletes all its data after a hold period. Abort the operation to keep the tenant.";
     Route::new(
         "DELETE",
         "/v1/tenants/{tenant}",
         "deleteTenant",
         handler!(delete),
     )
-    .says("tenants", SAYS)
+    .summary("tenants", SUMMARY)
     .writes()
     .conditional()
     .param(
@@ -30,11 +30,11 @@ pub(super) fn route() -> Route {
         "string",
         "How long to wait before deleting any data. Default: one day.",
     )
-    .gives::<v1::Operation>(
+    .response::<v1::Operation>(
         202,
         "The operation. A repeated request returns the same operation.",
     )
-    .refuses(&[
+    .errors(&[
         Code::TenantNotFound,
         Code::Protected,
         Code::RevisionMismatch,
@@ -66,10 +66,10 @@ async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         rate: u32::try_from(limits::OPERATION_RATE.max).unwrap_or(u32::MAX),
         expect: call.expect(None)?,
     });
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
     Ok(Reply {
         status: 202,
-        ..began_reply(&api, &call, &done, Count::default())?
+        ..started_reply(&api, &call, &done, MatchCount::default())?
     })
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use crate::{pauses, precondition, written_reply};
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::actions::{self, Done, unexpected};
-use punctual_api::call::Call;
+use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{Revision, TenantId, TenantNo};
 use punctual_model::command::admin::{AdminCommand, PauseScope, PutKey, PutTenant};
@@ -17,10 +17,10 @@ use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::execution::ExecutionState;
 use punctual_model::queue::KeyState;
 use punctual_model::tenant::TenantSpec;
-use punctual_state::reader::lists::{Listing, Size};
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
+use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_validate::convert::queue::{key_limits, key_out, tenant_out, tenant_spec, usage_out};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
@@ -38,37 +38,37 @@ fn tenants() -> Vec<Route> {
     const NONE: &[Code] = &[Code::TenantNotFound];
     let act = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("tenants", summary)
+            .summary("tenants", summary)
             .writes()
-            .may_take::<wire::Pause>()
-            .gives::<wire::Tenant>(200, "The tenant.")
-            .refuses(&[Code::TenantNotFound, Code::QuotaReached])
+            .optional_request::<wire::Pause>()
+            .response::<wire::Tenant>(200, "The tenant.")
+            .errors(&[Code::TenantNotFound, Code::QuotaReached])
     };
     vec![
         Route::new("PUT", ITEM, "putTenant", handler!(put))
-            .says(
+            .summary(
                 "tenants",
                 "Creates or replaces a tenant; sending the same content again changes nothing.",
             )
             .needs(Right::Administer)
             .writes()
             .conditional()
-            .takes::<wire::Tenant>()
-            .gives::<wire::Tenant>(201, "Created.")
-            .gives::<wire::Tenant>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[Code::RevisionMismatch, Code::QuotaReached]),
+            .request::<wire::Tenant>()
+            .response::<wire::Tenant>(201, "Created.")
+            .response::<wire::Tenant>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[Code::RevisionMismatch, Code::QuotaReached]),
         Route::new("GET", ITEM, "getTenant", handler!(get))
-            .says("tenants", "Reads a tenant.")
+            .summary("tenants", "Reads a tenant.")
             .reads()
-            .gives::<wire::Tenant>(200, "The tenant.")
-            .refuses(NONE),
+            .response::<wire::Tenant>(200, "The tenant.")
+            .errors(NONE),
         Route::new("GET", "/v1/tenants", "listTenants", handler!(list))
-            .says("tenants", "Lists tenants by name.")
+            .summary("tenants", "Lists tenants by name.")
             .reads()
-            .narrows()
+            .scoped()
             .lists()
-            .gives_page::<wire::Tenant>("A page.")
-            .refuses(&[Code::InvalidCursor]),
+            .page_response::<wire::Tenant>("A page.")
+            .errors(&[Code::InvalidCursor]),
         act(
             "/v1/tenants/{tenant}:pause",
             "pauseTenant",
@@ -87,21 +87,21 @@ fn tenants() -> Vec<Route> {
             "tenantUsage",
             handler!(usage),
         )
-        .says("tenants", "Shows a tenant's usage and quotas.")
+        .summary("tenants", "Shows a tenant's usage and quotas.")
         .reads()
-        .gives::<wire::TenantUsage>(200, "The usage.")
-        .refuses(NONE),
+        .response::<wire::TenantUsage>(200, "The usage.")
+        .errors(NONE),
     ]
 }
 
 fn keys() -> Vec<Route> {
     let act = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("keys", summary)
+            .summary("keys", summary)
             .writes()
-            .may_take::<wire::Pause>()
-            .gives::<wire::KeyLimits>(200, "The key.")
-            .refuses(&[Code::TenantNotFound, Code::QuotaReached])
+            .optional_request::<wire::Pause>()
+            .response::<wire::KeyLimits>(200, "The key.")
+            .errors(&[Code::TenantNotFound, Code::QuotaReached])
     };
     vec![
         act(
@@ -122,28 +122,28 @@ fn keys() -> Vec<Route> {
             "listKeys",
             handler!(list_keys),
         )
-        .says(
+        .summary(
             "keys",
             "Lists the keys that have limits or are paused, by name.",
         )
         .reads()
         .lists()
-        .gives_page::<wire::KeyLimits>("A page.")
-        .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+        .page_response::<wire::KeyLimits>("A page.")
+        .errors(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("PUT", KEY, "putKey", handler!(put_key))
-            .says(
+            .summary(
                 "keys",
                 "Sets the limits of a concurrency key, over all queues of the tenant.",
             )
             .writes()
-            .takes::<wire::KeyLimits>()
-            .gives::<wire::KeyLimits>(200, "The key.")
-            .refuses(&[Code::TenantNotFound, Code::QuotaReached]),
+            .request::<wire::KeyLimits>()
+            .response::<wire::KeyLimits>(200, "The key.")
+            .errors(&[Code::TenantNotFound, Code::QuotaReached]),
         Route::new("GET", KEY, "getKey", handler!(get_key))
-            .says("keys", "Limits and usage of a concurrency key.")
+            .summary("keys", "Limits and usage of a concurrency key.")
             .reads()
-            .gives::<wire::KeyLimits>(200, "The key.")
-            .refuses(&[Code::TenantNotFound, Code::KeyNotFound]),
+            .response::<wire::KeyLimits>(200, "The key.")
+            .errors(&[Code::TenantNotFound, Code::KeyNotFound]),
     ]
 }
 
@@ -168,7 +168,7 @@ fn shown_as(
         (row.spec, row.revision) = first;
     }
     let shown = wire::Tenant {
-        revision: call.told(row.revision),
+        revision: call.shown_revision(row.revision),
         ..tenant_out(&row)
     };
     Ok((shown, row.revision))
@@ -179,10 +179,10 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let tenant = TenantId::new(call.part("tenant"))
         .map_err(|why| Error::parameter("path:tenant", format!("the name {why}")))?;
     let expect = call.expect(body.revision.as_deref())?;
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let spec = tenant_spec(&mut issues, &body, &tenant);
     issues.finish()?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let command = AdminCommand::PutTenant(PutTenant {
         tenant: tenant.clone(),
         spec: spec.clone(),
@@ -202,11 +202,11 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let resident = api.replica.resident();
-    let reached = resident.tenant_numbers.iter();
-    let reached = reached.filter(|(id, _)| call.rights.reaches_tenant(id.as_str()));
+    let memory = api.replica.memory();
+    let reached = memory.tenant_numbers.iter();
+    let reached = reached.filter(|(id, _)| call.rights.allows_tenant(id.as_str()));
     let all = reached.filter_map(|(id, no)| {
-        let row = resident.tenants.get(no)?;
+        let row = memory.tenants.get(no)?;
         Some((id.as_str(), tenant_out(row)))
     });
     page_of(&query, all)
@@ -228,16 +228,16 @@ async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, 
 }
 
 async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let resident = api.replica.resident();
-    let no = tenant_no(&resident, &call.tenant()?)?;
-    let row = resident.tenants.get(&no).ok_or(Refusal::TenantNotFound)?;
-    let used = resident.usage.get(&no).copied().unwrap_or_default();
+    let memory = api.replica.memory();
+    let no = tenant_no(&memory, &call.tenant()?)?;
+    let row = memory.tenants.get(&no).ok_or(Refusal::TenantNotFound)?;
+    let used = memory.usage.get(&no).copied().unwrap_or_default();
     Reply::json(200, &usage_out(row, &used))
 }
 
 pub(super) fn key_name(call: &Call) -> Result<String, Error> {
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let key = punctual_validate::convert::concurrency_key(&mut issues, &root, call.part("key"));
     issues
         .finish()
@@ -246,14 +246,14 @@ pub(super) fn key_name(call: &Call) -> Result<String, Error> {
 }
 
 fn shown_key(
-    resident: &Resident,
+    memory: &MemoryState,
     tenant: &TenantId,
     key: &str,
 ) -> Result<Option<wire::KeyLimits>, Error> {
-    let no = tenant_no(resident, tenant)?;
+    let no = tenant_no(memory, tenant)?;
     let slot = (no, key.to_owned());
-    let leased = resident.key_leased.get(&slot).copied();
-    let state = resident.keys.get(&slot);
+    let leased = memory.key_leased.get(&slot).copied();
+    let state = memory.keys.get(&slot);
     if state.is_none() && leased.is_none() {
         return Ok(None);
     }
@@ -264,7 +264,7 @@ fn shown_key(
 async fn put_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::KeyLimits = call.body()?;
     let (tenant, key) = (call.tenant()?, key_name(&call)?);
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let (max_leased, rate) = key_limits(&mut issues, &body, &key);
     issues.finish()?;
     let command = AdminCommand::PutKey(PutKey {
@@ -273,10 +273,10 @@ async fn put_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         max_leased,
         rate,
     });
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let object = format!("key {tenant}/{key}");
     let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
-    key_reply(&api, &call, (&tenant, &key), &done)
+    key_reply(&api, &call, &tenant, &key, &done)
 }
 
 async fn pause_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -293,21 +293,21 @@ async fn set_key_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Rep
         tenant: tenant.clone(),
         key: key.clone(),
     };
-    let done = pauses::carry_pause(&api, &call, scope, is_paused).await?;
-    key_reply(&api, &call, (&tenant, &key), &done)
+    let done = pauses::submit_pause(&api, &call, scope, is_paused).await?;
+    key_reply(&api, &call, &tenant, &key, &done)
 }
 
 async fn list_keys(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let resident = api.replica.resident();
-    let no = tenant_no(&resident, &call.tenant()?)?;
+    let memory = api.replica.memory();
+    let no = tenant_no(&memory, &call.tenant()?)?;
     let from = String::from_utf8_lossy(query.position.as_deref().unwrap_or_default());
-    let own = resident
+    let own = memory
         .keys
         .range((no, from.into_owned())..)
         .take_while(|(name, _)| name.0 == no);
     let all = own.map(|(name, state)| {
-        let leased = resident.key_leased.get(name).copied().unwrap_or(0);
+        let leased = memory.key_leased.get(name).copied().unwrap_or(0);
         (&name.1, key_out(&name.1, state, leased.into()))
     });
     page_of(&query, all)
@@ -317,8 +317,9 @@ async fn list_keys(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 fn key_reply(
     api: &Api,
     call: &Call,
-    (tenant, key): (&TenantId, &str),
-    done: &Done,
+    tenant: &TenantId,
+    key: &str,
+    done: &WriteResult,
 ) -> Result<Reply, Error> {
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
@@ -334,9 +335,9 @@ fn key_reply(
 async fn get_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (tenant, key) = (call.tenant()?, key_name(&call)?);
     let found = api.long_read(move |api| {
-        let shown = shown_key(&api.replica.resident(), &tenant, &key)?;
-        let no = tenant_no(&api.replica.resident(), &tenant)?;
-        let ready = ready_of_key(&Listing::of(&api.replica), no, &key)?;
+        let shown = shown_key(&api.replica.memory(), &tenant, &key)?;
+        let no = tenant_no(&api.replica.memory(), &tenant)?;
+        let ready = ready_of_key(&ListReader::of(&api.replica), no, &key)?;
         if shown.is_none() && ready == 0 {
             return Ok(None);
         }
@@ -356,9 +357,9 @@ async fn get_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 /// Counts a key's ready executions that are not waiting for a slot. There is no index for this, so the count stops at
 /// the scan limit of one page.
-fn ready_of_key(listing: &Listing, tenant: TenantNo, key: &str) -> Result<u64, Error> {
+fn ready_of_key(listing: &ListReader, tenant: TenantNo, key: &str) -> Result<u64, Error> {
     let mut ready = 0;
-    listing.open_executions(tenant, None, Size::of(1), |found| {
+    listing.open_executions(tenant, None, PageLimits::of(1), |found| {
         let row = found.execution();
         let is_of_key = row.template.concurrency_key.as_deref() == Some(key);
         if is_of_key && found.state() == ExecutionState::Ready && !row.parked {

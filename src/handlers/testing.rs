@@ -7,7 +7,7 @@
     reason = "a test double fails by panicking"
 )]
 
-pub mod answers;
+pub mod schema_check;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,22 +19,22 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::testing::answers::answer;
-use punctual_api::access::{Credential, Login, hash, new_secret};
-use punctual_api::call::Request;
+use crate::testing::schema_check::send_checked;
+use punctual_api::access::{AuthMode, Credential, hash, new_secret};
 use punctual_api::reply::Reply;
-use punctual_api::{Api, ApiConfig, Parts};
+use punctual_api::request::Request;
+use punctual_api::{Api, ApiComponents, ApiConfig};
 use punctual_base::ids::{ExecutionId, TenantNo, TokenId, WorkerId};
 use punctual_base::rt::TokioRuntime;
 use punctual_base::time::{Clock, Millis, Timestamp};
 use punctual_leader::Claim;
-use punctual_leader::testing::{Cluster, PausedClock, a_claim};
+use punctual_leader::testing::{FakeCluster, PausedClock, a_claim};
 use punctual_model::access::{TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken};
 use punctual_model::command::{Command, Envelope, Expect};
 use punctual_raft::{
-    BarrierError, Committed, Consensus, ConsensusStatus, Forward, ForwardError, MembershipError,
-    NodeAddress, PeerClock, ProposeError, Role,
+    BarrierError, CommittedProposal, Consensus, ConsensusStatus, ForwardError, MembershipError,
+    NodeAddress, PeerClock, ProposeError, RequestForwarder, Role,
 };
 
 /// Time at which every test begins: a Sunday, 2026-03-01T08:00:00Z.
@@ -42,7 +42,7 @@ pub const START: Timestamp = Timestamp::from_millis(1_772_352_000_000);
 
 /// A fake `Consensus` whose status and results the test sets.
 #[derive(Default)]
-pub struct SaidConsensus {
+pub struct FakeConsensus {
     pub status: Mutex<ConsensusStatus>,
     /// If set, read barriers fail with this error.
     pub barrier: Mutex<Option<BarrierError>>,
@@ -52,8 +52,12 @@ pub struct SaidConsensus {
     pub changes: AtomicU64,
 }
 
-impl Consensus for SaidConsensus {
-    fn propose(&self, _: u64, _: Bytes) -> BoxFuture<'static, Result<Committed, ProposeError>> {
+impl Consensus for FakeConsensus {
+    fn propose(
+        &self,
+        _: u64,
+        _: Bytes,
+    ) -> BoxFuture<'static, Result<CommittedProposal, ProposeError>> {
         futures::future::ready(Err(ProposeError::Stopped)).boxed()
     }
 
@@ -98,7 +102,7 @@ impl Consensus for SaidConsensus {
 
     fn remove(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>> {
         self.changes.fetch_add(1, Ordering::SeqCst);
-        let refused = || Err(MembershipError::Refused("it is the last voter".into()));
+        let refused = || Err(MembershipError::Rejected("it is the last voter".into()));
         futures::future::ready(if id == 1 { refused() } else { Ok(()) }).boxed()
     }
 
@@ -119,12 +123,12 @@ impl Consensus for SaidConsensus {
 
 /// A fake transport that forwards requests to one node.
 #[derive(Default)]
-pub struct Wire {
+pub struct FakeForwarder {
     /// The receiving node. If `None`, forwarding fails as unreachable.
     pub to: Mutex<Option<Arc<dyn punctual_raft::ForwardHandler>>>,
 }
 
-impl Forward for Wire {
+impl RequestForwarder for FakeForwarder {
     fn forward(
         &self,
         to: u64,
@@ -139,38 +143,38 @@ impl Forward for Wire {
 }
 
 /// A node's API, with handles to its fake clock, disk and network.
-pub struct Node {
+pub struct TestNode {
     pub api: Arc<Api>,
     /// The node's leader and in-memory log.
-    pub cluster: Cluster,
-    pub consensus: Arc<SaidConsensus>,
-    pub wire: Arc<Wire>,
+    pub cluster: FakeCluster,
+    pub consensus: Arc<FakeConsensus>,
+    pub forwarder: Arc<FakeForwarder>,
     pub clock: Arc<PausedClock>,
     /// The free disk space that the node sees, in bytes.
     pub free: Arc<AtomicU64>,
-    login: Login,
+    login: AuthMode,
 }
 
-impl Node {
+impl TestNode {
     /// Creates a leader node without authentication.
     pub fn leading() -> Self {
-        Self::with_login(Login::Off)
+        Self::with_login(AuthMode::Off)
     }
 
     /// Creates a leader node with the given authentication mode.
-    pub fn with_login(login: Login) -> Self {
-        let cluster = Cluster::by_hand(START);
+    pub fn with_login(login: AuthMode) -> Self {
+        let cluster = FakeCluster::with_manual_clock(START);
         cluster.elect(0);
-        let consensus = Arc::new(SaidConsensus::default());
+        let consensus = Arc::new(FakeConsensus::default());
         *consensus.status.lock() = leader_status();
-        let wire = Arc::new(Wire::default());
+        let wire = Arc::new(FakeForwarder::default());
         let free = Arc::new(AtomicU64::new(1 << 30));
         let clock = Arc::clone(&cluster.clock);
         Self {
             api: api_over(&cluster, &consensus, &wire, &free, login),
             cluster,
             consensus,
-            wire,
+            forwarder: wire,
             clock,
             free,
             login,
@@ -178,9 +182,9 @@ impl Node {
     }
 
     /// Another API over the same leader, as when two nodes believe that they lead.
-    pub fn rival(&self) -> Arc<Api> {
+    pub fn second_api(&self) -> Arc<Api> {
         let (cluster, consensus) = (&self.cluster, &self.consensus);
-        api_over(cluster, consensus, &self.wire, &self.free, self.login)
+        api_over(cluster, consensus, &self.forwarder, &self.free, self.login)
     }
 
     /// Advances the clock.
@@ -192,13 +196,13 @@ impl Node {
     /// with this.
     pub async fn settled(&self) {
         let leader = &self.cluster.leaders[0];
-        while leader.in_office() != self.cluster.is_led() {
+        while leader.is_leading() != self.cluster.has_leader() {
             self.cluster.pass(1).await;
         }
-        if leader.in_office() {
+        if leader.is_leading() {
             let corrections = leader.corrections().unwrap_or_default();
             let until = corrections.logged(self.clock.wall());
-            leader.caught_up(until).await.expect("it is in office");
+            leader.caught_up(until).await.expect("it is the leader");
         }
     }
 
@@ -218,14 +222,19 @@ impl Node {
             lease: Millis::minutes(1),
             ..a_claim(&worker, queue.as_str(), 1, Millis::ZERO)
         };
-        let claimed = self.api.leader.claim(claim).await.expect("it is in office");
+        let claimed = self
+            .api
+            .leader
+            .claim(claim)
+            .await
+            .expect("it is the leader");
         let lease = &claimed.leases[0].lease;
         assert_eq!(lease.execution, id);
         lease.fencing_token
     }
 
     /// Sends a request to the node.
-    pub async fn ask(&self, method: &str, target: &str, body: &str) -> Answered {
+    pub async fn ask(&self, method: &str, target: &str, body: &str) -> TestResponse {
         self.ask_with(method, target, body, &[]).await
     }
 
@@ -255,28 +264,28 @@ impl Node {
         target: &str,
         body: &str,
         headers: &[(&str, &str)],
-    ) -> Answered {
+    ) -> TestResponse {
         self.settled().await;
         let request = request(method, target, body.as_bytes(), headers);
-        answer(&self.api, request).await
+        send_checked(&self.api, request).await
     }
 }
 
 fn api_over(
-    cluster: &Cluster,
-    consensus: &Arc<SaidConsensus>,
-    wire: &Arc<Wire>,
+    cluster: &FakeCluster,
+    consensus: &Arc<FakeConsensus>,
+    wire: &Arc<FakeForwarder>,
     free: &Arc<AtomicU64>,
-    login: Login,
+    login: AuthMode,
 ) -> Arc<Api> {
     let clock = Arc::<PausedClock>::clone(&cluster.clock);
     let runtime = TokioRuntime::new(tokio::runtime::Handle::current(), clock);
     let free = Arc::clone(free);
-    Api::new(Parts {
+    Api::new(ApiComponents {
         leader: Arc::clone(&cluster.leaders[0]),
-        consensus: Arc::<SaidConsensus>::clone(consensus),
+        consensus: Arc::<FakeConsensus>::clone(consensus),
         replica: cluster.replica(),
-        forward: Arc::<Wire>::clone(wire),
+        forward: Arc::<FakeForwarder>::clone(wire),
         runtime: Arc::new(runtime),
         free_bytes: Box::new(move || Some(free.load(Ordering::SeqCst))),
         certificate_expiry: Box::new(|| None),
@@ -327,13 +336,13 @@ pub fn request(method: &str, target: &str, body: &[u8], headers: &[(&str, &str)]
 
 /// A response with its parsed JSON body.
 #[derive(Debug)]
-pub struct Answered {
+pub struct TestResponse {
     pub status: u16,
     pub body: Value,
     pub reply: Reply,
 }
 
-impl Answered {
+impl TestResponse {
     pub fn of(reply: Reply) -> Self {
         Self {
             status: reply.status,
@@ -371,7 +380,7 @@ pub fn each<'a>(items: &'a [Value], field: &str) -> Vec<&'a str> {
     items.iter().map(text).collect()
 }
 
-impl Node {
+impl TestNode {
     /// Creates an admin token and returns its secret.
     pub async fn first_token(&self) -> String {
         self.settled().await;

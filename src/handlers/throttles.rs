@@ -8,18 +8,18 @@ use super::kinds::kind_name;
 use super::tenants::key_name;
 use punctual_api::Api;
 use punctual_api::actions::{self, unexpected};
-use punctual_api::call::Call;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reads::{queue_no, tenant_no};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::time::Timestamp;
 use punctual_model::command::admin::{AdminCommand, PauseScope, PutThrottle};
 use punctual_model::command::outcome::Outcome;
 use punctual_model::throttle::ThrottleSpec;
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
 use punctual_validate::convert::policy;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
@@ -32,45 +32,45 @@ const OF_KEY: &str = "/v1/tenants/{tenant}/keys/{key}/throttle";
 pub(super) fn routes() -> Vec<Route> {
     let puts = |pattern, id| {
         Route::new("PUT", pattern, id, handler!(put))
-            .says(
+            .summary(
                 "throttles",
                 "Sets a throttle: extra limits that can expire automatically. `{}` removes them.",
             )
             .writes()
-            .takes::<wire::Throttle>()
-            .gives::<wire::Throttle>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .request::<wire::Throttle>()
+            .response::<wire::Throttle>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
     };
     let gets = |pattern, id| {
         Route::new("GET", pattern, id, handler!(get))
-            .says(
+            .summary(
                 "throttles",
                 "Reads the throttle. If none is set, it has no limits.",
             )
             .reads()
-            .gives::<wire::Throttle>(200, "The throttle.")
+            .response::<wire::Throttle>(200, "The throttle.")
     };
     vec![
         Route::new("GET", "/v1/throttles", "listThrottles", handler!(list))
-            .says(
+            .summary(
                 "throttles",
                 "Lists the throttles and ramps that have not ended.",
             )
             .reads()
             .lists()
-            .gives_page::<wire::Throttle>("A page.")
-            .refuses(&[Code::InvalidCursor]),
-        puts(OF_CLUSTER, "putClusterThrottle").refuses(&[Code::QuotaReached]),
+            .page_response::<wire::Throttle>("A page.")
+            .errors(&[Code::InvalidCursor]),
+        puts(OF_CLUSTER, "putClusterThrottle").errors(&[Code::QuotaReached]),
         gets(OF_CLUSTER, "getClusterThrottle"),
-        puts(OF_TENANT, "putTenantThrottle").refuses(&[Code::TenantNotFound, Code::QuotaReached]),
-        gets(OF_TENANT, "getTenantThrottle").refuses(&[Code::TenantNotFound]),
-        puts(OF_QUEUE, "putQueueThrottle").refuses(&[Code::QueueNotFound, Code::QuotaReached]),
+        puts(OF_TENANT, "putTenantThrottle").errors(&[Code::TenantNotFound, Code::QuotaReached]),
+        gets(OF_TENANT, "getTenantThrottle").errors(&[Code::TenantNotFound]),
+        puts(OF_QUEUE, "putQueueThrottle").errors(&[Code::QueueNotFound, Code::QuotaReached]),
         gets(OF_QUEUE, "getQueueThrottle")
-            .narrows()
-            .refuses(&[Code::QueueNotFound]),
-        puts(OF_KIND, "putKindThrottle").refuses(&[Code::QuotaReached]),
+            .scoped()
+            .errors(&[Code::QueueNotFound]),
+        puts(OF_KIND, "putKindThrottle").errors(&[Code::QuotaReached]),
         gets(OF_KIND, "getKindThrottle"),
-        puts(OF_KEY, "putKeyThrottle").refuses(&[Code::TenantNotFound, Code::QuotaReached]),
-        gets(OF_KEY, "getKeyThrottle").refuses(&[Code::TenantNotFound]),
+        puts(OF_KEY, "putKeyThrottle").errors(&[Code::TenantNotFound, Code::QuotaReached]),
+        gets(OF_KEY, "getKeyThrottle").errors(&[Code::TenantNotFound]),
     ]
 }
 
@@ -101,7 +101,7 @@ fn spec(
     scope: &PauseScope,
     now: Timestamp,
 ) -> Result<Option<ThrottleSpec>, Error> {
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let place = root.key("max_leased");
     if body.max_leased.is_some() && matches!(scope, PauseScope::Kind(_)) {
         let detail =
@@ -131,10 +131,10 @@ fn spec(
     Ok(has_limit.then_some(spec))
 }
 
-fn shown(now: Timestamp, resident: &Resident, scope: &PauseScope) -> wire::Throttle {
-    let row = resident.throttles.get(scope);
+fn shown(now: Timestamp, memory: &MemoryState, scope: &PauseScope) -> wire::Throttle {
+    let row = memory.throttles.get(scope);
     let spec = row.and_then(|row| row.spec_at(now));
-    let (noun, name) = scope.words();
+    let (noun, name) = scope.type_and_name();
     wire::Throttle {
         status: Some(wire::ThrottleStatus {
             scope: noun.to_owned(),
@@ -157,9 +157,9 @@ fn spec_out(spec: Option<&ThrottleSpec>) -> wire::Throttle {
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Throttle = call.body()?;
     let (scope, now) = (scope_of(&call)?, api.leader.now());
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     // Do not check `until` in a retried request, because that time may have passed since.
-    let is_repeat = api.recall(purpose.key, "")?.is_some();
+    let is_repeat = api.stored_outcome(purpose.key, "")?.is_some();
     let spec = spec(&body, &scope, if is_repeat { Timestamp::MIN } else { now })?;
     let command = AdminCommand::PutThrottle(PutThrottle {
         spec,
@@ -204,11 +204,13 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let now = api.leader.now();
-    let resident = api.replica.resident();
-    let rows = resident.throttles.values().filter(|row| !row.is_over(now));
-    let by_name: BTreeMap<_, _> = rows.map(|row| (row.scope.words(), &row.scope)).collect();
+    let memory = api.replica.memory();
+    let rows = memory.throttles.values().filter(|row| !row.is_over(now));
+    let by_name: BTreeMap<_, _> = rows
+        .map(|row| (row.scope.type_and_name(), &row.scope))
+        .collect();
     let all = by_name
         .into_iter()
-        .map(|((noun, name), scope)| (format!("{noun} {name}"), shown(now, &resident, scope)));
+        .map(|((noun, name), scope)| (format!("{noun} {name}"), shown(now, &memory, scope)));
     page_of(&query, all)
 }

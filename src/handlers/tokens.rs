@@ -6,11 +6,11 @@ use punctual_api::Api;
 use punctual_api::access::{
     Credential, Right, Rights, hash, is_subset, new_secret, unauthenticated,
 };
-use punctual_api::actions::{self, Purpose};
-use punctual_api::call::Call;
+use punctual_api::actions::{self, WriteContext};
 use punctual_api::cursor::{ListQuery, page_of};
-use punctual_api::locks::Held;
+use punctual_api::locks::ObjectLockGuard;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
@@ -18,7 +18,7 @@ use punctual_model::access::{Role, Token, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken, RevokeToken};
 use punctual_model::command::{Command, Expect};
 use punctual_validate::defaults;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
@@ -28,30 +28,30 @@ use punctual_wire::{self as wire, limits, v1};
 pub(crate) fn routes() -> Vec<Route> {
     const ITEM: &str = "/v1/tokens/{token}";
     let row = |method, pattern, id, handler: Handler, summary| {
-        Route::new(method, pattern, id, handler).says("tokens", summary)
+        Route::new(method, pattern, id, handler).summary("tokens", summary)
     };
     let makes = |route: Route| {
         route
             .asks_leader()
             .param("reason", "string", "A reason for the audit log.")
-            .gives::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
-            .gives::<v1::NewToken>(200, "A dry run: the secret is empty.")
+            .response::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
+            .response::<v1::NewToken>(200, "A dry run: the secret is empty.")
     };
     let none: &[Code] = &[Code::TokenNotFound];
     vec![
         makes(row("POST", "/v1/tokens", "createToken", handler!(create), "Creates a token."))
-            .takes::<v1::CreateToken>()
-            .refuses(&[Code::AlreadyExists, Code::QuotaReached]),
+            .request::<v1::CreateToken>()
+            .errors(&[Code::AlreadyExists, Code::QuotaReached]),
         makes(row(
             "POST",
             "/v1/tokens:mint",
             "mintToken",
-            handler!(mint),
+            handler!(derive_token),
             "Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent does.",
         ))
-        .needs(Right::Known)
-        .may_take::<v1::CreateToken>()
-        .refuses(&[Code::AlreadyExists, Code::QuotaReached, Code::Forbidden]),
+        .needs(Right::AnyToken)
+        .optional_request::<v1::CreateToken>()
+        .errors(&[Code::AlreadyExists, Code::QuotaReached, Code::Forbidden]),
         makes(row(
             "POST",
             "/v1/tokens/{token}:rotate",
@@ -59,19 +59,19 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(rotate),
             "Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`.",
         ))
-        .may_take::<wire::RotateToken>()
-        .refuses(&[Code::TokenNotFound, Code::Forbidden]),
+        .optional_request::<wire::RotateToken>()
+        .errors(&[Code::TokenNotFound, Code::Forbidden]),
         row("GET", "/v1/tokens", "listTokens", handler!(list), "Lists tokens by name.")
             .needs(Right::Administer)
             .reads()
             .lists()
-            .gives_page::<v1::Token>("A page.")
-            .refuses(&[Code::InvalidCursor]),
+            .page_response::<v1::Token>("A page.")
+            .errors(&[Code::InvalidCursor]),
         row("GET", "/v1/tokens:self", "getOwnToken", handler!(own), "The token that the caller sent.")
-            .needs(Right::Known)
+            .needs(Right::AnyToken)
             .reads()
-            .gives::<v1::Token>(200, "The token.")
-            .refuses(none),
+            .response::<v1::Token>(200, "The token.")
+            .errors(none),
         row(
             "DELETE",
             ITEM,
@@ -79,11 +79,11 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(revoke),
             "Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those derived from it.",
         )
-        .needs(Right::Known)
+        .needs(Right::AnyToken)
         .asks_leader()
         .param("reason", "string", "A reason for the audit log.")
-        .gives_bare(204, "Revoked.", "")
-        .refuses(none),
+        .raw_response(204, "Revoked.", "")
+        .errors(none),
     ]
 }
 
@@ -106,8 +106,11 @@ fn shown(row: &Token) -> v1::Token {
 }
 
 /// Rejects collections and providers that would have no effect.
-fn check_grants(issues: &mut Issues, spec: &TokenSpec) {
-    let (collections, providers) = (At::Root.key("collections"), At::Root.key("providers"));
+fn check_grants(issues: &mut ValidationErrors, spec: &TokenSpec) {
+    let (collections, providers) = (
+        FieldPath::Root.key("collections"),
+        FieldPath::Root.key("providers"),
+    );
     if !spec.collections.is_empty() && spec.tenants.is_none() {
         issues.add(
             &collections,
@@ -125,7 +128,11 @@ fn check_grants(issues: &mut Issues, spec: &TokenSpec) {
 }
 
 /// Validates a list of names, each of which may be a prefix ending in `*`.
-fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option<Vec<String>> {
+fn names(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    names: Option<Vec<String>>,
+) -> Option<Vec<String>> {
     let names = names?;
     issues.length(at, names.len(), &limits::TOKEN_NAMES);
     for (i, name) in names.iter().enumerate() {
@@ -139,8 +146,12 @@ fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option
 }
 
 /// Validates the requested permissions, without comparing them with a parent token's.
-fn asked(issues: &mut Issues, body: v1::CreateToken, now: Timestamp) -> TokenSpec {
-    let root = At::Root;
+fn requested_spec(
+    issues: &mut ValidationErrors,
+    body: v1::CreateToken,
+    now: Timestamp,
+) -> TokenSpec {
+    let root = FieldPath::Root;
     let place = root.key("roles");
     let mut roles = body.roles.unwrap_or_default();
     roles.sort_unstable();
@@ -172,8 +183,8 @@ fn asked(issues: &mut Issues, body: v1::CreateToken, now: Timestamp) -> TokenSpe
     spec
 }
 
-fn name_of(issues: &mut Issues, text: Option<&str>) -> Option<TokenId> {
-    let (root, text) = (At::Root, text.unwrap_or_default());
+fn name_of(issues: &mut ValidationErrors, text: Option<&str>) -> Option<TokenId> {
+    let (root, text) = (FieldPath::Root, text.unwrap_or_default());
     match TokenId::new(text) {
         Ok(name) => Some(name),
         Err(_) if text.is_empty() => {
@@ -193,14 +204,14 @@ fn name_of(issues: &mut Issues, text: Option<&str>) -> Option<TokenId> {
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::CreateToken = call.body()?;
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let name = name_of(&mut issues, body.token.as_deref());
-    let spec = asked(&mut issues, body, api.leader.now());
+    let spec = requested_spec(&mut issues, body, api.leader.now());
     let name = issues.finish_with(name)?;
     write(&api, &call, name, spec, Expect::Absent).await
 }
 
-async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+async fn derive_token(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: v1::CreateToken = call.body_or_default()?;
     let parent = own_token(&call)?;
     if parent.id.is_identity() {
@@ -218,21 +229,21 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let inherited = shown(&parent);
     body.collections = body.collections.or(inherited.collections);
     body.providers = body.providers.or(inherited.providers);
-    let life = Millis(defaults::MINTED_LIFE_MS);
+    let life = Millis(defaults::DERIVED_TOKEN_LIFE_MS);
     body.expires_in.get_or_insert(wire::Span(life));
     let drawn = || format!("{}.{:08x}", parent.id, api.runtime.random_u64() >> 32);
     let name = body.token.take().unwrap_or_else(drawn);
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let name = name_of(&mut issues, Some(&name));
-    let mut spec = asked(&mut issues, body, api.leader.now());
+    let mut spec = requested_spec(&mut issues, body, api.leader.now());
     let name = issues.finish_with(name)?;
     if !is_within(&spec, given) {
         let detail = "a derived token cannot have more roles, tenants, queues, collections or providers than its parent, and can read payloads only if its parent can";
         return Err(Error::new(Code::Forbidden, detail));
     }
     // The parent may have been rotated while this request waited.
-    let _no_rotation = hold_children(&api, &parent.id).await;
-    api.still_admits(&call)?;
+    let _no_rotation = lock_children(&api, &parent.id).await;
+    api.recheck_token(&call)?;
     let ends = [
         spec.expires_at,
         given.expires_at,
@@ -245,7 +256,7 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 /// Takes the lock that serialises rotating `parent` and deriving tokens from it, so that a rotation sees every token
 /// derived with the old secret.
-pub(super) async fn hold_children(api: &Api, parent: &TokenId) -> Held {
+pub(super) async fn lock_children(api: &Api, parent: &TokenId) -> ObjectLockGuard {
     api.locks.hold(format!("children {parent}")).await
 }
 
@@ -273,8 +284,8 @@ fn is_within(child: &TokenSpec, parent: &TokenSpec) -> bool {
 
 async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::RotateToken = call.body_or_default()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let keep = body
         .keep_old
         .unwrap_or(wire::Span(Millis(defaults::OLD_SECRET_MS)));
@@ -285,7 +296,7 @@ async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let detail = "a token from single sign-on cannot be rotated; revoke it, and let its holder sign in again";
         return Err(Error::new(Code::Forbidden, detail));
     }
-    let _no_minting = hold_children(&api, &id).await;
+    let _no_minting = lock_children(&api, &id).await;
     let now = api.leader.now();
     let row = find(&api, &call, id.as_str())?;
     let mut spec = row.spec;
@@ -307,8 +318,8 @@ async fn end_children(
     parent: &TokenId,
     end: Timestamp,
 ) -> Result<(), Error> {
-    let purpose = Purpose::unkeyed(call.reason(None)?);
-    let outlives = |row: &&Token| row.spec.parent.as_ref() == Some(parent) && row.holds(end);
+    let purpose = WriteContext::unkeyed(call.reason(None)?);
+    let outlives = |row: &&Token| row.spec.parent.as_ref() == Some(parent) && row.is_valid_at(end);
     let shorten = |row: &Token| {
         let put = PutToken {
             token: row.id.clone(),
@@ -328,7 +339,7 @@ async fn end_children(
         .map(shorten)
         .collect();
     // Ignore rejections: they mean that the token no longer exists.
-    api.carry_all(call, commands).await.map(drop)
+    api.submit_all(call, commands).await.map(drop)
 }
 
 /// Generates a secret, stores the token with its hash, and returns the secret in the response.
@@ -351,7 +362,7 @@ pub(super) async fn write(
         until: None,
     };
     spec.secrets.insert(0, fresh);
-    let purpose = Purpose::unkeyed(call.reason(None)?);
+    let purpose = WriteContext::unkeyed(call.reason(None)?);
     let object = format!("token {token}");
     let command = AdminCommand::PutToken(PutToken {
         token: token.clone(),
@@ -361,7 +372,7 @@ pub(super) async fn write(
     let done = actions::admin::administer(api, call, object, &purpose, command).await?;
     let token = shown(&find(api, call, token.as_str())?);
     // A dry run's secret would not work, so it is not shown.
-    let secret = if call.rehearsal.is_some() {
+    let secret = if call.dry_run.is_some() {
         String::new()
     } else {
         secret
@@ -373,8 +384,8 @@ pub(super) async fn write(
 
 fn find(api: &Api, call: &Call, name: &str) -> Result<Token, Error> {
     let now = api.leader.now();
-    let resident = api.state(call);
-    let row = resident.tokens.get(name).filter(|row| row.holds(now));
+    let memory = api.state(call);
+    let row = memory.tokens.get(name).filter(|row| row.is_valid_at(now));
     row.cloned().ok_or_else(not_found)
 }
 
@@ -388,8 +399,8 @@ fn not_found() -> Error {
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let now = api.leader.now();
-    let resident = api.replica.resident();
-    let live = resident.tokens.values().filter(|row| row.holds(now));
+    let memory = api.replica.memory();
+    let live = memory.tokens.values().filter(|row| row.is_valid_at(now));
     page_of(&query, live.map(|row| (row.id.as_str(), shown(row))))
 }
 
@@ -408,17 +419,17 @@ async fn own(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 /// Whether the caller may revoke a token. An admin may revoke any; other callers only their own token and those derived
 /// from it.
-fn may_end(rights: &Rights, row: &Token) -> bool {
+fn may_revoke(rights: &Rights, row: &Token) -> bool {
     let is_own = |own: &Arc<Token>| own.id == row.id || row.spec.parent.as_ref() == Some(&own.id);
     rights.may(Right::Administer) || rights.token.as_ref().is_some_and(is_own)
 }
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let row = find(&api, &call, call.part("token"))?;
-    if !may_end(&call.rights, &row) {
+    if !may_revoke(&call.rights, &row) {
         return Err(not_found());
     }
-    let purpose = Purpose::unkeyed(call.reason(None)?);
+    let purpose = WriteContext::unkeyed(call.reason(None)?);
     let object = format!("token {}", row.id);
     let command = AdminCommand::RevokeToken(RevokeToken { token: row.id });
     let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;

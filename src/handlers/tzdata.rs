@@ -4,40 +4,40 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use super::{moves, written_reply};
+use super::{moved_times, written_reply};
 use punctual_api::Api;
-use punctual_api::call::Call;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::Revision;
 use punctual_base::rule::ZoneRelease;
 use punctual_base::width;
 use punctual_calendar::ZoneData;
 use punctual_model::command::schedules::PutZones;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/tzdata", "getTzdata", handler!(get))
-            .says("calendars", "Shows which time zone data is active.").reads().narrows()
-            .gives::<wire::Tzdata>(200, "The active release."),
+            .summary("calendars", "Shows which time zone data is active.").reads().scoped()
+            .response::<wire::Tzdata>(200, "The active release."),
         Route::new("PUT", "/v1/tzdata", "putTzdata", handler!(put))
-            .says("calendars", "Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that \
+            .summary("calendars", "Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that \
                 would change.")
-            .writes().param("cursor", "string", moves::CURSOR)
-            .takes::<wire::PutTzdata>()
-            .gives::<wire::Tzdata>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
-            .refuses(&[Code::Contended, Code::InvalidCursor]),
+            .writes().param("cursor", "string", moved_times::CURSOR)
+            .request::<wire::PutTzdata>()
+            .response::<wire::Tzdata>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
+            .errors(&[Code::Contended, Code::InvalidCursor]),
     ]
 }
 
 fn shown(api: &Api, call: &Call, moves: Option<wire::Moves>) -> (wire::Tzdata, Revision) {
     let reader = api.state(call);
     let (zones, active) = (
-        api.compiler.zones(&reader.almanac),
-        reader.almanac.zones.active.as_ref(),
+        api.compiler.zones(&reader.calendar_data),
+        reader.calendar_data.zones.active.as_ref(),
     );
     let revision = active.map(|v| v.revision).unwrap_or_default();
     let shown = wire::Tzdata {
@@ -51,7 +51,7 @@ fn shown(api: &Api, call: &Call, moves: Option<wire::Moves>) -> (wire::Tzdata, R
     (shown, revision)
 }
 
-fn check_name(issues: &mut Issues, at: &At<'_>, name: &str) {
+fn check_name(issues: &mut ValidationErrors, at: &FieldPath<'_>, name: &str) {
     issues.length(at, name.len(), &limits::NAME_CHARACTERS);
     if !name
         .bytes()
@@ -67,7 +67,7 @@ fn check_name(issues: &mut Issues, at: &At<'_>, name: &str) {
 
 /// Validates the uploaded zone files, and merges them with the active data into a new release.
 fn release(body: &wire::PutTzdata, active: &ZoneData) -> Result<ZoneRelease, Error> {
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let zones = root.key("zones");
     check_name(&mut issues, &root.key("release"), &body.release);
     issues.length(&zones, body.zones.len(), &limits::ZONES);
@@ -107,23 +107,23 @@ fn release(body: &wire::PutTzdata, active: &ZoneData) -> Result<ZoneRelease, Err
 }
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let (body, query): (wire::PutTzdata, _) = (call.body()?, moves::query(&call)?);
-    let purpose = api.purpose(&call, None)?;
+    let (body, query): (wire::PutTzdata, _) = (call.body()?, moved_times::query(&call)?);
+    let purpose = api.write_context(&call, None)?;
     let _turn = api.locks.hold("tzdata".to_owned()).await;
-    let almanac = Arc::clone(&api.state(&call).almanac);
-    let seen = almanac
+    let calendars = Arc::clone(&api.state(&call).calendar_data);
+    let seen = calendars
         .zones
         .active
         .as_ref()
         .map(|v| v.revision)
         .unwrap_or_default();
-    let release = api.long_read(move |api| release(&body, &api.compiler.zones(&almanac)));
+    let release = api.long_read(move |api| release(&body, &api.compiler.zones(&calendars)));
     let command = PutZones {
         release: Arc::new(release.await?),
         seen,
     };
-    let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
-    let moves = moves::of_dry_run(&api, &call, query, None).await?;
+    let done = api.submit_or_fail(&call, &purpose, command.into()).await?;
+    let moves = moved_times::of_dry_run(&api, &call, query, None).await?;
     written_reply(&done, &shown(&api, &call, moves))
 }
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::access::reach::workers_of;
-use punctual_api::actions::Purpose;
-use punctual_api::call::Call;
+use punctual_api::access::token_scope::workers_of;
+use punctual_api::actions::WriteContext;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::leases::EVERY_QUEUE;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::WorkerId;
-use punctual_leader::WorkerSeen;
+use punctual_leader::KnownWorker;
 use punctual_leader::workers::LeaseScope;
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, NoteAccess};
@@ -23,48 +23,48 @@ use punctual_wire as wire;
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/workers", "listWorkers", handler!(list))
-            .says(
+            .summary(
                 "workers",
                 "Lists the workers seen since the current leader was elected, by id.",
             )
             .asks_leader()
             .needs(Right::Read)
-            .narrows()
+            .scoped()
             .lists()
-            .gives_page::<wire::Worker>("A page.")
-            .refuses(&[Code::InvalidCursor]),
+            .page_response::<wire::Worker>("A page.")
+            .errors(&[Code::InvalidCursor]),
         Route::new(
             "POST",
             "/v1/workers/{worker}:drain",
             "drainWorker",
             handler!(drain),
         )
-        .says("workers", "Drains a worker: asks it to stop claiming work.")
+        .summary("workers", "Drains a worker: asks it to stop claiming work.")
         .asks_leader()
         .needs(Right::SignOff)
-        .narrows()
-        .gives::<wire::Worker>(200, "The worker.")
-        .refuses(&[Code::WorkerNotFound]),
+        .scoped()
+        .response::<wire::Worker>(200, "The worker.")
+        .errors(&[Code::WorkerNotFound]),
         Route::new(
             "DELETE",
             "/v1/workers/{worker}",
             "signOffWorker",
             handler!(sign_off),
         )
-        .says(
+        .summary(
             "workers",
             "Signs a worker off: ends its polls and releases its leases without using an attempt.",
         )
         .asks_leader()
         .needs(Right::SignOff)
-        .narrows()
-        .gives::<wire::SignedOff>(200, "How many leases were released.")
-        .refuses(&[Code::WorkerNotFound]),
+        .scoped()
+        .response::<wire::SignedOff>(200, "How many leases were released.")
+        .errors(&[Code::WorkerNotFound]),
     ]
 }
 
-fn shown(seen: &WorkerSeen) -> wire::Worker {
-    let kinds = seen.takes.kinds.as_ref();
+fn shown(seen: &KnownWorker) -> wire::Worker {
+    let kinds = seen.filter.kinds.as_ref();
     let queues = seen.queues.iter().map(ToString::to_string);
     wire::Worker {
         worker_id: seen.worker.to_string(),
@@ -77,7 +77,7 @@ fn shown(seen: &WorkerSeen) -> wire::Worker {
         leased: seen.leased,
         polling: seen.polling,
         draining: seen.draining,
-        labels: seen.takes.labels.clone(),
+        labels: seen.filter.labels.clone(),
         kinds: kinds.map(|kinds| kinds.iter().map(ToString::to_string).collect()),
     }
 }
@@ -93,7 +93,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     // Tenants may use the same worker id, and a cursor needs distinct names.
     let namesakes = seen.chunk_by(|a, b| a.worker == b.worker);
     let all = namesakes.flat_map(|same| same.iter().enumerate());
-    let named = |(n, seen): (usize, &WorkerSeen)| match n {
+    let named = |(n, seen): (usize, &KnownWorker)| match n {
         0 => (seen.worker.to_string(), shown(seen)),
         _ => (format!("{}\0{n:05}", seen.worker), shown(seen)),
     };
@@ -108,7 +108,7 @@ fn not_found(worker: &WorkerId) -> Error {
 }
 
 /// The workers with this id that the caller may stop. Only operators may stop a node's built-in worker.
-fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<WorkerSeen> {
+fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<KnownWorker> {
     let mut found = workers_of(api, &call.rights, Some(worker));
     found.retain(|seen| seen.owner.is_some() || call.rights.may(Right::Operate));
     // A worker that stops itself must not stop the workers of tenants that use the same id.
@@ -122,22 +122,22 @@ fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<WorkerSeen> {
 async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let worker = worker(&call)?;
     let mut found = stoppable(&api, &call, &worker);
-    if call.rehearsal.is_none() {
+    if call.dry_run.is_none() {
         found.retain(|seen| {
             api.leader
                 .drain_worker(&(worker.clone(), seen.owner.clone()))
         });
     }
     let seen = found.first().ok_or_else(|| not_found(&worker))?;
-    if call.rehearsal.is_none() && call.rights.token.is_some() && !seen.draining {
+    if call.dry_run.is_none() && call.rights.token.is_some() && !seen.draining {
         let note = AdminCommand::NoteAccess(NoteAccess {
             used: Vec::new(),
             denied: Vec::new(),
             drained: vec![worker],
         });
         // The drain has happened even if its record cannot be written, as during a rolling upgrade.
-        let purpose = Purpose::unkeyed(None);
-        let _best_effort = api.carry(&call, &purpose, Command::Admin(note)).await;
+        let purpose = WriteContext::unkeyed(None);
+        let _best_effort = api.submit(&call, &purpose, Command::Admin(note)).await;
     }
     let drained = wire::Worker {
         draining: true,
@@ -159,13 +159,13 @@ async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             tenants: call.rights.tenants_of(&reader),
             queues: call.rights.queues_of(&reader),
         };
-        let keys = reader.held.get(&worker).into_iter().flatten();
+        let keys = reader.leases_by_worker.get(&worker).into_iter().flatten();
         let leases = keys.filter_map(|key| reader.lease(key.1, &key.0));
         let held = leases.filter(|lease| scope.covers(lease)).count();
         (scope, held)
     };
     let owners = found.into_iter().map(|seen| seen.owner).collect();
-    let released = match call.rehearsal {
+    let released = match call.dry_run {
         None => api.leader.sign_off(worker.clone(), owners, scope).await?,
         Some(_) => u32::try_from(held).unwrap_or(u32::MAX),
     };

@@ -20,68 +20,68 @@ use tokio::time::Instant;
 use punctual_validate::problem::{Code, Error};
 
 /// Maximum total bytes of requests and responses in memory.
-const ROOM_BYTES: usize = 256 << 20;
+const BUFFER_BYTES_MAX: usize = 256 << 20;
 /// A transfer that takes longer than this may be aborted to free memory.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// Size of the chunks in which an HTTP/2 response is passed to hyper, which buffers this much for a client that does
 /// not read.
-pub(super) const PIECE: usize = 16 * 1024;
+pub(super) const CHUNK_BYTES: usize = 16 * 1024;
 /// How long a request waits for free buffer space.
-const ROOM_WAIT: Duration = Duration::from_secs(5);
+const BUFFER_WAIT: Duration = Duration::from_secs(5);
 /// How often a request that waits for buffer space looks for slow transfers to abort.
-const ROOM_LOOK: Duration = Duration::from_millis(100);
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 /// At the connection limit, one in this many idle connections is closed at a time, so that a flood of new connections
 /// causes few scans.
 const CLOSED_SHARE: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Connections {
-    open: Mutex<Open>,
-    room: Arc<Room>,
+    open: Mutex<ConnectionTable>,
+    buffers: Arc<BufferUsage>,
 }
 
 /// The total memory used by requests and responses.
 #[derive(Debug, Default)]
-struct Room {
+struct BufferUsage {
     held: AtomicUsize,
     /// Notified when memory is freed.
     freed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct ConnectionTable {
     count: u64,
     all: BTreeMap<u64, Arc<Connection>>,
     /// The time of the last scan for slow transfers.
-    looked: Option<Instant>,
+    last_scan: Option<Instant>,
 }
 
 /// A client connection, or one stream of an HTTP/2 connection.
 #[derive(Debug)]
 pub(super) struct Connection {
-    turn: Mutex<Turn>,
+    state: Mutex<ConnectionState>,
     /// For an HTTP/2 stream, the connection that it belongs to.
     carrier: Option<Arc<Connection>>,
     /// The unsent part of an HTTP/2 response. It is kept here so that closing the stream frees it.
-    answer: Mutex<Bytes>,
+    response: Mutex<Bytes>,
     /// Wakes the task that reads the connection, because hyper does not poll it again when a request ends.
     reader: AtomicWaker,
     cut: Notify,
-    room: Arc<Room>,
+    buffers: Arc<BufferUsage>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Turn {
+struct ConnectionState {
     /// The number of requests started.
     begun: u64,
     /// The number of responses completely sent.
     ended: u64,
     /// Set while the node is handling a request.
-    work: Option<Work>,
+    work: Option<HandlingMode>,
     /// The number of this connection's HTTP/2 streams whose requests the node is handling.
     streams: usize,
     /// Whether the latest response is still being sent.
-    is_leaving: bool,
+    is_sending: bool,
     /// When the node started waiting for the client to send or read.
     since: Instant,
     held: usize,
@@ -90,47 +90,47 @@ struct Turn {
 
 /// How the node is handling a connection's current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Work {
+pub(super) enum HandlingMode {
     /// The node responds as soon as it can.
-    Answers,
+    Immediate,
     /// The request waits for jobs or a result.
-    Waits,
+    LongPoll,
 }
 
 impl Connections {
     /// Registers a new connection until the returned guard is dropped.
-    pub(super) fn open(self: &Arc<Self>) -> Opened {
+    pub(super) fn open(self: &Arc<Self>) -> ConnectionGuard {
         self.add(None)
     }
 
     /// Registers a new HTTP/2 stream on the connection `carrier`.
-    pub(super) fn open_stream(self: &Arc<Self>, carrier: &Arc<Connection>) -> Opened {
+    pub(super) fn open_stream(self: &Arc<Self>, carrier: &Arc<Connection>) -> ConnectionGuard {
         self.add(Some(Arc::clone(carrier)))
     }
 
-    fn add(self: &Arc<Self>, carrier: Option<Arc<Connection>>) -> Opened {
+    fn add(self: &Arc<Self>, carrier: Option<Arc<Connection>>) -> ConnectionGuard {
         let connection = Arc::new(Connection {
-            turn: Mutex::new(Turn {
+            state: Mutex::new(ConnectionState {
                 begun: 0,
                 ended: 0,
                 work: None,
                 streams: 0,
-                is_leaving: false,
+                is_sending: false,
                 since: Instant::now(),
                 held: 0,
                 is_cut: false,
             }),
             carrier,
-            answer: Mutex::default(),
+            response: Mutex::default(),
             reader: AtomicWaker::new(),
             cut: Notify::new(),
-            room: Arc::clone(&self.room),
+            buffers: Arc::clone(&self.buffers),
         });
         let mut open = self.open.lock();
         open.count += 1;
         let number = open.count;
         open.all.insert(number, Arc::clone(&connection));
-        Opened {
+        ConnectionGuard {
             number,
             connection,
             all: Arc::clone(self),
@@ -140,38 +140,45 @@ impl Connections {
     /// Closes the connections that have kept the node waiting for longest.
     pub(super) fn close_quietest(&self) {
         let open = self.open.lock();
-        let waiting = |c: &&Arc<Connection>| c.carrier.is_none() && c.turn.lock().is_peers();
+        let waiting = |c: &&Arc<Connection>| c.carrier.is_none() && c.state.lock().awaits_client();
         let mut quiet: Vec<_> = open.all.values().filter(waiting).collect();
-        quiet.sort_by_cached_key(|connection| connection.turn.lock().since);
+        quiet.sort_by_cached_key(|connection| connection.state.lock().since);
         for connection in quiet.iter().take(quiet.len().div_ceil(CLOSED_SHARE)) {
             let _its_bytes = connection.cut(Duration::ZERO);
         }
     }
 
     /// Aborts slow transfers, largest first, until there is space for `more` bytes.
-    fn make_room(&self, more: usize) {
+    fn free_memory(&self, more: usize) {
         let mut open = self.open.lock();
-        if open.looked.is_some_and(|at| at.elapsed() < ROOM_LOOK / 2) {
+        if open
+            .last_scan
+            .is_some_and(|at| at.elapsed() < SCAN_INTERVAL / 2)
+        {
             return;
         }
-        open.looked = Some(Instant::now());
-        let wanted = self.room.held.load(Ordering::Relaxed).saturating_add(more);
-        let mut excess = wanted.saturating_sub(ROOM_BYTES);
-        let held = |connection: &&Arc<Connection>| connection.turn.lock().held;
+        open.last_scan = Some(Instant::now());
+        let wanted = self
+            .buffers
+            .held
+            .load(Ordering::Relaxed)
+            .saturating_add(more);
+        let mut excess = wanted.saturating_sub(BUFFER_BYTES_MAX);
+        let held = |connection: &&Arc<Connection>| connection.state.lock().held;
         let mut holders: Vec<_> = open.all.values().filter(|c| held(c) > 0).collect();
         holders.sort_by_cached_key(|connection| std::cmp::Reverse(held(connection)));
         for connection in holders {
             if excess == 0 {
                 break;
             }
-            excess = excess.saturating_sub(connection.cut(PATIENCE));
+            excess = excess.saturating_sub(connection.cut(SLOW_AFTER));
         }
     }
 }
 
-impl Turn {
+impl ConnectionState {
     /// Whether the node is waiting for the client.
-    const fn is_peers(&self) -> bool {
+    const fn awaits_client(&self) -> bool {
         self.work.is_none() && self.streams == 0 && !self.is_cut
     }
 }
@@ -180,17 +187,17 @@ impl Connection {
     /// Closes the connection if the client has kept the node waiting for at least `patience`. Returns the number of
     /// bytes freed.
     fn cut(&self, patience: Duration) -> usize {
-        let mut turn = self.turn.lock();
-        if !turn.is_peers() || turn.since.elapsed() < patience {
+        let mut turn = self.state.lock();
+        if !turn.awaits_client() || turn.since.elapsed() < patience {
             return 0;
         }
         turn.is_cut = true;
         self.cut.notify_one();
         let held = turn.held;
         drop(turn);
-        if !std::mem::take(&mut *self.answer.lock()).is_empty() {
+        if !std::mem::take(&mut *self.response.lock()).is_empty() {
             // Release the memory now, because a stream whose client does not read is never polled again.
-            self.holds(0);
+            self.set_buffered(0);
         }
         held
     }
@@ -202,37 +209,37 @@ impl Connection {
 
     /// Records that the client has sent the first byte of a request.
     pub(super) fn began_head(&self) {
-        self.turn.lock().since = Instant::now();
+        self.state.lock().since = Instant::now();
     }
 
     /// The number of requests started.
     pub(super) fn begun(&self) -> u64 {
-        self.turn.lock().begun
+        self.state.lock().begun
     }
 
     /// The number of responses completely sent.
     pub(super) fn ended(&self) -> u64 {
-        self.turn.lock().ended
+        self.state.lock().ended
     }
 
     /// Whether the current request is a long poll.
     pub(super) fn waits(&self) -> bool {
-        self.turn.lock().work == Some(Work::Waits)
+        self.state.lock().work == Some(HandlingMode::LongPoll)
     }
 
     /// Registers the reading task, to be woken when the current response has been sent.
-    pub(super) fn reads(&self, reader: &std::task::Waker) {
+    pub(super) fn register_reader(&self, reader: &std::task::Waker) {
         self.reader.register(reader);
     }
 
     /// Records that hyper has flushed its output, which completes any pending response.
     pub(super) fn delivered(&self) {
-        if !self.turn.lock().is_leaving {
+        if !self.state.lock().is_sending {
             return;
         }
-        self.holds(0);
+        self.set_buffered(0);
         self.change(|turn| {
-            turn.is_leaving = false;
+            turn.is_sending = false;
             turn.ended += 1;
         });
         self.reader.wake();
@@ -240,33 +247,33 @@ impl Connection {
 
     /// How long the node has been waiting for the client without any progress.
     pub(super) fn quiet_for(&self) -> Duration {
-        let turn = self.turn.lock();
-        match turn.is_peers() {
+        let turn = self.state.lock();
+        match turn.awaits_client() {
             true => turn.since.elapsed(),
             false => Duration::ZERO,
         }
     }
 
     /// The next chunk of an HTTP/2 response. Returns `None` at the end, and an error if the stream was aborted.
-    pub(super) fn piece(&self) -> Option<std::io::Result<Bytes>> {
-        let mut answer = self.answer.lock();
-        let length = answer.len().min(PIECE);
+    pub(super) fn next_chunk(&self) -> Option<std::io::Result<Bytes>> {
+        let mut answer = self.response.lock();
+        let length = answer.len().min(CHUNK_BYTES);
         // Copy the chunk, because a slice would keep the whole buffer alive.
         let piece = Bytes::copy_from_slice(&answer.split_to(length));
         let left = answer.len();
         drop(answer);
         // Check this after reading the buffer: an abort empties it, which must not look like a normal end.
-        if self.turn.lock().is_cut {
+        if self.state.lock().is_cut {
             return Some(Err(std::io::Error::other(
                 "the response was aborted to free memory for other requests",
             )));
         }
-        self.holds(left);
+        self.set_buffered(left);
         (!piece.is_empty()).then_some(Ok(piece))
     }
 
     /// Applies `change` to this stream's connection, and resets that connection's idle time.
-    fn moves_carrier(&self, change: impl FnOnce(&mut Turn)) {
+    fn update_carrier(&self, change: impl FnOnce(&mut ConnectionState)) {
         if let Some(carrier) = &self.carrier {
             carrier.change(change);
         }
@@ -274,20 +281,22 @@ impl Connection {
 
     /// Sets the number of bytes that this connection buffers. Returns `true` if it grew, and the total is now over the
     /// limit.
-    fn holds(&self, bytes: usize) -> bool {
-        let before = std::mem::replace(&mut self.turn.lock().held, bytes);
-        self.moves_carrier(|_| {});
+    fn set_buffered(&self, bytes: usize) -> bool {
+        let before = std::mem::replace(&mut self.state.lock().held, bytes);
+        self.update_carrier(|_| {});
         if bytes < before {
-            self.room.held.fetch_sub(before - bytes, Ordering::Relaxed);
-            self.room.freed.notify_waiters();
+            self.buffers
+                .held
+                .fetch_sub(before - bytes, Ordering::Relaxed);
+            self.buffers.freed.notify_waiters();
             return false;
         }
         let more = bytes - before;
-        self.room.held.fetch_add(more, Ordering::Relaxed) + more > ROOM_BYTES && more > 0
+        self.buffers.held.fetch_add(more, Ordering::Relaxed) + more > BUFFER_BYTES_MAX && more > 0
     }
 
-    fn change(&self, change: impl FnOnce(&mut Turn)) {
-        let mut turn = self.turn.lock();
+    fn change(&self, change: impl FnOnce(&mut ConnectionState)) {
+        let mut turn = self.state.lock();
         change(&mut turn);
         turn.since = Instant::now();
     }
@@ -295,13 +304,13 @@ impl Connection {
 
 /// Keeps a connection registered until dropped.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct ConnectionGuard {
     number: u64,
     connection: Arc<Connection>,
     all: Arc<Connections>,
 }
 
-impl std::ops::Deref for Opened {
+impl std::ops::Deref for ConnectionGuard {
     type Target = Arc<Connection>;
 
     fn deref(&self) -> &Arc<Connection> {
@@ -309,32 +318,32 @@ impl std::ops::Deref for Opened {
     }
 }
 
-impl Drop for Opened {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.connection.holds(0);
+        self.connection.set_buffered(0);
         self.all.open.lock().all.remove(&self.number);
     }
 }
 
 /// Tracks one request on a connection, from the arrival of its headers until its response is built.
 #[derive(Debug)]
-pub(super) struct Exchange {
+pub(super) struct ActiveRequest {
     connection: Arc<Connection>,
     all: Arc<Connections>,
 }
 
-impl Exchange {
+impl ActiveRequest {
     pub(super) fn new(connection: Arc<Connection>, all: Arc<Connections>) -> Self {
         connection.change(|turn| turn.begun += 1);
-        connection.moves_carrier(|turn| turn.begun += 1);
+        connection.update_carrier(|turn| turn.begun += 1);
         Self { connection, all }
     }
 
     /// Marks the request as being handled, which protects its connection from being closed.
-    pub(super) fn work(&self, work: Work) {
+    pub(super) fn work(&self, work: HandlingMode) {
         self.connection.change(|turn| turn.work = Some(work));
-        self.connection.moves_carrier(|turn| turn.streams += 1);
-        if work == Work::Waits {
+        self.connection.update_carrier(|turn| turn.streams += 1);
+        if work == HandlingMode::LongPoll {
             // Check whether the client has already disconnected, which matters only for a long poll.
             self.connection.reader.wake();
         }
@@ -342,55 +351,55 @@ impl Exchange {
 
     /// Sets the number of bytes that the request or its response buffers, without waiting. Aborts slow transfers if the
     /// total is over the limit.
-    pub(super) fn holds(&self, bytes: usize) {
-        if self.connection.holds(bytes) {
-            self.all.make_room(0);
+    pub(super) fn set_buffered(&self, bytes: usize) {
+        if self.connection.set_buffered(bytes) {
+            self.all.free_memory(0);
         }
     }
 
     /// Buffers the response of an HTTP/2 stream until the client has read it.
-    pub(super) fn answers(&self, answer: Bytes) {
+    pub(super) fn set_response(&self, answer: Bytes) {
         let length = answer.len();
-        *self.connection.answer.lock() = answer;
-        self.holds(length);
+        *self.connection.response.lock() = answer;
+        self.set_buffered(length);
     }
 
     /// Like [`ActiveRequest::set_buffered`], but first waits until there is enough free space.
     ///
     /// # Errors
     /// `too_many_requests` if there is no space within five seconds.
-    pub(super) async fn waits_to_hold(&self, bytes: usize) -> Result<(), Error> {
-        let more = bytes.saturating_sub(self.connection.turn.lock().held);
-        let room = &self.all.room;
+    pub(super) async fn reserve_buffer(&self, bytes: usize) -> Result<(), Error> {
+        let more = bytes.saturating_sub(self.connection.state.lock().held);
+        let buffers = &self.all.buffers;
         let began = Instant::now();
         loop {
-            let freed = room.freed.notified();
-            if room.held.load(Ordering::Relaxed).saturating_add(more) <= ROOM_BYTES {
-                self.holds(bytes);
+            let freed = buffers.freed.notified();
+            if buffers.held.load(Ordering::Relaxed).saturating_add(more) <= BUFFER_BYTES_MAX {
+                self.set_buffered(bytes);
                 return Ok(());
             }
-            if began.elapsed() >= ROOM_WAIT {
+            if began.elapsed() >= BUFFER_WAIT {
                 return Err(Error::new(
                     Code::TooManyRequests,
                     "this node's buffers for requests and responses are full; try again shortly",
                 ));
             }
-            self.all.make_room(more);
-            let _looks_again = tokio::time::timeout(ROOM_LOOK, freed).await;
+            self.all.free_memory(more);
+            let _looks_again = tokio::time::timeout(SCAN_INTERVAL, freed).await;
         }
     }
 }
 
-impl Drop for Exchange {
+impl Drop for ActiveRequest {
     fn drop(&mut self) {
         let mut worked = false;
         self.connection.change(|turn| {
             worked = turn.work.take().is_some();
-            turn.is_leaving = true;
+            turn.is_sending = true;
         });
         let ended = usize::from(worked);
         self.connection
-            .moves_carrier(|turn| turn.streams = turn.streams.saturating_sub(ended));
+            .update_carrier(|turn| turn.streams = turn.streams.saturating_sub(ended));
     }
 }
 

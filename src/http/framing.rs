@@ -12,19 +12,19 @@ use punctual_base::width;
 const LINE_KEPT: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Framing {
-    part: Part,
+pub(super) struct RequestFramer {
+    part: ParserState,
     /// The current header or chunk-size line, without its line ending, truncated to [`LINE_KEPT`] bytes.
     line: Vec<u8>,
     /// The last byte was a carriage return.
-    is_returned: bool,
+    after_cr: bool,
     has_lines: bool,
     is_chunked: bool,
     length: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Part {
+enum ParserState {
     #[default]
     Head,
     /// Inside the body, with this many bytes left.
@@ -39,35 +39,37 @@ enum Part {
     Broken,
 }
 
-impl Framing {
+impl RequestFramer {
     /// Whether the headers are still incomplete.
     pub(super) fn is_head(&self) -> bool {
-        self.part == Part::Head
+        self.part == ParserState::Head
     }
 
     /// Whether the whole request has arrived.
     pub(super) fn is_complete(&self) -> bool {
-        self.part == Part::Complete
+        self.part == ParserState::Complete
     }
 
     /// Whether the request has a bare line feed or an invalid chunk size.
     pub(super) fn is_broken(&self) -> bool {
-        self.part == Part::Broken
+        self.part == ParserState::Broken
     }
 
     /// Whether a request has started to arrive.
     pub(super) fn is_begun(&self) -> bool {
-        !matches!(self.part, Part::Head | Part::Complete) || self.has_lines || !self.line.is_empty()
+        !matches!(self.part, ParserState::Head | ParserState::Complete)
+            || self.has_lines
+            || !self.line.is_empty()
     }
 
     /// Consumes the next `bytes`, and returns how many of them belong to the request. Replaces a bare line feed in the
     /// headers with a zero byte, which hyper rejects.
     pub(super) fn take(&mut self, bytes: &mut [u8]) -> usize {
         let mut at = 0;
-        while at < bytes.len() && self.part != Part::Complete {
+        while at < bytes.len() && self.part != ParserState::Complete {
             at += match self.part {
-                Part::Broken => bytes.len() - at,
-                Part::Body(left) | Part::Chunk(left) => {
+                ParserState::Broken => bytes.len() - at,
+                ParserState::Body(left) | ParserState::Chunk(left) => {
                     let taken = width::to_usize(left).min(bytes.len() - at);
                     self.passed(taken);
                     taken
@@ -81,31 +83,32 @@ impl Framing {
     fn passed(&mut self, taken: usize) {
         let less = |left: u64| left.saturating_sub(width::to_u64(taken));
         self.part = match self.part {
-            Part::Body(left) if less(left) > 0 => Part::Body(less(left)),
-            Part::Body(_) => Part::Complete,
-            Part::Chunk(left) if less(left) > 0 => Part::Chunk(less(left)),
-            _ => Part::Size,
+            ParserState::Body(left) if less(left) > 0 => ParserState::Body(less(left)),
+            ParserState::Body(_) => ParserState::Complete,
+            ParserState::Chunk(left) if less(left) > 0 => ParserState::Chunk(less(left)),
+            _ => ParserState::Size,
         };
     }
 
     /// Consumes text up to the next line ending, or one byte of that ending. Returns the number of bytes consumed.
     fn text(&mut self, bytes: &mut [u8]) -> usize {
-        let was_returned = std::mem::take(&mut self.is_returned);
+        let was_returned = std::mem::take(&mut self.after_cr);
         match bytes {
             [feed @ b'\n', ..] if !was_returned => {
-                if self.part == Part::Head {
+                if self.part == ParserState::Head {
                     *feed = 0;
                 }
-                self.part = Part::Broken;
+                self.part = ParserState::Broken;
             }
             [b'\n', ..] => self.line_ended(),
-            [b'\r', ..] => self.is_returned = true,
+            [b'\r', ..] => self.after_cr = true,
             _ => {
                 let end = bytes.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
-                let (inside, room) = (end.unwrap_or(bytes.len()), LINE_KEPT - self.line.len());
-                self.line.reserve_exact(room);
+                let (inside, space_left) =
+                    (end.unwrap_or(bytes.len()), LINE_KEPT - self.line.len());
+                self.line.reserve_exact(space_left);
                 self.line
-                    .extend_from_slice(bytes.get(..inside.min(room)).unwrap_or_default());
+                    .extend_from_slice(bytes.get(..inside.min(space_left)).unwrap_or_default());
                 return inside;
             }
         }
@@ -116,24 +119,24 @@ impl Framing {
         let line = std::mem::take(&mut self.line);
         self.part = match (self.part, line.is_empty()) {
             // Skip the empty line that some clients send after the previous request's body.
-            (Part::Head, true) if !self.has_lines => Part::Head,
-            (Part::Head, true) => match (self.is_chunked, self.length) {
-                (true, _) => Part::Size,
-                (false, 0) => Part::Complete,
-                (false, length) => Part::Body(length),
+            (ParserState::Head, true) if !self.has_lines => ParserState::Head,
+            (ParserState::Head, true) => match (self.is_chunked, self.length) {
+                (true, _) => ParserState::Size,
+                (false, 0) => ParserState::Complete,
+                (false, length) => ParserState::Body(length),
             },
-            (Part::Head, false) => {
+            (ParserState::Head, false) => {
                 self.has_lines = true;
                 self.header(&line);
-                Part::Head
+                ParserState::Head
             }
-            (Part::Size, _) => match size(&line) {
-                Some(0) => Part::Trailers,
+            (ParserState::Size, _) => match size(&line) {
+                Some(0) => ParserState::Trailers,
                 // Add two bytes for the chunk's CR LF.
-                Some(size) => Part::Chunk(size.saturating_add(2)),
-                None => Part::Broken,
+                Some(size) => ParserState::Chunk(size.saturating_add(2)),
+                None => ParserState::Broken,
             },
-            (Part::Trailers, true) => Part::Complete,
+            (ParserState::Trailers, true) => ParserState::Complete,
             (part, _) => part,
         };
         self.line = line;
@@ -167,12 +170,12 @@ mod tests {
     /// Splits `bytes` into requests, feeding the parser `step` bytes at a time.
     fn split(bytes: &[u8], step: usize) -> Vec<String> {
         let mut found = vec![Vec::new()];
-        let mut framing = Framing::default();
+        let mut framing = RequestFramer::default();
         for part in bytes.chunks(step) {
             let mut part = part.to_vec();
             while !part.is_empty() {
                 if framing.is_complete() {
-                    framing = Framing::default();
+                    framing = RequestFramer::default();
                     found.push(Vec::new());
                 }
                 let taken = framing.take(&mut part);

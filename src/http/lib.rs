@@ -20,10 +20,10 @@
 )]
 
 mod connections;
-mod deadline;
 mod framing;
-mod reading;
-mod streams;
+mod http2_server;
+mod request_reader;
+mod timeouts;
 pub mod tls;
 
 #[cfg(test)]
@@ -48,16 +48,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::tls::Tls;
-use connections::{Connection, Connections, Exchange, Work};
-use deadline::Timed;
+use connections::{ActiveRequest, Connection, Connections, HandlingMode};
 use punctual_api::Api;
-use punctual_api::dispatch::Origin;
-use punctual_api::reply::{JSON, Pieces, Reply};
-use punctual_api::shares::{PerCaller, Pool, Slot};
+use punctual_api::dispatch::RequestOrigin;
+use punctual_api::reply::{JSON, Reply, StreamedBody};
+use punctual_api::tenant_shares::{CapacityPool, PerCallerLimit, PoolPermit};
 use punctual_base::rt;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
-use reading::Manner;
+use request_reader::RequestClass;
+use timeouts::TimeoutStream;
 
 /// Size of the socket's send buffer. With a larger one, it could take minutes to see whether a slow client is still
 /// reading.
@@ -109,22 +109,26 @@ impl Default for ServerConfig {
 }
 
 /// The state that all connections of a server share.
-struct Shared {
+struct ServerState {
     api: Arc<Api>,
     tls: Option<Arc<Tls>>,
     config: ServerConfig,
     connections: Arc<Connections>,
-    in_flight: Arc<Pool>,
-    waiting: Arc<Pool>,
-    reserved: Arc<Pool>,
+    in_flight: Arc<CapacityPool>,
+    waiting: Arc<CapacityPool>,
+    reserved: Arc<CapacityPool>,
     /// Counts connections with a request in progress, which cannot be closed for new connections.
-    busy: Arc<Pool>,
-    buffers: PerCaller,
+    busy: Arc<CapacityPool>,
+    buffers: PerCallerLimit,
 }
 
-impl Shared {
+impl ServerState {
     /// Takes a concurrency slot for a request that has completely arrived.
-    fn place(&self, manner: Manner, share: Option<&Arc<str>>) -> Result<Slot, Error> {
+    fn take_slot(
+        &self,
+        manner: RequestClass,
+        share: Option<&Arc<str>>,
+    ) -> Result<PoolPermit, Error> {
         let places = match manner.waits {
             true => &self.waiting,
             false => &self.in_flight,
@@ -141,7 +145,7 @@ impl Shared {
         share: Option<&Arc<str>>,
         bytes: usize,
     ) -> Result<Option<OwnedSemaphorePermit>, Error> {
-        match share.filter(|_| bytes > reading::SMALL_BODY) {
+        match share.filter(|_| bytes > request_reader::SMALL_BODY) {
             Some(share) => self.buffers.take(share, bytes).await.map(Some),
             None => Ok(None),
         }
@@ -159,16 +163,17 @@ pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
 /// Serves until `stop` resolves, then finishes the requests in progress and returns. With `tls`, it accepts only HTTPS.
 pub async fn serve(
     api: Arc<Api>,
-    (listener, tls): (TcpListener, Option<Arc<Tls>>),
+    listener: TcpListener,
+    tls: Option<Arc<Tls>>,
     config: ServerConfig,
     stop: impl Future<Output = ()> + Send,
 ) {
-    let shared = Arc::new(Shared {
-        in_flight: Pool::new("requests in progress", api.config.in_flight_max),
-        waiting: Pool::new("waiting requests", api.config.waiting_max),
-        reserved: Pool::new("extra health checks and lease reports", RESERVED),
-        busy: Pool::new("connections", config.connections_max),
-        buffers: PerCaller::new("large bodies and lists", &limits::TENANT_BUFFER_BYTES),
+    let shared = Arc::new(ServerState {
+        in_flight: CapacityPool::new("requests in progress", api.config.in_flight_max),
+        waiting: CapacityPool::new("waiting requests", api.config.waiting_max),
+        reserved: CapacityPool::new("extra health checks and lease reports", RESERVED),
+        busy: CapacityPool::new("connections", config.connections_max),
+        buffers: PerCallerLimit::new("large bodies and lists", &limits::TENANT_BUFFER_BYTES),
         connections: Arc::default(),
         config,
         tls,
@@ -180,14 +185,14 @@ pub async fn serve(
     loop {
         let next = async {
             let stream = accept(&listener).await;
-            (stream, place(&shared.connections, &places).await)
+            (stream, take_slot(&shared.connections, &places).await)
         };
         let (stream, permit) = tokio::select! {
             biased;
             () = &mut stop => break,
             accepted = next => accepted,
         };
-        let task = connection(Arc::clone(&shared), (stream, permit), &graceful);
+        let task = connection(Arc::clone(&shared), stream, permit, &graceful);
         let _detached = shared.api.runtime.spawn("http connection", Box::pin(task));
     }
     drop(listener);
@@ -220,7 +225,10 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 }
 
 /// Takes a slot for a new connection. If there is none, closes idle connections to free one.
-async fn place(connections: &Connections, places: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+async fn take_slot(
+    connections: &Connections,
+    places: &Arc<Semaphore>,
+) -> Option<OwnedSemaphorePermit> {
     loop {
         if let Ok(place) = Arc::clone(places).try_acquire_owned() {
             return Some(place);
@@ -236,8 +244,9 @@ async fn place(connections: &Connections, places: &Arc<Semaphore>) -> Option<Own
 }
 
 fn connection(
-    shared: Arc<Shared>,
-    (stream, place): (TcpStream, Option<OwnedSemaphorePermit>),
+    shared: Arc<ServerState>,
+    stream: TcpStream,
+    place: Option<OwnedSemaphorePermit>,
     graceful: &GracefulShutdown,
 ) -> impl Future<Output = ()> + Send + use<> {
     if let Err(error) = stream.set_nodelay(true) {
@@ -249,9 +258,9 @@ fn connection(
         let _until_the_end = place;
         let serving = async {
             match &shared.tls {
-                None => requests(&shared, stream, &opened, watcher).await,
+                None => serve_http1(&shared, stream, &opened, watcher).await,
                 // Boxed, because the TLS future is much larger and would otherwise enlarge every connection's task.
-                Some(tls) => Box::pin(secured(&shared, tls, stream, &opened, watcher)).await,
+                Some(tls) => Box::pin(serve_tls(&shared, tls, stream, &opened, watcher)).await,
             }
         };
         tokio::select! {
@@ -263,8 +272,8 @@ fn connection(
 }
 
 /// Performs the TLS handshake, then serves the connection with HTTP/1.1 or HTTP/2.
-async fn secured(
-    shared: &Arc<Shared>,
+async fn serve_tls(
+    shared: &Arc<ServerState>,
     tls: &Tls,
     mut stream: TcpStream,
     opened: &Arc<Connection>,
@@ -275,7 +284,9 @@ async fn secured(
         if stream.peek(&mut first).await? == 1 && first.first() != Some(&HANDSHAKE) {
             // Read the request first. Closing with unread bytes would reset the connection and lose the response.
             let _its_head = stream.read(&mut vec![0; 16_384]).await?;
-            stream.write_all(&reading::not_secured()).await?;
+            stream
+                .write_all(&request_reader::https_required_response())
+                .await?;
             stream.shutdown().await?;
             return Err(std::io::Error::other("the client does not use TLS"));
         }
@@ -287,19 +298,29 @@ async fn secured(
         shaken = tokio::time::timeout(shared.config.first_byte, shaking) => shaken,
     };
     match shaken {
-        Ok(Ok((stream, true))) => Box::pin(streams::serve(shared, stream, opened, watcher)).await,
-        Ok(Ok((stream, false))) => requests(shared, stream, opened, watcher).await,
+        Ok(Ok((stream, true))) => {
+            Box::pin(http2_server::serve(shared, stream, opened, watcher)).await
+        }
+        Ok(Ok((stream, false))) => serve_http1(shared, stream, opened, watcher).await,
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake took too long"),
     }
 }
 
 /// Serves an HTTP/1.1 connection, one request at a time.
-async fn requests<S>(shared: &Arc<Shared>, stream: S, opened: &Arc<Connection>, watcher: Watcher)
-where
+async fn serve_http1<S>(
+    shared: &Arc<ServerState>,
+    stream: S,
+    opened: &Arc<Connection>,
+    watcher: Watcher,
+) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let io = TokioIo::new(Timed::new(stream, Arc::clone(opened), shared.config));
+    let io = TokioIo::new(TimeoutStream::new(
+        stream,
+        Arc::clone(opened),
+        shared.config,
+    ));
     // The API does its own routing. An axum router here would add a box and a clone to every request.
     let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
         respond(
@@ -319,27 +340,27 @@ where
 }
 
 async fn respond(
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     connection: Arc<Connection>,
     request: Request,
 ) -> Result<Response, Infallible> {
-    let exchange = Exchange::new(connection, Arc::clone(&shared.connections));
+    let exchange = ActiveRequest::new(connection, Arc::clone(&shared.connections));
     let mut reply = reply(&shared, &exchange, request).await;
-    exchange.holds(reply.body.len());
-    let body = match reply.pieces.take() {
-        Some(pieces) => in_pieces(&pieces, exchange),
+    exchange.set_buffered(reply.body.len());
+    let body = match reply.stream.take() {
+        Some(pieces) => streamed_body(&pieces, exchange),
         None => Body::from(std::mem::take(&mut reply.body)),
     };
     Ok(to_response(reply, body))
 }
 
-async fn reply(shared: &Shared, exchange: &Exchange, request: Request) -> Reply {
+async fn reply(shared: &ServerState, exchange: &ActiveRequest, request: Request) -> Reply {
     let (head, body) = request.into_parts();
-    let id = reading::request_id(&shared.api, &head);
-    match answer(shared, exchange, (&head, body), &id).await {
+    let id = request_reader::request_id(&shared.api, &head);
+    match handle_request(shared, exchange, &head, body, &id).await {
         Ok(reply) => reply,
         Err(error) => {
-            shared.api.metrics.refused(error.code);
+            shared.api.metrics.count_rejection(error.code);
             let reply = Reply::problem(&error, &id).with("x-request-id", id);
             match error.code {
                 // Close the connection, because a proxy may disagree about where a malformed request ends.
@@ -352,7 +373,7 @@ async fn reply(shared: &Shared, exchange: &Exchange, request: Request) -> Reply 
 
 /// Builds a streamed body. It keeps the guards in `lasts` alive, so that the request counts as in progress until the
 /// body ends.
-fn in_pieces(pieces: &Pieces, lasts: impl Send + 'static) -> Body {
+fn streamed_body(pieces: &StreamedBody, lasts: impl Send + 'static) -> Body {
     let Some(mut source) = pieces.take() else {
         return Body::empty();
     };
@@ -362,46 +383,50 @@ fn in_pieces(pieces: &Pieces, lasts: impl Send + 'static) -> Body {
     }))
 }
 
-async fn answer(
-    shared: &Shared,
-    exchange: &Exchange,
-    (head, mut body): (&Parts, Body),
+async fn handle_request(
+    shared: &ServerState,
+    exchange: &ActiveRequest,
+    head: &Parts,
+    mut body: Body,
     id: &str,
 ) -> Result<Reply, Error> {
     let began = shared.api.runtime.clock().wall();
-    let route = shared.api.routes.row(head.method.as_str(), head.uri.path());
-    let credential = reading::check(&shared.api, head, route)?;
-    let manner = reading::manner(&shared.api, head, route);
+    let route = shared
+        .api
+        .routes
+        .route(head.method.as_str(), head.uri.path());
+    let credential = request_reader::check(&shared.api, head, route)?;
+    let manner = request_reader::classify(&shared.api, head, route);
     let share = shared.api.share_of(credential);
     let share = share.as_ref();
     let bytes = match manner.lists {
         true => LIST_BYTES,
-        false => reading::length(&body),
+        false => request_reader::length(&body),
     };
     let _buffer = shared.buffer(share, bytes).await?;
-    let body = reading::body(exchange, &mut body, shared.config.body).await?;
-    let request = reading::request((head, credential), body, id, began)?;
+    let body = request_reader::body(exchange, &mut body, shared.config.body).await?;
+    let request = request_reader::request(head, credential, body, id, began)?;
     exchange.work(match manner.waits {
-        true => Work::Waits,
-        false => Work::Answers,
+        true => HandlingMode::LongPoll,
+        false => HandlingMode::Immediate,
     });
-    let _place = shared.place(manner, share)?;
+    let _place = shared.take_slot(manner, share)?;
     // HTTP/2 requests are not counted, because they share a connection.
     let _connection = shared
         .busy
         .take_share(share.filter(|_| head.version < Version::HTTP_2))?;
     if manner.lists {
         if let Some(index) = manner.min_index {
-            shared.api.reach(index).await?;
+            shared.api.wait_for_index(index).await?;
         }
-        exchange.waits_to_hold(LIST_BYTES).await?;
+        exchange.reserve_buffer(LIST_BYTES).await?;
     }
     if let Some(pages) = shared.api.pages_at(&request.path) {
-        let visit = reading::visit(request, head);
-        return Ok(pages.answer(Arc::clone(&shared.api), visit).await);
+        let visit = request_reader::page_request(request, head);
+        return Ok(pages.respond(Arc::clone(&shared.api), visit).await);
     }
     // Boxed, because hyper copies the whole future of a request when it begins and again when it ends.
-    let answered = Box::pin(shared.api.answer(request, Origin::Client));
+    let answered = Box::pin(shared.api.respond(request, RequestOrigin::Client));
     if !manner.waits {
         return Ok(answered.await);
     }

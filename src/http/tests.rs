@@ -1,8 +1,8 @@
 //! Tests the HTTP server with real connections over loopback.
 
 mod allocations;
-mod hostile;
-mod secured;
+mod hostile_clients;
+mod https;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use crate::tls::Tls;
-use crate::{ServerConfig, Shared, listen, reading, serve};
-use punctual_api::access::Login;
-use punctual_handlers::testing::Node;
+use crate::{ServerConfig, ServerState, listen, request_reader, serve};
+use punctual_api::access::AuthMode;
+use punctual_handlers::testing::TestNode;
 
-struct Running {
+struct TestServer {
     address: std::net::SocketAddr,
     stop: oneshot::Sender<()>,
     ended: tokio::task::JoinHandle<()>,
 }
 
-async fn running(node: &Node, config: ServerConfig) -> Running {
+async fn running(node: &TestNode, config: ServerConfig) -> TestServer {
     running_with(node, config, None).await
 }
 
@@ -30,15 +30,15 @@ async fn running(node: &Node, config: ServerConfig) -> Running {
     clippy::disallowed_methods,
     reason = "a test has no runtime of its own to spawn through"
 )]
-async fn running_with(node: &Node, config: ServerConfig, tls: Option<Arc<Tls>>) -> Running {
+async fn running_with(node: &TestNode, config: ServerConfig, tls: Option<Arc<Tls>>) -> TestServer {
     let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel();
-    let serving = serve(Arc::clone(&node.api), (listener, tls), config, async move {
+    let serving = serve(Arc::clone(&node.api), listener, tls, config, async move {
         let _ended = stopped.await;
     });
     let ended = tokio::spawn(serving);
-    Running {
+    TestServer {
         address,
         stop,
         ended,
@@ -46,7 +46,7 @@ async fn running_with(node: &Node, config: ServerConfig, tls: Option<Arc<Tls>>) 
 }
 
 /// Sends raw bytes and reads until the other side closes.
-async fn raw(running: &Running, request: &str) -> String {
+async fn raw(running: &TestServer, request: &str) -> String {
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
@@ -63,8 +63,8 @@ fn get(path: &str, headers: &str) -> String {
 }
 
 #[tokio::test]
-async fn requests_are_answered_and_ids_are_kept() {
-    let node = Node::leading();
+async fn requests_get_responses_with_their_request_id() {
+    let node = TestNode::leading();
     let running = running(&node, ServerConfig::default()).await;
     let answer = raw(&running, &get("/v1/limits", "X-Request-Id: mine-7\r\n")).await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
@@ -83,8 +83,8 @@ async fn requests_are_answered_and_ids_are_kept() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_before_anything_is_read() {
-    let node = Node::leading();
+async fn unacceptable_headers_are_rejected_before_the_body_is_read() {
+    let node = TestNode::leading();
     let running = running(&node, ServerConfig::default()).await;
     for (request, status, code) in [
         (
@@ -125,8 +125,8 @@ async fn strangers_are_refused_before_anything_is_read() {
 }
 
 #[tokio::test]
-async fn who_sends_no_good_token_is_denied_before_the_body_is_read() {
-    let node = Node::with_login(Login::Required);
+async fn a_missing_or_malformed_token_is_denied_before_the_body_is_read() {
+    let node = TestNode::with_login(AuthMode::Required);
     let token = node.first_token().await;
     let running = running(&node, ServerConfig::default()).await;
     // Each request declares a body, but never sends it.
@@ -153,8 +153,8 @@ async fn who_sends_no_good_token_is_denied_before_the_body_is_read() {
 }
 
 #[tokio::test]
-async fn a_body_without_a_length_is_cut_off_at_the_bound() {
-    let node = Node::leading();
+async fn a_chunked_body_is_rejected_at_the_size_limit() {
+    let node = TestNode::leading();
     let running = running(&node, ServerConfig::default()).await;
     let mut stream = TcpStream::connect(running.address).await.unwrap();
     let head = "POST /v1/schedules:preview HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
@@ -173,7 +173,7 @@ async fn a_body_without_a_length_is_cut_off_at_the_bound() {
 
 #[tokio::test]
 async fn silent_and_slow_peers_are_given_up() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let short = Duration::from_millis(150);
     let config = ServerConfig {
         first_byte: short,
@@ -199,8 +199,8 @@ async fn silent_and_slow_peers_are_given_up() {
 }
 
 #[tokio::test]
-async fn over_the_bound_of_requests_in_hand_callers_are_told_when_to_come_back() {
-    let node = Node::leading();
+async fn requests_over_the_concurrency_limit_get_retry_after() {
+    let node = TestNode::leading();
     let running = running(&node, ServerConfig::default()).await;
     let body = r#"{"execution_id":"e","kind":"a"}"#;
     node.ask("POST", "/v1/tenants/default/executions", body)
@@ -258,8 +258,8 @@ async fn over_the_bound_of_requests_in_hand_callers_are_told_when_to_come_back()
 }
 
 #[tokio::test]
-async fn a_stop_finishes_what_is_in_hand_and_sends_away_who_waits() {
-    let node = Node::leading();
+async fn shutdown_finishes_requests_in_progress_and_ends_long_polls() {
+    let node = TestNode::leading();
     let running = running(&node, ServerConfig::default()).await;
     let body = r#"{"execution_id":"e","kind":"a"}"#;
     node.ask("POST", "/v1/tenants/default/executions", body)
@@ -293,8 +293,8 @@ async fn a_stop_finishes_what_is_in_hand_and_sends_away_who_waits() {
 }
 
 #[tokio::test]
-async fn an_answer_in_pieces_arrives_whole_and_the_connection_goes_on() {
-    let node = Node::leading();
+async fn a_streamed_response_is_complete_and_keeps_the_connection_open() {
+    let node = TestNode::leading();
     let running = running(&node, ServerConfig::default()).await;
     let keep = "GET /v1/cluster/backup HTTP/1.1\r\nHost: localhost:7070\r\n\r\n";
     let both = format!("{keep}{}", get("/v1/limits", ""));

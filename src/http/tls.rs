@@ -28,11 +28,11 @@ mod expiry;
 mod peers;
 
 /// How often the certificate files are checked for changes.
-const LOOK: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The log and `config check` warn about a certificate that expires within this time.
-const LATE: Millis = Millis::days(14);
+const WARN_BEFORE: Millis = Millis::days(14);
 /// The interval between expiry warnings in the log.
-const REMIND: Millis = Millis::days(1);
+const WARN_INTERVAL: Millis = Millis::days(1);
 /// The ALPN protocol name of HTTP/2.
 const HTTP2: &[u8] = b"h2";
 
@@ -54,26 +54,26 @@ pub struct CertificateFiles {
 
 /// The contents of the PEM files. It does not implement `Debug`, so that the key cannot be logged.
 #[derive(PartialEq, Eq)]
-struct Texts {
+struct PemContents {
     certificate: Vec<u8>,
     key: Vec<u8>,
     authority: Option<Vec<u8>>,
 }
 
 impl CertificateFiles {
-    fn read(&self) -> Result<Texts, String> {
+    fn read(&self) -> Result<PemContents, String> {
         let read = |path: &Path| {
             punctual_base::text::read_pem(path)
                 .map_err(|error| format!("{} cannot be read: {error}", path.display()))
         };
-        Ok(Texts {
+        Ok(PemContents {
             certificate: read(&self.certificate)?,
             key: read(&self.key)?,
             authority: self.authority.as_deref().map(read).transpose()?,
         })
     }
 
-    fn load(&self, texts: &Texts) -> Result<Loaded, String> {
+    fn load(&self, texts: &PemContents) -> Result<LoadedCertificate, String> {
         let (certificate, key) = (self.certificate.display(), self.key.display());
         let chain = certificates(&self.certificate, &texts.certificate)?;
         let ends_at = chain.iter().filter_map(|part| expiry::ends_at(part)).min();
@@ -92,7 +92,7 @@ impl CertificateFiles {
             }
             None => (for_clients(certified).map_err(|e| e.to_string())?, None),
         };
-        Ok(Loaded {
+        Ok(LoadedCertificate {
             acceptor: Arc::new(server).into(),
             connector,
             ends_at,
@@ -122,7 +122,7 @@ fn for_clients(certified: CertifiedKey) -> Result<ServerConfig, rustls::Error> {
 }
 
 /// The TLS configuration that new connections use.
-struct Loaded {
+struct LoadedCertificate {
     acceptor: TlsAcceptor,
     /// Set only for TLS between nodes.
     connector: Option<TlsConnector>,
@@ -131,9 +131,9 @@ struct Loaded {
 
 pub struct Tls {
     files: CertificateFiles,
-    loaded: RwLock<Loaded>,
+    loaded: RwLock<LoadedCertificate>,
     /// The contents of the files at the last check.
-    seen: Mutex<Result<Texts, String>>,
+    seen: Mutex<Result<PemContents, String>>,
     /// When the last expiry warning was logged.
     reminded: Mutex<Option<Timestamp>>,
 }
@@ -162,7 +162,7 @@ impl Tls {
     /// Returns a warning if the certificate has expired or expires soon.
     #[must_use]
     pub fn warning(&self, now: Timestamp) -> Option<String> {
-        let end = self.ends_at().filter(|end| *end < now.plus(LATE))?;
+        let end = self.ends_at().filter(|end| *end < now.plus(WARN_BEFORE))?;
         let file = self.files.certificate.display();
         let (does, then) = match end < now {
             true => ("expired", "is rejected by clients"),
@@ -176,7 +176,7 @@ impl Tls {
     /// Logs the expiry warning, at most once a day.
     fn remind(&self, now: Timestamp) {
         let mut reminded = self.reminded.lock();
-        if reminded.is_some_and(|at| now < at.plus(REMIND)) {
+        if reminded.is_some_and(|at| now < at.plus(WARN_INTERVAL)) {
             return;
         }
         if let Some(warning) = self.warning(now) {
@@ -186,17 +186,17 @@ impl Tls {
     }
 
     /// Reloads the certificate whenever its files change. Never returns.
-    pub async fn follow(self: Arc<Self>, runtime: Arc<dyn Runtime>) {
+    pub async fn watch_files(self: Arc<Self>, runtime: Arc<dyn Runtime>) {
         loop {
             self.remind(runtime.clock().wall());
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
             let looking = Arc::clone(&self);
-            let _looked = rt::blocking(runtime.as_ref(), move || looking.look()).await;
+            let _looked = rt::blocking(runtime.as_ref(), move || looking.reload()).await;
         }
     }
 
     /// Reloads the files if they have changed. A problem is logged only once per change.
-    pub fn look(&self) {
+    pub fn reload(&self) {
         let now = self.files.read();
         let mut seen = self.seen.lock();
         if *seen == now {
@@ -239,12 +239,12 @@ pub(crate) mod testing {
     use super::*;
 
     /// Certificate and key files in a temporary directory.
-    pub(crate) struct Made {
+    pub(crate) struct TestCertificate {
         pub(crate) files: CertificateFiles,
         _dir: tempfile::TempDir,
     }
 
-    impl Made {
+    impl TestCertificate {
         pub(crate) fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let files = CertificateFiles {
@@ -276,7 +276,7 @@ pub(crate) mod testing {
     }
 
     /// Performs a client handshake with `localhost`, using the TLS `version` and the ALPN `protocols`.
-    pub(crate) async fn shake<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(crate) async fn tls_connect<S: AsyncRead + AsyncWrite + Unpin>(
         stream: S,
         trust: &RootCertStore,
         version: &'static SupportedProtocolVersion,
@@ -300,18 +300,19 @@ mod tests {
     use rustls::RootCertStore;
     use rustls::version::{TLS12, TLS13};
 
-    use super::testing::{Made, shake};
+    use super::testing::{TestCertificate, tls_connect};
     use super::*;
 
     async fn is_trusted(tls: &Tls, trust: &RootCertStore) -> bool {
         let (near, far) = tokio::io::duplex(64 * 1024);
-        let (accepted, shaken) = tokio::join!(tls.accept(near), shake(far, trust, &TLS13, &[]));
+        let (accepted, shaken) =
+            tokio::join!(tls.accept(near), tls_connect(far, trust, &TLS13, &[]));
         accepted.is_ok() && shaken.is_ok()
     }
 
     #[tokio::test]
     async fn both_versions_are_spoken_and_the_client_chooses_the_protocol() {
-        let made = Made::new();
+        let made = TestCertificate::new();
         let trust = made.renew();
         let tls = Tls::open(made.files).unwrap();
         let protocols: [(&[&[u8]], bool); 3] = [
@@ -322,7 +323,7 @@ mod tests {
         for version in [&TLS12, &TLS13] {
             for (named, is_http2) in protocols {
                 let (near, far) = tokio::io::duplex(64 * 1024);
-                let shaking = shake(far, &trust, version, named);
+                let shaking = tls_connect(far, &trust, version, named);
                 let (accepted, shaken) = tokio::join!(tls.accept(near), shaking);
                 assert_eq!(accepted.unwrap().1, is_http2, "{version:?} {named:?}");
                 assert_eq!(
@@ -334,8 +335,8 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_certificate_is_told_two_weeks_before() {
-        let made = Made::new();
+    fn the_expiry_warning_starts_two_weeks_before() {
+        let made = TestCertificate::new();
         made.renew_until(2031);
         let tls = Tls::open(made.files).unwrap();
         let at = |text: &str| text.parse::<punctual_wire::Instant>().unwrap().0;
@@ -352,27 +353,27 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_certificate_is_shown_without_a_restart_and_a_broken_one_never() {
-        let made = Made::new();
+        let made = TestCertificate::new();
         let old = made.renew();
         let tls = Tls::open(made.files.clone()).unwrap();
         let new = made.renew();
         assert!(is_trusted(&tls, &old).await && !is_trusted(&tls, &new).await);
-        tls.look();
+        tls.reload();
         assert!(is_trusted(&tls, &new).await && !is_trusted(&tls, &old).await);
         // Use a key that does not match the certificate, as when only one file has been replaced so far.
         let fitting = std::fs::read(&made.files.key).unwrap();
         let certificate = std::fs::read(&made.files.certificate).unwrap();
         made.renew();
         std::fs::write(&made.files.certificate, certificate).unwrap();
-        tls.look();
+        tls.reload();
         assert!(is_trusted(&tls, &new).await);
         let why = Tls::open(made.files.clone()).err().unwrap();
         assert!(why.contains("cannot be used together"), "{why}");
         std::fs::write(&made.files.key, fitting).unwrap();
-        tls.look();
+        tls.reload();
         assert!(is_trusted(&tls, &new).await);
         std::fs::remove_file(&made.files.key).unwrap();
-        tls.look();
+        tls.reload();
         assert!(is_trusted(&tls, &new).await);
     }
 }

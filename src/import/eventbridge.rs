@@ -5,10 +5,10 @@
 
 use serde_json::{Value, json};
 
-use super::account::{Account, Draft};
-use super::field::{self, Bounds};
-use super::tree::Node;
-use super::{Context, Entry, Objection};
+use super::cron_field::{self, FieldRange};
+use super::line_tracker::{LineTracker, ParsedObject};
+use super::yaml_tree::YamlNode;
+use super::{Context, Entry, LineError};
 use punctual_base::time::Timestamp;
 use punctual_wire::Instant;
 
@@ -17,25 +17,29 @@ const KIND: &str = "eventbridge-target";
 const RETRIES_MAX: u64 = 185;
 const AGE_MAX: u64 = 86_400;
 
-pub(super) fn object(node: &Node, account: &mut Account<'_>) {
+pub(super) fn object(node: &YamlNode, account: &mut LineTracker<'_>) {
     if node.get("ScheduleExpression").is_none() || node.get("Target").is_none() {
         let reason = "has no ScheduleExpression or no Target; import what `aws scheduler get-schedule` prints for each schedule";
-        return account.refuse(node.lines(), node.objection(reason));
+        return account.reject(node.lines(), node.line_error(reason));
     }
-    let mut draft = Draft::default();
+    let mut draft = ParsedObject::default();
     let done = schedule(node, account.context, &mut draft);
-    draft.keep(done);
+    draft.ok_or_record(done);
     account.note("you need a worker that calls the targets: it gets executions of kind eventbridge-target with the Target as payload (docs/guides/migrate-from-others.md)");
-    account.settle(node.lines(), draft);
+    account.finish_object(node.lines(), draft);
 }
 
-fn schedule(node: &Node, context: Context<'_>, draft: &mut Draft) -> Result<(), Objection> {
+fn schedule(
+    node: &YamlNode,
+    context: Context<'_>,
+    draft: &mut ParsedObject,
+) -> Result<(), LineError> {
     draft.name = node.need("Name")?.text()?.to_owned();
     // Prefer the ARN, because it also distinguishes accounts and regions.
     draft.scope = node
         .get("Arn")
         .or(node.get("GroupName"))
-        .map_or(Ok("default"), Node::text)?
+        .map_or(Ok("default"), YamlNode::text)?
         .to_owned();
     let mut entry = Entry {
         line: node.need("ScheduleExpression")?.line,
@@ -43,10 +47,10 @@ fn schedule(node: &Node, context: Context<'_>, draft: &mut Draft) -> Result<(), 
         ..Entry::default()
     };
     let end = rule(node, context, &mut entry, draft);
-    let end = draft.keep(end).flatten();
+    let end = draft.ok_or_record(end).flatten();
     for member in node.members()? {
         let done = setting(member, &mut entry, draft);
-        draft.keep(done);
+        draft.ok_or_record(done);
     }
     match end.filter(|end| *end < context.now) {
         Some(end) => {
@@ -60,15 +64,15 @@ fn schedule(node: &Node, context: Context<'_>, draft: &mut Draft) -> Result<(), 
 
 /// Sets the schedule's rule, and returns its end time, if any.
 fn rule(
-    node: &Node,
+    node: &YamlNode,
     context: Context<'_>,
     entry: &mut Entry,
-    draft: &mut Draft,
-) -> Result<Option<Timestamp>, Objection> {
+    draft: &mut ParsedObject,
+) -> Result<Option<Timestamp>, LineError> {
     let expression = node.need("ScheduleExpression")?;
     let zone = node
         .get("ScheduleExpressionTimezone")
-        .map_or(Ok("UTC"), Node::text)?;
+        .map_or(Ok("UTC"), YamlNode::text)?;
     let date = |name| node.get(name).map(instant).transpose();
     let (start, end) = (date("StartDate")?, date("EndDate")?);
     let parts = expression
@@ -87,7 +91,7 @@ fn rule(
         }
         Some(("rate", rate)) => {
             let every = every(rate).ok_or_else(|| {
-                expression.objection("must count minutes, hours or days: rate(5 minutes)")
+                expression.line_error("must count minutes, hours or days: rate(5 minutes)")
             })?;
             let anchor = start
                 .or(date("LastModificationDate")?)
@@ -118,7 +122,7 @@ fn rule(
             return at.map(Some).map_err(|e| (expression.line, e.detail));
         }
         _ => {
-            return Err(expression.objection(
+            return Err(expression.line_error(
                 "must be like cron(0 9 ? * MON *), rate(5 minutes) or at(2030-01-31T09:00:00)",
             ));
         }
@@ -132,7 +136,7 @@ fn rule(
 
 /// Rewrites an EventBridge cron expression so that it fires at the same times in Punctual.
 fn expression_in(zone: &str, cron: &str) -> String {
-    const BOUNDS: [Bounds; 5] = [(0, 59), (0, 23), (1, 31), (1, 12), (1, 7)];
+    const BOUNDS: [FieldRange; 5] = [(0, 59), (0, 23), (1, 31), (1, 12), (1, 7)];
     let fields = cron.split_whitespace().enumerate().map(|(place, text)| {
         let Some(&(min, max)) = BOUNDS.get(place) else {
             return text.to_owned();
@@ -149,18 +153,18 @@ fn expression_in(zone: &str, cron: &str) -> String {
 }
 
 /// Splits a range that wraps around, such as the hours `20-2`, into ordinary ranges.
-fn unwrapped(item: &str, (min, max): Bounds) -> Option<String> {
+fn unwrapped(item: &str, (min, max): FieldRange) -> Option<String> {
     let (range, step) = item.split_once('/').unwrap_or((item, "1"));
     let (first, last) = range.split_once('-')?;
-    let (first, last) = (field::number(first)?, field::number(last)?);
-    let step = field::number(step).filter(|step| *step > 0)?;
+    let (first, last) = (cron_field::number(first)?, cron_field::number(last)?);
+    let step = cron_field::number(step).filter(|step| *step > 0)?;
     if !(min <= last && last < first && first <= max) {
         return None;
     }
     let values = (first..=max).chain(min..=last).step_by(step.into());
-    let (high, low): (field::Values, _) = values.partition(|value| *value >= first);
+    let (high, low): (cron_field::FieldValues, _) = values.partition(|value| *value >= first);
     let parts = [high, low].into_iter().filter(|part| !part.is_empty());
-    let parts: Vec<_> = parts.map(|part| field::write(&part, None)).collect();
+    let parts: Vec<_> = parts.map(|part| cron_field::write(&part, None)).collect();
     Some(parts.join(","))
 }
 
@@ -178,7 +182,7 @@ fn every(rate: &str) -> Option<String> {
 }
 
 /// Parses a timestamp to whole seconds. It also accepts the Unix times that version 1 of the AWS CLI prints.
-fn instant(node: &Node) -> Result<Instant, Objection> {
+fn instant(node: &YamlNode) -> Result<Instant, LineError> {
     let at = match node.json() {
         Value::String(text) => text.parse::<jiff::Timestamp>().ok(),
         other => other
@@ -188,12 +192,16 @@ fn instant(node: &Node) -> Result<Instant, Objection> {
             .and_then(|s| jiff::Timestamp::from_second(s.parse().ok()?).ok()),
     };
     let at = at.ok_or_else(|| {
-        node.objection("must be an instant with an offset, such as 2030-01-31T09:00:00Z")
+        node.line_error("must be an instant with an offset, such as 2030-01-31T09:00:00Z")
     })?;
     Ok(Instant(Timestamp::from_millis(at.as_second() * 1_000)))
 }
 
-fn setting(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+fn setting(
+    member: &YamlNode,
+    entry: &mut Entry,
+    draft: &mut ParsedObject,
+) -> Result<(), LineError> {
     match member.name.as_str() {
         "Name" | "GroupName" | "Arn" | "ScheduleExpression" | "ScheduleExpressionTimezone" => {
             member.text().map(drop)?
@@ -210,13 +218,14 @@ fn setting(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Ob
                 let minutes = member.need("MaximumWindowInMinutes")?.number(1, 1_440)?;
                 entry.schedule["rule"]["jitter"] = json!(format!("{minutes}m"));
             }
-            let is_known =
-                |m: &&Node| m.name == "Mode" || (is_flexible && m.name == "MaximumWindowInMinutes");
-            draft.objections.extend(
+            let is_known = |m: &&YamlNode| {
+                m.name == "Mode" || (is_flexible && m.name == "MaximumWindowInMinutes")
+            };
+            draft.errors.extend(
                 member
                     .members()?
                     .filter(|m| !is_known(m))
-                    .map(Node::unknown),
+                    .map(YamlNode::unknown),
             );
         }
         "ActionAfterCompletion" => {
@@ -238,7 +247,7 @@ fn setting(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Ob
     Ok(())
 }
 
-fn target(node: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+fn target(node: &YamlNode, entry: &mut Entry, draft: &mut ParsedObject) -> Result<(), LineError> {
     entry.runs = node.need("Arn")?.text()?.to_owned();
     let (mut retries, mut age) = (RETRIES_MAX, AGE_MAX);
     for member in node.members()? {
@@ -260,7 +269,7 @@ fn target(node: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objec
             name if ["Arn", "RoleArn", "Input"].contains(&name) || name.ends_with("Parameters") => {
                 entry.schedule["payload"][name] = member.json();
             }
-            _ => draft.objections.push(member.unknown()),
+            _ => draft.errors.push(member.unknown()),
         }
     }
     if entry.schedule["payload"]

@@ -3,8 +3,8 @@
 //!
 //! Invariant: every day in the file becomes an excluded day, unless a note or an error explains why not.
 
-mod events;
-mod list;
+mod date_list;
+mod ical_events;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil};
 use punctual_crontab::{MONTHS, WEEKDAYS};
 
 /// A set of dates, as days since 1970-01-01.
-type Days = BTreeSet<i64>;
+type DaySet = BTreeSet<i64>;
 
 const DAY_MS: i64 = 86_400_000;
 /// The first day after the years that a calendar covers.
@@ -37,9 +37,9 @@ pub struct Holidays {
 
 /// The days and yearly patterns found in a holiday file.
 #[derive(Default)]
-struct Found {
-    days: Days,
-    patterns: BTreeSet<Pattern>,
+struct ParsedHolidays {
+    days: DaySet,
+    patterns: BTreeSet<YearlyPattern>,
     notes: Vec<String>,
 }
 
@@ -50,13 +50,13 @@ struct Found {
 pub fn read(text: &str, now: Timestamp) -> Result<Holidays, String> {
     let start = text.trim_start().get(..6);
     let found = match start.is_some_and(|start| start.eq_ignore_ascii_case("BEGIN:")) {
-        true => events::read(text)?,
-        false => list::read(text)?,
+        true => ical_events::read(text)?,
+        false => date_list::read(text)?,
     };
     found.into_calendar(civil_from_days(now.millis().div_euclid(DAY_MS)).0)
 }
 
-impl Found {
+impl ParsedHolidays {
     fn into_calendar(mut self, year: i64) -> Result<Holidays, String> {
         let this_year = days_from_civil(year, 1, 1);
         let listed = self.days.len();
@@ -121,7 +121,7 @@ fn compact_date(text: &str) -> Option<i64> {
 
 /// A yearly rule of a calendar, as bit masks. A date matches when all three have its bit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Pattern {
+struct YearlyPattern {
     /// Bit mask of months. January is bit 0.
     months: u32,
     /// Bit mask of days of the month. The first day is bit 0.
@@ -130,7 +130,7 @@ struct Pattern {
     weekdays: u32,
 }
 
-impl Pattern {
+impl YearlyPattern {
     fn of(day: i64) -> Self {
         let (_, month, day_of_month) = civil_from_days(day);
         Self {
@@ -142,7 +142,7 @@ impl Pattern {
 
     /// Finds yearly patterns that match exactly these days, from the first day until 2199. The list is empty if that is
     /// impossible.
-    fn all_of(days: &Days) -> Vec<Self> {
+    fn all_of(days: &DaySet) -> Vec<Self> {
         let mut by_month = BTreeMap::<u32, (u32, u32)>::new();
         for one in days.iter().map(|day| Self::of(*day)) {
             let (days, weekdays) = by_month.entry(one.months).or_default();
@@ -180,8 +180,8 @@ impl Pattern {
     }
 }
 
-fn matches<'a>(mut patterns: impl Iterator<Item = &'a Pattern>, day: i64) -> bool {
-    let day = Pattern::of(day);
+fn matches<'a>(mut patterns: impl Iterator<Item = &'a YearlyPattern>, day: i64) -> bool {
+    let day = YearlyPattern::of(day);
     patterns.any(|it| {
         it.months & day.months != 0 && it.days & day.days != 0 && it.weekdays & day.weekdays != 0
     })

@@ -4,10 +4,10 @@
 
 use serde_json::{Value, json};
 
-use super::account::{Account, Draft};
-use super::field::{self, Bounds, Values};
-use super::tree::Node;
-use super::{Entry, Objection};
+use super::cron_field::{self, FieldRange, FieldValues};
+use super::line_tracker::{LineTracker, ParsedObject};
+use super::yaml_tree::YamlNode;
+use super::{Entry, LineError};
 use punctual_base::limits;
 use punctual_crontab::{MONTHS, WEEKDAYS};
 
@@ -20,7 +20,7 @@ const COUNTS_BY_POD: [&str; 4] = [
     "backoffLimitPerIndex",
 ];
 /// CronJob fields that end up inside the Job if they are indented wrongly.
-const OF_THE_CRONJOB: [&str; 6] = [
+const CRONJOB_FIELDS: [&str; 6] = [
     "schedule",
     "timeZone",
     "concurrencyPolicy",
@@ -29,29 +29,29 @@ const OF_THE_CRONJOB: [&str; 6] = [
     "failedJobsHistoryLimit",
 ];
 
-pub(super) fn object(node: &Node, account: &mut Account<'_>) {
-    let mut draft = Draft::default();
+pub(super) fn object(node: &YamlNode, account: &mut LineTracker<'_>) {
+    let mut draft = ParsedObject::default();
     let has_times = ["schedule", "schedules", "jobTemplate"]
         .iter()
-        .any(|name| node.holds(name));
+        .any(|name| node.contains_key(name));
     match node.get("kind").and_then(|k| k.text().ok()) {
         Some("CronJob") => {
             let done = cron_job(node, account.context.time_zone, &mut draft);
-            draft.keep(done);
+            draft.ok_or_record(done);
             account.note("you need a worker that creates the Jobs: it gets executions of kind kubernetes-job with the Job as payload (docs/guides/migrate-from-others.md)");
         }
         Some(kind) if !has_times => draft.leave_out(
             node.lines(),
             format!("{kind} is not a CronJob; it stays with Kubernetes"),
         ),
-        _ => draft.objections.push(node.objection(
+        _ => draft.errors.push(node.line_error(
             "is not of kind CronJob; import what `kubectl get cronjobs -o yaml` prints",
         )),
     }
-    account.settle(node.lines(), draft);
+    account.finish_object(node.lines(), draft);
 }
 
-fn cron_job(node: &Node, zone: &str, draft: &mut Draft) -> Result<(), Objection> {
+fn cron_job(node: &YamlNode, zone: &str, draft: &mut ParsedObject) -> Result<(), LineError> {
     node.need("apiVersion")?.one_of(&[
         ("batch/v1", ()),
         ("batch/v1beta1", ()),
@@ -64,7 +64,7 @@ fn cron_job(node: &Node, zone: &str, draft: &mut Draft) -> Result<(), Objection>
                 member.lines(),
                 "status: past and running Jobs are not imported",
             ),
-            _ => draft.objections.push(member.unknown()),
+            _ => draft.errors.push(member.unknown()),
         }
     }
     metadata(node.need("metadata")?, draft)?;
@@ -84,23 +84,23 @@ fn cron_job(node: &Node, zone: &str, draft: &mut Draft) -> Result<(), Objection>
         runs: format!("Job {name}"),
         ..Entry::default()
     };
-    let own_zone = spec.get("timeZone").map(Node::text).transpose()?;
+    let own_zone = spec.get("timeZone").map(YamlNode::text).transpose()?;
     if own_zone.is_none() {
         entry.notes.push(format!("has no timeZone and is read in {zone}; if kube-controller-manager runs in another zone, pass it with --time-zone"));
     }
     let rule = rule(expression.text()?, own_zone.unwrap_or(zone))
-        .map_err(|why| expression.objection(&why));
-    entry.schedule["rule"] = draft.keep(rule).unwrap_or_default();
+        .map_err(|why| expression.line_error(&why));
+    entry.schedule["rule"] = draft.ok_or_record(rule).unwrap_or_default();
     for member in spec.members()? {
         let done = policy(member, &mut entry, draft);
-        draft.keep(done);
+        draft.ok_or_record(done);
     }
     job(spec.need("jobTemplate")?, &mut entry, draft)?;
     draft.entries.push(entry);
     Ok(())
 }
 
-fn metadata(node: &Node, draft: &mut Draft) -> Result<(), Objection> {
+fn metadata(node: &YamlNode, draft: &mut ParsedObject) -> Result<(), LineError> {
     draft.name = node.need("name")?.text()?.to_owned();
     for member in node.members()? {
         match member.name.as_str() {
@@ -114,13 +114,13 @@ fn metadata(node: &Node, draft: &mut Draft) -> Result<(), Objection> {
                     format!("{name}: has no effect on the Jobs, because it applies to the CronJob itself"),
                 );
             }
-            _ => draft.objections.push(member.unknown()),
+            _ => draft.errors.push(member.unknown()),
         }
     }
     Ok(())
 }
 
-fn policy(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+fn policy(member: &YamlNode, entry: &mut Entry, draft: &mut ParsedObject) -> Result<(), LineError> {
     match member.name.as_str() {
         "schedule" | "timeZone" | "jobTemplate" => {}
         "concurrencyPolicy" => {
@@ -137,7 +137,7 @@ fn policy(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obj
             entry.schedule["misfire"]["catch_up_window"] = json!(deadline);
             entry.schedule["timeouts"]["start"] = json!(deadline);
         }
-        "suspend" => entry.paused = member.json().as_bool().ok_or_else(|| member.objection("must be true or false"))?,
+        "suspend" => entry.paused = member.json().as_bool().ok_or_else(|| member.line_error("must be true or false"))?,
         name @ ("successfulJobsHistoryLimit" | "failedJobsHistoryLimit") => draft.leave_out(
             member.lines(),
             format!("{name}: Punctual keeps history for the queue's retention period, not by count; in Kubernetes, ttlSecondsAfterFinished removes old Jobs"),
@@ -147,7 +147,7 @@ fn policy(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obj
     Ok(())
 }
 
-fn job(template: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+fn job(template: &YamlNode, entry: &mut Entry, draft: &mut ParsedObject) -> Result<(), LineError> {
     let spec = template.need("spec")?;
     let pod = spec.need("template")?.need("spec")?;
     pod.need("containers")?;
@@ -157,12 +157,12 @@ fn job(template: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obje
     let misplaced = spec
         .members()?
         .chain(pod.members()?)
-        .filter(|m| OF_THE_CRONJOB.contains(&m.name.as_str()));
-    draft.objections.extend(
+        .filter(|m| CRONJOB_FIELDS.contains(&m.name.as_str()));
+    draft.errors.extend(
         strange
             .chain(misplaced)
             .chain(pod.get("backoffLimit"))
-            .map(Node::unknown),
+            .map(YamlNode::unknown),
     );
     let mut job = json!({"apiVersion": "batch/v1", "kind": "Job", "spec": spec.json()});
     if let Some(metadata) = template.get("metadata") {
@@ -256,7 +256,7 @@ fn rule(text: &str, zone: &str) -> Result<Value, String> {
     Ok(rule)
 }
 
-fn values(text: &str, bounds: Bounds, names: &[&str]) -> Result<String, String> {
+fn values(text: &str, bounds: FieldRange, names: &[&str]) -> Result<String, String> {
     let (min, max) = bounds;
     let number = |text: &str| {
         let named = (min..)
@@ -264,7 +264,7 @@ fn values(text: &str, bounds: Bounds, names: &[&str]) -> Result<String, String> 
             .find(|(_, name)| name.eq_ignore_ascii_case(text));
         named
             .map(|(number, _)| number)
-            .or_else(|| field::number(text))
+            .or_else(|| cron_field::number(text))
     };
     let item = |text: &str| {
         let (range, step) = text.split_once('/').unwrap_or((text, "1"));
@@ -274,11 +274,11 @@ fn values(text: &str, bounds: Bounds, names: &[&str]) -> Result<String, String> 
             None if text.contains('/') => (number(range)?, max),
             None => (number(range)?, number(range)?),
         };
-        field::range(first, last, field::number(step)?, bounds)
+        cron_field::range(first, last, cron_field::number(step)?, bounds)
     };
-    let mut all = Values::new();
+    let mut all = FieldValues::new();
     for text in text.split(',') {
         all.extend(item(text).ok_or_else(|| format!("has {text:?}, which Kubernetes rejects; write values, ranges or steps within {min}-{max}"))?);
     }
-    Ok(field::write(&all, Some(bounds)))
+    Ok(cron_field::write(&all, Some(bounds)))
 }

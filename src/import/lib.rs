@@ -30,24 +30,24 @@ use serde_json::Value;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::text;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{Compiled, ZoneData};
+use punctual_calendar::{CompiledRule, ZoneData};
 use punctual_crontab::{Plan, Refusal};
 use punctual_validate::convert::rule::RuleContext;
 use punctual_validate::convert::schedule::definition;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 
-mod account;
+mod cron_field;
 mod eventbridge;
-mod field;
 pub mod holidays;
 mod kubernetes;
+mod line_tracker;
 pub mod manifests;
 mod on_calendar;
 mod systemd;
-mod tree;
+mod yaml_tree;
 
-use account::Account;
-use tree::Dialect;
+use line_tracker::LineTracker;
+use yaml_tree::YamlDialect;
 
 /// The schedulers, other than cron, whose files are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ pub struct LeftOut {
 }
 
 /// A line number and an error message. The error rejects the whole object that contains the line.
-type Objection = (usize, String);
+type LineError = (usize, String);
 
 /// Parses a file. `names` collects the schedule ids from all files of an import, so that duplicates are rejected.
 #[must_use]
@@ -161,15 +161,18 @@ pub fn read(
     let body = file.strip_prefix(text::MARK.as_bytes()).unwrap_or(file);
     let undecoded = decoded.as_ref().err().map(|error| (1, error.to_string()));
     let text = String::from_utf8_lossy(body).replace("\r\n", "\n");
-    let mut account = Account::new(format, &text, context, names);
+    let mut account = LineTracker::new(format, &text, context, names);
     match (undecoded.or_else(|| not_text(body)), format) {
-        (Some(objection), _) => account.refuse_file(objection),
+        (Some(objection), _) => account.reject_file(objection),
         (None, Format::Systemd) => systemd::read(&text, &mut account),
-        (None, Format::Kubernetes) => {
-            tree::read(&text, Dialect::Kubectl, &mut account, kubernetes::object)
-        }
+        (None, Format::Kubernetes) => yaml_tree::read(
+            &text,
+            YamlDialect::Kubectl,
+            &mut account,
+            kubernetes::object,
+        ),
         (None, Format::Eventbridge) => {
-            tree::read(&text, Dialect::Aws, &mut account, eventbridge::object)
+            yaml_tree::read(&text, YamlDialect::Aws, &mut account, eventbridge::object)
         }
     }
     account.close()
@@ -177,7 +180,7 @@ pub fn read(
 
 /// Finds the first line that is not plain UTF-8 text. A NUL byte or a lone carriage return could make a parser hide the
 /// following text.
-fn not_text(file: &[u8]) -> Option<Objection> {
+fn not_text(file: &[u8]) -> Option<LineError> {
     (1..)
         .zip(file.split(|b| *b == b'\n'))
         .find_map(|(number, line)| {
@@ -238,12 +241,12 @@ impl Entry {
     ///
     /// # Errors
     /// The reasons why the API would reject the schedule.
-    pub fn compile(&self, zones: &ZoneData, now: Timestamp) -> Result<Compiled, String> {
+    pub fn compile(&self, zones: &ZoneData, now: Timestamp) -> Result<CompiledRule, String> {
         self.check(zones, now).map_err(|(_, reason)| reason)
     }
 
     /// Like `compile`, but the error's flag says whether the only problem is that the rule never fires.
-    fn check(&self, zones: &ZoneData, now: Timestamp) -> Result<Compiled, (bool, String)> {
+    fn check(&self, zones: &ZoneData, now: Timestamp) -> Result<CompiledRule, (bool, String)> {
         let wire = serde_json::from_str(&self.schedule.to_string());
         let wire = wire.map_err(|e| (false, e.to_string()))?;
         let id = ScheduleId::new(self.id()).map_err(|e| (false, e.to_string()))?;
@@ -254,12 +257,13 @@ impl Entry {
             previous: None,
             identity: self.id(),
         };
-        let mut issues = Issues::default();
+        let mut issues = ValidationErrors::default();
         let made = definition(
             &mut issues,
-            &At::Root,
+            &FieldPath::Root,
             wire,
-            (&TenantId::default_tenant(), &id),
+            &TenantId::default_tenant(),
+            &id,
             context,
         );
         issues

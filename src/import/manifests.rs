@@ -7,16 +7,16 @@ use serde_json::Value;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::tree::{self, Dialect, Node, Shape};
+use super::yaml_tree::{self, NodeKind, YamlDialect, YamlNode};
 
-pub use super::tree::{AliasBudget, quote};
+pub use super::yaml_tree::{AliasBudget, quote};
 
 /// A position in a file: line and column, both counted from 1.
 pub type Place = (usize, usize);
 
 /// One manifest, not checked yet.
 #[derive(Debug)]
-pub struct Document(Node);
+pub struct Document(YamlNode);
 
 impl Document {
     #[must_use]
@@ -59,24 +59,24 @@ pub fn read_within(
 ) -> Result<Vec<Document>, (Place, String)> {
     let text = text.trim_start_matches(punctual_base::text::MARK);
     let documents = match is_toml {
-        true => Toml::read(text)?,
-        false => tree::parse(text, Dialect::Manifest, budget)?.documents,
+        true => TomlParser::read(text)?,
+        false => yaml_tree::parse(text, YamlDialect::Manifest, budget)?.documents,
     };
     let manifests = documents.into_iter().flat_map(|node| match node.shape {
-        Shape::List | Shape::Scalar(Value::Null) => node.children,
+        NodeKind::List | NodeKind::Scalar(Value::Null) => node.children,
         _ => vec![node],
     });
     Ok(manifests.map(Document).collect())
 }
 
-struct Toml<'a> {
+struct TomlParser<'a> {
     text: &'a str,
     /// The byte offset at which each line starts.
     lines: Vec<usize>,
 }
 
-impl<'a> Toml<'a> {
-    fn read(text: &'a str) -> Result<Vec<Node>, (Place, String)> {
+impl<'a> TomlParser<'a> {
+    fn read(text: &'a str) -> Result<Vec<YamlNode>, (Place, String)> {
         let file = Self {
             text,
             lines: [0]
@@ -114,10 +114,10 @@ impl<'a> Toml<'a> {
         name: &str,
         offset: usize,
         value: &DeValue<'_>,
-    ) -> Result<Node, (Place, String)> {
+    ) -> Result<YamlNode, (Place, String)> {
         let (line, column) = self.place(offset);
         let number = |number: Option<serde_json::Number>| match number {
-            Some(number) => Ok(Shape::Scalar(number.into())),
+            Some(number) => Ok(NodeKind::Scalar(number.into())),
             None => Err((
                 (line, column),
                 "is a number that JSON cannot represent".to_owned(),
@@ -125,9 +125,9 @@ impl<'a> Toml<'a> {
         };
         let mut children = Ok(Vec::new());
         let shape = match value {
-            DeValue::String(text) => Shape::Scalar(text.to_string().into()),
-            DeValue::Datetime(at) => Shape::Scalar(at.to_string().into()),
-            DeValue::Boolean(flag) => Shape::Scalar((*flag).into()),
+            DeValue::String(text) => NodeKind::Scalar(text.to_string().into()),
+            DeValue::Datetime(at) => NodeKind::Scalar(at.to_string().into()),
+            DeValue::Boolean(flag) => NodeKind::Scalar((*flag).into()),
             DeValue::Integer(whole) => number(
                 i64::from_str_radix(whole.as_str(), whole.radix())
                     .ok()
@@ -145,7 +145,7 @@ impl<'a> Toml<'a> {
                     .iter()
                     .map(|item: &Spanned<_>| self.node("", item.span().start, item.get_ref()))
                     .collect();
-                Shape::List
+                NodeKind::List
             }
             DeValue::Table(table) => {
                 children = table
@@ -154,10 +154,10 @@ impl<'a> Toml<'a> {
                         self.node(name.get_ref(), name.span().start, value.get_ref())
                     })
                     .collect();
-                Shape::Map
+                NodeKind::Map
             }
         };
-        Ok(Node {
+        Ok(YamlNode {
             line,
             column,
             last_line: line,

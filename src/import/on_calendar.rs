@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use super::field::{self, Bounds, Values};
+use super::cron_field::{self, FieldRange, FieldValues};
 
 const WEEKDAYS: [&str; 7] = [
     "monday",
@@ -16,7 +16,7 @@ const WEEKDAYS: [&str; 7] = [
     "saturday",
     "sunday",
 ];
-const YEARS: Bounds = (1970, 2199);
+const YEARS: FieldRange = (1970, 2199);
 
 fn shorthand(word: &str) -> Option<&'static str> {
     Some(match word.to_ascii_lowercase().as_str() {
@@ -78,7 +78,7 @@ fn weekdays(text: &str) -> Result<String, String> {
             .find(|(_, day)| *day == name || day.get(..3) == Some(&name));
         found.map(|(number, _)| number)
     };
-    let mut all = Values::new();
+    let mut all = FieldValues::new();
     for item in text.strip_suffix(',').unwrap_or(text).split(',') {
         let (first, last) = item
             .split_once("..")
@@ -86,12 +86,12 @@ fn weekdays(text: &str) -> Result<String, String> {
             .unwrap_or((item, item));
         let days = day(first)
             .zip(day(last))
-            .and_then(|(a, b)| field::range(a, b, 1, (1, 7)));
+            .and_then(|(a, b)| cron_field::range(a, b, 1, (1, 7)));
         all.extend(
             days.ok_or_else(|| format!("{item:?} is not a weekday or a range within Mon..Sun"))?,
         );
     }
-    Ok(field::write(
+    Ok(cron_field::write(
         &all.iter().map(|day| day % 7).collect(),
         Some((0, 6)),
     ))
@@ -104,8 +104,9 @@ fn date(text: &str) -> Result<[String; 3], String> {
         ));
     };
     let (year, month) = before.split_once('-').unwrap_or(("*", before));
-    let plain =
-        |name, text, bounds| values(name, text, bounds).map(|v| field::write(&v, Some(bounds)));
+    let plain = |name, text, bounds| {
+        values(name, text, bounds).map(|v| cron_field::write(&v, Some(bounds)))
+    };
     let day = if text.contains('~') && day != "*" {
         from_the_end(day)?
     } else {
@@ -120,7 +121,7 @@ fn date(text: &str) -> Result<[String; 3], String> {
 
 /// Converts days that count from the end of the month. `~1` is the last day, and `~7/1` is the last seven days.
 fn from_the_end(text: &str) -> Result<String, String> {
-    let days = match text.strip_suffix("/1").and_then(field::number) {
+    let days = match text.strip_suffix("/1").and_then(cron_field::number) {
         Some(count @ 2..=28) => (1..=count).collect(),
         _ if text.contains(['/', ',']) => {
             return Err(format!(
@@ -148,7 +149,7 @@ fn time(text: &str) -> Result<[String; 3], String> {
         return Err("a cron rule has no fractions of a second; write whole seconds".into());
     }
     // Avoid `*`, which would fire twice in the hour that a clock change repeats. systemd fires only the first time.
-    let plain = |name, text, max| values(name, text, (0, max)).map(|v| field::write(&v, None));
+    let plain = |name, text, max| values(name, text, (0, max)).map(|v| cron_field::write(&v, None));
     Ok([
         plain("hour", hour, 23)?,
         plain("minute", minute, 59)?,
@@ -156,12 +157,12 @@ fn time(text: &str) -> Result<[String; 3], String> {
     ])
 }
 
-fn values(name: &str, text: &str, bounds: Bounds) -> Result<Values, String> {
+fn values(name: &str, text: &str, bounds: FieldRange) -> Result<FieldValues, String> {
     let (min, max) = bounds;
     if text == "*" {
         return Ok((min..=max).collect());
     }
-    let mut all = Values::new();
+    let mut all = FieldValues::new();
     for text in text.split(',') {
         all.extend(item(text, bounds).ok_or_else(|| {
             format!("{name}: {text:?} is not a value, range ({min}..{max}) or step ({min}/2) within {min} to {max}")
@@ -170,24 +171,24 @@ fn values(name: &str, text: &str, bounds: Bounds) -> Result<Values, String> {
     Ok(all)
 }
 
-fn item(text: &str, bounds: Bounds) -> Option<Values> {
-    let number = |text| match field::number(text)? {
+fn item(text: &str, bounds: FieldRange) -> Option<FieldValues> {
+    let number = |text| match cron_field::number(text)? {
         year @ 0..70 if bounds == YEARS => Some(year + 2000),
         year @ 70..100 if bounds == YEARS => Some(year + 1900),
         other => Some(other),
     };
     let (range, step) = match text.split_once('/') {
-        Some((range, step)) => (range, Some(field::number(step)?)),
+        Some((range, step)) => (range, Some(cron_field::number(step)?)),
         None => (text, None),
     };
     match (range.split_once(".."), step) {
         (Some((first, last)), _) => {
-            field::range(number(first)?, number(last)?, step.unwrap_or(1), bounds)
+            cron_field::range(number(first)?, number(last)?, step.unwrap_or(1), bounds)
         }
         // systemd rejects a step that gives only one value.
         (None, Some(step)) => {
-            field::range(number(range)?, bounds.1, step, bounds).filter(|v| v.len() > 1)
+            cron_field::range(number(range)?, bounds.1, step, bounds).filter(|v| v.len() > 1)
         }
-        (None, None) => field::range(number(range)?, number(range)?, 1, bounds),
+        (None, None) => cron_field::range(number(range)?, number(range)?, 1, bounds),
     }
 }

@@ -7,13 +7,13 @@ mod units;
 
 use serde_json::{Value, json};
 
-use super::account::{Account, Draft, Lines};
-use super::{Context, Entry, Fate, Objection, on_calendar};
+use super::line_tracker::{LineRange, LineTracker, ParsedObject};
+use super::{Context, Entry, Fate, LineError, on_calendar};
 use punctual_base::time::Millis;
 use punctual_client::worker::process::USER_LABEL;
 use punctual_crontab::KIND;
 use punctual_wire::Span;
-use units::Unit;
+use units::SystemdUnit;
 
 /// The settings that trigger a timer. An empty value resets all earlier triggers.
 const TRIGGERS: [&str; 6] = [
@@ -25,7 +25,7 @@ const TRIGGERS: [&str; 6] = [
     "OnUnitInactiveSec",
 ];
 /// `[Unit]` settings that do not affect when an active timer fires.
-const OF_THE_UNIT: [&str; 21] = [
+const IGNORED_UNIT_SETTINGS: [&str; 21] = [
     "Documentation",
     "After",
     "Before",
@@ -50,20 +50,20 @@ const OF_THE_UNIT: [&str; 21] = [
 ];
 
 #[derive(Default)]
-struct Timer<'a> {
+struct TimerParser<'a> {
     path: Option<&'a str>,
     /// The lines from the timer's first setting to its last.
-    lines: Option<Lines>,
+    lines: Option<LineRange>,
     section: String,
-    triggers: Vec<(Lines, String, String)>,
+    triggers: Vec<(LineRange, String, String)>,
     description: Option<String>,
     unit: Option<String>,
     persistent: bool,
     jitter: Millis,
-    draft: Draft,
+    draft: ParsedObject,
 }
 
-pub(super) fn read(text: &str, account: &mut Account<'_>) {
+pub(super) fn read(text: &str, account: &mut LineTracker<'_>) {
     for unit in units::split(text, account.context.path) {
         match unit.is_other() {
             true => leave_out(&unit, account),
@@ -72,23 +72,23 @@ pub(super) fn read(text: &str, account: &mut Account<'_>) {
     }
 }
 
-fn leave_out(unit: &Unit<'_>, account: &mut Account<'_>) {
+fn leave_out(unit: &SystemdUnit<'_>, account: &mut LineTracker<'_>) {
     if let (Some((first, _)), Some((last, _))) = (unit.lines.first(), unit.lines.last()) {
-        let (mut draft, path) = (Draft::default(), unit.path.unwrap_or_default());
+        let (mut draft, path) = (ParsedObject::default(), unit.path.unwrap_or_default());
         let reason = format!("{path} is not a timer; it stays with systemd");
         draft.leave_out(*first..=*last, reason);
-        account.settle(*first..=*last, draft);
+        account.finish_object(*first..=*last, draft);
     }
 }
 
-fn read_timer(unit: &Unit<'_>, account: &mut Account<'_>) {
-    let mut timer = Timer {
+fn read_timer(unit: &SystemdUnit<'_>, account: &mut LineTracker<'_>) {
+    let mut timer = TimerParser {
         path: unit.path,
-        ..Timer::default()
+        ..TimerParser::default()
     };
     if let Some((line, _)) = unit.lines.first().filter(|_| unit.is_ambiguous) {
         let reason = "may begin another timer, or be a comment in the drop-in above it; import each timer by itself";
-        timer.draft.objections.push((*line, reason.into()));
+        timer.draft.errors.push((*line, reason.into()));
     }
     let mut open: Option<(usize, String)> = None;
     // Append an empty line, in case the last line ends with a continuation backslash.
@@ -107,14 +107,16 @@ fn read_timer(unit: &Unit<'_>, account: &mut Account<'_>) {
         } else if !whole.is_empty() {
             timer.lines = Some(timer.lines.map_or(first, |l| *l.start())..=number);
             let done = timer.line(first..=number, whole.trim_ascii());
-            timer.draft.keep(done.map_err(|reason| (first, reason)));
+            timer
+                .draft
+                .ok_or_record(done.map_err(|reason| (first, reason)));
         }
     }
-    timer.settle(account);
+    timer.finish(account);
 }
 
-impl Timer<'_> {
-    fn line(&mut self, lines: Lines, text: &str) -> Result<(), String> {
+impl TimerParser<'_> {
+    fn line(&mut self, lines: LineRange, text: &str) -> Result<(), String> {
         if let Some(name) = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')) {
             name.clone_into(&mut self.section);
             return match name {
@@ -141,7 +143,7 @@ impl Timer<'_> {
         self.assignment(lines, key.trim_ascii(), value.trim_ascii())
     }
 
-    fn assignment(&mut self, lines: Lines, key: &str, value: &str) -> Result<(), String> {
+    fn assignment(&mut self, lines: LineRange, key: &str, value: &str) -> Result<(), String> {
         match self.section.as_str() {
             "" => {
                 return Err(
@@ -155,7 +157,7 @@ impl Timer<'_> {
                     .map_err(|why| format!("{key}=: {why}"));
             }
             "Unit" if key == "Description" => self.description = Some(value.to_owned()),
-            "Unit" if OF_THE_UNIT.contains(&key) => {
+            "Unit" if IGNORED_UNIT_SETTINGS.contains(&key) => {
                 self.draft.leave_out(
                     lines,
                     format!(
@@ -196,7 +198,7 @@ impl Timer<'_> {
         Ok(())
     }
 
-    fn setting(&mut self, lines: Lines, key: &str, value: &str) -> Result<(), String> {
+    fn setting(&mut self, lines: LineRange, key: &str, value: &str) -> Result<(), String> {
         let mut instead = |what: &str| {
             self.draft
                 .leave_out(lines.clone(), format!("{key}=: {what}"))
@@ -236,7 +238,7 @@ impl Timer<'_> {
         Ok(())
     }
 
-    fn settle(mut self, account: &mut Account<'_>) {
+    fn finish(mut self, account: &mut LineTracker<'_>) {
         let Some(lines) = self.lines.clone() else {
             return;
         };
@@ -248,17 +250,17 @@ impl Timer<'_> {
         self.draft.name = file.strip_suffix(".timer").unwrap_or_default().to_owned();
         self.draft.scope = context.user.unwrap_or_default().to_owned();
         let command = self.command(context).map_err(|reason| (first, reason));
-        let command = self.draft.keep(command).unwrap_or_default();
+        let command = self.draft.ok_or_record(command).unwrap_or_default();
         if self.triggers.is_empty() {
             self.draft
-                .objections
+                .errors
                 .push((first, "has no OnCalendar= in [Timer]; add one".into()));
         }
         for (lines, key, value) in &self.triggers {
             let line = *lines.start();
-            if let Some(rule) = self
-                .draft
-                .keep(trigger(line, key, value, context.time_zone))
+            if let Some(rule) =
+                self.draft
+                    .ok_or_record(trigger(line, key, value, context.time_zone))
             {
                 let schedule = self.schedule(rule, &command, context);
                 self.draft.entries.push(Entry {
@@ -269,11 +271,11 @@ impl Timer<'_> {
                 });
             }
         }
-        if self.draft.objections.is_empty() {
+        if self.draft.errors.is_empty() {
             account.note("a timer file does not say whether the timer is enabled; check with `systemctl list-timers`");
             account.note("Punctual skips a run that is due while the service is still running; systemd may run it when the service ends");
         }
-        account.settle(lines, self.draft);
+        account.finish_object(lines, self.draft);
     }
 
     fn command(&self, context: Context<'_>) -> Result<String, String> {
@@ -338,7 +340,7 @@ impl Timer<'_> {
     }
 }
 
-fn trigger(line: usize, key: &str, value: &str, zone: &str) -> Result<Value, Objection> {
+fn trigger(line: usize, key: &str, value: &str, zone: &str) -> Result<Value, LineError> {
     let rule = match key {
         "OnCalendar" => on_calendar::rule(value, zone),
         "OnUnitActiveSec" => Err("counts from the last start of the service; write OnCalendar=, or create a schedule with \"every\"".into()),

@@ -5,7 +5,7 @@
 
 mod fuzz;
 mod holidays;
-mod systemd_itself;
+mod systemd_analyze;
 mod yaml;
 
 use serde_json::json;
@@ -98,7 +98,7 @@ fn differences(case: &Value, reading: &Reading, zones: &ZoneData) -> Vec<String>
 }
 
 #[test]
-fn every_file_becomes_what_it_means_however_it_was_saved() {
+fn every_fixture_parses_as_expected_with_any_line_ending() {
     let zones = ZoneData::bundled();
     let mut wrong = BTreeSet::new();
     for case in rows("import/cases.jsonl") {
@@ -141,7 +141,7 @@ fn an_eventbridge_rule_fires_in_the_first_pass_of_a_repeated_hour() {
 }
 
 #[test]
-fn utf_16_is_read_and_without_its_mark_is_named() {
+fn utf_16_is_read_with_a_bom_and_reported_without_one() {
     let zones = ZoneData::bundled();
     let text = fixture("import/chart.yaml");
     let read = |bytes: &[u8]| read_as("a.yaml", bytes, None, &zones);

@@ -9,73 +9,75 @@
 //!    until an event or a timer unblocks it.
 //! 3. Grants in flight count as leases, so that no slot is used twice. The state machine checks everything again.
 
-mod gates;
-mod holds;
-mod seats;
-mod settled;
-mod slots;
+mod blocked_jobs;
+mod grant_conditions;
+mod grant_outcomes;
+mod slot_shares;
+mod tenant_order;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admission::gates::{Gate, Picked, ageing, is_limited, is_priority_first, weight};
-use crate::lines::page::{Page, Wanted};
-use crate::lines::{Filter, HeldBy, Line, Offer, Order};
+use crate::admission::grant_conditions::{
+    CircuitBreakerUsage, GrantCheck, ageing, is_limited, is_priority_first, weight,
+};
+use crate::ready_queue::page::{ReadyPage, ReadyPageRequest};
+use crate::ready_queue::{ClaimFilter, ClassBlocker, QueuePosition, ReadyJob, ReadyQueue};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{LineValue, ReadyItem};
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
 
 /// Fixed-point scale for fair queueing: the cost of one lease at weight 1.
 const UNIT: u64 = 1 << 20;
 /// How long to skip a queue or tenant after the state machine unexpectedly rejected a grant for it.
-const SURPRISE: Millis = Millis(100);
+const REJECTION_BACKOFF: Millis = Millis(100);
 
 /// Sort key that decides which tenant of a queue is served next: priority rank, leases per weight, virtual time,
 /// tenant.
-type Seat = (u64, u64, u64, TenantNo);
+type TenantSortKey = (u64, u64, u64, TenantNo);
 
 #[derive(Debug, Default)]
-struct Sharer {
-    line: Line,
-    seat: Option<Seat>,
+struct TenantQueueState {
+    ready: ReadyQueue,
+    sort_key: Option<TenantSortKey>,
     leased: u64,
     /// Executions counted in `leased` whose lease has been reported as ended, although the report is not applied yet.
     ending: BTreeSet<ExecutionId>,
-    spent: u64,
+    virtual_time: u64,
     weight: u64,
-    gated: bool,
+    blocked: bool,
 }
 
 #[derive(Debug, Default)]
-struct QueueLines {
-    tenants: BTreeMap<TenantNo, Sharer>,
-    seats: BTreeSet<Seat>,
+struct QueueAdmission {
+    tenants: BTreeMap<TenantNo, TenantQueueState>,
+    tenant_order: BTreeSet<TenantSortKey>,
     priority_first: bool,
     granting: u64,
     /// The value of [`Admission::picks`] when a job was last picked from this queue.
     last_pick: u64,
-    spent: u64,
-    shut_until: Option<Timestamp>,
+    virtual_time: u64,
+    blocked_until: Option<Timestamp>,
     /// Tenants whose ready queue needs another page from the store.
-    hungry: BTreeSet<TenantNo>,
+    needs_page: BTreeSet<TenantNo>,
     /// Number of page reads in progress.
     reading: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Wake {
+enum WakeTarget {
     Queue(QueueNo),
     Tenant(TenantNo),
-    Held(QueueNo, TenantNo, HeldBy),
+    Held(QueueNo, TenantNo, ClassBlocker),
 }
 
-pub use slots::SlotShares;
+pub use slot_shares::SlotShares;
 
 /// The filter and remaining budget of a claim while jobs are picked for it.
 #[derive(Debug)]
-pub struct Want<'a> {
+pub struct PickRequest<'a> {
     /// Selects the jobs that the worker accepts.
-    pub filter: &'a Filter,
+    pub filter: &'a ClaimFilter,
     /// Leases still wanted.
     pub max: usize,
     /// Payload bytes still allowed.
@@ -88,60 +90,66 @@ pub struct Want<'a> {
 
 #[derive(Debug, Default)]
 pub struct Admission {
-    queues: BTreeMap<QueueNo, QueueLines>,
+    queues: BTreeMap<QueueNo, QueueAdmission>,
     tenant_granting: BTreeMap<TenantNo, u64>,
     /// For each tenant, the queues in which its own pause or limit blocks it.
-    gated: BTreeMap<TenantNo, BTreeSet<QueueNo>>,
-    tenant_shut_until: BTreeMap<TenantNo, Timestamp>,
+    blocked: BTreeMap<TenantNo, BTreeSet<QueueNo>>,
+    tenant_blocked_until: BTreeMap<TenantNo, Timestamp>,
     /// For each concurrency key, the queues in which it blocks jobs.
     key_holds: BTreeMap<(TenantNo, String), BTreeSet<QueueNo>>,
-    wakes: BTreeSet<(Timestamp, Wake)>,
-    picked: Picked,
+    wakes: BTreeSet<(Timestamp, WakeTarget)>,
+    picked: CircuitBreakerUsage,
     picks: u64,
     /// Queues that wait for a lease to end anywhere in the cluster.
     behind_cluster: BTreeSet<QueueNo>,
-    under_way: holds::UnderWay,
+    under_way: blocked_jobs::GrantsInFlight,
 }
 
 impl Admission {
     /// Creates an in-memory ready queue for each queue and tenant with ready or leased jobs. Does not read the store.
     #[must_use]
-    pub fn rebuild(resident: &Resident) -> Self {
+    pub fn rebuild(memory: &MemoryState) -> Self {
         let mut new = Self::default();
-        for ((queue, tenant), counts) in &resident.counts {
+        for ((queue, tenant), counts) in &memory.counts {
             if counts.ready > 0 {
-                new.open(resident, *queue, *tenant, Line::unread());
+                new.open(memory, *queue, *tenant, ReadyQueue::unread());
             } else if counts.leased > 0 {
                 // Track these leases from now on. If the count were read later, it could already exclude leases whose
                 // end effects are still to arrive, and those would be subtracted twice.
-                new.open(resident, *queue, *tenant, Line::empty());
+                new.open(memory, *queue, *tenant, ReadyQueue::empty());
             }
         }
         new
     }
 
-    fn open(&mut self, resident: &Resident, queue: QueueNo, tenant: TenantNo, mut line: Line) {
-        line.age_by(ageing(resident, queue));
-        let lines = self.queues.entry(queue).or_insert_with(|| QueueLines {
-            priority_first: is_priority_first(resident, queue),
-            ..QueueLines::default()
+    fn open(
+        &mut self,
+        memory: &MemoryState,
+        queue: QueueNo,
+        tenant: TenantNo,
+        mut line: ReadyQueue,
+    ) {
+        line.age_by(ageing(memory, queue));
+        let lines = self.queues.entry(queue).or_insert_with(|| QueueAdmission {
+            priority_first: is_priority_first(memory, queue),
+            ..QueueAdmission::default()
         });
-        let counts = resident.counts.get(&(queue, tenant));
-        let sharer = Sharer {
-            line,
+        let counts = memory.counts.get(&(queue, tenant));
+        let sharer = TenantQueueState {
+            ready: line,
             leased: counts.map_or(0, |c| c.leased),
-            spent: lines.spent,
-            weight: weight(resident, queue, tenant),
-            ..Sharer::default()
+            virtual_time: lines.virtual_time,
+            weight: weight(memory, queue, tenant),
+            ..TenantQueueState::default()
         };
-        if sharer.line.wants_page() {
-            lines.hungry.insert(tenant);
+        if sharer.ready.wants_page() {
+            lines.needs_page.insert(tenant);
         }
         lines.tenants.insert(tenant, sharer);
     }
 
     /// Adds a job that became ready.
-    pub fn offer(&mut self, resident: &Resident, item: ReadyItem) {
+    pub fn offer(&mut self, memory: &MemoryState, item: ReadyItem) {
         let (queue, tenant) = (item.queue, item.tenant);
         let known = self
             .queues
@@ -149,66 +157,66 @@ impl Admission {
             .is_some_and(|q| q.tenants.contains_key(&tenant));
         if !known {
             // An untracked ready queue was empty until now, so there is nothing to read from the store.
-            self.open(resident, queue, tenant, Line::empty());
+            self.open(memory, queue, tenant, ReadyQueue::empty());
         }
-        let offer = offer_of(resident, item);
-        self.with(queue, tenant, |sharer| sharer.line.offer(offer));
+        let offer = offer_of(memory, item);
+        self.with(queue, tenant, |sharer| sharer.ready.offer(offer));
     }
 
     /// Removes a job that is no longer ready.
-    pub fn withdraw(&mut self, queue: QueueNo, tenant: TenantNo, order: &Order) {
-        self.with(queue, tenant, |sharer| sharer.line.withdraw(order));
+    pub fn withdraw(&mut self, queue: QueueNo, tenant: TenantNo, order: &QueuePosition) {
+        self.with(queue, tenant, |sharer| sharer.ready.withdraw(order));
     }
 
     /// Picks up to `want.max` jobs from `queue`. They count as in flight until [`Admission::granted`] or
     /// [`Admission::rejected`] is called.
     pub fn pick(
         &mut self,
-        resident: &Resident,
+        memory: &MemoryState,
         now: Timestamp,
         queue: QueueNo,
-        want: &mut Want<'_>,
+        want: &mut PickRequest<'_>,
     ) -> Vec<ReadyItem> {
         let mut picked = Vec::new();
-        let mut after: Option<Seat> = None;
+        let mut after: Option<TenantSortKey> = None;
         while want.max > 0 {
-            match self.queue_gate(resident, now, queue) {
-                Gate::Open => {}
-                Gate::Shut => break,
-                Gate::Until(at) => {
-                    self.wakes.insert((at, Wake::Queue(queue)));
+            match self.check_queue(memory, now, queue) {
+                GrantCheck::Allowed => {}
+                GrantCheck::Blocked => break,
+                GrantCheck::BlockedUntil(at) => {
+                    self.wakes.insert((at, WakeTarget::Queue(queue)));
                     break;
                 }
             }
-            let Some(seat) = self.next_seat(queue, after) else {
+            let Some(seat) = self.next_tenant(queue, after) else {
                 break;
             };
             let tenant = seat.3;
-            match self.tenant_gate(resident, now, queue, tenant) {
-                Gate::Open => {}
-                gate => {
-                    self.unseat(queue, tenant, gate);
+            match self.check_tenant(memory, now, queue, tenant) {
+                GrantCheck::Allowed => {}
+                condition => {
+                    self.block_tenant(queue, tenant, condition);
                     continue;
                 }
             }
-            match self.take_of(resident, now, (queue, tenant), want) {
-                Taken::Item(item) => {
-                    self.count_pick(resident, now, &item);
+            match self.pick_from_tenant(memory, now, queue, tenant, want) {
+                PickResult::Item(item) => {
+                    self.count_pick(memory, now, &item);
                     if let Some(shares) = &mut want.shares {
                         shares.take(tenant);
                     }
                     picked.push(item);
                 }
-                Taken::Held => {}
-                Taken::Nothing => after = Some(seat),
-                Taken::TooLarge => break,
+                PickResult::Held => {}
+                PickResult::Nothing => after = Some(seat),
+                PickResult::TooLarge => break,
             }
         }
         picked
     }
 
-    fn next_seat(&self, queue: QueueNo, after: Option<Seat>) -> Option<Seat> {
-        let seats = &self.queues.get(&queue)?.seats;
+    fn next_tenant(&self, queue: QueueNo, after: Option<TenantSortKey>) -> Option<TenantSortKey> {
+        let seats = &self.queues.get(&queue)?.tenant_order;
         match after {
             None => seats.first().copied(),
             Some(seat) => {
@@ -218,14 +226,15 @@ impl Admission {
         }
     }
 
-    fn take_of(
+    fn pick_from_tenant(
         &mut self,
-        resident: &Resident,
+        memory: &MemoryState,
         now: Timestamp,
-        (queue, tenant): (QueueNo, TenantNo),
-        want: &mut Want<'_>,
-    ) -> Taken {
-        let mut taken = Taken::Nothing;
+        queue: QueueNo,
+        tenant: TenantNo,
+        want: &mut PickRequest<'_>,
+    ) -> PickResult {
+        let mut taken = PickResult::Nothing;
         let tenants = want.filter.tenants.as_ref();
         if tenants.is_some_and(|tenants| !tenants.contains(&tenant))
             || want
@@ -239,82 +248,87 @@ impl Admission {
         let mut under_way = std::mem::take(&mut self.under_way);
         let picked = std::mem::take(&mut self.picked);
         self.with(queue, tenant, |sharer| {
-            let Some((order, value)) = sharer.line.find(want.filter, now) else {
-                opens_at = sharer.line.opens_at(want.filter);
-                sharer.line.look_deeper(want.filter);
+            let Some((order, value)) = sharer.ready.find(want.filter, now) else {
+                opens_at = sharer.ready.opens_at(want.filter);
+                sharer.ready.look_deeper(want.filter);
                 return;
             };
             let order = order.clone();
             held = picked
-                .held_by(resident, now, (queue, tenant), value)
-                .or_else(|| under_way.held_by(resident, now, (queue, tenant), value));
+                .held_by(memory, now, queue, tenant, value)
+                .or_else(|| under_way.held_by(memory, now, queue, tenant, value));
             if let Some((by, _)) = &held {
                 let value = value.clone();
-                sharer.line.hold(by.clone(), order.0, &value);
-                taken = Taken::Held;
+                sharer.ready.hold(by.clone(), order.0, &value);
+                taken = PickResult::Held;
                 return;
             }
             let bytes = u64::from(value.payload_len);
             if bytes > want.bytes && !want.first {
-                taken = Taken::TooLarge;
+                taken = PickResult::TooLarge;
                 return;
             }
-            let Some(hint) = sharer.line.take(&order) else {
+            let Some(hint) = sharer.ready.take(&order) else {
                 return;
             };
-            sharer.line.look_before(want.filter, &order);
+            sharer.ready.look_before(want.filter, &order);
             want.bytes = want.bytes.saturating_sub(bytes);
             want.first = false;
             want.max -= 1;
             sharer.leased = sharer.leased.saturating_add(1);
-            sharer.spent = sharer.spent.saturating_add(UNIT / sharer.weight.max(1));
-            taken = Taken::Item(item_of(queue, tenant, order, hint));
+            sharer.virtual_time = sharer
+                .virtual_time
+                .saturating_add(UNIT / sharer.weight.max(1));
+            taken = PickResult::Item(item_of(queue, tenant, order, hint));
         });
         (self.picked, self.under_way) = (picked, under_way);
         self.wakes
-            .extend(opens_at.map(|at| (at, Wake::Queue(queue))));
+            .extend(opens_at.map(|at| (at, WakeTarget::Queue(queue))));
         if let Some((by, until)) = held {
-            self.note_hold((queue, tenant), by, until);
+            self.note_hold(queue, tenant, by, until);
         }
         taken
     }
 
-    fn count_pick(&mut self, resident: &Resident, now: Timestamp, item: &ReadyItem) {
+    fn count_pick(&mut self, memory: &MemoryState, now: Timestamp, item: &ReadyItem) {
         let Some(lines) = self.queues.get_mut(&item.queue) else {
             return;
         };
         lines.granting += 1;
         self.picks += 1;
         lines.last_pick = self.picks;
-        self.picked.add(resident, now, item);
-        self.under_way.add(resident, item);
+        self.picked.add(memory, now, item);
+        self.under_way.add(memory, item);
         // Advance the queue's virtual time. A tenant that returns starts from it, and so gets no credit for being idle.
-        let spent = lines.tenants.get(&item.tenant).map_or(0, |s| s.spent);
-        lines.spent = lines.spent.max(spent.saturating_sub(UNIT));
+        let spent = lines
+            .tenants
+            .get(&item.tenant)
+            .map_or(0, |s| s.virtual_time);
+        lines.virtual_time = lines.virtual_time.max(spent.saturating_sub(UNIT));
         *self.tenant_granting.entry(item.tenant).or_default() += 1;
     }
 
     /// Re-evaluates all blocked work after limits, weights, pauses or queues changed. Returns all queues with work.
-    pub fn review(&mut self, resident: &Resident) -> BTreeSet<QueueNo> {
-        self.gated.clear();
-        self.tenant_shut_until.clear();
+    pub fn review(&mut self, memory: &MemoryState) -> BTreeSet<QueueNo> {
+        self.blocked.clear();
+        self.tenant_blocked_until.clear();
         self.key_holds.clear();
         self.wakes.clear();
-        self.picked = Picked::default();
+        self.picked = CircuitBreakerUsage::default();
         for (queue, lines) in &mut self.queues {
-            lines.shut_until = None;
-            lines.priority_first = is_priority_first(resident, *queue);
-            lines.seats.clear();
+            lines.blocked_until = None;
+            lines.priority_first = is_priority_first(memory, *queue);
+            lines.tenant_order.clear();
             for (tenant, sharer) in &mut lines.tenants {
-                sharer.gated = false;
-                sharer.seat = None;
-                sharer.weight = weight(resident, *queue, *tenant);
-                sharer.line.release_all();
-                sharer.line.age_by(ageing(resident, *queue));
-                if sharer.line.wants_page() {
-                    lines.hungry.insert(*tenant);
+                sharer.blocked = false;
+                sharer.sort_key = None;
+                sharer.weight = weight(memory, *queue, *tenant);
+                sharer.ready.release_all();
+                sharer.ready.age_by(ageing(memory, *queue));
+                if sharer.ready.wants_page() {
+                    lines.needs_page.insert(*tenant);
                 }
-                sharer.take_seat(*tenant, lines.priority_first, &mut lines.seats);
+                sharer.update_order(*tenant, lines.priority_first, &mut lines.tenant_order);
             }
         }
         self.queues.keys().copied().collect()
@@ -328,11 +342,11 @@ impl Admission {
                 break;
             };
             match wake {
-                Wake::Queue(queue) => {
+                WakeTarget::Queue(queue) => {
                     queues.insert(queue);
                 }
-                Wake::Tenant(tenant) => queues.extend(self.free_tenant(tenant)),
-                Wake::Held(queue, tenant, by) => {
+                WakeTarget::Tenant(tenant) => queues.extend(self.unblock_tenant(tenant)),
+                WakeTarget::Held(queue, tenant, by) => {
                     self.end_hold((queue, tenant), by);
                     queues.insert(queue);
                 }
@@ -343,10 +357,10 @@ impl Admission {
 
     /// Asserts that the leader's lease counts match the state machine's, in every queue without a grant in flight.
     #[cfg(any(test, feature = "testing"))]
-    pub fn check_leased(&self, resident: &Resident) {
+    pub fn check_leased(&self, memory: &MemoryState) {
         for (queue, lines) in self.queues.iter().filter(|(_, lines)| lines.granting == 0) {
             for (tenant, sharer) in &lines.tenants {
-                let counts = resident.counts.get(&(*queue, *tenant));
+                let counts = memory.counts.get(&(*queue, *tenant));
                 let leased = counts.map_or(0, |c| c.leased);
                 assert_eq!(
                     sharer.leased, leased,
@@ -364,18 +378,22 @@ impl Admission {
 
     /// Returns up to `max` page reads that the tenants of `queue` need, and starts tracking changes made during the
     /// reads.
-    pub fn pages_wanted(&mut self, queue: QueueNo, max: usize) -> Vec<(TenantNo, Wanted)> {
+    pub fn pages_wanted(
+        &mut self,
+        queue: QueueNo,
+        max: usize,
+    ) -> Vec<(TenantNo, ReadyPageRequest)> {
         let Some(lines) = self.queues.get_mut(&queue) else {
             return Vec::new();
         };
         let mut wanted = Vec::new();
         while wanted.len() < max {
-            let Some(tenant) = lines.hungry.pop_first() else {
+            let Some(tenant) = lines.needs_page.pop_first() else {
                 break;
             };
             let sharer = lines.tenants.get_mut(&tenant);
-            let sharer = sharer.filter(|s| s.line.wants_page());
-            if let Some(page) = sharer.and_then(|s| s.line.begin_page()) {
+            let sharer = sharer.filter(|s| s.ready.wants_page());
+            if let Some(page) = sharer.and_then(|s| s.ready.begin_page()) {
                 wanted.push((tenant, page));
                 lines.reading += 1;
             }
@@ -385,26 +403,27 @@ impl Admission {
 
     /// Whether a page read for `queue` is needed or in progress.
     #[must_use]
-    pub fn is_hungry(&self, queue: QueueNo) -> bool {
+    pub fn is_loading(&self, queue: QueueNo) -> bool {
         self.queues
             .get(&queue)
-            .is_some_and(|q| !q.hungry.is_empty() || q.reading > 0)
+            .is_some_and(|q| !q.needs_page.is_empty() || q.reading > 0)
     }
 
     /// Merges a page read from the store into the tenant's ready queue.
-    pub fn page(
+    pub fn merge_page(
         &mut self,
-        resident: &Resident,
-        (queue, tenant): (QueueNo, TenantNo),
-        mut page: Page,
+        memory: &MemoryState,
+        queue: QueueNo,
+        tenant: TenantNo,
+        mut page: ReadyPage,
     ) {
         for item in &mut page.items {
-            item.is_limited = is_limited(resident, tenant, &item.value);
+            item.is_limited = is_limited(memory, tenant, &item.value);
         }
         if let Some(lines) = self.queues.get_mut(&queue) {
             lines.reading = lines.reading.saturating_sub(1);
         }
-        self.with(queue, tenant, |sharer| sharer.line.end_page(page));
+        self.with(queue, tenant, |sharer| sharer.ready.end_page(page));
     }
 
     /// Whether grants for a tenant are under way.
@@ -422,7 +441,9 @@ impl Admission {
     /// Whether `queue` has a tenant with a ready job that is not known to be blocked.
     #[must_use]
     pub fn has_work(&self, queue: QueueNo) -> bool {
-        self.queues.get(&queue).is_some_and(|q| !q.seats.is_empty())
+        self.queues
+            .get(&queue)
+            .is_some_and(|q| !q.tenant_order.is_empty())
     }
 
     /// Returns the number of jobs and the number of ready queues in memory.
@@ -430,28 +451,28 @@ impl Admission {
     pub fn size(&self) -> (usize, usize) {
         let lines = self.queues.values().flat_map(|q| q.tenants.values());
         lines.fold((0, 0), |(items, count), s| {
-            (items + s.line.len(), count + 1)
+            (items + s.ready.len(), count + 1)
         })
     }
 }
 
-enum Taken {
+enum PickResult {
     Item(ReadyItem),
     Held,
     Nothing,
     TooLarge,
 }
 
-fn offer_of(resident: &Resident, item: ReadyItem) -> Offer {
+fn offer_of(memory: &MemoryState, item: ReadyItem) -> ReadyJob {
     let rank = 9_u8.saturating_sub(item.priority);
-    Offer {
+    ReadyJob {
         order: (rank, item.line_at, item.execution),
-        is_limited: is_limited(resident, item.tenant, &item.hint),
+        is_limited: is_limited(memory, item.tenant, &item.hint),
         value: item.hint,
     }
 }
 
-fn item_of(queue: QueueNo, tenant: TenantNo, order: Order, hint: LineValue) -> ReadyItem {
+fn item_of(queue: QueueNo, tenant: TenantNo, order: QueuePosition, hint: LineValue) -> ReadyItem {
     ReadyItem {
         queue,
         tenant,

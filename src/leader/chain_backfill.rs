@@ -6,43 +6,43 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::rules::Rules;
+use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
 use punctual_base::limits::CHAIN_REACH;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::Compiled;
+use punctual_calendar::CompiledRule;
 use punctual_model::execution::ExecutionState;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
-use punctual_state::reader::lists::Listing;
+use punctual_state::reader::lists::ListReader;
 use punctual_state::replica::Replica;
 
 /// A schedule and one of its scheduled times.
-type Run = (ScheduleId, Timestamp);
+type ScheduledRun = (ScheduleId, Timestamp);
 
 /// Reads the chains of one tenant. Its methods block on the disk.
-pub(crate) struct Chains<'a> {
+pub(crate) struct ChainReader<'a> {
     pub(crate) replica: &'a Replica,
-    pub(crate) rules: &'a Rules,
+    pub(crate) rules: &'a RuleCache,
     pub(crate) tenant: (TenantNo, &'a TenantId),
     /// The current calendar time. Later runs are not backfilled, because they will fire normally.
     pub(crate) now: Timestamp,
 }
 
-impl Chains<'_> {
+impl ChainReader<'_> {
     fn schedule(&self, id: &ScheduleId) -> Result<Option<(Schedule, ScheduleStatus)>, Fault> {
         self.replica.read().schedule(self.tenant.0, id)
     }
 
     /// The rule that gives a schedule its times.
-    pub(crate) fn rule(&self, id: &ScheduleId) -> Result<Option<Arc<Compiled>>, Fault> {
+    pub(crate) fn rule(&self, id: &ScheduleId) -> Result<Option<Arc<CompiledRule>>, Fault> {
         let Some((source, status)) = self.replica.read().time_source(self.tenant.0, id)? else {
             return Ok(None);
         };
-        let almanac = Arc::clone(&self.replica.resident().almanac);
+        let calendars = Arc::clone(&self.replica.memory().calendar_data);
         let rule = self
             .rules
-            .compiled(&almanac, self.tenant.1, &source, status.basis);
+            .compiled(&calendars, self.tenant.1, &source, status.basis);
         let failed =
             |why: &String| tracing::error!(%id, "cannot compute the schedule's times: {why}");
         Ok(rule.inspect_err(failed).ok())
@@ -65,7 +65,7 @@ impl Chains<'_> {
         Ok(near.take(CHAIN_REACH.longest() + 1).collect())
     }
 
-    fn has_succeeded_or_is_open(&self, run: &Run) -> Result<bool, Fault> {
+    fn has_succeeded_or_is_open(&self, run: &ScheduledRun) -> Result<bool, Fault> {
         let (id, at) = run;
         let recent = self.schedule(id)?.map(|(_, status)| status.recent);
         let mut recent = recent.into_iter().flatten();
@@ -76,14 +76,14 @@ impl Chains<'_> {
     }
 
     /// Whether the run is open, or succeeded and is still in the history. Only the history stores a run's result.
-    fn has_result_or_is_open(&self, (id, at): &Run) -> Result<bool, Fault> {
-        let listing = Listing::of(self.replica);
+    fn has_result_or_is_open(&self, (id, at): &ScheduledRun) -> Result<bool, Fault> {
+        let listing = ListReader::of(self.replica);
         let found = listing.succeeded_or_open(self.tenant.0, id, &(*at..at.plus(Millis(1))))?;
         Ok(!found.is_empty())
     }
 
     /// Returns the parent schedules' runs that the given run depends on.
-    fn parents(&self, (id, at): &Run) -> Result<Vec<Run>, Fault> {
+    fn parents(&self, (id, at): &ScheduledRun) -> Result<Vec<ScheduledRun>, Fault> {
         let Some((schedule, _)) = self.schedule(id)? else {
             return Ok(Vec::new());
         };
@@ -96,8 +96,8 @@ impl Chains<'_> {
     }
 
     /// Returns the child schedules' runs that depend on `run`.
-    fn children(&self, run: &Run) -> Result<Vec<Run>, Fault> {
-        let followers = self.replica.resident().followers_of(self.tenant.0, &run.0);
+    fn children(&self, run: &ScheduledRun) -> Result<Vec<ScheduledRun>, Fault> {
+        let followers = self.replica.memory().followers_of(self.tenant.0, &run.0);
         let mut found = Vec::new();
         for id in followers {
             let Some((child, _)) = self.schedule(&id)? else {
@@ -116,10 +116,14 @@ impl Chains<'_> {
     }
 
     /// The runs for the backfill of `named`. It stops once they exceed the limit, and the state machine then rejects them.
-    pub(crate) fn runs(&self, named: Run, skip_succeeded: bool) -> Result<Vec<Run>, Fault> {
+    pub(crate) fn runs(
+        &self,
+        named: ScheduledRun,
+        skip_succeeded: bool,
+    ) -> Result<Vec<ScheduledRun>, Fault> {
         let mut seen = BTreeSet::from([named.clone()]);
         let (mut left, mut runs) = (VecDeque::from([named]), Vec::new());
-        let fits = |runs: &Vec<Run>| runs.len() <= CHAIN_REACH.longest();
+        let fits = |runs: &Vec<ScheduledRun>| runs.len() <= CHAIN_REACH.longest();
         while fits(&runs)
             && let Some(run) = left.pop_front()
         {
@@ -129,7 +133,7 @@ impl Chains<'_> {
                 runs.push(run);
             }
         }
-        let is_done = |parent: &Run| match skip_succeeded {
+        let is_done = |parent: &ScheduledRun| match skip_succeeded {
             true => self.has_succeeded_or_is_open(parent),
             false => self.has_result_or_is_open(parent),
         };

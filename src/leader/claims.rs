@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::command_queues::EncodedCommand;
 use crate::inbox::Reply;
-use crate::lines::Filter;
-use crate::proposer::Parcel;
-use crate::{Claim, Claimed};
+use crate::ready_queue::ClaimFilter;
+use crate::{Claim, ClaimOutcome};
 use punctual_base::ids::{ExecutionId, QueueId, WorkerId};
 use punctual_model::command::outcome::ReportResult;
 use punctual_model::lease::Lease;
-use punctual_state::resident::{LeaseKey, Resident};
+use punctual_state::memory::{LeaseKey, MemoryState};
 
 /// A claim that has just arrived from a worker.
 #[derive(Debug)]
@@ -27,25 +27,25 @@ pub struct NewClaim {
     pub id: u64,
     pub claim: Claim,
     /// The encoded reports, moved out of `claim.reports`.
-    pub reports: Vec<Parcel>,
+    pub reports: Vec<EncodedCommand>,
     /// Execution id and fencing token of each lease that the reports end.
-    pub over: Vec<(ExecutionId, u64)>,
+    pub ended_leases: Vec<(ExecutionId, u64)>,
     /// Latest time for the response.
     pub deadline: Instant,
-    pub reply: Reply<Claimed>,
+    pub reply: Reply<ClaimOutcome>,
 }
 
 /// A claim that is being served.
 #[derive(Debug)]
-pub struct Waiter {
+pub struct PendingClaim {
     pub claim: Claim,
     /// Selects the jobs that the worker accepts.
-    pub filter: Arc<Filter>,
+    pub filter: Arc<ClaimFilter>,
     /// Latest time for the response.
     pub deadline: Instant,
-    pub reply: Reply<Claimed>,
+    pub reply: Reply<ClaimOutcome>,
     /// Execution id and fencing token of each lease that the claim's reports end.
-    pub over: Vec<(ExecutionId, u64)>,
+    pub ended_leases: Vec<(ExecutionId, u64)>,
     /// Results of the claim's reports, once they are applied.
     pub reports: Vec<ReportResult>,
     /// Whether the claim's reports are in flight. The response must wait for their results.
@@ -60,7 +60,7 @@ pub struct Waiter {
     waiting: bool,
 }
 
-impl Waiter {
+impl PendingClaim {
     /// Whether the caller has stopped waiting for the response.
     #[must_use]
     pub fn is_gone(&self) -> bool {
@@ -71,32 +71,32 @@ impl Waiter {
     /// so the result is limited to this claim's queues and tenants, which its token may access.
     pub fn earlier_leases<'a>(
         &'a self,
-        resident: &'a Resident,
+        memory: &'a MemoryState,
     ) -> impl Iterator<Item = &'a LeaseKey> {
         let claim = &self.claim;
         let request = claim.request_id.clone();
-        let keys = request.and_then(|id| resident.claims.get(&(claim.worker.clone(), id)));
+        let keys = request.and_then(|id| memory.claims.get(&(claim.worker.clone(), id)));
         let is_asked = move |lease: &Lease| {
-            let is_its_queue = |id| resident.queue_numbers.get(id) == Some(&lease.queue);
+            let is_its_queue = |id| memory.queue_numbers.get(id) == Some(&lease.queue);
             let tenants = claim.tenants.as_ref();
             (claim.queues.is_empty() || claim.queues.iter().any(is_its_queue))
                 && tenants.is_none_or(|tenants| tenants.contains(&lease.tenant))
         };
         let keys = keys.into_iter().flatten();
-        keys.filter(move |key| resident.lease(key.1, &key.0).is_some_and(is_asked))
+        keys.filter(move |key| memory.lease(key.1, &key.0).is_some_and(is_asked))
     }
 }
 
 /// Maps a filter's number to the ids of its claims, in order of arrival.
-type ByFilter = BTreeMap<u32, BTreeSet<u64>>;
+type ClaimsByFilter = BTreeMap<u32, BTreeSet<u64>>;
 
 #[derive(Debug, Default)]
 pub struct Claims {
-    by_id: BTreeMap<u64, Waiter>,
-    lines: BTreeMap<QueueId, ByFilter>,
+    by_id: BTreeMap<u64, PendingClaim>,
+    by_queue: BTreeMap<QueueId, ClaimsByFilter>,
     /// Waiting claims that accept jobs from any queue.
-    everywhere: ByFilter,
-    filters: BTreeMap<Arc<Filter>, (u32, u64)>,
+    everywhere: ClaimsByFilter,
+    filters: BTreeMap<Arc<ClaimFilter>, (u32, u64)>,
     next_filter: u32,
     deadlines: BTreeSet<(Instant, u64)>,
     by_request: BTreeMap<(WorkerId, String), u64>,
@@ -106,9 +106,9 @@ pub struct Claims {
 
 impl Claims {
     /// Registers a claim without adding it to the waiting lists. Returns its encoded reports.
-    pub fn admit(&mut self, new: NewClaim) -> Vec<Parcel> {
+    pub fn admit(&mut self, new: NewClaim) -> Vec<EncodedCommand> {
         let claim = new.claim;
-        let filter = Arc::new(Filter::of(&claim));
+        let filter = Arc::new(ClaimFilter::of(&claim));
         let next = &mut self.next_filter;
         let (no, count) = self.filters.entry(Arc::clone(&filter)).or_insert_with(|| {
             *next = next.wrapping_add(1);
@@ -123,12 +123,12 @@ impl Claims {
         let of_worker = self.by_worker.entry(claim.worker.clone()).or_default();
         of_worker.insert(new.id);
         self.deadlines.insert((new.deadline, new.id));
-        let waiter = Waiter {
+        let waiter = PendingClaim {
             claim,
             filter,
             deadline: new.deadline,
             reply: new.reply,
-            over: new.over,
+            ended_leases: new.ended_leases,
             reports: Vec::new(),
             reporting: !new.reports.is_empty(),
             granting: false,
@@ -142,11 +142,11 @@ impl Claims {
     }
 
     #[must_use]
-    pub fn get(&self, id: u64) -> Option<&Waiter> {
+    pub fn get(&self, id: u64) -> Option<&PendingClaim> {
         self.by_id.get(&id)
     }
 
-    pub fn get_mut(&mut self, id: u64) -> Option<&mut Waiter> {
+    pub fn get_mut(&mut self, id: u64) -> Option<&mut PendingClaim> {
         self.by_id.get_mut(&id)
     }
 
@@ -179,7 +179,7 @@ impl Claims {
             self.everywhere.entry(no).or_default().insert(id);
         }
         for queue in &waiter.claim.queues {
-            let filters = self.lines.entry(queue.clone()).or_default();
+            let filters = self.by_queue.entry(queue.clone()).or_default();
             filters.entry(no).or_default().insert(id);
         }
     }
@@ -192,12 +192,12 @@ impl Claims {
         waiter.waiting = false;
         self.waiting = self.waiting.saturating_sub(1);
         for queue in &waiter.claim.queues {
-            let Some(filters) = self.lines.get_mut(queue) else {
+            let Some(filters) = self.by_queue.get_mut(queue) else {
                 continue;
             };
             take_out(filters, waiter.filter_no, id);
             if filters.is_empty() {
-                self.lines.remove(queue);
+                self.by_queue.remove(queue);
             }
         }
         if waiter.claim.queues.is_empty() {
@@ -206,7 +206,7 @@ impl Claims {
     }
 
     /// Ends a claim.
-    pub fn remove(&mut self, id: u64) -> Option<Waiter> {
+    pub fn remove(&mut self, id: u64) -> Option<PendingClaim> {
         self.leave(id);
         let waiter = self.by_id.remove(&id)?;
         self.deadlines.remove(&(waiter.deadline, id));
@@ -234,24 +234,24 @@ impl Claims {
 
     /// The first waiters of a queue, one for each filter, in order of arrival.
     #[must_use]
-    pub fn firsts(&self, queue: &QueueId) -> Vec<u64> {
-        let lines = self.lines_for(queue).flat_map(BTreeMap::values);
+    pub fn first_per_filter(&self, queue: &QueueId) -> Vec<u64> {
+        let lines = self.lists_for(queue).flat_map(BTreeMap::values);
         let mut ids: Vec<u64> = lines.filter_map(|line| line.first().copied()).collect();
         ids.sort_unstable();
         ids
     }
 
     /// The waiting lists of claims that accept jobs from `queue`.
-    fn lines_for(&self, queue: &QueueId) -> impl Iterator<Item = &ByFilter> {
-        let own = self.lines.get(queue).into_iter();
+    fn lists_for(&self, queue: &QueueId) -> impl Iterator<Item = &ClaimsByFilter> {
+        let own = self.by_queue.get(queue).into_iter();
         own.chain(std::iter::once(&self.everywhere))
     }
 
     /// Returns the next claim after `id` that waits on `queue` with the same filter.
     #[must_use]
-    pub fn behind(&self, queue: &QueueId, id: u64, filter: &Filter) -> Option<u64> {
+    pub fn next_after(&self, queue: &QueueId, id: u64, filter: &ClaimFilter) -> Option<u64> {
         let (no, _) = self.filters.get(filter)?;
-        let lines = self.lines_for(queue).filter_map(|lines| lines.get(no));
+        let lines = self.lists_for(queue).filter_map(|lines| lines.get(no));
         lines
             .filter_map(|line| line.range(id + 1..).next().copied())
             .min()
@@ -260,7 +260,7 @@ impl Claims {
     /// Whether any claim is waiting for jobs from `queue`.
     #[must_use]
     pub fn is_awaited(&self, queue: &QueueId) -> bool {
-        !self.everywhere.is_empty() || self.lines.contains_key(queue)
+        !self.everywhere.is_empty() || self.by_queue.contains_key(queue)
     }
 
     /// Returns the claims whose deadline has passed. Each is returned only once.
@@ -292,12 +292,12 @@ impl Claims {
     }
 
     /// Removes and returns all claims.
-    pub fn drain(&mut self) -> impl Iterator<Item = Waiter> + use<> {
+    pub fn drain(&mut self) -> impl Iterator<Item = PendingClaim> + use<> {
         std::mem::take(self).by_id.into_values()
     }
 }
 
-fn take_out(filters: &mut ByFilter, no: u32, id: u64) {
+fn take_out(filters: &mut ClaimsByFilter, no: u32, id: u64) {
     if let Some(line) = filters.get_mut(&no) {
         line.remove(&id);
         if line.is_empty() {
@@ -342,40 +342,44 @@ mod tests {
                 reports: Vec::new(),
             },
             reports: Vec::new(),
-            over: Vec::new(),
+            ended_leases: Vec::new(),
             deadline: Instant::now() + std::time::Duration::from_secs(id),
             reply: oneshot::channel().0,
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_waiter_a_filter_is_asked_in_order_of_arrival() {
+    async fn the_oldest_claim_of_each_filter_is_tried_first() {
         let mut claims = Claims::default();
         for (id, kind) in [(1, Some("a")), (2, None), (3, Some("a")), (4, None)] {
             claims.admit(claim(id, &["q", "r"], kind));
             claims.wait(id);
         }
-        assert_eq!(claims.firsts(&queue("q")), [1, 2]);
+        assert_eq!(claims.first_per_filter(&queue("q")), [1, 2]);
         let filter = Arc::clone(&claims.get(1).expect("it waits").filter);
-        assert_eq!(claims.behind(&queue("q"), 1, &filter), Some(3));
+        assert_eq!(claims.next_after(&queue("q"), 1, &filter), Some(3));
         claims.leave(1);
-        assert_eq!(claims.firsts(&queue("r")), [2, 3]);
+        assert_eq!(claims.first_per_filter(&queue("r")), [2, 3]);
         claims.wait(1);
-        assert_eq!(claims.firsts(&queue("q")), [1, 2], "it keeps its place");
-        assert_eq!(claims.firsts(&queue("none")), Vec::<u64>::new());
+        assert_eq!(
+            claims.first_per_filter(&queue("q")),
+            [1, 2],
+            "it keeps its place"
+        );
+        assert_eq!(claims.first_per_filter(&queue("none")), Vec::<u64>::new());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn claims_of_every_queue_stand_among_those_of_each() {
+    async fn claims_for_all_queues_are_ordered_with_claims_for_one() {
         let mut claims = Claims::default();
         for (id, queues) in [(1, &["q"][..]), (2, &[]), (3, &["q"]), (4, &[])] {
             claims.admit(claim(id, queues, None));
             claims.wait(id);
         }
         let filter = Arc::clone(&claims.get(1).expect("it waits").filter);
-        assert_eq!(claims.firsts(&queue("q")), [1, 2]);
-        assert_eq!(claims.firsts(&queue("new")), [2]);
-        let behind = |queue_name, id| claims.behind(&queue(queue_name), id, &filter);
+        assert_eq!(claims.first_per_filter(&queue("q")), [1, 2]);
+        assert_eq!(claims.first_per_filter(&queue("new")), [2]);
+        let behind = |queue_name, id| claims.next_after(&queue(queue_name), id, &filter);
         let order = [
             behind("q", 1),
             behind("q", 2),

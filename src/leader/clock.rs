@@ -11,7 +11,7 @@
 //! ARCHITECTURE.md has the table of who may lead and which clock time then follows; `tests` has a case for each row.
 //! Trusted time is stored as one instant, `zero`: its value when the monotonic clock was at zero.
 
-mod calendar;
+mod offset;
 
 use std::sync::Arc;
 
@@ -19,15 +19,15 @@ use punctual_base::canary::planted;
 use punctual_base::time::{Clock, Millis, Timestamp};
 
 /// Minimum interval between two leadership handovers caused by this node's clock.
-const GIVE_WAY_EVERY: Millis = Millis::minutes(1);
+const HANDOVER_INTERVAL: Millis = Millis::minutes(1);
 /// How long a newly started node waits for the other nodes' clock readings.
-const EVIDENCE_WAIT: Millis = Millis::secs(3);
+const PEER_CLOCK_WAIT: Millis = Millis::secs(3);
 /// Time after boot by which the machine's clock is assumed to be synchronised.
-pub const SETTLED: Millis = Millis::minutes(2);
+pub const BOOT_SYNC_TIME: Millis = Millis::minutes(2);
 /// How often trusted time adopts small wall clock changes. Otherwise, years of drift would look like a jump.
 const FOLLOW_EVERY: Millis = Millis::days(1);
 /// Trusted time is saved again when it differs from the saved value by more than this.
-const KEEP_STEP: Millis = Millis::secs(1);
+const SAVE_THRESHOLD: Millis = Millis::secs(1);
 
 /// The result of comparing this node's clock with those of the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,24 +45,24 @@ pub enum PeerVerdict {
 /// Compares this node's clock with readings from the other nodes.
 pub trait PeerClocks: Send + Sync + 'static {
     /// Compares `wall` with the other nodes' clock readings of the last few seconds. Must not block.
-    fn judge(&self, wall: Timestamp) -> PeerVerdict;
+    fn compare(&self, wall: Timestamp) -> PeerVerdict;
 }
 
 /// Persists trusted time across process restarts. The `node` crate stores it in the data directory.
-pub trait KeptClock: Send + Sync + 'static {
+pub trait TrustedTimeStore: Send + Sync + 'static {
     /// Returns the saved trusted time, or `None` if none was saved since the machine booted.
     fn zero(&self) -> Option<Timestamp>;
 
     /// Saves trusted time. Blocks on the disk.
-    fn keep(&self, zero: Timestamp);
+    fn save(&self, zero: Timestamp);
 }
 
 /// Saves nothing, so every process start looks like a reboot.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NothingKept;
+pub struct NoTrustedTimeStore;
 
-impl KeptClock for NothingKept {
-    fn keep(&self, _: Timestamp) {}
+impl TrustedTimeStore for NoTrustedTimeStore {
+    fn save(&self, _: Timestamp) {}
 
     fn zero(&self) -> Option<Timestamp> {
         None
@@ -71,7 +71,7 @@ impl KeptClock for NothingKept {
 
 /// How far a wall clock may be off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClockBounds {
+pub struct ClockLimits {
     /// `max_clock_skew`: the maximum difference from other nodes' clocks, and the maximum step while leading.
     pub skew: Millis,
     /// `max_clock_leap`: the maximum difference from trusted time that needs no confirmation.
@@ -80,13 +80,13 @@ pub struct ClockBounds {
 
 /// The decision that a newly elected node makes after checking its clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum LeadershipDecision {
     /// Become the leader.
     Leads,
     /// Check again shortly, because the other nodes' clocks are not known yet.
     Waits,
     /// Hand leadership to another node, whose clock may be better.
-    GivesWay,
+    HandsOver,
 }
 
 /// The status of the leader's clock, as shown to operators.
@@ -100,7 +100,7 @@ pub struct ClockState {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Rate {
+enum TimeSource {
     /// The node is not leading, so its timestamps have no effect.
     Idle,
     /// Timestamps follow the wall clock. `zero` is its value at monotonic zero, measured when leadership began. While
@@ -114,10 +114,10 @@ enum Rate {
     Monotonic { from: Timestamp, since: Millis },
 }
 
-pub struct StampClock {
+pub struct LogTimeClock {
     clock: Arc<dyn Clock>,
     peers: Arc<dyn PeerClocks>,
-    bounds: ClockBounds,
+    limits: ClockLimits,
     begun: Millis,
     /// Trusted time when the monotonic clock was at zero, or `None` if not yet known.
     zero: Option<Timestamp>,
@@ -128,43 +128,43 @@ pub struct StampClock {
     /// Whether the machine has rebooted since `zero` was saved, and the wall clock has not been accepted since.
     is_new_boot: bool,
     /// The wall clock that an operator confirmed, as its value at monotonic zero.
-    told: Option<Timestamp>,
-    gave_way: Option<Millis>,
+    confirmed: Option<Timestamp>,
+    last_handover: Option<Millis>,
     /// The most recently observed replicated time.
     seen: Option<Timestamp>,
-    rate: Rate,
+    source: TimeSource,
     last: Timestamp,
     /// Size of the last confirmed clock jump, in milliseconds.
     leap: Option<i64>,
-    calendar: calendar::Calendar,
+    calendar: offset::CalendarOffset,
 }
 
-impl StampClock {
+impl LogTimeClock {
     /// Creates the clock of a node that is not leading yet. `kept` is the trusted time saved by an earlier process.
     #[must_use]
     pub fn new(
         clock: Arc<dyn Clock>,
         peers: Arc<dyn PeerClocks>,
         kept: Option<Timestamp>,
-        bounds: ClockBounds,
+        bounds: ClockLimits,
     ) -> Self {
         let begun = clock.monotonic();
         Self {
             clock,
             peers,
-            bounds,
+            limits: bounds,
             begun,
             zero: kept,
             kept,
             followed: begun,
             is_new_boot: kept.is_none(),
-            told: None,
-            gave_way: None,
+            confirmed: None,
+            last_handover: None,
             seen: None,
-            rate: Rate::Idle,
+            source: TimeSource::Idle,
             last: Timestamp::MIN,
             leap: None,
-            calendar: calendar::Calendar::default(),
+            calendar: offset::CalendarOffset::default(),
         }
     }
 
@@ -172,7 +172,7 @@ impl StampClock {
     /// they can check their wall clock if they are elected.
     pub fn observe(&mut self, replicated: Timestamp) {
         let (wall, now) = (self.wall(), self.clock.monotonic());
-        if self.peers.judge(self.shown(wall)) == PeerVerdict::Agree {
+        if self.peers.compare(self.calendar_time(wall)) == PeerVerdict::Agree {
             self.trust(wall.minus(now), now);
         }
         // The first observed entry has an unknown age, so the saved trusted time is more reliable.
@@ -189,10 +189,10 @@ impl StampClock {
     }
 
     /// Checks the wall clock after an election, and decides whether to lead. Timestamps continue from `replicated`.
-    pub fn take_office(&mut self, replicated: Timestamp) -> Standing {
+    pub fn become_leader(&mut self, replicated: Timestamp) -> LeadershipDecision {
         if self.calendar.steady.is_none() {
             // A manual (development) clock starts at the log's last timestamp.
-            self.clock.move_to(self.shown(replicated));
+            self.clock.move_to(self.calendar_time(replicated));
         }
         if !has_begun(replicated) {
             // Nobody has used the cluster: there is nothing to compare with, and nothing to lose.
@@ -200,15 +200,15 @@ impl StampClock {
         }
         self.observe(replicated);
         let (wall, now) = (self.wall(), self.clock.monotonic());
-        let (mut accepted, verdict) = self.judge(wall, now);
+        let (mut accepted, verdict) = self.check_wall_clock(wall, now);
         if !accepted {
-            let is_young = elapsed(now, self.begun) < EVIDENCE_WAIT;
+            let is_young = elapsed(now, self.begun) < PEER_CLOCK_WAIT;
             if verdict == PeerVerdict::Unknown && is_young {
-                return Standing::Waits;
+                return LeadershipDecision::Waits;
             }
-            if verdict != PeerVerdict::Alone && self.may_give_way(now) {
-                self.gave_way = Some(now);
-                return Standing::GivesWay;
+            if verdict != PeerVerdict::Alone && self.may_hand_over(now) {
+                self.last_handover = Some(now);
+                return LeadershipDecision::HandsOver;
             }
             if self.zero.is_none() {
                 self.calendar.assumed = Some(now);
@@ -217,28 +217,28 @@ impl StampClock {
             }
         }
         self.last = replicated;
-        self.rate = match accepted {
-            true => Rate::Wall {
+        self.source = match accepted {
+            true => TimeSource::Wall {
                 zero: wall.minus(now),
                 behind: (wall < replicated).then_some((replicated, now)),
             },
-            false => Rate::Monotonic {
+            false => TimeSource::Monotonic {
                 from: self.trusted(now).max(replicated),
                 since: now,
             },
         };
-        Standing::Leads
+        LeadershipDecision::Leads
     }
 
     /// Ensures that no later timestamp is below replicated time.
     pub fn raise(&mut self, replicated: Timestamp) {
-        self.clock.move_to(self.shown(replicated));
-        if replicated <= self.stamp() {
+        self.clock.move_to(self.calendar_time(replicated));
+        if replicated <= self.timestamp() {
             return;
         }
         self.last = replicated;
-        if matches!(self.rate, Rate::Monotonic { .. }) {
-            self.rate = Rate::Monotonic {
+        if matches!(self.source, TimeSource::Monotonic { .. }) {
+            self.source = TimeSource::Monotonic {
                 from: replicated,
                 since: self.clock.monotonic(),
             };
@@ -250,8 +250,8 @@ impl StampClock {
         self.leap.take()
     }
 
-    pub fn leave_office(&mut self) {
-        self.rate = Rate::Idle;
+    pub fn end_leadership(&mut self) {
+        self.source = TimeSource::Idle;
         // This node's own timestamps must not count as evidence about its clock.
         self.seen = Some(self.last);
     }
@@ -259,14 +259,14 @@ impl StampClock {
     /// Whether leadership must end, because the wall clock has jumped or its check now gives a different result.
     pub fn is_outdated(&mut self) -> bool {
         let (wall, now) = (self.wall(), self.clock.monotonic());
-        let (accepted, verdict) = self.judge(wall, now);
-        match self.rate {
-            Rate::Idle => false,
-            Rate::Wall { zero, .. } => {
-                !accepted || !is_near(zero, wall.minus(now), self.bounds.skew)
+        let (accepted, verdict) = self.check_wall_clock(wall, now);
+        match self.source {
+            TimeSource::Idle => false,
+            TimeSource::Wall { zero, .. } => {
+                !accepted || !is_near(zero, wall.minus(now), self.limits.skew)
             }
-            Rate::Monotonic { .. } => {
-                accepted || (verdict == PeerVerdict::Disagree && self.may_give_way(now))
+            TimeSource::Monotonic { .. } => {
+                accepted || (verdict == PeerVerdict::Disagree && self.may_hand_over(now))
             }
         }
     }
@@ -274,32 +274,32 @@ impl StampClock {
     /// Checks whether timestamps may follow the wall clock. A confirmation also moves trusted time to the wall clock.
     /// It can come from a majority of the cluster's clocks, from an operator, or, on a single node, from a reboot once
     /// the clock has had time to synchronise.
-    fn judge(&mut self, wall: Timestamp, now: Millis) -> (bool, PeerVerdict) {
+    fn check_wall_clock(&mut self, wall: Timestamp, now: Millis) -> (bool, PeerVerdict) {
         let zero = wall.minus(now);
-        let verdict = self.peers.judge(self.shown(wall));
+        let verdict = self.peers.compare(self.calendar_time(wall));
         let is_told = self
-            .told
-            .is_some_and(|told| is_near(told, self.shown(zero), self.bounds.skew));
+            .confirmed
+            .is_some_and(|told| is_near(told, self.calendar_time(zero), self.limits.skew));
         // Downtime can explain a clock that is ahead of trusted time, but not one that is behind.
         let has_settled = verdict == PeerVerdict::Alone
             && self.is_new_boot
-            && now >= SETTLED
+            && now >= BOOT_SYNC_TIME
             && self.zero.is_some_and(|known| known < zero);
         if has_settled {
             self.calendar.assumed = Some(now);
         }
         let has_word = is_told
             || has_settled
-            || (verdict == PeerVerdict::Alone && self.is_first_setting(zero, now))
+            || (verdict == PeerVerdict::Alone && self.is_initial_sync(zero, now))
             || verdict == PeerVerdict::Agree
             || planted("unconfirmed_clock_leads");
         let is_expected = verdict != PeerVerdict::Disagree
             && self
                 .zero
-                .is_some_and(|known| is_near(known, zero, self.bounds.leap));
+                .is_some_and(|known| is_near(known, zero, self.limits.leap));
         if has_word
             && let Some(known) = self.zero
-            && !is_near(known, zero, self.bounds.leap)
+            && !is_near(known, zero, self.limits.leap)
         {
             self.leap = Some(zero.millis().saturating_sub(known.millis()));
         }
@@ -320,20 +320,23 @@ impl StampClock {
         self.zero.map_or(Timestamp::MIN, |zero| zero.plus(now))
     }
 
-    fn may_give_way(&self, now: Millis) -> bool {
-        self.gave_way
-            .is_none_or(|at| elapsed(now, at) >= GIVE_WAY_EVERY)
+    fn may_hand_over(&self, now: Millis) -> bool {
+        self.last_handover
+            .is_none_or(|at| elapsed(now, at) >= HANDOVER_INTERVAL)
     }
 
     /// Records that an operator confirmed the wall clock's current value.
     pub fn accept(&mut self) {
-        self.told = Some(self.clock.wall().minus(self.clock.monotonic()));
+        self.confirmed = Some(self.clock.wall().minus(self.clock.monotonic()));
     }
 
     /// Returns trusted time if it has changed enough to be saved again.
-    pub fn to_keep(&mut self) -> Option<Timestamp> {
+    pub fn take_unsaved(&mut self) -> Option<Timestamp> {
         let zero = self.zero?;
-        if self.kept.is_some_and(|kept| is_near(kept, zero, KEEP_STEP)) {
+        if self
+            .kept
+            .is_some_and(|kept| is_near(kept, zero, SAVE_THRESHOLD))
+        {
             return None;
         }
         self.kept = Some(zero);
@@ -342,9 +345,9 @@ impl StampClock {
 
     /// Returns which clock cluster time follows, and how far the wall clock differs from cluster time.
     pub fn state(&mut self) -> ClockState {
-        let now = self.stamp();
+        let now = self.timestamp();
         ClockState {
-            accepted: !matches!(self.rate, Rate::Monotonic { .. }),
+            accepted: !matches!(self.source, TimeSource::Monotonic { .. }),
             ahead_ms: self.wall().millis().saturating_sub(now.millis()),
         }
     }
@@ -353,19 +356,19 @@ impl StampClock {
     /// if replicated time has jumped further.
     pub fn retained_until(&mut self) -> Timestamp {
         let now = self.clock.monotonic();
-        let bound = self.trusted(now).plus(self.bounds.leap);
-        self.stamp().min(bound)
+        let bound = self.trusted(now).plus(self.limits.leap);
+        self.timestamp().min(bound)
     }
 
     /// Returns the next timestamp.
-    pub fn stamp(&mut self) -> Timestamp {
+    pub fn timestamp(&mut self) -> Timestamp {
         let (wall, now) = (self.wall(), self.clock.monotonic());
         let last = self.last;
-        let at = match &mut self.rate {
-            Rate::Idle => return wall.max(last),
-            Rate::Monotonic { from, since } => from.plus(elapsed(now, *since)),
-            Rate::Wall { zero, behind } => {
-                let is_steady = is_near(*zero, wall.minus(now), self.bounds.skew)
+        let at = match &mut self.source {
+            TimeSource::Idle => return wall.max(last),
+            TimeSource::Monotonic { from, since } => from.plus(elapsed(now, *since)),
+            TimeSource::Wall { zero, behind } => {
+                let is_steady = is_near(*zero, wall.minus(now), self.limits.skew)
                     || planted("expiry_by_wall_clock");
                 let wall = if is_steady { wall } else { zero.plus(now) };
                 follow(wall, now, last, behind)

@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::wheel::{Key, Wheel};
+use crate::timing_wheel::{TimerKey, TimingWheel};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 
-pub use scan::{PAGE_ENTRIES, Page, Scan};
+pub use scan::{DuePage, DueScan, PAGE_ENTRIES};
 
 /// How far ahead the index is read. Must be within the timing wheel's range.
 pub const AHEAD: Millis = Millis::minutes(5);
@@ -39,19 +39,19 @@ const SPARE_BELOW: usize = TOTAL_MAX / 4;
 const SPILLS_STEP: usize = 16;
 
 #[derive(Debug)]
-enum Armed {
+enum DueEntryState {
     /// The entry is waiting in the timing wheel.
-    Waiting(Key),
+    Waiting(TimerKey),
     /// The entry is due and being processed. `again` is set if the same key was written again meanwhile.
-    InHand { again: bool },
+    InProgress { again: bool },
 }
 
-type Held = BTreeMap<Arc<DueEntry>, Armed>;
+type TenantEntries = BTreeMap<Arc<DueEntry>, DueEntryState>;
 
 #[derive(Debug)]
 pub struct DueIndex {
-    wheel: Wheel<Arc<DueEntry>>,
-    tenants: BTreeMap<TenantNo, Held>,
+    wheel: TimingWheel<Arc<DueEntry>>,
+    tenants: BTreeMap<TenantNo, TenantEntries>,
     len: usize,
     /// Number of occurrences being processed, by due time.
     occurrences: BTreeMap<Timestamp, usize>,
@@ -67,7 +67,7 @@ impl DueIndex {
     #[must_use]
     pub fn new(now: Timestamp, watermarks: [Timestamp; Level::ALL.len()], tick: Millis) -> Self {
         Self {
-            wheel: Wheel::new(now, tick),
+            wheel: TimingWheel::new(now, tick),
             tenants: BTreeMap::new(),
             len: 0,
             occurrences: BTreeMap::new(),
@@ -128,14 +128,14 @@ impl DueIndex {
 
     /// Extends the loaded range to `now` + [`AHEAD`], and returns the scans to run. Take snapshots only after this
     /// call.
-    pub fn begin_fill(&mut self, now: Timestamp) -> Vec<Scan> {
+    pub fn begin_fill(&mut self, now: Timestamp) -> Vec<DueScan> {
         let to = now.plus(AHEAD);
         let mut scans = Vec::new();
         for level in Level::ALL {
             if let Some(until) = self.loaded_until.get_mut(level.index())
                 && *until < to
             {
-                scans.push(Scan::new(level, *until, to));
+                scans.push(DueScan::new(level, *until, to));
                 *until = to;
             }
         }
@@ -143,14 +143,14 @@ impl DueIndex {
     }
 
     /// Makes the next fill read again from the watermarks. Used after effects were lost.
-    pub fn distrust(&mut self, watermarks: [Timestamp; Level::ALL.len()]) {
+    pub fn reload_from(&mut self, watermarks: [Timestamp; Level::ALL.len()]) {
         self.loaded_until = watermarks;
         self.spills.clear();
     }
 
     /// Looks for a tenant whose entries did not all fit in memory, and that now has free space or holds entries later
     /// than those left out. Returns the scan to run. Take the snapshot only after this call.
-    pub fn begin_refill(&mut self) -> Option<Scan> {
+    pub fn begin_refill(&mut self) -> Option<DueScan> {
         for _ in 0..SPILLS_STEP.min(self.spills.len()) {
             let after = (Bound::Excluded(self.spill_turn), Bound::Unbounded);
             let next = self
@@ -166,7 +166,7 @@ impl DueIndex {
             let holds_later = held.and_then(last_waiting).is_some_and(|e| e.key.at > from);
             if is_low || holds_later {
                 self.spills.remove(&turn);
-                return Some(Scan::of_tenant(
+                return Some(DueScan::of_tenant(
                     level,
                     tenant,
                     from,
@@ -179,7 +179,7 @@ impl DueIndex {
 
     /// Whether a tenant's scan can stop at `last`, because no further entries of the tenant fit in memory.
     #[must_use]
-    pub fn is_spilled(&self, scan: &Scan, last: Option<Timestamp>) -> bool {
+    pub fn is_spilled(&self, scan: &DueScan, last: Option<Timestamp>) -> bool {
         let spill = scan.tenant.and_then(|t| self.spills.get(&(t, scan.level)));
         spill.zip(last).is_some_and(|(from, last)| *from <= last)
     }
@@ -194,7 +194,7 @@ impl DueIndex {
         let max = self.tenant_max();
         let held = self.tenants.get_mut(&tenant);
         if let Some(armed) = held.and_then(|held| held.get_mut(&entry)) {
-            if let Armed::InHand { again } = armed {
+            if let DueEntryState::InProgress { again } = armed {
                 *again = true;
             }
             return;
@@ -216,7 +216,7 @@ impl DueIndex {
         let entry = Arc::new(entry);
         let key = self.wheel.insert(at, Arc::clone(&entry));
         let held = self.tenants.entry(tenant).or_default();
-        held.insert(entry, Armed::Waiting(key));
+        held.insert(entry, DueEntryState::Waiting(key));
         self.len += 1;
     }
 
@@ -231,7 +231,7 @@ impl DueIndex {
             .tenants
             .get(&entry.tenant)
             .and_then(|held| held.get(entry));
-        if let Some(Armed::Waiting(key)) = armed {
+        if let Some(DueEntryState::Waiting(key)) = armed {
             self.wheel.cancel(*key);
             self.remove(entry);
         }
@@ -244,7 +244,7 @@ impl DueIndex {
         for entry in &due {
             let held = self.tenants.get_mut(&entry.tenant);
             if let Some(armed) = held.and_then(|held| held.get_mut(entry)) {
-                *armed = Armed::InHand { again: false };
+                *armed = DueEntryState::InProgress { again: false };
                 if entry.kind == DueKind::Occurrence {
                     *self.occurrences.entry(entry.key.at).or_default() += 1;
                 }
@@ -259,7 +259,7 @@ impl DueIndex {
             .tenants
             .get(&entry.tenant)
             .and_then(|held| held.get(entry));
-        if let Some(Armed::InHand { again }) = armed {
+        if let Some(DueEntryState::InProgress { again }) = armed {
             let again = *again;
             self.remove(entry);
             self.forget_occurrence(entry);
@@ -345,7 +345,7 @@ fn bound_of(level: Level, at: Timestamp) -> DueEntry {
 }
 
 /// The latest entry that is still in the wheel.
-fn last_waiting(held: &Held) -> Option<Arc<DueEntry>> {
+fn last_waiting(held: &TenantEntries) -> Option<Arc<DueEntry>> {
     let mut last: Option<&Arc<DueEntry>> = None;
     for level in Level::ALL {
         let (from, to) = (
@@ -355,7 +355,7 @@ fn last_waiting(held: &Held) -> Option<Arc<DueEntry>> {
         let range = (Bound::Included(&from), Bound::Included(&to));
         // Entries in progress come first, so if any entry of a level is waiting, its last one is.
         let of_level = held.range::<DueEntry, _>(range).next_back();
-        if let Some((entry, Armed::Waiting(_))) = of_level
+        if let Some((entry, DueEntryState::Waiting(_))) = of_level
             && last.is_none_or(|l| entry.key.at > l.key.at)
         {
             last = Some(entry);

@@ -9,18 +9,18 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::fair::FairQueue;
+use crate::command_queues::EncodedCommand;
+use crate::fair_queue::FairQueue;
 use crate::inbox::Reply;
-use crate::proposer::Parcel;
 use crate::replanning::replan;
-use crate::rules::Rules;
+use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::planner::{self, CatchUp};
-use punctual_model::almanac::Almanac;
+use punctual_model::calendars::CalendarData;
 use punctual_model::command::executions::DUE_ITEMS_MAX;
 use punctual_model::command::schedules::{
     RemoveSchedule, ReplanSchedules, ResumeSchedule, ScheduleCommand,
@@ -45,46 +45,46 @@ const JOB_MAX: usize = 64;
 const TRIES_MAX: u32 = 1_000;
 
 /// Identifies a schedule across tenants.
-pub type Owner = (TenantNo, ScheduleId);
+pub type ScheduleKey = (TenantNo, ScheduleId);
 
 /// A request to check a schedule for due work.
 #[derive(Clone, Debug)]
-pub struct Task {
-    pub owner: Owner,
+pub struct PlanTask {
+    pub owner: ScheduleKey,
     /// The due entry that triggered the check, or `None` if an API request triggered it.
     pub entry: Option<Arc<DueEntry>>,
 }
 
 /// The result of checking a schedule for due work.
 #[derive(Debug)]
-pub struct Plotted {
-    pub task: Task,
+pub struct PlannedFiring {
+    pub task: PlanTask,
     /// The command to propose, or `None` if nothing is due.
-    pub parcel: Option<Parcel>,
+    pub command: Option<EncodedCommand>,
 }
 
 #[derive(Debug, Default)]
-struct Busy {
+struct ScheduleInFlight {
     /// Entries that became due while the schedule was being planned or fired.
     entries: Vec<Arc<DueEntry>>,
     /// Requests that wait until the schedule has no due work left.
-    settlers: Vec<Reply<()>>,
+    waiters: Vec<Reply<()>>,
     tries: u32,
 }
 
 #[derive(Debug, Default)]
-pub struct Firing {
+pub struct FiringQueue {
     items: FairQueue<Arc<DueEntry>>,
     items_in_flight: usize,
     /// A step of a batch can be as heavy as a whole command of other items, so each is a command of its own.
     batches: FairQueue<Arc<DueEntry>>,
     batches_in_flight: usize,
-    schedules: FairQueue<Task>,
-    settling: VecDeque<Task>,
-    busy: BTreeMap<Owner, Busy>,
+    schedules: FairQueue<PlanTask>,
+    settling: VecDeque<PlanTask>,
+    busy: BTreeMap<ScheduleKey, ScheduleInFlight>,
 }
 
-impl Firing {
+impl FiringQueue {
     /// Queues a due entry. Returns it as an error if its schedule id is invalid.
     pub fn push(&mut self, entry: Arc<DueEntry>) -> Result<(), Arc<DueEntry>> {
         match entry.kind {
@@ -102,7 +102,7 @@ impl Firing {
                 } else {
                     let tenant = entry.tenant;
                     let entry = Some(entry);
-                    self.schedules.push(tenant, Task { owner, entry });
+                    self.schedules.push(tenant, PlanTask { owner, entry });
                 }
             }
         }
@@ -150,36 +150,37 @@ impl Firing {
     }
 
     /// Processes the schedule's due work, and responds on `reply` when none is left.
-    pub fn settle(&mut self, owner: Owner, reply: Reply<()>) {
-        let task = Task {
+    pub fn settle(&mut self, owner: ScheduleKey, reply: Reply<()>) {
+        let task = PlanTask {
             owner: owner.clone(),
             entry: None,
         };
         if let Some(busy) = self.busy.get_mut(&owner) {
-            busy.settlers.push(reply);
+            busy.waiters.push(reply);
             return;
         }
         let busy = self.busy.entry(owner).or_default();
-        busy.settlers.push(reply);
+        busy.waiters.push(reply);
         self.settling.push_back(task);
     }
 
     /// Returns the schedules to plan next, and marks them as busy.
-    pub fn next_tasks(&mut self) -> Vec<Task> {
-        let mut tasks: Vec<Task> = Vec::new();
+    pub fn next_tasks(&mut self) -> Vec<PlanTask> {
+        let mut tasks: Vec<PlanTask> = Vec::new();
         while tasks.len() < JOB_MAX {
             let Some(task) = self.settling.pop_front() else {
                 break;
             };
             tasks.push(task);
         }
-        let room = SCHEDULES_IN_FLIGHT.saturating_sub(self.busy.len());
-        let more = JOB_MAX.saturating_sub(tasks.len()).min(room);
+        let space_left = SCHEDULES_IN_FLIGHT.saturating_sub(self.busy.len());
+        let more = JOB_MAX.saturating_sub(tasks.len()).min(space_left);
         for task in self.schedules.take(more) {
             if let Some(busy) = self.busy.get_mut(&task.owner) {
                 busy.entries.extend(task.entry);
             } else {
-                self.busy.insert(task.owner.clone(), Busy::default());
+                self.busy
+                    .insert(task.owner.clone(), ScheduleInFlight::default());
                 tasks.push(task);
             }
         }
@@ -188,23 +189,23 @@ impl Firing {
 
     /// Finishes one planning round of a schedule, and returns the due entries that are done. Another round follows if
     /// more entries became due, or if `again` is set and a request is waiting for the schedule.
-    pub fn decided(&mut self, task: Task, again: bool) -> Vec<Arc<DueEntry>> {
+    pub fn decided(&mut self, task: PlanTask, again: bool) -> Vec<Arc<DueEntry>> {
         let mut done: Vec<Arc<DueEntry>> = task.entry.into_iter().collect();
         let Some(busy) = self.busy.get_mut(&task.owner) else {
             return done;
         };
         busy.tries += 1;
         let entry = busy.entries.pop();
-        let wanted = entry.is_some() || (again && !busy.settlers.is_empty());
+        let wanted = entry.is_some() || (again && !busy.waiters.is_empty());
         if wanted && busy.tries < TRIES_MAX {
             let owner = task.owner;
-            self.settling.push_back(Task { owner, entry });
+            self.settling.push_back(PlanTask { owner, entry });
             return done;
         }
         done.extend(entry);
         if let Some(busy) = self.busy.remove(&task.owner) {
             done.extend(busy.entries);
-            for reply in busy.settlers {
+            for reply in busy.waiters {
                 let _gone = reply.send(Ok(()));
             }
         }
@@ -212,10 +213,10 @@ impl Firing {
     }
 
     /// Removes and returns all requests that wait for a schedule, so that they can be rejected.
-    pub fn drain_settlers(&mut self) -> impl Iterator<Item = Reply<()>> + use<> {
+    pub fn drain_waiters(&mut self) -> impl Iterator<Item = Reply<()>> + use<> {
         std::mem::take(&mut self.busy)
             .into_values()
-            .flat_map(|busy| busy.settlers)
+            .flat_map(|busy| busy.waiters)
     }
 }
 
@@ -223,18 +224,18 @@ impl Firing {
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
-pub fn plot(
+pub fn plan_tasks(
     replica: &Replica,
-    rules: &Rules,
+    rules: &RuleCache,
     now: Timestamp,
-    mut tasks: Vec<Task>,
-) -> Result<Vec<Plotted>, Fault> {
+    mut tasks: Vec<PlanTask>,
+) -> Result<Vec<PlannedFiring>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
     let (view, _, _) = replica.view();
     // Read the context after taking the view, so that it has every calendar that the rows refer to.
-    let context = PlotContext::read(replica, now, &tasks);
-    let name = |t: &Task| (t.owner.0, t.owner.1.clone());
-    let names: Vec<Owner> = tasks.iter().map(name).collect();
+    let context = PlanContext::read(replica, now, &tasks);
+    let name = |t: &PlanTask| (t.owner.0, t.owner.1.clone());
+    let names: Vec<ScheduleKey> = tasks.iter().map(name).collect();
     let definitions = names.iter().map(|(tenant, id)| keys::schedule(*tenant, id));
     let statuses = names.iter().map(|(tenant, id)| keys::status(*tenant, id));
     let wanted: Vec<Vec<u8>> = definitions.chain(statuses).collect();
@@ -249,44 +250,47 @@ pub fn plot(
             let status = status.share()?;
             command = context.command(rules, now, &task, &schedule, &status);
         }
-        let parcel = command.and_then(|command| {
+        let encoded = command.and_then(|command| {
             let envelope = Envelope::leader(Command::Schedule(command));
-            Parcel::pack(&envelope)
+            EncodedCommand::encode(&envelope)
                 .inspect_err(|e| tracing::error!(schedule = ?task.owner, "cannot fire the schedule, because its command cannot be encoded: {e}"))
                 .ok()
         });
-        plotted.push(Plotted { task, parcel });
+        plotted.push(PlannedFiring {
+            task,
+            command: encoded,
+        });
     }
     Ok(plotted)
 }
 
 /// The parts of the in-memory state that planning needs.
-struct PlotContext {
+struct PlanContext {
     corrections: Corrections,
     level: u16,
-    almanac: Arc<Almanac>,
+    calendars: Arc<CalendarData>,
     names: BTreeMap<TenantNo, TenantId>,
-    held: BTreeSet<TenantNo>,
+    paused: BTreeSet<TenantNo>,
 }
 
-impl PlotContext {
-    fn read(replica: &Replica, now: Timestamp, tasks: &[Task]) -> Self {
-        let resident = replica.resident();
+impl PlanContext {
+    fn read(replica: &Replica, now: Timestamp, tasks: &[PlanTask]) -> Self {
+        let memory = replica.memory();
         let mut new = Self {
-            corrections: resident.cluster.corrections.clone(),
-            level: resident.cluster.level(),
-            almanac: Arc::clone(&resident.almanac),
+            corrections: memory.cluster.corrections.clone(),
+            level: memory.cluster.level(),
+            calendars: Arc::clone(&memory.calendar_data),
             names: BTreeMap::new(),
-            held: BTreeSet::new(),
+            paused: BTreeSet::new(),
         };
-        let holds = |pause: Option<&PauseInfo>| pause.is_some_and(|p| p.holds_at(now));
-        let everything = holds(resident.cluster.paused.as_ref());
+        let holds = |pause: Option<&PauseInfo>| pause.is_some_and(|p| p.is_active_at(now));
+        let everything = holds(memory.cluster.paused.as_ref());
         for task in tasks {
             let no = task.owner.0;
-            if let Some(tenant) = resident.tenants.get(&no) {
+            if let Some(tenant) = memory.tenants.get(&no) {
                 new.names.insert(no, tenant.id.clone());
                 if everything || holds(tenant.paused.as_ref()) {
-                    new.held.insert(no);
+                    new.paused.insert(no);
                 }
             }
         }
@@ -295,9 +299,9 @@ impl PlotContext {
 
     fn command(
         &self,
-        rules: &Rules,
+        rules: &RuleCache,
         now: Timestamp,
-        task: &Task,
+        task: &PlanTask,
         schedule: &Schedule,
         status: &ScheduleStatus,
     ) -> Option<ScheduleCommand> {
@@ -312,7 +316,7 @@ impl PlotContext {
             let is_over = matches!(status.state, ScheduleState::Completed { .. });
             return is_over.then_some(ScheduleCommand::Remove(remove));
         }
-        let rule = rules.compiled(&self.almanac, tenant, schedule, status.basis);
+        let rule = rules.compiled(&self.calendars, tenant, schedule, status.basis);
         let rule = rule
             .inspect_err(|e| {
                 tracing::error!(%tenant, schedule = %schedule.id, "cannot compute the schedule's next times: {e}");
@@ -325,9 +329,10 @@ impl PlotContext {
         // it again.
         if let Ok(Some(item)) = replan(
             &rules.compiler,
-            &self.almanac,
+            &self.calendars,
             tenant,
-            (schedule, status),
+            schedule,
+            status,
             now,
         ) {
             let (items, through) = (vec![item], Revision::default());
@@ -347,7 +352,7 @@ impl PlotContext {
                 steps: decision.steps,
             }));
         }
-        let held = self.held.contains(&schedule.tenant);
+        let held = self.paused.contains(&schedule.tenant);
         let now = self.corrections.shown(now);
         let mut fire = planner::plan_fire(schedule, status, &rule, now, held)?;
         if !feature::PACED_CATCH_UP.is_in(self.level) {

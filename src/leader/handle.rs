@@ -5,12 +5,12 @@
 //! 1. Encoding, waiting and reading payloads happen in the caller's task, not in the event loop.
 //! 2. The numbers of pending commands, bytes and claims are limited.
 
-mod call;
+mod backpressure;
+mod claim_guard;
 mod clocks;
+mod effect_sink;
+mod overview;
 mod reports;
-mod room;
-mod shown;
-mod sink;
 mod workers;
 
 use std::sync::Arc;
@@ -21,20 +21,22 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::claims::NewClaim;
-use crate::clock::{ClockBounds, KeptClock, PeerClocks, StampClock};
-use crate::figures::{Board, LeaderMetric};
-use crate::handle::call::ClaimCall;
+use crate::clock::{ClockLimits, LogTimeClock, PeerClocks, TrustedTimeStore};
+use crate::command_queues::EncodedCommand;
+use crate::completion_waiters::CompletionWaiters;
+use crate::feature_level;
+use crate::handle::backpressure::CommandPermit;
+use crate::handle::claim_guard::ClaimGuard;
+use crate::handle::effect_sink::LeaderEffectSink;
 use crate::handle::reports::ended_by;
-use crate::handle::room::Room;
-use crate::handle::sink::Sink;
 use crate::inbox::{Inbox, Message, Reply};
 use crate::leadership;
-use crate::levels;
-use crate::proposer::Parcel;
-use crate::rules::Rules;
-use crate::waiters::FinalWaiters;
-use crate::workers::{WorkerKey, Workers};
-use crate::{Answer, Claim, Claimed, Figure, Reported, Unavailable};
+use crate::metrics::{LeaderMetric, MetricsRecorder};
+use crate::rule_cache::RuleCache;
+use crate::workers::{WorkerKey, WorkerRegistry};
+use crate::{
+    Claim, ClaimOutcome, CommittedOutcome, MetricSample, Unavailable, WorkerReportOutcome,
+};
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo, WorkerId};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_base::time::corrections::Corrections;
@@ -42,7 +44,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Envelope;
 use punctual_model::command::leases::ReportItem;
 use punctual_raft::Consensus;
-use punctual_state::reader::Found;
+use punctual_state::reader::StoredExecution;
 use punctual_state::replica::Replica;
 
 /// Maximum time that a request may wait for work or for an execution's result.
@@ -53,7 +55,7 @@ pub struct LeaderSettings {
     /// This node's id.
     pub node: u64,
     /// How far a wall clock may be off.
-    pub clock: ClockBounds,
+    pub clock: ClockLimits,
     /// Maximum number of client commands that may wait for their outcome at once.
     pub commands_max: usize,
     pub bytes_max: usize,
@@ -69,7 +71,7 @@ impl LeaderSettings {
     pub const fn new(node: u64) -> Self {
         Self {
             node,
-            clock: ClockBounds {
+            clock: ClockLimits {
                 skew: Millis(500),
                 leap: Millis::minutes(1),
             },
@@ -82,7 +84,7 @@ impl LeaderSettings {
 }
 
 /// The dependencies and settings for [`Leader::start`].
-pub struct LeaderParts {
+pub struct LeaderDependencies {
     /// The Raft log.
     pub consensus: Arc<dyn Consensus>,
     /// The replicated state. [`Leader::start`] subscribes to its effects.
@@ -92,36 +94,36 @@ pub struct LeaderParts {
     /// Compares this node's clock with those of the other nodes.
     pub peers: Arc<dyn PeerClocks>,
     /// Persists trusted time across restarts.
-    pub kept_clock: Arc<dyn KeptClock>,
+    pub time_store: Arc<dyn TrustedTimeStore>,
     /// Called when this node is elected and cannot lead.
     pub on_unfit: Box<dyn Fn() + Send + Sync>,
     pub settings: LeaderSettings,
 }
 
 /// State shared between the [`Leader`] handle and the event loop.
-pub(super) struct Shared {
+pub(super) struct SharedLeaderState {
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) replica: Arc<Replica>,
     pub(super) runtime: Arc<dyn Runtime>,
-    pub(super) rules: Arc<Rules>,
+    pub(super) rules: Arc<RuleCache>,
     pub(super) settings: LeaderSettings,
     pub(super) inbox: Inbox,
-    pub(super) clock: Mutex<StampClock>,
+    pub(super) clock: Mutex<LogTimeClock>,
     /// A copy of the replicated clock corrections, if any, so that readers never wait for the state machine.
     corrections: Mutex<Option<Arc<Corrections>>>,
-    kept_clock: Arc<dyn KeptClock>,
+    time_store: Arc<dyn TrustedTimeStore>,
     pub(super) on_unfit: Box<dyn Fn() + Send + Sync>,
-    pub(super) board: Arc<Board>,
-    pub(super) workers: Mutex<Workers>,
-    pub(super) finals: FinalWaiters,
-    pub(super) in_office: AtomicBool,
+    pub(super) metrics: Arc<MetricsRecorder>,
+    pub(super) workers: Mutex<WorkerRegistry>,
+    pub(super) finals: CompletionWaiters,
+    pub(super) is_leading: AtomicBool,
     commands: AtomicUsize,
     bytes: AtomicUsize,
     claims: AtomicUsize,
     next_claim: AtomicU64,
 }
 
-impl Shared {
+impl SharedLeaderState {
     pub(super) fn not_leader(&self) -> Unavailable {
         Unavailable::NotLeader {
             leader: self.consensus.status().leader,
@@ -130,19 +132,19 @@ impl Shared {
 
     /// The feature level of the cluster, as applied here.
     pub(super) fn level(&self) -> u16 {
-        self.replica.resident().cluster.level()
+        self.replica.memory().cluster.level()
     }
 
     /// Returns a command that raises the feature level, if all members support a higher one.
-    pub(super) fn raise_level(&self) -> Option<Parcel> {
-        levels::raise(self.consensus.as_ref(), self.runtime.as_ref(), self.level())
+    pub(super) fn raise_level(&self) -> Option<EncodedCommand> {
+        feature_level::raise(self.consensus.as_ref(), self.runtime.as_ref(), self.level())
     }
 
     fn send<T>(
         &self,
         message: Message,
         answer: oneshot::Receiver<Result<T, Unavailable>>,
-    ) -> Sent<T> {
+    ) -> PendingResponse<T> {
         match self.inbox.push(message) {
             Ok(()) => Ok(answer),
             Err(_) => Err(self.not_leader()),
@@ -150,15 +152,15 @@ impl Shared {
     }
 }
 
-type Sent<T> = Result<oneshot::Receiver<Result<T, Unavailable>>, Unavailable>;
+type PendingResponse<T> = Result<oneshot::Receiver<Result<T, Unavailable>>, Unavailable>;
 
 /// Waits for the event loop's response. A dropped sender means that leadership ended first.
-async fn answer<T>(sent: Sent<T>) -> Result<T, Unavailable> {
+async fn await_response<T>(sent: PendingResponse<T>) -> Result<T, Unavailable> {
     sent?.await.unwrap_or(Err(Unavailable::Unknown))
 }
 
 pub struct Leader {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLeaderState>,
     _follows: AbortOnDrop,
 }
 
@@ -166,14 +168,14 @@ impl Leader {
     /// Starts the task that runs the event loop whenever this node is the Raft leader, and subscribes to the replica's
     /// effects.
     #[must_use]
-    pub fn start(parts: LeaderParts) -> Arc<Self> {
-        let clock = StampClock::new(
+    pub fn start(parts: LeaderDependencies) -> Arc<Self> {
+        let clock = LogTimeClock::new(
             parts.runtime.clock(),
             parts.peers,
-            parts.kept_clock.zero(),
+            parts.time_store.zero(),
             parts.settings.clock,
         );
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedLeaderState {
             consensus: parts.consensus,
             replica: parts.replica,
             runtime: parts.runtime,
@@ -182,21 +184,21 @@ impl Leader {
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
             corrections: Mutex::new(None),
-            kept_clock: parts.kept_clock,
+            time_store: parts.time_store,
             on_unfit: parts.on_unfit,
-            board: Arc::new(Board::new(parts.settings.node)),
-            workers: Mutex::new(Workers::default()),
-            finals: FinalWaiters::default(),
-            in_office: AtomicBool::new(false),
+            metrics: Arc::new(MetricsRecorder::new(parts.settings.node)),
+            workers: Mutex::new(WorkerRegistry::default()),
+            finals: CompletionWaiters::default(),
+            is_leading: AtomicBool::new(false),
             commands: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             claims: AtomicUsize::new(0),
             next_claim: AtomicU64::new(1),
         });
-        let sink = Sink {
+        let sink = LeaderEffectSink {
             inbox: shared.inbox.clone(),
             finals: shared.finals.clone(),
-            board: Arc::clone(&shared.board),
+            metrics: Arc::clone(&shared.metrics),
             clock: shared.runtime.clock(),
         };
         shared.replica.set_sink(Arc::new(sink));
@@ -214,8 +216,8 @@ impl Leader {
         self.shared.inbox.lose_effects();
     }
 
-    fn stamp(&self) -> Timestamp {
-        self.shared.clock.lock().stamp()
+    fn timestamp(&self) -> Timestamp {
+        self.shared.clock.lock().timestamp()
     }
 }
 
@@ -224,26 +226,35 @@ impl Leader {
 impl Leader {
     /// Writes commands to the log in order, at API priority, and returns their outcomes in the same order. Several
     /// commands may share an entry.
-    pub async fn submit(&self, commands: Vec<Envelope>) -> Result<Vec<Answer>, Unavailable> {
+    pub async fn submit(
+        &self,
+        commands: Vec<Envelope>,
+    ) -> Result<Vec<CommittedOutcome>, Unavailable> {
         // Consume the commands here, so that each is freed while it is still in the CPU cache.
-        let packed: Result<Vec<_>, _> = commands.into_iter().map(|it| Parcel::pack(&it)).collect();
-        let parcels = packed.map_err(Unavailable::TooLarge)?;
-        if parcels.is_empty() {
+        let packed: Result<Vec<_>, _> = commands
+            .into_iter()
+            .map(|it| EncodedCommand::encode(&it))
+            .collect();
+        let encoded_commands = packed.map_err(Unavailable::TooLarge)?;
+        if encoded_commands.is_empty() {
             return Ok(Vec::new());
         }
-        let _room = Room::take(&self.shared, &parcels)?;
+        let _permit = CommandPermit::take(&self.shared, &encoded_commands)?;
         let (reply, receive) = oneshot::channel();
-        answer(
-            self.shared
-                .send(Message::Submit { parcels, reply }, receive),
-        )
+        await_response(self.shared.send(
+            Message::Submit {
+                commands: encoded_commands,
+                reply,
+            },
+            receive,
+        ))
         .await
     }
 
     /// Fires or skips a schedule's due occurrences, and waits until that is applied. Called before an edit, pause,
     /// resume or delete is planned. Returns immediately if nothing is due.
     pub async fn settle(&self, tenant: TenantNo, schedule: ScheduleId) -> Result<(), Unavailable> {
-        let now = self.stamp();
+        let now = self.timestamp();
         let next = match self.shared.replica.read().schedule(tenant, &schedule) {
             Ok(found) => found.and_then(|(_, status)| status.next),
             Err(fault) => {
@@ -260,7 +271,7 @@ impl Leader {
             schedule,
             reply,
         };
-        answer(self.shared.send(message, receive)).await
+        await_response(self.shared.send(message, receive)).await
     }
 
     /// Waits until log time has reached `until` and everything due by then has been fired, skipped or expired. Returns
@@ -268,24 +279,24 @@ impl Leader {
     /// stream of due work can delay it for a long time.
     pub async fn caught_up(&self, until: Timestamp) -> Result<Option<Timestamp>, Unavailable> {
         let (reply, receive) = oneshot::channel();
-        answer(self.shared.send(Message::CatchUp { until, reply }, receive)).await
+        await_response(self.shared.send(Message::CatchUp { until, reply }, receive)).await
     }
 
     /// Grants work to a worker, waiting up to `claim.wait`.
-    pub async fn claim(&self, mut claim: Claim) -> Result<Claimed, Unavailable> {
+    pub async fn claim(&self, mut claim: Claim) -> Result<ClaimOutcome, Unavailable> {
         let shared = &self.shared;
         let items = std::mem::take(&mut claim.reports);
         let over = ended_by(&items);
         let reports = self.pack_reports(&claim.worker, items)?;
-        let _room = Room::take(shared, &reports)?;
+        let _permit = CommandPermit::take(shared, &reports)?;
         let (reply, receive) = oneshot::channel();
-        let call = ClaimCall::begin(shared, &claim, receive, self.stamp())?;
+        let call = ClaimGuard::begin(shared, &claim, receive, self.timestamp())?;
         let deadline = Instant::now() + claim.wait.min(WAIT_MAX).to_duration();
         let new = NewClaim {
             id: call.id,
             claim,
             reports,
-            over,
+            ended_leases: over,
             deadline,
             reply,
         };
@@ -300,7 +311,7 @@ impl Leader {
         &self,
         worker: WorkerId,
         items: Vec<ReportItem>,
-    ) -> Result<Reported, Unavailable> {
+    ) -> Result<WorkerReportOutcome, Unavailable> {
         self.report_as((worker, None), items).await
     }
 
@@ -309,20 +320,30 @@ impl Leader {
         &self,
         worker: WorkerKey,
         items: Vec<ReportItem>,
-    ) -> Result<Reported, Unavailable> {
+    ) -> Result<WorkerReportOutcome, Unavailable> {
         let shared = &self.shared;
-        let parcels = self.pack_reports(&worker.0, items)?;
-        let drain = shared.workers.lock().called(&worker, self.stamp());
-        if parcels.is_empty() {
-            return Ok(Reported {
+        let encoded_commands = self.pack_reports(&worker.0, items)?;
+        let drain = shared
+            .workers
+            .lock()
+            .record_request(&worker, self.timestamp());
+        if encoded_commands.is_empty() {
+            return Ok(WorkerReportOutcome {
                 results: Vec::new(),
                 drain,
-                index: shared.replica.read().token(),
+                index: shared.replica.read().log_index(),
             });
         }
-        let _room = Room::take(shared, &parcels)?;
+        let _permit = CommandPermit::take(shared, &encoded_commands)?;
         let (reply, receive) = oneshot::channel();
-        let mut reported = answer(shared.send(Message::Report { parcels, reply }, receive)).await?;
+        let mut reported = await_response(shared.send(
+            Message::Report {
+                commands: encoded_commands,
+                reply,
+            },
+            receive,
+        ))
+        .await?;
         reported.drain = drain;
         Ok(reported)
     }
@@ -342,14 +363,14 @@ impl Leader {
             })?;
             let found = self.shared.replica.read().execution(tenant, &execution);
             match found {
-                Ok(Some(Found::Open(..))) => {}
+                Ok(Some(StoredExecution::Open(..))) => {}
                 Ok(_) => return Ok(true),
                 Err(fault) => {
                     tracing::error!(%execution, "cannot read an execution: {fault}");
                     return Err(Unavailable::Stopping);
                 }
             }
-            let told = tokio::time::timeout_at(deadline, place.told());
+            let told = tokio::time::timeout_at(deadline, place.notified());
             if told.await.is_err() {
                 return Ok(false);
             }
@@ -363,20 +384,20 @@ impl Leader {
         let replicated = self.shared.replica.applied_time();
         let mut clock = self.shared.clock.lock();
         clock.raise(replicated);
-        clock.stamp()
+        clock.timestamp()
     }
 
     /// Whether this node is the leader and has rebuilt its in-memory state.
     #[must_use]
-    pub fn in_office(&self) -> bool {
-        self.shared.in_office.load(Ordering::Acquire)
+    pub fn is_leading(&self) -> bool {
+        self.shared.is_leading.load(Ordering::Acquire)
     }
 
     /// Returns the current metric values. The number of series is limited.
     #[must_use]
-    pub fn figures(&self) -> Vec<Figure> {
+    pub fn metrics(&self) -> Vec<MetricSample> {
         let (now, clock) = (self.now(), self.clock());
-        let board = &self.shared.board;
+        let board = &self.shared.metrics;
         let behind = usize::try_from(clock.ahead_ms.saturating_neg()).unwrap_or(0);
         board.set(LeaderMetric::ClockBehind, behind);
         let offset = self
@@ -386,16 +407,16 @@ impl Leader {
             LeaderMetric::ClockOffset,
             punctual_base::width::to_usize(offset),
         );
-        let retiming = self.shared.replica.resident().cluster.retiming;
+        let retiming = self.shared.replica.memory().cluster.retiming;
         board.set(LeaderMetric::ClockReplanning, usize::from(retiming));
         board.set(LeaderMetric::ClockUnconfirmed, usize::from(!clock.accepted));
-        board.list(&self.shared.replica.resident(), now, self.in_office())
+        board.list(&self.shared.replica.memory(), now, self.is_leading())
     }
 }
 
-impl Shared {
+impl SharedLeaderState {
     /// Responds to a message with the error `why`, if its sender expects a response.
-    pub(super) fn turn_away(&self, message: Message, why: &Unavailable) {
+    pub(super) fn reject(&self, message: Message, why: &Unavailable) {
         fn refuse<T>(reply: Reply<T>, why: &Unavailable) {
             let _gone = reply.send(Err(why.clone()));
         }
@@ -411,12 +432,12 @@ impl Shared {
             | Message::Drain(_)
             | Message::DuePage(_)
             | Message::BurstRead
-            | Message::LinePages(..)
+            | Message::ReadyPages(..)
             | Message::Parked(_)
             | Message::Planned(_)
             | Message::Replanned(..)
             | Message::Step(..)
-            | Message::Swept(_)
+            | Message::CleanupDone(_)
             | Message::Failed(_) => {}
         }
     }

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::claims::NewClaim;
-use crate::due_index::Page;
-use crate::firing::Plotted;
-use crate::lines::page;
-use crate::proposer::Parcel;
-use crate::replanning::Pass;
-use crate::sweeps::Swept;
+use crate::cleanup::CleanupResult;
+use crate::command_queues::EncodedCommand;
+use crate::due_index::DuePage;
+use crate::firing::PlannedFiring;
+use crate::ready_queue::page;
+use crate::replanning::ReplanPass;
 use crate::workers::{LeaseScope, WorkerKey};
-use crate::{Answer, Reported, Unavailable};
+use crate::{CommittedOutcome, Unavailable, WorkerReportOutcome};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, WorkerId};
@@ -37,22 +37,22 @@ pub const EFFECTS_MAX: usize = 500_000;
 pub type Reply<T> = oneshot::Sender<Result<T, Unavailable>>;
 
 /// Identifies a lease by tenant, execution and fencing token.
-pub type LeaseName = (TenantNo, ExecutionId, u64);
+pub type LeaseIdentity = (TenantNo, ExecutionId, u64);
 
 /// A page of one tenant's ready queue, read from the store.
 #[derive(Debug)]
-pub struct LinePage {
+pub struct TenantQueuePage {
     pub queue: QueueNo,
     pub tenant: TenantNo,
-    pub page: page::Page,
+    pub page: page::ReadyPage,
 }
 
 #[derive(Debug)]
 pub enum Message {
     /// API commands.
     Submit {
-        parcels: Vec<Parcel>,
-        reply: Reply<Vec<Answer>>,
+        commands: Vec<EncodedCommand>,
+        reply: Reply<Vec<CommittedOutcome>>,
     },
     Claim(Box<NewClaim>),
     /// The worker that sent this claim has disconnected.
@@ -60,12 +60,12 @@ pub enum Message {
     /// Leases were granted, but the worker disconnected before it received them.
     Undelivered {
         worker: WorkerId,
-        leases: Vec<LeaseName>,
+        leases: Vec<LeaseIdentity>,
     },
     /// Renewals and reports.
     Report {
-        parcels: Vec<Parcel>,
-        reply: Reply<Reported>,
+        commands: Vec<EncodedCommand>,
+        reply: Reply<WorkerReportOutcome>,
     },
     /// Asks the leader to fire or skip a schedule's due occurrences.
     Settle {
@@ -90,30 +90,30 @@ pub enum Message {
         reply: Reply<u32>,
     },
     /// A page of the due index.
-    DuePage(Page),
+    DuePage(DuePage),
     /// The rows of a burst were read ahead.
     BurstRead,
     /// Pages of ready queues, with the value of `queue_generation` when the read started.
-    LinePages(u64, Vec<LinePage>),
+    ReadyPages(u64, Vec<TenantQueuePage>),
     /// Executions that are parked at a concurrency key and that a waiting worker can run.
     Parked(Vec<ReadyItem>),
     /// Schedules were planned.
-    Planned(Vec<Plotted>),
+    Planned(Vec<PlannedFiring>),
     /// A background task has computed the next batch of new schedule plans.
-    Replanned(Pass, Vec<Replan>),
+    Replanned(ReplanPass, Vec<Replan>),
     /// The next step of a bulk operation, or `None` if it has nothing to do now.
     Step(OperationId, Option<StepOperation>),
     /// A cleanup scan has finished.
-    Swept(Swept),
+    CleanupDone(CleanupResult),
     /// A background task could not read the store.
     Failed(Fault),
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InboxState {
     open: bool,
     /// Increases each time that this node becomes leader.
-    office: u64,
+    epoch: u64,
     messages: VecDeque<Message>,
     effects: Vec<Effect>,
     overflowed: bool,
@@ -121,7 +121,7 @@ struct State {
 
 /// Everything taken from the inbox in one call.
 #[derive(Debug, Default)]
-pub struct Mail {
+pub struct InboxContents {
     /// Effects in log order.
     pub effects: Vec<Effect>,
     /// In the order of arrival.
@@ -133,7 +133,7 @@ pub struct Mail {
 /// The event loop's input queue. Clones share the same queue.
 #[derive(Clone, Debug, Default)]
 pub struct Inbox {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<InboxState>>,
     notify: Arc<Notify>,
 }
 
@@ -141,10 +141,10 @@ impl Inbox {
     /// Clears the inbox and starts accepting messages.
     pub fn open(&self) {
         let mut state = self.state.lock();
-        *state = State {
+        *state = InboxState {
             open: true,
-            office: state.office + 1,
-            ..State::default()
+            epoch: state.epoch + 1,
+            ..InboxState::default()
         };
     }
 
@@ -160,14 +160,14 @@ impl Inbox {
 
     /// Identifies the current period of leadership, for [`Inbox::push_result`].
     #[must_use]
-    pub fn office(&self) -> u64 {
-        self.state.lock().office
+    pub fn epoch(&self) -> u64 {
+        self.state.lock().epoch
     }
 
     /// Adds the result of a background task, unless the leadership in which the task started has ended.
-    pub fn push_result(&self, office: u64, message: Message) {
+    pub fn push_result(&self, leadership: u64, message: Message) {
         let mut state = self.state.lock();
-        if !state.open || (state.office != office && !planted("page_of_an_old_office")) {
+        if !state.open || (state.epoch != leadership && !planted("page_of_an_old_office")) {
             return;
         }
         state.messages.push_back(message);
@@ -176,7 +176,7 @@ impl Inbox {
     }
 
     /// Closes the inbox and returns its contents.
-    pub fn close(&self) -> Mail {
+    pub fn close(&self) -> InboxContents {
         let mut state = self.state.lock();
         state.open = false;
         take(&mut state)
@@ -218,7 +218,7 @@ impl Inbox {
     }
 
     #[must_use]
-    pub fn take(&self) -> Mail {
+    pub fn take(&self) -> InboxContents {
         take(&mut self.state.lock())
     }
 
@@ -228,8 +228,8 @@ impl Inbox {
     }
 }
 
-fn take(state: &mut State) -> Mail {
-    Mail {
+fn take(state: &mut InboxState) -> InboxContents {
+    InboxContents {
         effects: std::mem::take(&mut state.effects),
         messages: std::mem::take(&mut state.messages),
         overflowed: std::mem::take(&mut state.overflowed),
@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn effects_that_the_office_has_read_from_the_state_do_not_come_again() {
+    fn effects_already_in_the_state_are_not_delivered() {
         let inbox = Inbox::default();
         inbox.open();
         inbox.state.lock().effects.push(Effect::ReviewAdmission);
@@ -250,17 +250,17 @@ mod tests {
     }
 
     #[test]
-    fn a_job_of_an_earlier_term_of_office_tells_the_next_one_nothing() {
+    fn results_from_an_earlier_leadership_are_dropped() {
         let inbox = Inbox::default();
         inbox.open();
-        let former = inbox.office();
-        inbox.push_result(former, Message::LinePages(0, Vec::new()));
+        let former = inbox.epoch();
+        inbox.push_result(former, Message::ReadyPages(0, Vec::new()));
         assert_eq!(inbox.close().messages.len(), 1);
-        inbox.push_result(former, Message::LinePages(0, Vec::new()));
+        inbox.push_result(former, Message::ReadyPages(0, Vec::new()));
         inbox.open();
-        inbox.push_result(former, Message::LinePages(0, Vec::new()));
+        inbox.push_result(former, Message::ReadyPages(0, Vec::new()));
         assert!(inbox.take().messages.is_empty());
-        inbox.push_result(inbox.office(), Message::LinePages(0, Vec::new()));
+        inbox.push_result(inbox.epoch(), Message::ReadyPages(0, Vec::new()));
         assert_eq!(inbox.take().messages.len(), 1);
     }
 }

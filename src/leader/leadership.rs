@@ -16,13 +16,13 @@
 //! [`Leadership`] only routes events: `dispatch` routes requests and effects, and `outcomes` routes outcomes. Each of
 //! its parts has its own module and state, and shares only the [`TermContext`] with the others.
 
-mod answers;
-mod bulk;
-mod bursts;
+mod bulk_operations;
+mod burst_prefetch;
 mod claim_server;
-mod intake;
+mod dispatch;
 mod leases;
 mod maintenance;
+mod outcomes;
 mod pipeline;
 mod replan;
 mod scheduler;
@@ -36,26 +36,26 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Unavailable;
-use crate::figures::LeaderMetric;
-use crate::handle::Shared;
+use crate::handle::SharedLeaderState;
 use crate::inbox::Reply;
-use crate::leadership::bulk::BulkOperations;
+use crate::leadership::bulk_operations::BulkOperations;
 use crate::leadership::claim_server::ClaimServer;
 use crate::leadership::leases::LeaseExpiry;
 use crate::leadership::maintenance::Maintenance;
-use crate::leadership::pipeline::Pipeline;
-use crate::leadership::replan::Replanning;
+use crate::leadership::pipeline::ProposalPipeline;
+use crate::leadership::replan::Replanner;
 use crate::leadership::scheduler::Scheduler;
-use crate::leadership::term::Term;
-use crate::wheel::tick_for;
+use crate::leadership::term::TermContext;
+use crate::metrics::LeaderMetric;
+use crate::timing_wheel::tick_for;
 use punctual_base::fault::Fault;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::Outcome;
-use punctual_raft::Committed;
-use punctual_state::replica::BatchAnswer;
+use punctual_raft::CommittedProposal;
+use punctual_state::replica::CommandBatchResult;
 
 /// Maximum interval between the event loop's checks of the clock and of leadership.
-const BEAT: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// If the event loop or a commit stalls for this long, the leader extends all leases before it expires any.
 const STALL: Millis = Millis::secs(1);
 /// The leader steps down if no majority has acknowledged it for this long, so that waiting requests fail instead of
@@ -68,7 +68,7 @@ const OBSERVE: Duration = Duration::from_secs(1);
 
 /// The reason why this node stopped leading.
 #[derive(Debug)]
-enum Ended {
+enum StepDownReason {
     /// The term or the leader changed, the majority was lost, or the clock must be checked again.
     Deposed,
     /// This node cannot lead for the given reason, and hands leadership over.
@@ -78,7 +78,7 @@ enum Ended {
 }
 
 /// Watches Raft for the life of the node, and runs the event loop whenever this node is the leader.
-pub(super) async fn follow(shared: Arc<Shared>) {
+pub(super) async fn follow(shared: Arc<SharedLeaderState>) {
     loop {
         let status = shared.consensus.status();
         if !status.running {
@@ -90,12 +90,12 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             let _quiet = tokio::time::timeout(OBSERVE, changed).await;
             continue;
         }
-        match hold(&shared, status.term).await {
-            Ended::Stopping => return,
-            Ended::Deposed => {
+        match lead_term(&shared, status.term).await {
+            StepDownReason::Stopping => return,
+            StepDownReason::Deposed => {
                 tracing::info!(term = status.term, "this node stopped acting as the leader")
             }
-            Ended::Unfit(why) => {
+            StepDownReason::Unfit(why) => {
                 tracing::error!(
                     term = status.term,
                     "this node cannot act as the leader and is handing leadership over: {why}"
@@ -111,53 +111,53 @@ pub(super) async fn follow(shared: Arc<Shared>) {
 }
 
 /// Leads in `term` for as long as possible, then rejects all pending requests.
-async fn hold(shared: &Arc<Shared>, term: u64) -> Ended {
+async fn lead_term(shared: &Arc<SharedLeaderState>, term: u64) -> StepDownReason {
     shared.inbox.open();
     shared.workers.lock().clear();
-    let ended = match start::take_office(shared, term).await {
+    let ended = match start::become_leader(shared, term).await {
         Ok(()) => match Leadership::rebuild(shared, term) {
             Ok(mut leadership) => {
-                shared.in_office.store(true, Ordering::Release);
-                let _ends_with_the_office = crate::retiming::start(shared);
+                shared.is_leading.store(true, Ordering::Release);
+                let _ends_with_leadership = crate::clock_correction::start(shared);
                 let ended = leadership.lead().await;
-                shared.in_office.store(false, Ordering::Release);
+                shared.is_leading.store(false, Ordering::Release);
                 leadership.leave(&ended);
                 ended
             }
-            Err(fault) => Ended::Unfit(fault.to_string()),
+            Err(fault) => StepDownReason::Unfit(fault.to_string()),
         },
         Err(ended) => ended,
     };
-    shared.clock.lock().leave_office();
+    shared.clock.lock().end_leadership();
     let mail = shared.inbox.close();
     let why = match ended {
-        Ended::Stopping => Unavailable::Stopping,
-        Ended::Deposed | Ended::Unfit(_) => shared.not_leader(),
+        StepDownReason::Stopping => Unavailable::Stopping,
+        StepDownReason::Deposed | StepDownReason::Unfit(_) => shared.not_leader(),
     };
     for message in mail.messages {
-        shared.turn_away(message, &why);
+        shared.reject(message, &why);
     }
     ended
 }
 
 /// Returns the log index, outcomes and log time of a committed batch.
-fn outcomes_of(committed: Committed) -> Result<(u64, Vec<Outcome>, Timestamp), Fault> {
+fn outcomes_of(committed: CommittedProposal) -> Result<(u64, Vec<Outcome>, Timestamp), Fault> {
     let answer = committed
-        .answer
-        .and_then(|answer| answer.downcast::<BatchAnswer>().ok());
+        .result
+        .and_then(|answer| answer.downcast::<CommandBatchResult>().ok());
     let answer = answer.ok_or_else(|| Fault::invariant("a batch is answered with outcomes"))?;
     Ok(match Arc::try_unwrap(answer) {
-        Ok(answer) => (answer.token, answer.outcomes, answer.now),
-        Err(shared) => (shared.token, shared.outcomes.clone(), shared.now),
+        Ok(answer) => (answer.log_index, answer.outcomes, answer.now),
+        Err(shared) => (shared.log_index, shared.outcomes.clone(), shared.now),
     })
 }
 
 /// The event loop of the leader, and its parts.
 struct Leadership {
-    term: Term,
-    pipeline: Pipeline,
+    term: TermContext,
+    pipeline: ProposalPipeline,
     scheduler: Scheduler,
-    replanning: Replanning,
+    replanning: Replanner,
     claims: ClaimServer,
     leases: LeaseExpiry,
     maintenance: Maintenance,
@@ -165,41 +165,41 @@ struct Leadership {
     /// API requests that wait until everything due at a time has been applied.
     catching_up: Vec<(Timestamp, Reply<Option<Timestamp>>)>,
     next_gauges: Instant,
-    next_look: Instant,
+    next_check: Instant,
 }
 
 impl Leadership {
-    fn rebuild(shared: &Arc<Shared>, number: u64) -> Result<Self, Fault> {
-        let resident = shared.replica.resident();
+    fn rebuild(shared: &Arc<SharedLeaderState>, number: u64) -> Result<Self, Fault> {
+        let memory = shared.replica.memory();
         // The previous leader's entries may have been applied since the inbox opened. The state already reflects their
         // effects.
         shared.inbox.forget_effects();
-        start::check_zones(shared, &resident)?;
-        let term = Term::new(shared, number, &resident);
+        start::check_zones(shared, &memory)?;
+        let term = TermContext::new(shared, number, &memory);
         let tick = tick_for(shared.runtime.clock().as_ref());
-        shared.board.add(LeaderMetric::Offices, 1);
+        shared.metrics.add(LeaderMetric::Offices, 1);
         tracing::info!(
             term = number,
-            leases = resident.leases.len(),
+            leases = memory.leases.len(),
             "this node is now the leader"
         );
         Ok(Self {
-            pipeline: Pipeline::new(),
-            scheduler: Scheduler::new(term.now, &resident, tick),
-            replanning: Replanning::default(),
-            claims: ClaimServer::new(&resident),
-            leases: LeaseExpiry::new(term.now, &resident, tick),
+            pipeline: ProposalPipeline::new(),
+            scheduler: Scheduler::new(term.now, &memory, tick),
+            replanning: Replanner::default(),
+            claims: ClaimServer::new(&memory),
+            leases: LeaseExpiry::new(term.now, &memory, tick),
             maintenance: Maintenance::new(term.now),
             operations: BulkOperations::new(),
             term,
             catching_up: Vec::new(),
             next_gauges: Instant::now(),
-            next_look: Instant::now(),
+            next_check: Instant::now(),
         })
     }
 
     /// Runs the event loop, and returns the reason why it ended.
-    async fn lead(&mut self) -> Ended {
+    async fn lead(&mut self) -> StepDownReason {
         let shared = Arc::clone(&self.term.shared);
         let mut changed = shared.consensus.changed(shared.consensus.status().revision);
         // Check once after subscribing, because `changed` only reports later changes.
@@ -207,8 +207,8 @@ impl Leadership {
         loop {
             self.watch();
             self.drain_inbox();
-            self.take_answers();
-            self.beat();
+            self.handle_results();
+            self.run_timers();
             self.claims.serve(&mut self.term);
             self.start_jobs();
             self.pipeline.propose(&mut self.term);
@@ -219,7 +219,7 @@ impl Leadership {
             let wake = self.next_wake();
             tokio::select! {
                 biased;
-                () = self.pipeline.first_answer() => {}
+                () = self.pipeline.first_result() => {}
                 revision = &mut changed => {
                     changed = shared.consensus.changed(revision);
                     self.term.ended = self.is_deposed();
@@ -231,39 +231,39 @@ impl Leadership {
         }
     }
 
-    fn is_deposed(&self) -> Option<Ended> {
+    fn is_deposed(&self) -> Option<StepDownReason> {
         let status = self.term.shared.consensus.status();
         if !status.running {
-            return Some(Ended::Stopping);
+            return Some(StepDownReason::Stopping);
         }
-        (!status.is_leader() || status.term != self.term.number).then_some(Ended::Deposed)
+        (!status.is_leader() || status.term != self.term.number).then_some(StepDownReason::Deposed)
     }
 
     /// Reads the clock and runs all time-driven work.
-    fn beat(&mut self) {
+    fn run_timers(&mut self) {
         let clock = self.term.shared.runtime.clock();
         let monotonic = clock.monotonic();
-        if monotonic.0.saturating_sub(self.term.last_beat.0) > STALL.0 && !clock.is_manual() {
+        if monotonic.0.saturating_sub(self.term.last_tick.0) > STALL.0 && !clock.is_manual() {
             self.leases.note_stall();
         }
-        self.term.last_beat = monotonic;
-        self.term.now = self.term.shared.clock.lock().stamp();
+        self.term.last_tick = monotonic;
+        self.term.now = self.term.shared.clock.lock().timestamp();
         self.leases.renew_leadership(&mut self.term);
         self.maintenance.raise_level(&mut self.term);
         self.scheduler.advance(&mut self.term);
         self.leases.expire(&mut self.term);
         self.maintenance.run_periodic_tasks(&mut self.term);
-        self.show_gauges();
+        self.update_gauges();
     }
 
     /// Checks four times per second whether this node may keep leading. Runs before the inbox is read, because the
     /// process may have been suspended.
     fn watch(&mut self) {
         let now = Instant::now();
-        if now < self.next_look {
+        if now < self.next_check {
             return;
         }
-        self.next_look = now + BEAT;
+        self.next_check = now + CHECK_INTERVAL;
         self.watch_clock();
         self.watch_quorum();
     }
@@ -274,11 +274,11 @@ impl Leadership {
             tracing::warn!(
                 "the leader is reinitialising to compare its wall clock with the other nodes' clocks again"
             );
-            self.term.ended = Some(Ended::Deposed);
+            self.term.ended = Some(StepDownReason::Deposed);
             // Do not save trusted time now. It may include a jump that the next leader turns into a clock correction.
             return;
         }
-        self.term.shared.keep_clock();
+        self.term.shared.save_trusted_time();
     }
 
     /// Steps down if the majority is lost. Raft alone would keep leading until it sees a new term.
@@ -289,18 +289,18 @@ impl Leadership {
                 age_ms = age,
                 "a majority of the nodes is not responding; the leader is suspended until they respond again"
             );
-            self.term.ended = Some(Ended::Deposed);
+            self.term.ended = Some(StepDownReason::Deposed);
         }
     }
 
     /// Starts the background tasks that read the store.
     fn start_jobs(&mut self) {
-        self.claims.read_lines(&self.term);
+        self.claims.read_ready_pages(&self.term);
         self.claims.search_parked(&self.term);
         self.scheduler.plan_schedules(&self.term);
         self.replanning.step_replanning(&mut self.term);
         self.scheduler.read_ahead(&self.term);
-        self.maintenance.sweep(&self.term, &self.scheduler);
+        self.maintenance.start_cleanup(&self.term, &self.scheduler);
         self.operations
             .step_operations(&self.term, self.scheduler.backlog());
     }
@@ -328,17 +328,17 @@ impl Leadership {
     /// Whether everything due by now is decided and its entries are applied.
     fn has_caught_up(&self) -> bool {
         self.scheduler.has_fired_all(&self.term)
-            && self.maintenance.has_swept(&self.term)
+            && self.maintenance.is_cleanup_done(&self.term)
             && self.leases.has_expired_all(&self.term)
             && replan::is_done(&self.term)
             && self.pipeline.in_flight() == 0
-            && self.term.lanes.is_empty()
+            && self.term.commands.is_empty()
     }
 
     /// When the event loop must run next if no message arrives.
     fn next_wake(&self) -> Instant {
         let now = Instant::now();
-        let mut wake = now + BEAT;
+        let mut wake = now + CHECK_INTERVAL;
         let mut look = |at: Instant| wake = wake.min(at);
         let timers = [
             self.scheduler.next_due(),
@@ -352,13 +352,13 @@ impl Leadership {
         let others = [
             self.claims.next_deadline(),
             self.pipeline.hold_until(),
-            self.term.lanes.gathering.until(),
-            self.operations.next_look(),
-            self.replanning.next_look(),
+            self.term.commands.batch_delay.until(),
+            self.operations.next_check(),
+            self.replanning.next_check(),
             self.maintenance.next_index_step(),
         ];
         for at in others {
-            look(at.unwrap_or(now + BEAT));
+            look(at.unwrap_or(now + CHECK_INTERVAL));
         }
         wake.max(now)
     }
@@ -369,15 +369,15 @@ impl Leadership {
     }
 
     /// Fails all pending requests when leadership ends.
-    fn leave(&mut self, ended: &Ended) {
+    fn leave(&mut self, ended: &StepDownReason) {
         let not_leader = match ended {
-            Ended::Stopping => Unavailable::Stopping,
-            Ended::Deposed | Ended::Unfit(_) => self.term.shared.not_leader(),
+            StepDownReason::Stopping => Unavailable::Stopping,
+            StepDownReason::Deposed | StepDownReason::Unfit(_) => self.term.shared.not_leader(),
         };
         for proposal in self.pipeline.abandon() {
             self.fail_entry(proposal.entry, &Unavailable::Unknown);
         }
-        let queued: Vec<_> = self.term.lanes.drain().collect();
+        let queued: Vec<_> = self.term.commands.drain().collect();
         self.fail_entry(queued, &not_leader);
         self.claims.reject_claims(&not_leader);
         self.scheduler.reject_waiting(&not_leader);
@@ -387,14 +387,14 @@ impl Leadership {
     }
 
     /// Updates the gauges. This is throttled because it iterates over all ready queues.
-    fn show_gauges(&mut self) {
+    fn update_gauges(&mut self) {
         let now = Instant::now();
         if now < self.next_gauges {
             return;
         }
-        self.next_gauges = now + BEAT;
-        let board = &self.term.shared.board;
-        board.set(LeaderMetric::Queued, self.term.lanes.len());
+        self.next_gauges = now + CHECK_INTERVAL;
+        let board = &self.term.shared.metrics;
+        board.set(LeaderMetric::Queued, self.term.commands.len());
         board.set(LeaderMetric::InFlight, self.pipeline.in_flight());
         self.scheduler.set_timer_gauges(&self.term);
         self.leases.set_lease_gauge(&self.term);

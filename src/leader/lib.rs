@@ -18,34 +18,34 @@
 )]
 
 pub mod admission;
+mod batch_delay;
+pub mod bulk_steps;
 mod chain_backfill;
 pub mod claims;
+pub mod cleanup;
 pub mod clock;
-pub mod compiler;
+mod clock_correction;
+pub mod command_queues;
+pub mod completion_waiters;
 pub mod due_index;
-pub mod ends;
-pub mod expiry;
-pub mod fair;
-pub mod figures;
+pub mod fair_queue;
+pub mod feature_level;
 pub mod firing;
-mod gathering;
 pub mod handle;
-pub mod hour;
 pub mod inbox;
 mod label_index;
 mod leadership;
-pub mod levels;
-pub mod lines;
+pub mod lease_timers;
 pub mod metric;
-pub mod operations;
+pub mod metrics;
+pub mod outcome_metrics;
 pub mod peer_clocks;
-pub mod proposer;
+pub mod ready_queue;
+pub mod recent_activity;
 pub mod replanning;
-mod retiming;
-pub mod rules;
-pub mod sweeps;
-pub mod waiters;
-pub mod wheel;
+pub mod rule_cache;
+pub mod rule_compiler;
+pub mod timing_wheel;
 pub mod workers;
 
 #[cfg(any(test, feature = "testing"))]
@@ -62,12 +62,12 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::leases::ReportItem;
 use punctual_model::command::outcome::{Granted, Outcome, ReportResult};
 
-pub use handle::{Leader, LeaderParts, LeaderSettings};
-pub use metric::Figure;
+pub use handle::{Leader, LeaderDependencies, LeaderSettings};
+pub use metric::MetricSample;
 
 /// The outcome of one command, with its log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct CommittedOutcome {
     /// Log index of the command's entry, including the base that a restore adds. Sent as `X-Log-Index`.
     pub index: u64,
     pub outcome: Outcome,
@@ -78,7 +78,7 @@ pub struct Answer {
 pub struct Claim {
     pub worker: WorkerId,
     /// The scope of the worker's token.
-    pub owner: workers::Owner,
+    pub owner: workers::WorkerOwner,
     /// Id of the claim: a repeat within five minutes gets the same live leases.
     pub request_id: Option<String>,
     /// Up to 32 queues, in order of preference. An empty list means all queues.
@@ -117,7 +117,7 @@ impl Claim {
 
 /// The response to a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claimed {
+pub struct ClaimOutcome {
     /// The granted leases. Their remaining time counts from `now`.
     pub leases: Vec<Granted>,
     /// Separately stored payloads, in the order of `leases`. `None` means that the payload is inline.
@@ -138,7 +138,7 @@ pub struct Claimed {
 
 /// The response to a worker's reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reported {
+pub struct WorkerReportOutcome {
     /// One result for each reported item.
     pub results: Vec<ReportResult>,
     /// Whether the worker should stop claiming.
@@ -149,10 +149,10 @@ pub struct Reported {
 
 /// A worker that has contacted this node since it became leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WorkerSeen {
+pub struct KnownWorker {
     pub worker: WorkerId,
     /// The scope of the worker's token.
-    pub owner: workers::Owner,
+    pub owner: workers::WorkerOwner,
     /// The queues of the worker's last claim. An empty list means all queues.
     pub queues: Vec<QueueId>,
     /// Time of the worker's first request to this leader.
@@ -168,5 +168,5 @@ pub struct WorkerSeen {
     /// Whether the worker was told to stop claiming.
     pub draining: bool,
     /// The filter of the worker's last claim.
-    pub takes: lines::Filter,
+    pub filter: ready_queue::ClaimFilter,
 }

@@ -45,7 +45,7 @@ pub enum Value {
     Whole(u64),
     /// A fraction, or a number that may be negative.
     Real(f64),
-    Spread(Histogram),
+    Histogram(Histogram),
 }
 
 impl Value {
@@ -59,20 +59,20 @@ impl Value {
     #[must_use]
     #[allow(
         clippy::cast_precision_loss,
-        reason = "a figure loses nothing that matters above 2^53"
+        reason = "a metric loses nothing that matters above 2^53"
     )]
     pub const fn number(&self) -> Option<f64> {
         match self {
             Self::Whole(value) => Some(*value as f64),
             Self::Real(value) => Some(*value),
-            Self::Spread(_) => None,
+            Self::Histogram(_) => None,
         }
     }
 }
 
 /// The current value of one series of a metric.
 #[derive(Clone, Debug)]
-pub struct Figure {
+pub struct MetricSample {
     pub metric: &'static Metric,
     /// Label values, in the order that the metric declares them.
     pub labels: Vec<String>,
@@ -111,8 +111,8 @@ macro_rules! metrics {
 
             /// Creates a sample of this metric. `labels` must be in declaration order.
             #[must_use]
-            pub fn figure(self, labels: &[&str], value: $crate::metric::Value) -> $crate::metric::Figure {
-                $crate::metric::Figure {
+            pub fn sample(self, labels: &[&str], value: $crate::metric::Value) -> $crate::metric::MetricSample {
+                $crate::metric::MetricSample {
                     metric: self.metric(),
                     labels: labels.iter().map(|label| (*label).to_owned()).collect(),
                     value,

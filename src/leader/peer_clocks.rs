@@ -17,7 +17,7 @@ const FRESH: Millis = Millis::secs(5);
 pub struct MeasuredClocks {
     consensus: Arc<dyn Consensus>,
     clock: Arc<dyn Clock>,
-    bound: Millis,
+    max_skew: Millis,
 }
 
 impl MeasuredClocks {
@@ -27,13 +27,13 @@ impl MeasuredClocks {
         Self {
             consensus,
             clock,
-            bound,
+            max_skew: bound,
         }
     }
 }
 
 impl PeerClocks for MeasuredClocks {
-    fn judge(&self, wall: Timestamp) -> PeerVerdict {
+    fn compare(&self, wall: Timestamp) -> PeerVerdict {
         let status = self.consensus.status();
         let others = status
             .members
@@ -53,7 +53,7 @@ impl PeerClocks for MeasuredClocks {
             &measured,
             wall,
             self.clock.monotonic(),
-            self.bound,
+            self.max_skew,
         )
     }
 }
@@ -105,12 +105,12 @@ mod tests {
             ),
             at: Millis(NOW.0 - age),
             uncertainty: Millis(2),
-            reads: 1,
+            supported_level: 1,
         };
         (2..).zip(clocks).map(one).collect()
     }
 
-    fn judge(others: usize, clocks: &[(i64, u64)]) -> PeerVerdict {
+    fn verdict_for(others: usize, clocks: &[(i64, u64)]) -> PeerVerdict {
         let wall = Timestamp::from_millis(1_800_000_000_000);
         verdict(others, &measured(clocks), wall, NOW, Millis(500))
     }
@@ -136,15 +136,15 @@ mod tests {
             (4, &[(0, 0), (9_000, 0), (9_000, 0), (9_000, 0)], Disagree),
         ];
         for (others, clocks, expected) in cases {
-            assert_eq!(judge(others, clocks), expected, "{others} {clocks:?}");
+            assert_eq!(verdict_for(others, clocks), expected, "{others} {clocks:?}");
         }
     }
 
     #[test]
-    fn old_measurements_say_nothing() {
-        assert_eq!(judge(2, &[(0, 5_000)]), PeerVerdict::Agree);
-        assert_eq!(judge(2, &[(0, 5_001)]), PeerVerdict::Unknown);
+    fn old_measurements_are_ignored() {
+        assert_eq!(verdict_for(2, &[(0, 5_000)]), PeerVerdict::Agree);
+        assert_eq!(verdict_for(2, &[(0, 5_001)]), PeerVerdict::Unknown);
         let stale = [(9_000, 5_001), (9_000, 5_001)];
-        assert_eq!(judge(2, &stale), PeerVerdict::Unknown);
+        assert_eq!(verdict_for(2, &stale), PeerVerdict::Unknown);
     }
 }

@@ -7,17 +7,17 @@
 
 use std::sync::Arc;
 
-use crate::compiler::Compiler;
+use crate::rule_compiler::RuleCompiler;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{Revision, TenantId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_calendar::planner;
-use punctual_model::almanac::Almanac;
+use punctual_model::calendars::CalendarData;
 use punctual_model::command::schedules::Replan;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
-use punctual_state::reader::lists::{Listing, Size};
+use punctual_state::memory::MemoryState;
+use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_state::replica::Replica;
-use punctual_state::resident::Resident;
 
 /// Number of schedules per page, and of plans after which a step ends. Small, because applying a step delays other
 /// work.
@@ -27,7 +27,7 @@ const PAGES: usize = 25;
 
 /// One scan of the schedules that a calendar or time zone change may affect.
 #[derive(Debug)]
-pub struct Pass {
+pub struct ReplanPass {
     /// Revision of the latest change when the pass began.
     pub(crate) upto: Revision,
     /// Tenants still to scan. The last one is being scanned now.
@@ -37,22 +37,22 @@ pub struct Pass {
     pub(crate) is_whole: bool,
 }
 
-impl Pass {
+impl ReplanPass {
     /// Starts a pass. Returns `None` if all schedules are up to date, or if a clock correction must be processed first.
-    pub(crate) fn begin(resident: &Resident) -> Option<Self> {
-        let (upto, done) = (resident.cluster.replan_to, resident.cluster.replanned);
-        if upto <= done || resident.cluster.retiming {
+    pub(crate) fn begin(memory: &MemoryState) -> Option<Self> {
+        let (upto, done) = (memory.cluster.replan_to, memory.cluster.replanned);
+        if upto <= done || memory.cluster.retiming {
             return None;
         }
-        let almanac = &resident.almanac;
+        let calendars = &memory.calendar_data;
         let is_concerned = |tenant| {
-            let mut latest = almanac
+            let mut latest = calendars
                 .of_tenant(tenant)
                 .filter_map(|row| row.versions.first());
             latest.any(|v| v.revision > done)
-                || almanac.zones.active.iter().any(|v| v.revision > done)
+                || calendars.zones.active.iter().any(|v| v.revision > done)
         };
-        let tenants = resident.tenants.iter().filter(|(no, _)| is_concerned(**no));
+        let tenants = memory.tenants.iter().filter(|(no, _)| is_concerned(**no));
         let tenants = tenants.map(|(no, row)| (*no, row.id.clone())).collect();
         Some(Self {
             upto,
@@ -66,26 +66,26 @@ impl Pass {
     pub(crate) fn step(
         &mut self,
         replica: &Replica,
-        compiler: &Compiler,
+        compiler: &RuleCompiler,
         now: Timestamp,
     ) -> Result<Vec<Replan>, Fault> {
-        let listing = Listing::of(replica);
-        let almanac = Arc::clone(&replica.resident().almanac);
-        let size = Size {
+        let listing = ListReader::of(replica);
+        let calendars = Arc::clone(&replica.memory().calendar_data);
+        let size = PageLimits {
             examined: PAGE,
-            ..Size::of(PAGE)
+            ..PageLimits::of(PAGE)
         };
         let is_outdated = |row: &Schedule, status: &ScheduleStatus| {
-            almanac.basis(row.tenant, &row.spec.rule) > status.basis
+            calendars.basis(row.tenant, &row.spec.rule) > status.basis
         };
         let mut items = Vec::new();
         for _ in 0..PAGES {
             let Some((no, tenant)) = self.tenants.last().filter(|_| items.len() < PAGE) else {
                 break;
             };
-            let page = listing.schedules((*no, ""), self.after.as_deref(), size, is_outdated)?;
+            let page = listing.schedules(*no, "", self.after.as_deref(), size, is_outdated)?;
             for (row, status) in &page.items {
-                match replan(compiler, &almanac, tenant, (row, status), now) {
+                match replan(compiler, &calendars, tenant, row, status, now) {
                     Ok(Some(item)) => items.push(item),
                     Ok(None) => self.is_whole = false,
                     Err(why) => {
@@ -105,13 +105,14 @@ impl Pass {
 /// Computes a schedule's new plan. Returns `None` if it needs none, or if an occurrence from before the change must
 /// fire first.
 pub(crate) fn replan(
-    compiler: &Compiler,
-    almanac: &Almanac,
+    compiler: &RuleCompiler,
+    calendars: &CalendarData,
     tenant: &TenantId,
-    (row, status): (&Schedule, &ScheduleStatus),
+    row: &Schedule,
+    status: &ScheduleStatus,
     now: Timestamp,
 ) -> Result<Option<Replan>, String> {
-    let changed = almanac.outdated_at(row.tenant, &row.spec.rule, status.basis);
+    let changed = calendars.outdated_at(row.tenant, &row.spec.rule, status.basis);
     // From log time to calendar time.
     let changed = changed
         .filter(|at| *at <= now)
@@ -121,13 +122,12 @@ pub(crate) fn replan(
     else {
         return Ok(None);
     };
-    let basis = almanac.basis(row.tenant, &row.spec.rule);
-    let former = compiler.stored(almanac, tenant, row, status.basis)?;
-    let new = compiler.stored(almanac, tenant, row, basis)?;
+    let basis = calendars.basis(row.tenant, &row.spec.rule);
+    let former = compiler.stored(calendars, tenant, row, status.basis)?;
+    let new = compiler.stored(calendars, tenant, row, basis)?;
     // A paused schedule is planned when it resumes. An `after_end` rule checks for excluded dates when it is due.
     let keeps_plan = matches!(status.state, ScheduleState::Paused(_)) || new.after_end().is_some();
-    let decision =
-        (!keeps_plan).then(|| planner::plan_change(status, (&former, &new), changed, now));
+    let decision = (!keeps_plan).then(|| planner::plan_change(status, &former, &new, changed, now));
     Ok(Some(Replan {
         tenant: row.tenant,
         id: row.id.clone(),

@@ -9,8 +9,8 @@
 #![allow(clippy::needless_pass_by_value, reason = "as its trait says")]
 
 mod clocks;
-mod others;
-mod witness;
+mod fake_members;
+mod log_recorder;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,33 +22,33 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::clock::{NothingKept, PeerVerdict};
-use crate::{Claim, Leader, LeaderParts, LeaderSettings};
+use crate::clock::{NoTrustedTimeStore, PeerVerdict};
+use crate::{Claim, Leader, LeaderDependencies, LeaderSettings};
 pub use clocks::PausedClock;
-use clocks::{NodeClock, SaidVerdict};
-use others::Others;
+use clocks::{FixedPeerVerdict, NodeClock};
+use fake_members::FakeMembers;
+pub use log_recorder::LogRecorder;
 use punctual_base::ids::{QueueId, WorkerId};
 use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::{Clock, Millis, Timestamp};
 use punctual_raft::{
-    BarrierError, Changes, Committed, Consensus, ConsensusStatus, MembershipError, NodeAddress,
-    PeerClock, ProposeError, Role,
+    BarrierError, CommittedProposal, Consensus, ConsensusStatus, MembershipError, NodeAddress,
+    PeerClock, ProposeError, RevisionCounter, Role,
 };
-use punctual_state::machine::Machine;
-use punctual_state::replica::{BatchAnswer, Replica};
+use punctual_state::replica::{CommandBatchResult, Replica};
+use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_state::verify;
 use punctual_store::MemStore;
 use punctual_store::log::{LogBody, LogRecord, Position};
-pub use witness::Witness;
 
 /// Wall time at the start of every run.
 pub const START: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 /// A seeded random number generator (SplitMix64).
 #[derive(Debug)]
-pub struct Dice(Mutex<u64>);
+pub struct SeededRng(Mutex<u64>);
 
-impl Dice {
+impl SeededRng {
     pub fn new(seed: u64) -> Self {
         Self(Mutex::new(seed))
     }
@@ -71,7 +71,7 @@ impl Dice {
 /// Runs tasks and blocking work on the test's own tokio runtime.
 pub struct TestRuntime {
     clock: Arc<NodeClock>,
-    dice: Dice,
+    rng: SeededRng,
     /// Maximum simulated duration of blocking work, in microseconds.
     job_us: u64,
 }
@@ -85,9 +85,9 @@ impl Runtime for TestRuntime {
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         // Delay the work like a real disk, to test that changes made meanwhile are not lost.
-        let wait = self.dice.below(self.job_us);
+        let wait = self.rng.below(self.job_us);
         tokio::runtime::Handle::current().spawn(async move {
-            take(wait).await;
+            sleep_us(wait).await;
             work();
         });
     }
@@ -97,12 +97,12 @@ impl Runtime for TestRuntime {
     }
 
     fn random_u64(&self) -> u64 {
-        self.dice.next()
+        self.rng.next()
     }
 }
 
 /// Sleeps for `us` microseconds. Tokio rounds any non-zero sleep up to a millisecond.
-async fn take(us: u64) {
+async fn sleep_us(us: u64) {
     if us > 0 {
         tokio::time::sleep(Duration::from_micros(us)).await;
     }
@@ -129,44 +129,44 @@ pub fn a_claim(worker: &WorkerId, name: &str, max: u32, wait: Millis) -> Claim {
     }
 }
 
-type Waiting = oneshot::Sender<Result<Committed, ProposeError>>;
+type ProposalSender = oneshot::Sender<Result<CommittedProposal, ProposeError>>;
 
 /// A node that still believes that it leads.
-struct Ghost {
+struct StaleLeader {
     term: u64,
-    waiting: Vec<Waiting>,
+    waiting: Vec<ProposalSender>,
     since: Instant,
 }
 
 #[derive(Default)]
-struct Log {
+struct FakeLog {
     /// Appended and not yet committed.
-    tail: Vec<(LogRecord, Option<Waiting>)>,
+    tail: Vec<(LogRecord, Option<ProposalSender>)>,
     next_index: u64,
     term: u64,
     leader: Option<u64>,
     /// Deposed leaders that do not know it yet. Their proposals never commit.
-    ghosts: BTreeMap<u64, Ghost>,
+    stale_leaders: BTreeMap<u64, StaleLeader>,
     /// Number of upcoming proposals to reject.
-    refusals: u32,
+    rejections: u32,
     committed: u64,
-    others: Others,
-    seen: Witness,
+    others: FakeMembers,
+    seen: LogRecorder,
 }
 
-struct Shared {
-    log: Mutex<Log>,
+struct FakeClusterState {
+    log: Mutex<FakeLog>,
     replicas: Vec<Arc<Replica>>,
-    changes: Vec<Changes>,
+    changes: Vec<RevisionCounter>,
     appended: Notify,
-    dice: Dice,
+    rng: SeededRng,
     commit_ms: Mutex<u64>,
 }
 
 /// One node's view of the fake log.
 struct FakeConsensus {
     id: u64,
-    shared: Arc<Shared>,
+    shared: Arc<FakeClusterState>,
 }
 
 impl Consensus for FakeConsensus {
@@ -174,13 +174,17 @@ impl Consensus for FakeConsensus {
         &self,
         term: u64,
         payload: Bytes,
-    ) -> BoxFuture<'static, Result<Committed, ProposeError>> {
+    ) -> BoxFuture<'static, Result<CommittedProposal, ProposeError>> {
         let (tell, told) = oneshot::channel();
         let mut log = self.shared.log.lock();
-        if let Some(ghost) = log.ghosts.get_mut(&self.id).filter(|g| g.term == term) {
+        if let Some(ghost) = log
+            .stale_leaders
+            .get_mut(&self.id)
+            .filter(|g| g.term == term)
+        {
             ghost.waiting.push(tell);
-        } else if log.refusals > 0 {
-            log.refusals -= 1;
+        } else if log.rejections > 0 {
+            log.rejections -= 1;
             return Box::pin(async { Err(ProposeError::NotLeader { leader: None }) });
         } else if log.leader == Some(self.id) && log.term == term {
             log.append(self.id, LogBody::Batch(payload), Some(tell));
@@ -203,9 +207,9 @@ impl Consensus for FakeConsensus {
 
     fn status(&self) -> ConsensusStatus {
         let log = self.shared.log.lock();
-        let ghost = log.ghosts.get(&self.id).map(|g| g.term);
+        let ghost = log.stale_leaders.get(&self.id).map(|g| g.term);
         let age = log
-            .ghosts
+            .stale_leaders
             .get(&self.id)
             .map(|g| g.since.elapsed().as_millis());
         let leads = ghost.is_some() || log.leader == Some(self.id);
@@ -262,8 +266,8 @@ impl Consensus for FakeConsensus {
     }
 }
 
-impl Log {
-    fn append(&mut self, leader: u64, body: LogBody, waiting: Option<Waiting>) {
+impl FakeLog {
+    fn append(&mut self, leader: u64, body: LogBody, waiting: Option<ProposalSender>) {
         self.next_index += 1;
         let position = Position {
             term: self.term,
@@ -274,15 +278,15 @@ impl Log {
     }
 }
 
-impl Shared {
+impl FakeClusterState {
     /// Commits all pending entries and applies them on every node.
     fn commit(&self) {
         let tail = std::mem::take(&mut self.log.lock().tail);
         for (entry, waiting) in tail {
             let answer = self.apply(entry.clone());
-            let committed = Committed {
+            let committed = CommittedProposal {
                 position: entry.position,
-                answer,
+                result: answer,
             };
             if let Some(waiting) = waiting {
                 let _gone = waiting.send(Ok(committed));
@@ -290,7 +294,7 @@ impl Shared {
         }
     }
 
-    fn apply(&self, entry: LogRecord) -> punctual_state::machine::EntryAnswer {
+    fn apply(&self, entry: LogRecord) -> punctual_state::state_machine::EntryResult {
         let leader = usize::try_from(entry.position.leader).expect("a small id");
         let mut own = None;
         for (no, replica) in self.replicas.iter().enumerate() {
@@ -304,7 +308,7 @@ impl Shared {
         log.committed = entry.position.index;
         if let (LogBody::Batch(bytes), Some(answer)) = (&entry.body, &own) {
             let answer = Arc::clone(answer)
-                .downcast::<BatchAnswer>()
+                .downcast::<CommandBatchResult>()
                 .expect("outcomes");
             log.seen.entry(bytes, &answer);
         }
@@ -312,28 +316,28 @@ impl Shared {
     }
 }
 
-pub struct Cluster {
-    shared: Arc<Shared>,
+pub struct FakeCluster {
+    shared: Arc<FakeClusterState>,
     /// Each node's leader handle.
     pub leaders: Vec<Arc<Leader>>,
     /// The clock that all nodes share.
     pub clock: Arc<PausedClock>,
     /// Each node's own clock, which can differ from the shared one.
     own_clocks: Vec<Arc<NodeClock>>,
-    verdict: Arc<SaidVerdict>,
+    verdict: Arc<FixedPeerVerdict>,
     /// Random numbers for the test itself.
-    pub dice: Dice,
+    pub rng: SeededRng,
 }
 
-impl Cluster {
+impl FakeCluster {
     /// Creates a cluster of `nodes` nodes without a leader.
     pub fn new(seed: u64, nodes: usize) -> Self {
         Self::with(seed, nodes, PausedClock::new())
     }
 
     /// Creates one unelected node whose clock only moves on request, and whose work takes no simulated time.
-    pub fn by_hand(start: Timestamp) -> Self {
-        let cluster = Self::with(1, 1, PausedClock::by_hand(start));
+    pub fn with_manual_clock(start: Timestamp) -> Self {
+        let cluster = Self::with(1, 1, PausedClock::manual(start));
         cluster.commit_within(0);
         cluster
     }
@@ -342,17 +346,17 @@ impl Cluster {
         let clock = Arc::new(clock);
         let job_us = if clock.is_manual() { 0 } else { 2_000 };
         let own_clocks: Vec<_> = (0..nodes).map(|_| NodeClock::of(&clock)).collect();
-        let verdict = Arc::new(SaidVerdict::default());
+        let verdict = Arc::new(FixedPeerVerdict::default());
         let open = |_| {
             let store = Arc::new(MemStore::default());
             Arc::new(Replica::open(store).expect("an empty store opens"))
         };
-        let shared = Arc::new(Shared {
-            log: Mutex::new(Log::default()),
+        let shared = Arc::new(FakeClusterState {
+            log: Mutex::new(FakeLog::default()),
             replicas: (0..nodes).map(open).collect(),
-            changes: (0..nodes).map(|_| Changes::default()).collect(),
+            changes: (0..nodes).map(|_| RevisionCounter::default()).collect(),
             appended: Notify::new(),
-            dice: Dice::new(seed ^ 0xC0),
+            rng: SeededRng::new(seed ^ 0xC0),
             commit_ms: Mutex::new(3),
         });
         let start = |id: usize| {
@@ -363,15 +367,15 @@ impl Cluster {
             };
             let runtime = TestRuntime {
                 clock: Arc::clone(&own_clocks[id as usize]),
-                dice: Dice::new(seed.wrapping_mul(31).wrapping_add(id)),
+                rng: SeededRng::new(seed.wrapping_mul(31).wrapping_add(id)),
                 job_us,
             };
-            Leader::start(LeaderParts {
+            Leader::start(LeaderDependencies {
                 consensus: Arc::new(consensus),
                 replica: Arc::clone(&shared.replicas[id as usize]),
                 runtime: Arc::new(runtime),
-                peers: Arc::<SaidVerdict>::clone(&verdict),
-                kept_clock: Arc::new(NothingKept),
+                peers: Arc::<FixedPeerVerdict>::clone(&verdict),
+                time_store: Arc::new(NoTrustedTimeStore),
                 on_unfit: Box::new(|| {}),
                 settings: LeaderSettings::new(id),
             })
@@ -382,7 +386,7 @@ impl Cluster {
             loop {
                 committer.appended.notified().await;
                 let most = *committer.commit_ms.lock() * 1_000;
-                take(committer.dice.below(most + 1)).await;
+                sleep_us(committer.rng.below(most + 1)).await;
                 committer.commit();
             }
         });
@@ -392,7 +396,7 @@ impl Cluster {
             clock,
             own_clocks,
             verdict,
-            dice: Dice::new(seed ^ 0xD1CE),
+            rng: SeededRng::new(seed ^ 0xD1CE),
         }
     }
 
@@ -410,7 +414,7 @@ impl Cluster {
     }
 
     /// Sets the result that every node gets when it compares its clock with the others.
-    pub fn clocks_say(&self, verdict: PeerVerdict) {
+    pub fn set_peer_verdict(&self, verdict: PeerVerdict) {
         self.verdict.set(verdict);
     }
 
@@ -420,14 +424,14 @@ impl Cluster {
     }
 
     /// Adds fake members that only report the given feature levels.
-    pub fn others_read(&self, levels: &[u16]) {
-        self.shared.log.lock().others = Others::that_read(levels);
+    pub fn set_peer_levels(&self, levels: &[u16]) {
+        self.shared.log.lock().others = FakeMembers::with_levels(levels);
     }
 
     /// Rejects the next `proposals` proposals, as Raft does until a majority acknowledges a new leader. Returns how
     /// many rejections were left from the previous call.
-    pub fn refuse(&self, proposals: u32) -> u32 {
-        std::mem::replace(&mut self.shared.log.lock().refusals, proposals)
+    pub fn reject_proposals(&self, proposals: u32) -> u32 {
+        std::mem::replace(&mut self.shared.log.lock().rejections, proposals)
     }
 
     /// Makes `node` the leader of a new term. A random prefix of the uncommitted entries survives.
@@ -435,7 +439,7 @@ impl Cluster {
         self.depose();
         let mut log = self.shared.log.lock();
         log.leader = Some(node);
-        log.ghosts.remove(&node);
+        log.stale_leaders.remove(&node);
         log.append(node, LogBody::Blank, None);
         drop(log);
         self.shared.appended.notify_one();
@@ -449,11 +453,11 @@ impl Cluster {
         let mut log = self.shared.log.lock();
         log.term += 1;
         log.leader = None;
-        let kept = self.shared.dice.below(log.tail.len() as u64 + 1);
+        let kept = self.shared.rng.below(log.tail.len() as u64 + 1);
         let lost = log.tail.split_off(usize::try_from(kept).expect("few"));
         log.next_index -= lost.len() as u64;
         // Surviving entries also report an unknown outcome, because they commit under the next leader.
-        let mut unknown: Vec<Waiting> = lost.into_iter().filter_map(|(_, w)| w).collect();
+        let mut unknown: Vec<ProposalSender> = lost.into_iter().filter_map(|(_, w)| w).collect();
         unknown.extend(log.tail.iter_mut().filter_map(|(_, w)| w.take()));
         drop(log);
         for waiting in unknown {
@@ -469,20 +473,20 @@ impl Cluster {
         let mut log = self.shared.log.lock();
         if let Some(old) = log.leader.filter(|old| *old != node) {
             let term = log.term;
-            let ghost = Ghost {
+            let ghost = StaleLeader {
                 term,
                 waiting: Vec::new(),
                 since: Instant::now(),
             };
-            log.ghosts.insert(old, ghost);
+            log.stale_leaders.insert(old, ghost);
         }
         drop(log);
         self.elect(node);
     }
 
     /// Informs old leaders that they were deposed.
-    pub fn exorcise(&self) {
-        let ghosts = std::mem::take(&mut self.shared.log.lock().ghosts);
+    pub fn notify_stale_leaders(&self) {
+        let ghosts = std::mem::take(&mut self.shared.log.lock().stale_leaders);
         for waiting in ghosts.into_values().flat_map(|ghost| ghost.waiting) {
             let _gone = waiting.send(Err(ProposeError::Unknown));
         }
@@ -497,7 +501,7 @@ impl Cluster {
     }
 
     /// Whether a node was elected.
-    pub fn is_led(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         self.shared.log.lock().leader.is_some()
     }
 
@@ -506,7 +510,7 @@ impl Cluster {
         loop {
             let leads = self.shared.log.lock().leader;
             let leader = leads.map(|id| &self.leaders[id as usize]);
-            if let Some(leader) = leader.filter(|l| l.in_office()) {
+            if let Some(leader) = leader.filter(|l| l.is_leading()) {
                 return Arc::clone(leader);
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -528,7 +532,7 @@ impl Cluster {
         };
         let runtime = TestRuntime {
             clock: Arc::clone(&self.own_clocks[node]),
-            dice: Dice::new(self.dice.next()),
+            rng: SeededRng::new(self.rng.next()),
             job_us: 2_000,
         };
         let replica = Arc::clone(&self.shared.replicas[node]);
@@ -536,7 +540,7 @@ impl Cluster {
     }
 
     /// Inspects the record of committed commands.
-    pub fn witness<T>(&self, look: impl FnOnce(&Witness) -> T) -> T {
+    pub fn inspect_log<T>(&self, look: impl FnOnce(&LogRecorder) -> T) -> T {
         look(&self.shared.log.lock().seen)
     }
 
@@ -547,7 +551,7 @@ impl Cluster {
             let (view, _, _) = replica.view();
             let report = verify::verify(view.as_ref()).expect("readable");
             assert!(report.is_sound(), "{:#?}", report.problems);
-            images.insert(format!("{:?}", *replica.resident()));
+            images.insert(format!("{:?}", *replica.memory()));
         }
         assert_eq!(images.len(), 1, "all replicas are equal");
     }

@@ -1,28 +1,28 @@
 //! Tests the leader as a black box on a fake Raft log, by checking responses and committed commands.
 
-mod brakes;
+mod batches_and_hosts;
+mod blocked_backlogs;
+mod bulk_operations;
+mod circuit_breakers;
 mod claims;
 mod clocks;
 mod dead_letters;
 mod failover;
 mod fairness;
 mod firing;
-mod groups;
-mod lines;
-mod operations;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 
-use crate::testing::{Cluster, a_claim};
-use crate::{Claim, Claimed, Leader, Unavailable};
+use crate::testing::{FakeCluster, a_claim};
+use crate::{Claim, ClaimOutcome, Leader, Unavailable};
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId, TenantNo, WorkerId};
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::planner;
-use punctual_calendar::{Compiled, ZoneData};
+use punctual_calendar::{CompiledRule, ZoneData};
 use punctual_model::command::executions::{ExecutionCommand, SubmitExecution};
 use punctual_model::command::leases::{LeaseRef, ReportAction, ReportItem};
 use punctual_model::command::outcome::{Granted, Outcome, ReportResult};
@@ -107,7 +107,7 @@ fn schedule_spec(rule: RuleSpec) -> ScheduleSpec {
 /// Writes a schedule as the API does: fires due occurrences, reads, plans and submits.
 async fn put_schedule(
     leader: &Arc<Leader>,
-    cluster: &Cluster,
+    cluster: &FakeCluster,
     name: &str,
     spec: ScheduleSpec,
 ) -> Result<Outcome, Unavailable> {
@@ -141,9 +141,9 @@ async fn put_schedule(
     Ok(answers.remove(0).outcome)
 }
 
-fn compiled(rule: &RuleSpec, name: &str) -> Compiled {
+fn compiled(rule: &RuleSpec, name: &str) -> CompiledRule {
     let identity = format!("default/{name}");
-    Compiled::new(rule, &ZoneData::bundled(), &identity).expect("a good rule")
+    CompiledRule::new(rule, &ZoneData::bundled(), &identity).expect("a good rule")
 }
 
 /// Runs a request in a background task.
@@ -154,7 +154,10 @@ where
     tokio::runtime::Handle::current().spawn(call(Arc::clone(leader)))
 }
 
-fn begin_claim(leader: &Arc<Leader>, claim: Claim) -> JoinHandle<Result<Claimed, Unavailable>> {
+fn begin_claim(
+    leader: &Arc<Leader>,
+    claim: Claim,
+) -> JoinHandle<Result<ClaimOutcome, Unavailable>> {
     begin(leader, |leader| async move { leader.claim(claim).await })
 }
 
@@ -187,21 +190,21 @@ fn is_ok(result: &ReportResult) -> bool {
 }
 
 fn value(leader: &Leader, name: &str) -> f64 {
-    let figures = leader.figures();
-    let found = figures.iter().find(|f| f.metric.name == name);
+    let metrics = leader.metrics();
+    let found = metrics.iter().find(|f| f.metric.name == name);
     let value = found.and_then(|f| f.value.number());
     value.expect("a metric with one number")
 }
 
 /// The sum of a counter over all nodes and labels.
 fn total(leaders: &[Arc<Leader>], name: &str) -> f64 {
-    let figures = leaders.iter().flat_map(|leader| leader.figures());
-    let of_it = figures.filter(|f| f.metric.name == name);
+    let metrics = leaders.iter().flat_map(|leader| leader.metrics());
+    let of_it = metrics.filter(|f| f.metric.name == name);
     of_it.filter_map(|f| f.value.number()).sum()
 }
 
 /// Submits commands and asserts that none is rejected.
-async fn carry_out(leader: &Arc<Leader>, commands: impl IntoIterator<Item = Envelope>) {
+async fn submit_all(leader: &Arc<Leader>, commands: impl IntoIterator<Item = Envelope>) {
     let mut commands = commands.into_iter().peekable();
     while commands.peek().is_some() {
         let answers = leader.submit(commands.by_ref().take(1_000).collect()).await;

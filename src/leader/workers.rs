@@ -12,8 +12,8 @@ mod hosts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::lines::Filter;
-use crate::{Claim, WorkerSeen};
+use crate::ready_queue::ClaimFilter;
+use crate::{Claim, KnownWorker};
 use punctual_base::ids::{QueueId, QueueNo, TenantNo, WorkerId};
 use punctual_base::limits::WORKERS;
 use punctual_base::time::Timestamp;
@@ -26,7 +26,7 @@ const ENTRY_BYTES: usize = 1_024;
 const NAME_OVERHEAD: usize = 32;
 
 /// The scope of the token that a worker uses. `None`: it uses no token, like a node's built-in worker.
-pub type Owner = Option<Arc<TokenScope>>;
+pub type WorkerOwner = Option<Arc<TokenScope>>;
 
 /// The tenants and queues that a token can access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +41,7 @@ pub struct TokenScope {
 }
 
 /// Identifies a worker.
-pub type WorkerKey = (WorkerId, Owner);
+pub type WorkerKey = (WorkerId, WorkerOwner);
 
 /// Limits a sign-off to the leases that its caller can access. The default covers all leases.
 #[derive(Clone, Debug, Default)]
@@ -64,17 +64,17 @@ impl LeaseScope {
 
 /// The queues and filter of a worker's last claim.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
-struct Asked {
+struct LastClaim {
     has_claimed: bool,
     queues: Vec<QueueId>,
-    takes: Filter,
+    filter: ClaimFilter,
 }
 
-impl Asked {
+impl LastClaim {
     fn weight(&self) -> usize {
         let queues = self.queues.iter().map(|queue| queue.as_str().len());
-        let kinds = self.takes.kinds.iter().flatten();
-        let labels = self.takes.labels.iter();
+        let kinds = self.filter.kinds.iter().flatten();
+        let labels = self.filter.labels.iter();
         let names = queues
             .chain(kinds.map(|kind| kind.as_str().len()))
             .chain(labels.map(|(name, value)| name.len() + value.len()));
@@ -84,44 +84,44 @@ impl Asked {
 
 /// One worker's entry in the list. It must be cheap to clone, because the leader waits while the list is copied.
 #[derive(Clone, Debug)]
-pub struct Seen {
-    asked: Arc<Asked>,
+pub struct WorkerEntry {
+    last_claim: Arc<LastClaim>,
     first_seen_at: Timestamp,
     last_seen_at: Timestamp,
     polling: u32,
     draining: bool,
 }
 
-impl Seen {
+impl WorkerEntry {
     /// Converts the entry to its public type. The caller fills in `leased`.
-    pub(crate) fn describe(&self, (worker, owner): WorkerKey) -> WorkerSeen {
-        WorkerSeen {
+    pub(crate) fn describe(&self, (worker, owner): WorkerKey) -> KnownWorker {
+        KnownWorker {
             worker,
             owner,
-            queues: self.asked.queues.clone(),
+            queues: self.last_claim.queues.clone(),
             first_seen_at: self.first_seen_at,
             last_seen_at: self.last_seen_at,
             leased: 0,
             polling: self.polling,
             draining: self.draining,
-            takes: self.asked.takes.clone(),
-            has_claimed: self.asked.has_claimed,
+            filter: self.last_claim.filter.clone(),
+            has_claimed: self.last_claim.has_claimed,
         }
     }
 }
 
 /// The entries of one tenant.
 #[derive(Debug, Default)]
-struct Share {
+struct TenantWorkers {
     weight: usize,
     by_time: BTreeSet<(Timestamp, WorkerKey)>,
 }
 
 #[derive(Debug, Default)]
-pub struct Workers {
-    seen: BTreeMap<WorkerKey, Seen>,
-    shares: BTreeMap<Option<Arc<str>>, Share>,
-    hosts: hosts::Reports,
+pub struct WorkerRegistry {
+    seen: BTreeMap<WorkerKey, WorkerEntry>,
+    shares: BTreeMap<Option<Arc<str>>, TenantWorkers>,
+    hosts: hosts::HostReports,
     weight: usize,
 }
 
@@ -129,18 +129,18 @@ fn share_of((_, owner): &WorkerKey) -> Option<Arc<str>> {
     owner.as_ref().and_then(|scope| scope.share.clone())
 }
 
-impl Workers {
+impl WorkerRegistry {
     /// Records a request from a worker. Returns whether the worker is draining.
-    pub fn called(&mut self, key: &WorkerKey, now: Timestamp) -> bool {
+    pub fn record_request(&mut self, key: &WorkerKey, now: Timestamp) -> bool {
         self.update(key, now, None, 0)
     }
 
     /// Records the start of a claim and what it asks for. Returns whether the worker is draining.
-    pub fn polls(&mut self, claim: &Claim, now: Timestamp) -> bool {
-        let asked = Asked {
+    pub fn claim_started(&mut self, claim: &Claim, now: Timestamp) -> bool {
+        let asked = LastClaim {
             has_claimed: true,
             queues: claim.queues.clone(),
-            takes: Filter::of(claim),
+            filter: ClaimFilter::of(claim),
         };
         self.update(&claim.worker_key(), now, Some(asked), 1)
     }
@@ -149,29 +149,31 @@ impl Workers {
         &mut self,
         key: &WorkerKey,
         now: Timestamp,
-        asked: Option<Asked>,
+        asked: Option<LastClaim>,
         polls: u32,
     ) -> bool {
         // Fast path: do not reorder an unchanged entry that was updated within the last second.
         if let Some(seen) = self.seen.get_mut(key)
             && now.since(seen.last_seen_at).0 < 1_000
-            && asked.as_ref().is_none_or(|asked| *asked == *seen.asked)
+            && asked
+                .as_ref()
+                .is_none_or(|asked| *asked == *seen.last_claim)
         {
             seen.polling = seen.polling.saturating_add(polls);
             return seen.draining;
         }
-        let mut seen = self.remove(key).unwrap_or_else(|| Seen {
-            asked: Arc::default(),
+        let mut seen = self.remove(key).unwrap_or_else(|| WorkerEntry {
+            last_claim: Arc::default(),
             first_seen_at: now,
             last_seen_at: now,
             polling: 0,
             draining: false,
         });
-        seen.asked = asked.map_or(seen.asked, Arc::new);
+        seen.last_claim = asked.map_or(seen.last_claim, Arc::new);
         seen.last_seen_at = now;
-        self.hosts.note(&seen.asked, now);
+        self.hosts.note(&seen.last_claim, now);
         seen.polling = seen.polling.saturating_add(polls);
-        let (weight, draining) = (seen.asked.weight(), seen.draining);
+        let (weight, draining) = (seen.last_claim.weight(), seen.draining);
         while self.weight + weight > WORKERS.longest() && self.evict() {}
         let share = self.shares.entry(share_of(key)).or_default();
         share.by_time.insert((now, key.clone()));
@@ -189,9 +191,9 @@ impl Workers {
     }
 
     /// Removes a worker from the list.
-    pub fn remove(&mut self, key: &WorkerKey) -> Option<Seen> {
+    pub fn remove(&mut self, key: &WorkerKey) -> Option<WorkerEntry> {
         let seen = self.seen.remove(key)?;
-        let (name, weight) = (share_of(key), seen.asked.weight());
+        let (name, weight) = (share_of(key), seen.last_claim.weight());
         self.weight -= weight;
         if let Some(share) = self.shares.get_mut(&name) {
             share.weight -= weight;
@@ -204,7 +206,7 @@ impl Workers {
     }
 
     /// Records the end of a claim.
-    pub fn polled(&mut self, key: &WorkerKey) {
+    pub fn claim_ended(&mut self, key: &WorkerKey) {
         if let Some(seen) = self.seen.get_mut(key) {
             seen.polling = seen.polling.saturating_sub(1);
         }
@@ -232,15 +234,18 @@ impl Workers {
         *self = Self::default();
     }
 
-    fn named<'a>(&'a self, id: &'a WorkerId) -> impl Iterator<Item = (&'a WorkerKey, &'a Seen)> {
+    fn named<'a>(
+        &'a self,
+        id: &'a WorkerId,
+    ) -> impl Iterator<Item = (&'a WorkerKey, &'a WorkerEntry)> {
         let from = self.seen.range((id.clone(), None)..);
         from.take_while(move |((worker, _), _)| worker == id)
     }
 
     /// The workers with this id, or all workers, in order of their ids.
     #[must_use]
-    pub fn list(&self, id: Option<&WorkerId>) -> Vec<(WorkerKey, Seen)> {
-        let copy = |(key, seen): (&WorkerKey, &Seen)| (key.clone(), seen.clone());
+    pub fn list(&self, id: Option<&WorkerId>) -> Vec<(WorkerKey, WorkerEntry)> {
+        let copy = |(key, seen): (&WorkerKey, &WorkerEntry)| (key.clone(), seen.clone());
         match id {
             Some(id) => self.named(id).map(copy).collect(),
             None => self.seen.iter().map(copy).collect(),
@@ -253,7 +258,7 @@ impl Workers {
     pub fn other_tenants(&self, (id, owner): &WorkerKey) -> BTreeSet<TenantNo> {
         let mut tenants = BTreeSet::new();
         for (_, seen) in self.named(id).filter(|((_, other), _)| other != owner) {
-            tenants.extend(seen.asked.takes.tenants.iter().flatten());
+            tenants.extend(seen.last_claim.filter.tenants.iter().flatten());
         }
         tenants
     }
@@ -281,13 +286,13 @@ mod tests {
 
     #[test]
     fn a_full_list_drops_the_oldest_worker_of_the_largest_tenant() {
-        let (mut workers, most) = (Workers::default(), WORKERS.longest());
-        workers.called(&key("quiet", 0), at(0));
+        let (mut workers, most) = (WorkerRegistry::default(), WORKERS.longest());
+        workers.record_request(&key("quiet", 0), at(0));
         for n in 0..most - 1 {
-            workers.called(&key("noisy", n), at(n + 1));
+            workers.record_request(&key("noisy", n), at(n + 1));
         }
-        workers.called(&key("noisy", 0), at(most));
-        workers.called(&key("noisy", most), at(most));
+        workers.record_request(&key("noisy", 0), at(most));
+        workers.record_request(&key("noisy", most), at(most));
         assert_eq!(workers.seen.len(), most);
         assert!(!workers.drain(&key("noisy", 1)));
         assert!(workers.drain(&key("noisy", 0)));
@@ -297,13 +302,13 @@ mod tests {
 
     #[test]
     fn a_worker_with_many_labels_counts_as_several() {
-        let (mut workers, (id, owner)) = (Workers::default(), key("a", 0));
+        let (mut workers, (id, owner)) = (WorkerRegistry::default(), key("a", 0));
         let claim = Claim {
             owner,
             labels: (0..32).map(|n| (n.to_string(), "x".repeat(255))).collect(),
             ..a_claim(&id, "q", 1, Millis::ZERO)
         };
-        workers.polls(&claim, at(0));
+        workers.claim_started(&claim, at(0));
         assert_eq!(workers.weight, 10);
         assert!(workers.remove(&claim.worker_key()).is_some());
         assert_eq!((workers.weight, workers.shares.len()), (0, 0));

@@ -2,35 +2,41 @@
 
 use serde_json::Value;
 
-use crate::{note_below, value, wrong};
+use crate::{add_nested_errors, field_error, value};
 use punctual_base::ids::{ChannelId, QueueId, Revision, TenantId};
 use punctual_model::channel::{PutChannel, PutSubscription, Subscriber};
 use punctual_model::command::Expect;
 use punctual_model::command::control::ObjectWrite;
 use punctual_model::control::{ChangeAction, PlannedChange, ResourceKind, ResourceName};
-use punctual_model::notice::Notify;
-use punctual_state::resident::Resident;
+use punctual_model::notification::Notify;
+use punctual_state::memory::MemoryState;
 use punctual_validate::body;
 use punctual_validate::convert::{channel, notify};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 
 const NOTIFY: &str = "notify";
 
 fn channel_id(name: &ResourceName) -> Result<(TenantId, ChannelId), Error> {
     name.channel()
-        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
+        .ok_or_else(|| field_error("", "invalid_name", "must have the form tenant/name"))
 }
 
 pub fn canonical(name: &ResourceName, spec: &str) -> Result<Value, Error> {
     let definition = channel::definition(body::read(spec.as_bytes())?, &channel_id(name)?.1)?;
-    value(&channel::shown(&definition, true))
+    value(&channel::channel_definition_out(&definition, true))
 }
 
-pub fn observe(state: &Resident, name: &ResourceName) -> Option<(Revision, Result<Value, Error>)> {
+pub fn observe(
+    state: &MemoryState,
+    name: &ResourceName,
+) -> Option<(Revision, Result<Value, Error>)> {
     let (tenant, id) = name.channel()?;
     let row = state.channel(&tenant, &id)?;
-    Some((row.revision, value(&channel::shown(&row.definition, true))))
+    Some((
+        row.revision,
+        value(&channel::channel_definition_out(&row.definition, true)),
+    ))
 }
 
 pub fn write(name: &ResourceName, spec: &str) -> Result<ObjectWrite, Error> {
@@ -58,12 +64,12 @@ pub fn split(name: &ResourceName, spec: String) -> Result<(String, Option<Notify
     let Some(Value::Object(mut fields)) = parsed else {
         return Ok((spec, None));
     };
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let settings = fields.remove(NOTIFY).filter(|settings| !settings.is_null());
     let settings = match settings.map(|settings| body::read(settings.to_string().as_bytes())) {
-        Some(Ok(wire)) => notify::shared(&mut issues, &At::Root.key(NOTIFY), wire),
+        Some(Ok(wire)) => notify::shared(&mut issues, &FieldPath::Root.key(NOTIFY), wire),
         Some(Err(error)) => {
-            note_below(&mut issues, "/notify", error);
+            add_nested_errors(&mut issues, "/notify", error);
             None
         }
         None => None,
@@ -75,27 +81,30 @@ pub fn split(name: &ResourceName, spec: String) -> Result<(String, Option<Notify
 /// The reverse of [`split`].
 pub fn join(mut spec: Value, settings: Option<&Notify>) -> Result<Value, Error> {
     if let Some((fields, settings)) = spec.as_object_mut().zip(settings) {
-        fields.insert(NOTIFY.to_owned(), value(&notify::shown(settings, false))?);
+        fields.insert(
+            NOTIFY.to_owned(),
+            value(&notify::notify_out(settings, false))?,
+        );
     }
     Ok(spec)
 }
 
 /// Returns the current notification settings of the named tenant or queue.
-pub fn present<'a>(state: &'a Resident, name: &ResourceName) -> Option<&'a Notify> {
+pub fn current_settings<'a>(state: &'a MemoryState, name: &ResourceName) -> Option<&'a Notify> {
     state.subscription(&subscriber(name)?)
 }
 
 /// Splits a change into the new `spec` without `notify`, and the command that sets `notify`. There is no command if the
 /// object has no notification settings before or after the change, so such a change works at any feature level.
-pub fn wanted(
-    state: &Resident,
+pub fn split_change(
+    state: &MemoryState,
     change: &PlannedChange,
 ) -> Result<(Option<String>, Option<ObjectWrite>), Error> {
     let Some(after) = &change.after else {
         return Ok((None, None));
     };
     let (spec, notify) = split(&change.name, after.spec.clone())?;
-    let is_needed = notify.is_some() || present(state, &change.name).is_some();
+    let is_needed = notify.is_some() || current_settings(state, &change.name).is_some();
     let subscriber =
         subscriber(&change.name).filter(|_| is_needed && change.action != ChangeAction::Release);
     let notify = notify.map(Box::new);

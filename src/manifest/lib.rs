@@ -6,11 +6,11 @@
 //! 2. Equivalent manifests have the same canonical form, which does not depend on the current time.
 
 pub mod channels;
-pub mod expressions;
-pub mod foreign;
-pub mod inherited;
+pub mod cron_expressions;
+pub mod external_jobs;
 pub mod policy;
 pub mod provider;
+pub mod queue_defaults;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,20 +26,20 @@ use punctual_calendar::{CalendarDays, ZoneData};
 use punctual_model::control::{DesiredState, NATIVE, ResourceKind, ResourceName};
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
-use punctual_state::desired::document::strip;
+use punctual_state::desired_state::document::strip;
 use punctual_validate::body;
 use punctual_validate::convert::calendar;
 use punctual_validate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
 use punctual_validate::convert::rule::RuleContext;
-use punctual_validate::convert::schedule::{Definition, definition, spec_out};
-use punctual_validate::issues::{At, Issues};
-use punctual_validate::problem::{Error, unwritable};
+use punctual_validate::convert::schedule::{ValidatedSchedule, definition, spec_out};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
+use punctual_validate::problem::{Error, serialisation_error};
 use punctual_wire::{self as wire, FieldError, limits};
 
 /// Response fields that are not part of an object's definition.
 pub const SET_BY_SERVER: [&str; 5] = ["status", "revision", "generation", "incarnation", "view"];
 
-pub fn wrong(pointer: &str, code: &str, detail: impl Into<String>) -> Error {
+pub fn field_error(pointer: &str, code: &str, detail: impl Into<String>) -> Error {
     Error::fields(vec![FieldError {
         pointer: pointer.to_owned(),
         code: code.to_owned(),
@@ -48,7 +48,7 @@ pub fn wrong(pointer: &str, code: &str, detail: impl Into<String>) -> Error {
 }
 
 /// Adds the field errors of `error` to `issues`, prefixing their paths with `pointer`.
-pub fn note_below(issues: &mut Issues, pointer: &str, error: Error) {
+pub fn add_nested_errors(issues: &mut ValidationErrors, pointer: &str, error: Error) {
     if error.errors.is_empty() {
         issues.add_at(pointer.to_owned(), error.code.as_str(), error.detail);
     }
@@ -62,30 +62,30 @@ pub fn note_below(issues: &mut Issues, pointer: &str, error: Error) {
 }
 
 /// Validates the name of a collection, class, region or policy. These follow the rules for queue names.
-pub fn check_name(issues: &mut Issues, at: &At<'_>, text: &str) -> bool {
+pub fn check_name(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> bool {
     punctual_validate::convert::queue_name(issues, at, text).is_some()
 }
 
 pub fn id<T>(made: Result<T, InvalidName>) -> Result<T, Error> {
-    made.map_err(|why| wrong("", "invalid_name", why.to_string()))
+    made.map_err(|why| field_error("", "invalid_name", why.to_string()))
 }
 
 pub fn schedule_id(name: &ResourceName) -> Result<(TenantId, ScheduleId), Error> {
     name.schedule()
-        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
+        .ok_or_else(|| field_error("", "invalid_name", "must have the form tenant/name"))
 }
 
 pub fn calendar_id(name: &ResourceName) -> Result<(TenantId, CalendarId), Error> {
     name.calendar()
-        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
+        .ok_or_else(|| field_error("", "invalid_name", "must have the form tenant/name"))
 }
 
 /// Reads `spec` strictly, and converts it.
 pub fn converted<W: DeserializeOwned, T>(
     spec: &str,
-    convert: impl FnOnce(&mut Issues, W) -> T,
+    convert: impl FnOnce(&mut ValidationErrors, W) -> T,
 ) -> Result<T, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let made = convert(&mut issues, body::read(spec.as_bytes())?);
     issues.finish().map(|()| made)
 }
@@ -93,20 +93,20 @@ pub fn converted<W: DeserializeOwned, T>(
 /// A parsed `spec` takes up to 100 times the memory of its text, so the length is checked first. The exact limit applies to the
 /// canonical form, which has no whitespace or defaults.
 fn parsed(spec: &wire::Json) -> Result<Value, Error> {
-    let (mut issues, length) = (Issues::default(), spec.text().len());
+    let (mut issues, length) = (ValidationErrors::default(), spec.text().len());
     if length > 8 * limits::SPEC_BYTES.longest() {
-        issues.length(&At::Root, length, &limits::SPEC_BYTES);
+        issues.length(&FieldPath::Root, length, &limits::SPEC_BYTES);
     }
     issues.finish()?;
     spec.parse()
-        .map_err(|why| wrong("", "invalid", why.to_string()))
+        .map_err(|why| field_error("", "invalid", why.to_string()))
 }
 
 pub fn value(shown: &impl Serialize) -> Result<Value, Error> {
-    serde_json::to_value(shown).map_err(|error| unwritable(&error))
+    serde_json::to_value(shown).map_err(|error| serialisation_error(&error))
 }
 
-pub struct Checker {
+pub struct ManifestChecker {
     pub zones: ZoneData,
     pub now: Timestamp,
     /// Feature level of the cluster.
@@ -117,7 +117,7 @@ pub struct Checker {
     calendar: Option<Arc<CalendarDays>>,
 }
 
-impl Checker {
+impl ManifestChecker {
     /// # Errors
     /// Fails only if the converters reject a minimal schedule, which would be a bug.
     pub fn new(zones: ZoneData, now: Timestamp) -> Result<Self, Error> {
@@ -144,15 +144,15 @@ impl Checker {
     ///
     /// # Errors
     /// `invalid_request`, with JSON pointers such as `/manifests/3/spec/rule/cron`.
-    pub fn all(
+    pub fn check_all(
         &self,
         manifests: &[wire::Manifest],
     ) -> Result<BTreeMap<ResourceName, (usize, DesiredState)>, Error> {
-        let (mut issues, mut all) = (Issues::default(), BTreeMap::new());
-        let list = At::Root.key("manifests");
+        let (mut issues, mut all) = (ValidationErrors::default(), BTreeMap::new());
+        let list = FieldPath::Root.key("manifests");
         for (index, manifest) in manifests.iter().enumerate() {
             let at = list.index(index);
-            if let Some((name, state)) = self.one(&mut issues, &at, manifest)
+            if let Some((name, state)) = self.check_one(&mut issues, &at, manifest)
                 && all.insert(name.clone(), (index, state)).is_some()
             {
                 issues.add(
@@ -166,9 +166,10 @@ impl Checker {
         for (index, state) in all.values().filter(|(_, state)| state.foreign.is_some()) {
             if let Some((_, provider)) =
                 all.get(&ResourceName::new(ResourceKind::Provider, &state.provider))
-                && let Err(error) = foreign::check_abilities(provider::kind_of(provider), state)
+                && let Err(error) =
+                    external_jobs::check_provider_support(provider::kind_of(provider), state)
             {
-                note_below(
+                add_nested_errors(
                     &mut issues,
                     &list.index(*index).key("spec").pointer(),
                     error,
@@ -178,10 +179,10 @@ impl Checker {
         issues.finish().map(|()| all)
     }
 
-    fn one(
+    fn check_one(
         &self,
-        issues: &mut Issues,
-        at: &At<'_>,
+        issues: &mut ValidationErrors,
+        at: &FieldPath<'_>,
         manifest: &wire::Manifest,
     ) -> Option<(ResourceName, DesiredState)> {
         let Some((kind, name)) = manifest.resource() else {
@@ -192,7 +193,7 @@ impl Checker {
             );
             return None;
         };
-        let foreign = foreign::options(issues, at, manifest);
+        let foreign = external_jobs::options(issues, at, manifest);
         for (field, text) in [("class", &manifest.class), ("region", &manifest.region)] {
             if let Some(text) = text {
                 check_name(issues, &at.key(field), text);
@@ -232,7 +233,7 @@ impl Checker {
         });
         let state = DesiredState {
             spec: spec
-                .map_err(|error| note_below(issues, &at.key("spec").pointer(), error))
+                .map_err(|error| add_nested_errors(issues, &at.key("spec").pointer(), error))
                 .ok()?,
             provider: manifest.provider.as_deref().unwrap_or(NATIVE).to_owned(),
             foreign,
@@ -254,7 +255,7 @@ impl Checker {
             .iter()
             .find(|field| !is_policy && !spec[**field].is_null())
         {
-            return Err(wrong(
+            return Err(field_error(
                 &format!("/{field}"),
                 "invalid",
                 "is set by the server; leave it out",
@@ -299,15 +300,15 @@ impl Checker {
             ResourceKind::Policy => {
                 let spec: punctual_wire::v1::PolicySpec = body::read(text.as_bytes())?;
                 let whole = value(&spec)?;
-                policy::version(&At::Root, &name.name, spec, &self.zones)?;
+                policy::version(&FieldPath::Root, &name.name, spec, &self.zones)?;
                 (whole, json!({"status": "active"}))
             }
         };
         let mut whole = channels::join(whole, notify.as_ref())?;
         strip(&mut whole, &defaults);
-        let (text, mut issues) = (whole.to_string(), Issues::default());
+        let (text, mut issues) = (whole.to_string(), ValidationErrors::default());
         issues.length(
-            &At::Root,
+            &FieldPath::Root,
             text.len(),
             if is_policy {
                 &limits::POLICY_BYTES
@@ -345,7 +346,7 @@ impl Checker {
     ///
     /// # Errors
     /// As [`ManifestChecker::canonical`].
-    pub fn definition(&self, name: &ResourceName, spec: &str) -> Result<Definition, Error> {
+    pub fn definition(&self, name: &ResourceName, spec: &str) -> Result<ValidatedSchedule, Error> {
         let (tenant, id) = schedule_id(name)?;
         let context = RuleContext {
             zones: &self.zones,
@@ -354,19 +355,20 @@ impl Checker {
             calendars: &|_| self.calendar.clone(),
             identity: &name.name,
         };
-        let mut issues = Issues::default();
+        let mut issues = ValidationErrors::default();
         let found = definition(
             &mut issues,
-            &At::Root,
+            &FieldPath::Root,
             body::read(spec.as_bytes())?,
-            (&tenant, &id),
+            &tenant,
+            &id,
             context,
         );
         issues.finish_with(found)
     }
 }
 
-pub fn about(name: &ResourceName, error: Error) -> Error {
+pub fn with_resource_name(name: &ResourceName, error: Error) -> Error {
     Error {
         detail: format!("{name}: {}", error.detail.trim_start_matches(": ")),
         ..error

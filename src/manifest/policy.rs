@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Checker, check_name, note_below};
+use crate::{ManifestChecker, add_nested_errors, check_name};
 use punctual_base::feature;
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{Compiled, ZoneData};
+use punctual_calendar::{CompiledRule, ZoneData};
 use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
     PolicyVersion, ResourceName, ResourceSpec, StepPurpose, Waves,
 };
-use punctual_state::desired::rules::{self, Subject, Times};
-use punctual_state::desired::steps::DIMENSIONS;
+use punctual_state::desired_state::rules::{self, PolicyInput, TimeCalculator};
+use punctual_state::desired_state::steps::DIMENSIONS;
 use punctual_validate::convert::labels;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits, v1};
 
 fn operations(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     given: Option<Vec<StepPurpose>>,
 ) -> Vec<StepPurpose> {
     let operations = list(issues, at, given);
@@ -34,7 +34,7 @@ fn operations(
     operations
 }
 
-fn waves(issues: &mut Issues, at: &At<'_>, wire: &wire::PolicyWaves) -> Waves {
+fn waves(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &wire::PolicyWaves) -> Waves {
     let mut count =
         |name, given: Option<u32>, bound| given.map(|it| issues.count(&at.key(name), it, bound));
     Waves {
@@ -46,13 +46,17 @@ fn waves(issues: &mut Issues, at: &At<'_>, wire: &wire::PolicyWaves) -> Waves {
 
 /// Validates the length of an optional list. An empty list is rejected, because it looks like "nothing" but would match
 /// everything.
-fn list<T>(issues: &mut Issues, at: &At<'_>, items: Option<Vec<T>>) -> Vec<T> {
+fn list<T>(issues: &mut ValidationErrors, at: &FieldPath<'_>, items: Option<Vec<T>>) -> Vec<T> {
     items
         .inspect(|items| issues.length(at, items.len(), &limits::POLICY_ITEMS))
         .unwrap_or_default()
 }
 
-pub(super) fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>) -> Vec<String> {
+pub(super) fn globs(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    texts: Option<Vec<String>>,
+) -> Vec<String> {
     let texts = list(issues, at, texts);
     for (index, text) in texts.iter().enumerate() {
         issues.length(&at.index(index), text.len(), &limits::GLOB_BYTES);
@@ -62,12 +66,12 @@ pub(super) fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>
 
 /// Validates a policy and converts it to the model. The version number and the `spec` text are left unset.
 pub fn version(
-    at: &At<'_>,
+    at: &FieldPath<'_>,
     name: &str,
     wire: v1::PolicySpec,
     zones: &ZoneData,
 ) -> Result<PolicyVersion, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let version = PolicyVersion {
         policy_id: name.to_owned(),
         status: wire.status.unwrap_or_default(),
@@ -90,7 +94,7 @@ pub fn version(
     issues.finish().map(|()| version)
 }
 
-fn scope(issues: &mut Issues, at: &At<'_>, wire: v1::PolicyScope) -> PolicyScope {
+fn scope(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: v1::PolicyScope) -> PolicyScope {
     PolicyScope {
         collections: globs(issues, &at.key("collections"), wire.collections),
         tenants: globs(issues, &at.key("tenants"), wire.tenants),
@@ -108,8 +112,8 @@ fn scope(issues: &mut Issues, at: &At<'_>, wire: v1::PolicyScope) -> PolicyScope
 }
 
 fn typed_rules(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: v1::PolicyRules,
     zones: &ZoneData,
 ) -> PolicyRules {
@@ -122,8 +126,8 @@ fn typed_rules(
             time_zone: wire.time_zone,
             duration,
         };
-        if let Err(error) = openings(&window, zones) {
-            note_below(issues, &at.pointer(), error);
+        if let Err(error) = compile_window(&window, zones) {
+            add_nested_errors(issues, &at.pointer(), error);
         }
         windows.push(window);
     }
@@ -156,7 +160,11 @@ fn typed_rules(
     }
 }
 
-fn caps(issues: &mut Issues, at: &At<'_>, caps: BTreeMap<String, u32>) -> BTreeMap<String, u32> {
+fn caps(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    caps: BTreeMap<String, u32>,
+) -> BTreeMap<String, u32> {
     for (dimension, max) in &caps {
         issues.count(&at.key(dimension), *max, &limits::CALLS_IN_FLIGHT);
         if !DIMENSIONS.contains(&dimension.as_str()) {
@@ -170,7 +178,11 @@ fn caps(issues: &mut Issues, at: &At<'_>, caps: BTreeMap<String, u32>) -> BTreeM
     caps
 }
 
-fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approvers {
+fn approvers(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: wire::Approvers,
+) -> Approvers {
     let group = globs(issues, &at.key("group"), wire.group);
     let count = issues.count(
         &at.key("count"),
@@ -208,12 +220,15 @@ fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approve
     }
 }
 
-pub(super) fn openings(window: &ChangeWindow, zones: &ZoneData) -> Result<Compiled, Error> {
+pub(super) fn compile_window(
+    window: &ChangeWindow,
+    zones: &ZoneData,
+) -> Result<CompiledRule, Error> {
     let rule = RuleSpec {
         time_zone: window.time_zone.clone(),
         ..RuleSpec::new(When::Cron(window.cron.clone()))
     };
-    Compiled::new(&rule, zones, "window").map_err(|errors| {
+    CompiledRule::new(&rule, zones, "window").map_err(|errors| {
         let places = errors.into_iter().map(|error| wire::FieldError {
             pointer: error.pointer,
             code: error.code.to_owned(),
@@ -223,14 +238,14 @@ pub(super) fn openings(window: &ChangeWindow, zones: &ZoneData) -> Result<Compil
     })
 }
 
-struct Clockwork<'a> {
-    checker: &'a Checker,
+struct RuleTimeCalculator<'a> {
+    checker: &'a ManifestChecker,
     /// Cache of each rule's shortest interval. Many schedules share a rule, and several policies may need the value.
     intervals: BTreeMap<String, Option<Millis>>,
 }
 
-impl Clockwork<'_> {
-    fn shortest(&mut self, key: String, rule: &Compiled) -> Option<Millis> {
+impl RuleTimeCalculator<'_> {
+    fn shortest(&mut self, key: String, rule: &CompiledRule) -> Option<Millis> {
         let next = |after: &Timestamp| rule.next(*after).map(|fire| fire.nominal);
         *self.intervals.entry(key).or_insert_with(|| {
             let times: Vec<_> = std::iter::successors(next(&self.checker.now.shown()), next)
@@ -245,7 +260,7 @@ impl Clockwork<'_> {
     }
 }
 
-impl Times for Clockwork<'_> {
+impl TimeCalculator for RuleTimeCalculator<'_> {
     fn shortest_interval(
         &mut self,
         name: &ResourceName,
@@ -274,7 +289,8 @@ impl Times for Clockwork<'_> {
         window: &ChangeWindow,
         after: Timestamp,
     ) -> Result<Option<Timestamp>, String> {
-        let rule = openings(window, &self.checker.zones).map_err(|_| "a window cannot be read")?;
+        let rule =
+            compile_window(window, &self.checker.zones).map_err(|_| "a window cannot be read")?;
         // Change windows use calendar time, but policy evaluations use log time.
         let offset = self.checker.now.millis() - self.checker.now.shown().millis();
         Ok(rule
@@ -283,17 +299,18 @@ impl Times for Clockwork<'_> {
     }
 }
 
-impl Checker {
+impl ManifestChecker {
     /// Evaluates the policies for `changes`. The `recent` changes count only towards the limits on the number of
     /// changes.
-    pub fn judge(
+    pub fn evaluate_policies(
         &self,
         state: &ControlState,
         collection: &str,
-        (changes, recent): (&[PlannedChange], &[PlannedChange]),
+        changes: &[PlannedChange],
+        recent: &[PlannedChange],
         members: &[ResourceSpec],
     ) -> Evaluation {
-        let subject = Subject {
+        let subject = PolicyInput {
             collection,
             changes,
             members,
@@ -303,7 +320,7 @@ impl Checker {
             state,
             subject,
             recent,
-            &mut Clockwork {
+            &mut RuleTimeCalculator {
                 checker: self,
                 intervals: BTreeMap::new(),
             },

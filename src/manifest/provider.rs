@@ -3,10 +3,10 @@
 
 use serde_json::Value;
 
-use crate::{Checker, check_name, id, note_below, value, wrong};
+use crate::{ManifestChecker, add_nested_errors, check_name, field_error, id, value};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Millis;
-use punctual_model::brake::BrakeScope;
+use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::Expect;
 use punctual_model::command::admin::{PutBrake, PutQueue};
 use punctual_model::command::control::ObjectWrite;
@@ -14,8 +14,8 @@ use punctual_model::control::{DesiredState, NATIVE};
 use punctual_model::provider::{ProviderSettings, ProviderType};
 use punctual_model::queue::QueueSpec;
 use punctual_validate::body;
-use punctual_validate::convert::{brake, policy};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::convert::{circuit_breaker, policy};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Span, limits, system};
 
@@ -55,8 +55,8 @@ pub fn kind_of(provider: &DesiredState) -> ProviderType {
         .unwrap_or_default()
 }
 
-pub fn settings(issues: &mut Issues, spec: &wire::ProviderSpec) -> ProviderSettings {
-    let (at, base) = (At::Root, defaults());
+pub fn settings(issues: &mut ValidationErrors, spec: &wire::ProviderSpec) -> ProviderSettings {
+    let (at, base) = (FieldPath::Root, defaults());
     if spec.kind.is_none() {
         issues.add(
             &at.key("type"),
@@ -111,7 +111,7 @@ pub fn converted(
     name: &str,
     spec: wire::ProviderSpec,
 ) -> Result<(ProviderSettings, [ObjectWrite; 2]), Error> {
-    let (mut issues, at) = (Issues::default(), At::Root);
+    let (mut issues, at) = (ValidationErrors::default(), FieldPath::Root);
     let queue = id(QueueId::new(&system::queue(name)))?;
     let settings = settings(&mut issues, &spec);
     let limited = QueueSpec {
@@ -120,10 +120,13 @@ pub fn converted(
         allowed_tenants: Some([id(TenantId::new(system::TENANT))?].into()),
         ..QueueSpec::default()
     };
-    let (scope, mut below) = (BrakeScope::Queue(queue.clone()), Issues::default());
-    let breaker = brake::spec(&mut below, &scope, spec.breaker.unwrap_or_default());
+    let (scope, mut below) = (
+        BrakeScope::Queue(queue.clone()),
+        ValidationErrors::default(),
+    );
+    let breaker = circuit_breaker::spec(&mut below, &scope, spec.breaker.unwrap_or_default());
     if let Err(error) = below.finish() {
-        note_below(&mut issues, "/breaker", error);
+        add_nested_errors(&mut issues, "/breaker", error);
     }
     let writes = [
         ObjectWrite::PutQueue(PutQueue {
@@ -139,11 +142,11 @@ pub fn converted(
     issues.finish().map(|()| (settings, writes))
 }
 
-impl Checker {
+impl ManifestChecker {
     /// Validates a provider's `spec`. Returns it together with the default settings.
     pub fn provider(&self, name: &str, text: &str) -> Result<(Value, Value), Error> {
         if name == NATIVE {
-            return Err(wrong(
+            return Err(field_error(
                 "",
                 "invalid_name",
                 "the name native is reserved for Punctual itself; give the provider another name",

@@ -1,16 +1,16 @@
 //! Tests that a schedule can still be edited if it has stored values that are no longer valid.
 
-use crate::Checker;
+use crate::ManifestChecker;
 use punctual_base::time::Timestamp;
 use punctual_calendar::ZoneData;
 use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_model::schedule::JobTemplate;
-use punctual_validate::convert::outdated::Outdated;
+use punctual_validate::convert::legacy_values::LegacyValues;
 use punctual_wire::v1;
 
 #[test]
 fn a_stored_value_passes_and_a_new_one_does_not() {
-    let checker = Checker::new(ZoneData::bundled(), Timestamp::EPOCH).unwrap();
+    let checker = ManifestChecker::new(ZoneData::bundled(), Timestamp::EPOCH).unwrap();
     let name = ResourceName::new(ResourceKind::Schedule, "default/old");
     let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
     let plain = checker.definition(&name, r#"{"rule":{"cron":"@daily"}}"#);
@@ -21,7 +21,7 @@ fn a_stored_value_passes_and_a_new_one_does_not() {
             r#"{{"rule":{{"cron":"@daily"}},"priority":1,"payload":{payload},"concurrency_key":"{key}"}}"#
         );
         let mut body: v1::Schedule = serde_json::from_str(&text).unwrap();
-        let outdated = Outdated::take(&mut body, Some(&stored));
+        let outdated = LegacyValues::take(&mut body, Some(&stored));
         let found = checker.definition(&name, &serde_json::to_string(&body).unwrap());
         found.map(|found| outdated.put_back(found).spec.template)
     };

@@ -60,7 +60,7 @@ pub struct Token {
 impl Token {
     /// Whether the token has not yet expired at `now`.
     #[must_use]
-    pub fn holds(&self, now: Timestamp) -> bool {
+    pub fn is_valid_at(&self, now: Timestamp) -> bool {
         self.spec.expires_at.is_none_or(|end| now < end)
     }
 }

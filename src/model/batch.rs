@@ -7,10 +7,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::after::RunIf;
 use crate::chain::ParentRun;
 use crate::command::executions::CancelMode;
 use crate::command::outcome::Refusal;
+use crate::dependency::RunIf;
 use crate::due::DueKey;
 use crate::execution::{ExecutionState, Labels, OccurrenceRef};
 use crate::host::EachHost;
@@ -277,7 +277,7 @@ impl JobBatch {
 
     /// Whether `task` is in progress.
     #[must_use]
-    pub fn is_at(&self, task: BatchTask) -> bool {
+    pub fn has_task(&self, task: BatchTask) -> bool {
         self.task.as_ref().is_some_and(|(own, _)| *own == task)
     }
 
@@ -301,7 +301,7 @@ impl JobBatch {
         if let Some((_, at)) = self.blocked {
             return Some(at);
         }
-        let waits = self.is_at(BatchTask::StartHosts) && self.is_full() && !self.is_stopped();
+        let waits = self.has_task(BatchTask::StartHosts) && self.is_full() && !self.is_stopped();
         match (&self.task, self.ended_at) {
             (Some(_), _) => (!waits).then_some(self.created_at),
             (None, Some(_)) => self.removal_at(),

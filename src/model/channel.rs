@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Expect;
-use crate::notice::{Memory, Notify};
+use crate::notification::{NotificationHistory, Notify};
 use punctual_base::ids::{ChannelId, QueueId, Revision, TenantId, TenantNo};
 use punctual_base::time::Timestamp;
 
@@ -28,7 +28,7 @@ pub struct Channel {
     pub revision: Revision,
     /// The notifications sent about each source (`schedule/NAME`, `kind/NAME` or `brake/SCOPE`), for up to
     /// `CHANNEL_SOURCES` sources.
-    pub sources: BTreeMap<String, Memory>,
+    pub sources: BTreeMap<String, NotificationHistory>,
     /// Log time of the latest delivery.
     pub delivered_at: Option<Timestamp>,
     /// Set while deliveries fail. A delivery or a new definition clears it.

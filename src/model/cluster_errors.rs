@@ -78,7 +78,7 @@ pub enum MembershipError {
     },
     /// The request is invalid for the current membership.
     #[error("refused: {0}")]
-    Refused(String),
+    Rejected(String),
     /// Leadership was lost after the change was proposed. Read the membership to find out whether it took effect.
     #[error("leadership was lost while the change was in progress; its outcome is unknown")]
     Unknown,

@@ -146,7 +146,7 @@ impl ResourceSpec {
     /// When the leader's cleanup deletes this pruned resource. `None` for an external job, which its delete operation
     /// removes instead.
     #[must_use]
-    pub fn swept_at(&self) -> Option<Timestamp> {
+    pub fn cleanup_at(&self) -> Option<Timestamp> {
         self.held_until.filter(|_| self.desired.foreign.is_none())
     }
 }
@@ -243,7 +243,7 @@ impl FrozenPlan {
 
     /// The part that contains change number `change`, and the change's index in that part.
     #[must_use]
-    pub fn place_of(&self, mut change: u32) -> Option<(u32, usize)> {
+    pub fn position_of(&self, mut change: u32) -> Option<(u32, usize)> {
         for (part, count) in (0..).zip(&self.parts) {
             if change < *count {
                 return Some((part, change as usize));
@@ -355,7 +355,7 @@ pub struct PolicyScope {
     pub operations: Vec<StepPurpose>,
 }
 
-/// The stored rules of a policy; `wire::PolicyRules` documents the fields. An empty list disables its rule.
+/// The stored rules of a policy; `forwarder::PolicyRules` documents the fields. An empty list disables its rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRules {
     pub require: Vec<String>,

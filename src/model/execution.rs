@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::after::{Awaited, Verdict};
 use crate::batch::{Links, Membership};
+use crate::dependency::{Awaited, DependencyStatus};
 use crate::due::DueKey;
 use crate::schedule::JobTemplate;
 use punctual_base::ids::{
@@ -209,10 +209,10 @@ impl Execution {
 
     /// Whether the execution's dependencies allow it to run. Without dependencies, the status is `Met`.
     #[must_use]
-    pub fn verdict(&self) -> Verdict {
+    pub fn dependency_status(&self) -> DependencyStatus {
         self.awaited
             .as_deref()
-            .map_or(Verdict::Met, Awaited::verdict)
+            .map_or(DependencyStatus::Met, Awaited::status)
     }
 
     /// Adjusts a waiting execution's due time to the latest clock correction, if it was given as a calendar time.

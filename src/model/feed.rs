@@ -62,7 +62,7 @@ pub struct EventWork {
 /// entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FeedPosition {
-    pub token: u64,
+    pub log_index: u64,
     /// Index of the event within its log entry.
     pub event: u32,
 }
@@ -72,7 +72,7 @@ impl FeedPosition {
     #[must_use]
     pub const fn after(token: u64) -> Self {
         Self {
-            token,
+            log_index: token,
             event: u32::MAX,
         }
     }
@@ -81,8 +81,8 @@ impl FeedPosition {
 impl fmt::Display for FeedPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.event {
-            u32::MAX => write!(f, "{}", self.token),
-            event => write!(f, "{}.{event}", self.token),
+            u32::MAX => write!(f, "{}", self.log_index),
+            event => write!(f, "{}.{event}", self.log_index),
         }
     }
 }
@@ -93,7 +93,7 @@ impl FromStr for FeedPosition {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Ok(match text.split_once('.') {
             Some((token, event)) => Self {
-                token: token.parse()?,
+                log_index: token.parse()?,
                 event: event.parse()?,
             },
             None => Self::after(text.parse()?),

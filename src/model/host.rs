@@ -43,11 +43,7 @@ impl HostWorker {
     #[must_use]
     pub fn takes(&self, queue: &QueueId, job: &JobTemplate) -> bool {
         (self.queues.is_empty() || self.queues.contains(queue))
-            && admits(
-                (self.kinds.as_ref(), &self.labels),
-                &job.kind,
-                &job.requires,
-            )
+            && admits(self.kinds.as_ref(), &self.labels, &job.kind, &job.requires)
     }
 }
 
@@ -55,7 +51,8 @@ impl HostWorker {
 /// several values (`ann,bob`) or all (`*`).
 #[must_use]
 pub fn admits(
-    (kinds, labels): (Option<&BTreeSet<Kind>>, &Labels),
+    kinds: Option<&BTreeSet<Kind>>,
+    labels: &Labels,
     kind: &Kind,
     requires: &Labels,
 ) -> bool {

@@ -69,14 +69,14 @@ impl Lease {
     /// The earliest deadline at which the lease ends unless its worker reports.
     #[must_use]
     pub fn ends_at(&self, took_office_at: Timestamp) -> Timestamp {
-        self.first_bound(took_office_at).0
+        self.earliest_deadline(took_office_at).0
     }
 
     /// The earliest deadline at which the lease ends unless its worker reports, and the attempt's outcome in that case.
     /// The lease is valid strictly before that time. Ties are resolved in this order: total timeout, attempt timeout,
     /// start confirmation, lease expiry.
     #[must_use]
-    pub fn first_bound(&self, took_office_at: Timestamp) -> (Timestamp, AttemptOutcome) {
+    pub fn earliest_deadline(&self, took_office_at: Timestamp) -> (Timestamp, AttemptOutcome) {
         let mut first = (
             self.effective_deadline(took_office_at),
             AttemptOutcome::LeaseExpired,

@@ -15,16 +15,16 @@
 )]
 
 pub mod access;
-pub mod after;
-pub mod almanac;
 pub mod batch;
-pub mod brake;
+pub mod calendars;
 pub mod chain;
 pub mod channel;
+pub mod circuit_breaker;
 pub mod cluster;
 pub mod cluster_errors;
 pub mod command;
 pub mod control;
+pub mod dependency;
 pub mod due;
 pub mod execution;
 pub mod feed;
@@ -33,7 +33,7 @@ pub mod host;
 pub mod label_index;
 pub mod lease;
 pub mod log;
-pub mod notice;
+pub mod notification;
 pub mod operation;
 pub mod policy;
 pub mod provider;

@@ -26,7 +26,7 @@ pub const KEEP: Millis = Millis::days(30);
 /// Maximum number of open executions per operation, so that an operation does not crowd out other jobs.
 pub const OPEN_MAX: u64 = 1_000;
 /// Minimum number of attempted executions for the failure rate to be meaningful.
-const JUDGED_FROM: u64 = 10;
+const FAILURE_SAMPLE_MIN: u64 = 10;
 
 /// The filter that selects a bulk operation's objects. `None` and an empty list match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -257,7 +257,7 @@ impl Operation {
 
     /// Whether an execution or schedule with this revision existed before the operation and has not changed since.
     #[must_use]
-    pub fn is_about(&self, revision: Revision) -> bool {
+    pub fn applies_to(&self, revision: Revision) -> bool {
         revision < self.id.0
     }
 
@@ -273,7 +273,7 @@ impl Operation {
 
     /// Whether the operation is running at `now` and is not in a tenant deletion's hold period.
     #[must_use]
-    pub fn goes_on(&self, now: Timestamp) -> bool {
+    pub fn is_active_at(&self, now: Timestamp) -> bool {
         let is_held = self
             .deletion
             .as_ref()
@@ -294,7 +294,7 @@ impl Operation {
 
     /// The number of executions that the operation may create now.
     #[must_use]
-    pub fn room(&self) -> u64 {
+    pub fn remaining_capacity(&self) -> u64 {
         if self.awaits_chain() {
             return 0;
         }
@@ -309,11 +309,11 @@ impl Operation {
 
     /// The reason to pause the operation automatically, if too many of its executions have failed.
     #[must_use]
-    pub fn objection(&self) -> Option<String> {
+    pub fn auto_pause_reason(&self) -> Option<String> {
         let Tally { tried, failed, .. } = self.executions.since(self.resumed_from);
         let enough = match self.spec.canary {
-            0 => JUDGED_FROM,
-            canary => u64::from(canary).min(JUDGED_FROM),
+            0 => FAILURE_SAMPLE_MIN,
+            canary => u64::from(canary).min(FAILURE_SAMPLE_MIN),
         };
         let is_over = failed * 100 > tried * u64::from(self.spec.max_failed);
         (tried >= enough && is_over).then(|| format!("{failed} of {tried} executions failed"))
@@ -378,21 +378,28 @@ mod tests {
     }
 
     #[test]
-    fn canaries_are_seen_through_before_more_are_made() {
-        for (executions, room) in [
+    fn canaries_are_attempted_before_more_executions_are_created() {
+        for (executions, space_left) in [
             (tally(0, 0, 0, 0), 3),
             (tally(2, 1, 1, 0), 1),
             (tally(3, 2, 2, 0), 0),
             (tally(3, 2, 3, 0), OPEN_MAX - 1),
             (tally(1_003, 3, 3, 0), 0),
         ] {
-            assert_eq!(operation(3, executions).room(), room, "{executions:?}");
+            assert_eq!(
+                operation(3, executions).remaining_capacity(),
+                space_left,
+                "{executions:?}"
+            );
         }
-        assert_eq!(operation(0, tally(0, 0, 0, 0)).room(), OPEN_MAX);
+        assert_eq!(
+            operation(0, tally(0, 0, 0, 0)).remaining_capacity(),
+            OPEN_MAX
+        );
     }
 
     #[test]
-    fn it_objects_when_too_many_fail_and_begins_anew_when_resumed() {
+    fn too_many_failures_pause_the_operation_and_resume_resets_the_count() {
         for (canary, executions, objects) in [
             (0, tally(9, 9, 9, 9), false),
             (0, tally(10, 10, 10, 2), false),
@@ -401,10 +408,17 @@ mod tests {
             (500, tally(500, 0, 10, 3), true),
         ] {
             let operation = operation(canary, executions);
-            assert_eq!(operation.objection().is_some(), objects, "{executions:?}");
+            assert_eq!(
+                operation.auto_pause_reason().is_some(),
+                objects,
+                "{executions:?}"
+            );
         }
         let mut resumed = operation(3, tally(3, 0, 3, 3));
         resumed.resumed_from = resumed.executions;
-        assert_eq!((resumed.objection(), resumed.room()), (None, 3));
+        assert_eq!(
+            (resumed.auto_pause_reason(), resumed.remaining_capacity()),
+            (None, 3)
+        );
     }
 }

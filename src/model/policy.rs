@@ -201,7 +201,7 @@ pub struct PauseInfo {
 impl PauseInfo {
     /// Whether the pause is in effect at log time `now`. A timed pause ends at `until`, even if it is still stored.
     #[must_use]
-    pub fn holds_at(&self, now: Timestamp) -> bool {
+    pub fn is_active_at(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_backoff_doubles_up_to_its_bound_for_every_later_attempt() {
+    fn the_backoff_doubles_and_then_stays_at_its_maximum() {
         let policy = policy(Millis::secs(1), 2_000, Millis::hours(1));
         for n in 1..=12 {
             assert_eq!(policy.backoff(n), Millis::secs(1 << (n - 1)), "attempt {n}");
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_stays_within_its_share_and_below_the_bound() {
+    fn jitter_stays_within_its_range_and_below_the_maximum() {
         let mut policy = policy(Millis::secs(10), 2_000, Millis::secs(15));
         policy.jitter_milli = 200;
         assert_eq!(policy.jittered_backoff(1, 0), Millis::secs(8));
@@ -283,9 +283,9 @@ mod tests {
             since: Timestamp::EPOCH,
             until: Some(at),
         };
-        assert!(pause.holds_at(at.minus(Millis(1))));
-        assert!(!pause.holds_at(at));
+        assert!(pause.is_active_at(at.minus(Millis(1))));
+        assert!(!pause.is_active_at(at));
         pause.until = None;
-        assert!(pause.holds_at(Timestamp::MAX));
+        assert!(pause.is_active_at(Timestamp::MAX));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::notice::Notify;
+use crate::notification::Notify;
 use crate::policy::{PauseInfo, RateLimit, RetryPolicy, Timeouts};
 use punctual_base::ids::{QueueId, Revision, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};

@@ -8,7 +8,7 @@ use crate::command::outcome;
 use punctual_base::record::{self, Format};
 
 /// A type that can be stored as a row, identified by its kind number.
-pub trait Stored: Serialize + DeserializeOwned + Clone + 'static {
+pub trait StoredRow: Serialize + DeserializeOwned + Clone + 'static {
     /// The type's kind number, which is never reused.
     const KIND: u16;
     /// Version of its layout.
@@ -18,7 +18,7 @@ pub trait Stored: Serialize + DeserializeOwned + Clone + 'static {
 /// Implements [`StoredRow`] for each listed type. Every line is a permanent part of the storage format.
 macro_rules! stored {
     ($($kind:literal, $version:literal: $type:ty;)*) => {
-        $(impl Stored for $type {
+        $(impl StoredRow for $type {
             const KIND: u16 = $kind;
             const VERSION: u8 = $version;
         })*
@@ -47,9 +47,9 @@ stored! {
     7, 1: crate::queue::KeyState;
     10, 1: crate::schedule::Schedule;
     11, 1: crate::schedule::ScheduleStatus;
-    100, 1: crate::almanac::Calendar;
-    101, 1: crate::almanac::CalendarUse;
-    102, 1: crate::almanac::Zones;
+    100, 1: crate::calendars::Calendar;
+    101, 1: crate::calendars::CalendarUse;
+    102, 1: crate::calendars::Zones;
     12, 1: crate::execution::Execution;
     13, 1: crate::lease::Lease;
     14, 1: outcome::LineValue;
@@ -67,7 +67,7 @@ stored! {
     21, 1: crate::queue::DeletedQueue;
     22, 1: crate::access::Token;
     23, 1: crate::operation::Operation;
-    26, 1: crate::brake::Brake;
+    26, 1: crate::circuit_breaker::Brake;
     180, 1: crate::channel::Channel;
     120, 1: crate::throttle::Throttle;
     140, 1: crate::control::ControlState;

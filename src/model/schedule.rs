@@ -12,7 +12,7 @@ use crate::chain::ParentSkip;
 use crate::due::DueKey;
 use crate::execution::{Execution, ExecutionState};
 use crate::host::EachHost;
-use crate::notice::{Alarm, NoticeEvent, Notify, Told};
+use crate::notification::{Alarm, NoticeEvent, Notify, Told};
 use crate::policy::{
     MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, Preference, RetryPolicy, Timeouts,
 };
@@ -400,7 +400,7 @@ impl SkipRecord {
 
     /// The skip reason as shown in API responses.
     #[must_use]
-    pub fn word(&self) -> &'static str {
+    pub fn reason_name(&self) -> &'static str {
         self.parent
             .as_ref()
             .map_or(self.reason.as_str(), |parent| parent.reason.as_str())

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::label_index::LabelIndex;
-use crate::notice::Notify;
+use crate::notification::Notify;
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueRetention;
 use punctual_base::ids::{OperationId, Revision, TenantId};

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::brake::STEPS;
+use crate::circuit_breaker::STEPS;
 use crate::command::admin::PauseScope;
 use crate::policy::RateLimit;
 use punctual_base::time::{Millis, Timestamp};

@@ -34,8 +34,9 @@ impl Certificates {
     }
 
     /// Starts tasks that reload the certificates when their files change. Dropping the handles stops the tasks.
-    pub(super) fn follow(&self, rt: &Arc<dyn Runtime>) -> Vec<AbortOnDrop> {
-        let follow = |tls: Arc<Tls>| rt.spawn("certificate", Box::pin(tls.follow(Arc::clone(rt))));
+    pub(super) fn watch_files(&self, rt: &Arc<dyn Runtime>) -> Vec<AbortOnDrop> {
+        let follow =
+            |tls: Arc<Tls>| rt.spawn("certificate", Box::pin(tls.watch_files(Arc::clone(rt))));
         self.all()
             .into_iter()
             .map(|tls| follow(tls).into())

@@ -8,7 +8,7 @@
 
 mod email;
 mod message;
-mod presets;
+mod service_formats;
 mod webhook;
 
 use std::sync::Weak;
@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use message::{Message, Notification, Tone};
+use message::{MessageSeverity, Notification, NotificationMessage};
 use punctual_api::Api;
 use punctual_base::ids::{ChannelId, ExecutionId, TenantId};
 use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_client::worker::http::{Delivery, HttpHandler};
 use punctual_client::worker::{Outcome, Work};
-use punctual_model::notice::{Memory, NoticeEvent, has_problem};
+use punctual_model::notification::{NoticeEvent, NotificationHistory, has_problem};
 use punctual_validate::convert::channel::{self, MailServer, whole_secret};
 use punctual_wire::{Cause, Channel, ChannelType, HttpCall, Lease, Span, Warning};
 
@@ -37,7 +37,7 @@ const CATCH_UP: (u32, Duration) = (250, Duration::from_millis(20));
 const CONCEALED_MIN: usize = 6;
 
 /// Sends notifications from this node.
-pub(crate) struct Sender {
+pub(crate) struct NotificationSender {
     /// A weak reference avoids a cycle: the API owns the worker, which owns this sender.
     pub(crate) api: Weak<Api>,
     /// The console's public URL, without a trailing slash.
@@ -45,15 +45,15 @@ pub(crate) struct Sender {
 }
 
 /// The data that one delivery reads from the replicated state.
-struct Stored {
+struct DeliveryContext {
     channel: Channel,
     log: String,
     /// The events that this channel was last notified of for the same source, such as a schedule.
-    memory: Option<Memory>,
+    memory: Option<NotificationHistory>,
     cluster_id: u64,
 }
 
-impl Sender {
+impl NotificationSender {
     pub(crate) async fn deliver(&self, handler: &HttpHandler, work: &Work) -> Outcome {
         let mut delivery = handler.delivery(&work.lease().tenant);
         let outcome = self.attempt(&mut delivery, work).await;
@@ -71,7 +71,7 @@ impl Sender {
         let api = self
             .api
             .upgrade()
-            .ok_or_else(|| give_back("the node is stopping"))?;
+            .ok_or_else(|| release_lease("the node is stopping"))?;
         Self::catch_up(&api, lease.fencing_token).await?;
         let stored = Self::read(&api, lease, &notification)?;
         let kind = ChannelType::of(&stored.channel);
@@ -80,40 +80,45 @@ impl Sender {
         })?;
         let channel = with_secrets(delivery, stored.channel).map_err(no_secret)?;
         let place = (lease.tenant.as_str(), self.console_url.as_str());
-        let message = Message::new(&notification, place, stored.log);
+        let message = NotificationMessage::new(&notification, place, stored.log);
         let call = match kind {
             ChannelType::Email => {
                 let id = format!("{:016x}-{}", stored.cluster_id, lease.execution_id);
                 return email::send(delivery, &channel, &message, &id).await;
             }
-            ChannelType::PagerDuty if is_overtaken(&message, stored.memory.as_ref()) => {
+            ChannelType::PagerDuty if is_superseded(&message, stored.memory.as_ref()) => {
                 return Ok(Outcome::success_with(
                     &json!({"skipped": "a newer event replaced this one"}),
                 ));
             }
             ChannelType::PagerDuty => {
-                let incident =
-                    presets::dedup_key(stored.cluster_id, &lease.tenant, &notification.source);
+                let incident = service_formats::dedup_key(
+                    stored.cluster_id,
+                    &lease.tenant,
+                    &notification.source,
+                );
                 let first = send(
                     delivery,
                     work,
-                    presets::pagerduty(&channel, &message, &incident),
+                    service_formats::pagerduty(&channel, &message, &incident),
                 )
                 .await;
-                if message.tone != Tone::Test || !matches!(first, Outcome::Success { .. }) {
+                if message.tone != MessageSeverity::Test
+                    || !matches!(first, Outcome::Success { .. })
+                {
                     return Ok(first);
                 }
                 // Resolve the test incident immediately, so that it does not stay open.
-                let resolved = Message {
-                    tone: Tone::Good,
+                let resolved = NotificationMessage {
+                    tone: MessageSeverity::Good,
                     ..message
                 };
-                presets::pagerduty(&channel, &resolved, &incident)
+                service_formats::pagerduty(&channel, &resolved, &incident)
             }
-            ChannelType::Slack => presets::slack(&channel, &message),
-            ChannelType::Discord => presets::discord(&channel, &message),
-            ChannelType::Teams => presets::teams(&channel, &message),
-            ChannelType::Ntfy => presets::ntfy(&channel, &message),
+            ChannelType::Slack => service_formats::slack(&channel, &message),
+            ChannelType::Discord => service_formats::discord(&channel, &message),
+            ChannelType::Teams => service_formats::teams(&channel, &message),
+            ChannelType::Ntfy => service_formats::ntfy(&channel, &message),
             ChannelType::Webhook => webhook::request(delivery, &channel, &message)?,
         };
         Ok(send(delivery, work, call).await)
@@ -124,7 +129,7 @@ impl Sender {
         let (tries, pause) = CATCH_UP;
         for _ in 0..tries {
             let applied = {
-                let state = api.replica.resident();
+                let state = api.replica.memory();
                 let index = state.applied.position.map_or(0, |position| position.index);
                 index.saturating_add(state.cluster.index_base)
             };
@@ -133,10 +138,16 @@ impl Sender {
             }
             tokio::time::sleep(pause).await;
         }
-        Err(give_back("this node has not caught up with the leader yet"))
+        Err(release_lease(
+            "this node has not caught up with the leader yet",
+        ))
     }
 
-    fn read(api: &Api, lease: &Lease, notification: &Notification) -> Result<Stored, Outcome> {
+    fn read(
+        api: &Api,
+        lease: &Lease,
+        notification: &Notification,
+    ) -> Result<DeliveryContext, Outcome> {
         let reader = api.replica.read();
         let name = &notification.channel;
         let ids = TenantId::new(&lease.tenant)
@@ -144,7 +155,7 @@ impl Sender {
             .zip(ChannelId::new(name).ok());
         let row = ids.and_then(|(tenant, id)| reader.channel(&tenant, &id));
         let row = row.ok_or_else(|| invalid(format!("the channel {name} does not exist")))?;
-        let channel = channel::shown(&row.definition, true);
+        let channel = channel::channel_definition_out(&row.definition, true);
         let lines = width::to_usize(channel.log_lines.unwrap_or(LOG_LINES).into());
         let job = notification.event.execution_id.as_deref();
         let job = job.and_then(|id| ExecutionId::new(id).ok());
@@ -153,7 +164,7 @@ impl Sender {
         let job =
             job.filter(|_| lines > 0 && matches!(lease.cause, Cause::Notification | Cause::Replay));
         let log = job.map(|id| reader.log_tail(row.tenant, &id, None, lines));
-        Ok(Stored {
+        Ok(DeliveryContext {
             channel,
             // If the log cannot be read, send the notification without it.
             log: log.and_then(Result::ok).unwrap_or_default(),
@@ -165,11 +176,11 @@ impl Sender {
 
 /// Whether the job has recovered, or failed again, since this message was created. Delivered late, the message would leave the
 /// incident in the wrong state.
-fn is_overtaken(message: &Message, memory: Option<&Memory>) -> bool {
+fn is_superseded(message: &NotificationMessage, memory: Option<&NotificationHistory>) -> bool {
     let Some(memory) = memory else { return false };
     let recovery = memory.get(&NoticeEvent::Recovered).and_then(|told| told.at);
     match message.tone {
-        Tone::Bad => recovery.is_some() && !has_problem(memory),
+        MessageSeverity::Bad => recovery.is_some() && !has_problem(memory),
         _ => message.event == NoticeEvent::Recovered.as_str() && has_problem(memory),
     }
 }
@@ -179,7 +190,7 @@ async fn send(delivery: &mut Delivery<'_>, work: &Work, call: HttpCall) -> Outco
     delivery.send(work, &HttpCall { timeout, ..call }).await
 }
 
-fn give_back(reason: &str) -> Outcome {
+fn release_lease(reason: &str) -> Outcome {
     Outcome::Release {
         delay: Duration::ZERO,
         reason: reason.to_owned(),
@@ -264,7 +275,7 @@ pub(crate) fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> V
         return Vec::from_iter(checked.err().map(|why| warning("undeliverable", &why)));
     }
     let call = HttpCall {
-        url: Some(presets::url(&channel)),
+        url: Some(service_formats::url(&channel)),
         headers: channel.headers,
         sign: channel.sign,
         ..HttpCall::default()

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_holder_is_refused_until_the_first_is_gone() {
+    fn a_second_lock_fails_until_the_first_is_released() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("data");
         let first = DataDir::lock(&path).expect("the first");
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_its_place_is_named() {
+    fn a_file_instead_of_the_directory_is_reported() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("data");
         fs::write(&path, "x").expect("a file");

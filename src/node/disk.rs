@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::resources::free_bytes;
-use punctual_api::disk::Space;
+use super::resource_limits::free_bytes;
+use punctual_api::disk::DiskSpace;
 use punctual_base::width;
 use punctual_config::ServeConfig;
 use punctual_raft::Consensus;
@@ -86,17 +86,17 @@ fn burst(file: u64, write_buffer: u64) -> u64 {
 /// Monitors free disk space until dropped. When it is low, logs a warning and takes a snapshot to release old files.
 pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consensus>) {
     let step = 2 * width::to_u64(file_bytes(&path));
-    let (mut logged, mut logged_at) = (Space::Enough, Instant::now());
+    let (mut logged, mut logged_at) = (DiskSpace::Enough, Instant::now());
     let (mut released_at, mut most_free) = (Instant::now(), 0);
     loop {
         sleep(LOOK_EVERY).await;
         let Some(free) = free_bytes(&path) else {
             continue;
         };
-        let space = Space::of(free, reserve);
+        let space = DiskSpace::of(free, reserve);
         // Log a worse level immediately, but delay other messages, so that a disk near a threshold does not flood the
         // log.
-        let is_due = logged != Space::Enough && logged_at.elapsed() >= WARN_EVERY;
+        let is_due = logged != DiskSpace::Enough && logged_at.elapsed() >= WARN_EVERY;
         if space > logged || is_due {
             match space.warning(free, reserve) {
                 Some(warning) => {
@@ -110,7 +110,7 @@ pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consen
         // purging.
         most_free = free.max(most_free);
         let has_shrunk = most_free - free >= step;
-        if space != Space::Enough && (has_shrunk || released_at.elapsed() >= RELEASE_EVERY) {
+        if space != DiskSpace::Enough && (has_shrunk || released_at.elapsed() >= RELEASE_EVERY) {
             consensus.trigger_snapshot().await;
             (released_at, most_free) = (Instant::now(), free);
         }

@@ -4,7 +4,7 @@
 //! Invariants:
 //! 1. It is an ordinary worker, to which leases, retries and limits apply. It claims only these kinds of job, from all
 //!    queues.
-//! 2. It uses its node's API in-process and without a token, as [`Origin::Node`], which no external request can be. On
+//! 2. It uses its node's API in-process and without a token, as [`RequestOrigin::Node`], which no external request can be. On
 //!    a follower, the API forwards its requests to the leader.
 //! 3. When idle, it costs one waiting claim per node. Without a leader, it sends no claims.
 //! 4. It stops permanently only when the node stops. After a drain, an error or a panic, it restarts.
@@ -19,11 +19,11 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use crate::channels::{self, Sender};
+use crate::channels::{self, NotificationSender};
 use punctual_api::access::Credential;
-use punctual_api::dispatch::Origin;
+use punctual_api::dispatch::RequestOrigin;
 use punctual_api::http_jobs::{HttpWorker, set_http_worker};
-use punctual_api::{Api, call};
+use punctual_api::{Api, request};
 use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
@@ -40,38 +40,38 @@ use punctual_wire::{
 };
 
 /// Placeholder URL for the in-process client. It is never resolved.
-const ITSELF: &str = "http://this-node";
+const IN_PROCESS_URL: &str = "http://this-node";
 /// How long running jobs may take to finish when the node stops. After that, their leases are released.
-const LAST_CALLS: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle worker may take to sign off.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(500);
 /// Number of attempts at a claim before an error is reported, so that an ordinary election causes no warnings.
 const QUIET_TRIES: u32 = 10;
 /// Pause between two attempts at a claim.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Delay before restarting after the leader rejected a claim. By then, the leader may run another version.
-const AGAIN: Duration = Duration::from_secs(30);
+const RESTART_DELAY: Duration = Duration::from_secs(30);
 /// Delay before restarting after a drain.
 const AFTER_DRAIN: Duration = Duration::from_millis(100);
 
 /// A handle to the node's built-in HTTP worker.
-pub(super) struct HttpCalls {
+pub(super) struct BuiltInHttpWorker {
     shutdown: Shutdown,
     task: TaskHandle,
     slots: u32,
-    making: Arc<Making>,
+    making: Arc<HttpJobRunner>,
 }
 
 /// Executes HTTP jobs and notifications.
-struct Making {
+struct HttpJobRunner {
     handler: HttpHandler,
-    sender: Sender,
+    sender: NotificationSender,
     /// Each running job holds one permit.
     places: Semaphore,
     is_running: AtomicBool,
 }
 
-impl HttpWorker for Making {
+impl HttpWorker for HttpJobRunner {
     fn is_running(&self) -> bool {
         self.is_running.load(Ordering::Relaxed)
     }
@@ -85,7 +85,7 @@ impl HttpWorker for Making {
     }
 }
 
-impl Making {
+impl HttpJobRunner {
     async fn call(self: Arc<Self>, work: Work) -> Outcome {
         let _place = self.places.acquire().await;
         match work.lease().kind == channel::KIND {
@@ -95,7 +95,7 @@ impl Making {
     }
 }
 
-impl HttpCalls {
+impl BuiltInHttpWorker {
     /// Starts the worker, unless `http_calls.enabled` is false.
     ///
     /// # Errors
@@ -115,9 +115,9 @@ impl HttpCalls {
             handler = handler.with_proxy(proxy, wanted.no_proxy.clone())?;
         }
         let console_url = config.console_url.clone();
-        let making = Arc::new(Making {
+        let making = Arc::new(HttpJobRunner {
             handler,
-            sender: Sender {
+            sender: NotificationSender {
                 api: Arc::downgrade(api),
                 console_url: console_url.unwrap_or_else(|| config.own_api_url()),
             },
@@ -127,7 +127,7 @@ impl HttpCalls {
         set_http_worker(api, Some(Arc::clone(&making) as _));
         let mut settings = Settings::for_queues(["*"]);
         settings.slots = wanted.slots;
-        settings.drain_timeout = Some(LAST_CALLS);
+        settings.drain_timeout = Some(DRAIN_TIMEOUT);
         http::claim_calls(&mut settings);
         settings
             .kinds
@@ -140,7 +140,12 @@ impl HttpCalls {
             ..settings.clone()
         };
         let (shutdown, drain) = worker::shutdown();
-        let task = work(settings, Calls::new(api)?, Arc::clone(&making), drain);
+        let task = work(
+            settings,
+            LeaderAwareClient::new(api)?,
+            Arc::clone(&making),
+            drain,
+        );
         Ok(Some(Self {
             shutdown,
             task: rt.spawn("http calls", Box::pin(task)),
@@ -159,8 +164,8 @@ impl HttpCalls {
         // An idle worker only needs to sign off. Wait briefly, because there may be no leader.
         let free = width::to_u64(self.making.places.available_permits());
         let patience = match free < u64::from(self.slots) {
-            true => 2 * LAST_CALLS,
-            false => LAST_WORDS,
+            true => 2 * DRAIN_TIMEOUT,
+            false => SIGN_OFF_TIMEOUT,
         };
         let _given_back_by_time = tokio::time::timeout(patience, self.task.ended()).await;
     }
@@ -182,7 +187,7 @@ fn places(config: &ServeConfig) -> http::Settings {
 async fn work(
     settings: impl Fn() -> Settings,
     calls: impl LeaseCalls + Clone,
-    making: Arc<Making>,
+    making: Arc<HttpJobRunner>,
     drain: Drain,
 ) {
     loop {
@@ -202,7 +207,7 @@ async fn work(
         making.is_running.store(false, Ordering::Relaxed);
         let (cause, pause) = match ended {
             Ok(Ok(_)) => ("an operator drained the worker".to_owned(), AFTER_DRAIN),
-            Ok(Err(error)) => (error.to_string(), AGAIN),
+            Ok(Err(error)) => (error.to_string(), RESTART_DELAY),
             Err(_) => ("it panicked".to_owned(), PAUSE),
         };
         tracing::warn!(
@@ -218,21 +223,21 @@ async fn work(
 
 /// The worker's API client. Its claims wait until there is a leader, and are retried while a new leader starts.
 #[derive(Clone)]
-struct Calls {
+struct LeaderAwareClient {
     client: Client,
     consensus: Arc<dyn Consensus>,
 }
 
-impl Calls {
+impl LeaderAwareClient {
     fn new(api: &Arc<Api>) -> Result<Self, Error> {
-        let transport = Arc::new(InProcess(Arc::clone(api)));
+        let transport = Arc::new(InProcessTransport(Arc::clone(api)));
         Ok(Self {
-            client: Client::with_transport(ITSELF.parse()?, transport, Options::default()),
+            client: Client::with_transport(IN_PROCESS_URL.parse()?, transport, Options::default()),
             consensus: Arc::clone(&api.consensus),
         })
     }
 
-    async fn led(&self) {
+    async fn wait_for_leader(&self) {
         let mut status = self.consensus.status();
         while status.running && status.leader.is_none() {
             self.consensus.changed(status.revision).await;
@@ -241,12 +246,12 @@ impl Calls {
     }
 }
 
-impl LeaseCalls for Calls {
+impl LeaseCalls for LeaderAwareClient {
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
         Box::pin(async move {
             let mut tries = 0;
             loop {
-                self.led().await;
+                self.wait_for_leader().await;
                 // Retrying is safe: a repeated claim returns the leases that the first one was granted.
                 let answer = LeaseCalls::claim(&self.client, claim.clone()).await;
                 tries += 1;
@@ -282,15 +287,18 @@ impl LeaseCalls for Calls {
 }
 
 /// Hands requests to the API of this process.
-struct InProcess(Arc<Api>);
+struct InProcessTransport(Arc<Api>);
 
-impl Transport for InProcess {
+impl Transport for InProcessTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         Box::pin(async move {
-            let target = request.url.strip_prefix(ITSELF).unwrap_or(&request.url);
+            let target = request
+                .url
+                .strip_prefix(IN_PROCESS_URL)
+                .unwrap_or(&request.url);
             let (path, query) = target.split_once('?').unwrap_or((target, ""));
             let headers = request.headers.into_iter();
-            let asked = call::Request {
+            let asked = request::Request {
                 method: request.method.as_str().to_owned(),
                 path: path.to_owned(),
                 query: query.to_owned(),
@@ -302,7 +310,7 @@ impl Transport for InProcess {
                 request_id: "http-calls".to_owned(),
                 began: Timestamp::EPOCH,
             };
-            let reply = self.0.answer(asked, Origin::Node).await;
+            let reply = self.0.respond(asked, RequestOrigin::Node).await;
             Ok(Response {
                 status: reply.status,
                 headers: reply

@@ -11,19 +11,21 @@ use std::sync::{Arc, Weak};
 
 use crate::certificates::Certificates;
 use crate::settings::{members, own_address};
-use crate::stop::{end_process_refused, end_process_taken, own_command};
+use crate::stop::{end_process_duplicate_id, end_process_rejected, own_command};
 use crate::{DataDir, NodeError};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_config::ServeConfig;
-use punctual_raft::net::{Presence, Refusal, Refusals, Standing, TcpTransport, introduce};
-use punctual_raft::{Consensus, NodeAddress, TokioNode, drawn_id, name_of};
+use punctual_raft::net::{
+    LocalPeer, MembershipView, PeerRejection, PeerRejections, TcpTransport, handshake_with_all,
+};
+use punctual_raft::{Consensus, NodeAddress, TokioNode, configured_id, replacement_id};
 use punctual_state::replica::Replica;
 use punctual_store::log::LogStore;
-use punctual_store::log::births::Births;
-use punctual_store::log::identity::Identity;
+use punctual_store::log::directory_ids::DirectoryIds;
+use punctual_store::log::identity::NodeIdentity;
 
-pub(super) const fn is_drawn(config: &ServeConfig) -> bool {
-    config.node_id != name_of(config.node_id)
+pub(super) const fn has_generated_id(config: &ServeConfig) -> bool {
+    config.node_id != configured_id(config.node_id)
 }
 
 /// Determines the node's Raft id and records it in the data directory. Returns `config` with that id as its `node_id`.
@@ -36,13 +38,13 @@ pub(super) async fn identify(
 ) -> Result<ServeConfig, NodeError> {
     let name = config.node_id;
     let can_prove = config.peer_secrets.are_set() || tls.peers.is_some();
-    match Identity::read(data.path())? {
-        Some(own) if name_of(own.node) == name => config.node_id = own.node,
+    match NodeIdentity::read(data.path())? {
+        Some(own) if configured_id(own.node) == name => config.node_id = own.node,
         None if can_prove => {
             let mut asking = presence(&config, data, replica, tls, rt.as_ref())?;
-            asking.on_refused = Arc::new(|_, _| {});
-            let refusals = Arc::clone(&asking.refusals);
-            introduce(
+            asking.on_rejected = Arc::new(|_, _| {});
+            let refusals = Arc::clone(&asking.rejections);
+            handshake_with_all(
                 &TcpTransport::new(asking, Arc::clone(rt)),
                 name,
                 &members(&config),
@@ -52,9 +54,9 @@ pub(super) async fn identify(
             if refusals
                 .lock()
                 .values()
-                .any(|said| *said == Refusal::Replaced)
+                .any(|said| *said == PeerRejection::Replaced)
             {
-                config.node_id = drawn_id(name, rt.random_u64());
+                config.node_id = replacement_id(name, rt.random_u64());
                 tracing::warn!(
                     id = config.node_id,
                     "node {name} had a different data directory when it joined the cluster; asking to rejoin under a new id, in place of the old member"
@@ -66,7 +68,7 @@ pub(super) async fn identify(
     for own in config.peers.iter_mut().filter(|peer| peer.id == name) {
         own.id = config.node_id;
     }
-    let identity = Identity {
+    let identity = NodeIdentity {
         cluster: config.cluster_name.clone(),
         node: config.node_id,
     };
@@ -76,21 +78,21 @@ pub(super) async fn identify(
 
 /// Makes an empty node restart if it learns later that its `node_id` belongs to a lost data directory. This happens if
 /// the other nodes were down when it started. After the restart, [`identify`] generates a new id.
-pub(super) fn or_begin_anew(
-    mut own: Presence,
+pub(super) fn restart_if_replaced(
+    mut own: LocalPeer,
     config: &ServeConfig,
     log: Weak<dyn LogStore>,
-) -> Presence {
-    if is_drawn(config) || !is_authenticated(&own) {
+) -> LocalPeer {
+    if has_generated_id(config) || !is_authenticated(&own) {
         return own;
     }
-    let (stop, directory) = (Arc::clone(&own.on_refused), config.data_dir.clone());
+    let (stop, directory) = (Arc::clone(&own.on_rejected), config.data_dir.clone());
     let one_at_a_time = parking_lot::Mutex::new(());
-    own.on_refused = Arc::new(move |why, by| {
+    own.on_rejected = Arc::new(move |why, by| {
         let _turn = one_at_a_time.lock();
         let held = log.upgrade().and_then(|log| log.status().ok());
         let is_empty = held.is_some_and(|held| held.vote.is_none() && held.last.is_none());
-        if why == Refusal::Replaced && is_empty && Identity::give_up(&directory).is_ok() {
+        if why == PeerRejection::Replaced && is_empty && NodeIdentity::give_up(&directory).is_ok() {
             let error = own_command().exec();
             tracing::error!(%error, "this node needs a new Raft id to rejoin the cluster, but failed to restart with one");
         }
@@ -99,16 +101,16 @@ pub(super) fn or_begin_anew(
     own
 }
 
-fn is_authenticated(own: &Presence) -> bool {
+fn is_authenticated(own: &LocalPeer) -> bool {
     own.secrets.are_set() || own.tls.is_some()
 }
 
 /// Starts the task that joins this node to its cluster. On the leader, it also invites replacements for unresponsive
 /// voters.
-pub(super) fn enter(
+pub(super) fn join_cluster(
     config: &ServeConfig,
     node: &Arc<TokioNode>,
-    own: &Presence,
+    own: &LocalPeer,
     rt: &dyn Runtime,
 ) -> AbortOnDrop {
     let (config, node) = (config.clone(), Arc::clone(node));
@@ -121,9 +123,9 @@ pub(super) fn enter(
         };
         let entering = async {
             if config.peers.iter().any(|peer| peer.id != config.node_id) {
-                enter_by_peers(&config, &node).await;
+                join_by_peers(&config, &node).await;
             } else if config.join && is_authenticated {
-                enter_by_invitation(&config, &node, draw).await;
+                join_by_invitation(&config, &node, draw).await;
             }
         };
         futures::future::join(inviting, entering).await;
@@ -134,19 +136,19 @@ pub(super) fn enter(
 /// Founds a cluster with the nodes in `[[peers]]`, or asks to join them as a new member or a lost voter's replacement.
 ///
 /// With `auto_join` it tries both, because an empty node cannot know whether the cluster exists.
-async fn enter_by_peers(config: &ServeConfig, node: &TokioNode) {
+async fn join_by_peers(config: &ServeConfig, node: &TokioNode) {
     let asking = async {
-        if is_drawn(config) || config.auto_join {
+        if has_generated_id(config) || config.auto_join {
             let others = config.peers.iter().filter(|peer| peer.id != config.node_id);
             let others = others.map(|peer| peer.peer_addr.clone()).collect();
-            if let Err(holder) = node.take_place(own_address(config), others).await {
-                end_process_taken(holder);
+            if let Err(holder) = node.join_as_voter(own_address(config), others).await {
+                end_process_duplicate_id(holder);
             }
         }
     };
     let founding = async {
-        if !is_drawn(config) && !config.join {
-            node.found_with(members(config)).await;
+        if !has_generated_id(config) && !config.join {
+            node.bootstrap_with(members(config)).await;
         }
     };
     futures::future::join(asking, founding).await;
@@ -154,20 +156,20 @@ async fn enter_by_peers(config: &ServeConfig, node: &TokioNode) {
 
 /// Joins a node without `[[peers]]` as the replacement of a voter with the same `node_id`. On the leader's first
 /// invitation, it restarts with a generated id. On the next, it asks to replace the voter.
-async fn enter_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
+async fn join_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
     loop {
         let invitation = node.invitation().await;
         let status = node.status();
-        if is_drawn(config) && invitation.voter != config.node_id {
+        if has_generated_id(config) && invitation.voter != config.node_id {
             let own = NodeAddress {
                 peer: invitation.peer,
                 api: config.own_api_url(),
             };
-            if let Err(holder) = node.take_place(own, invitation.others).await {
-                end_process_taken(holder);
+            if let Err(holder) = node.join_as_voter(own, invitation.others).await {
+                end_process_duplicate_id(holder);
             }
-        } else if !is_drawn(config) && status.last_log.is_none() && status.term == 0 {
-            let id = drawn_id(config.node_id, draw);
+        } else if !has_generated_id(config) && status.last_log.is_none() && status.term == 0 {
+            let id = replacement_id(config.node_id, draw);
             tracing::warn!(
                 id,
                 "node {} is a voter, but its data directory is empty: restarting under a new id to replace it",
@@ -181,11 +183,11 @@ async fn enter_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) 
 
 /// Returns only if the restart fails.
 fn restart_as(config: &ServeConfig, id: u64) -> String {
-    let identity = Identity {
+    let identity = NodeIdentity {
         cluster: config.cluster_name.clone(),
         node: id,
     };
-    if let Err(error) = Identity::give_up(&config.data_dir) {
+    if let Err(error) = NodeIdentity::give_up(&config.data_dir) {
         return error.to_string();
     }
     match identity.claim(&config.data_dir) {
@@ -200,31 +202,33 @@ pub(super) fn presence(
     replica: &Arc<Replica>,
     tls: &Certificates,
     rt: &dyn Runtime,
-) -> Result<Presence, NodeError> {
-    let births = Arc::new(Births::open(data.path(), rt.random_u64())?);
-    let (told, known) = (config.clone(), Arc::clone(&births));
+) -> Result<LocalPeer, NodeError> {
+    let directory_ids = Arc::new(DirectoryIds::open(data.path(), rt.random_u64())?);
+    let (told, known) = (config.clone(), Arc::clone(&directory_ids));
     let (state, auto_join) = (Arc::clone(replica), config.auto_join);
-    let founders: BTreeSet<u64> = match is_drawn(config) || (config.join && config.peers.is_empty())
-    {
-        true => BTreeSet::new(),
-        false => members(config).into_keys().collect(),
-    };
-    Ok(Presence {
+    let founders: BTreeSet<u64> =
+        match has_generated_id(config) || (config.join && config.peers.is_empty()) {
+            true => BTreeSet::new(),
+            false => members(config).into_keys().collect(),
+        };
+    Ok(LocalPeer {
         id: config.node_id,
         cluster: config.cluster_name.clone(),
-        births,
+        directory_ids,
         secrets: config.peer_secrets.clone(),
         tls: tls.peers.clone().map(|tls| tls as _),
-        standing: Arc::new(move || {
-            let state = state.resident();
-            Standing {
+        membership: Arc::new(move || {
+            let state = state.memory();
+            MembershipView {
                 level: state.cluster.level(),
                 cluster_id: state.cluster.id,
                 is_tentative: auto_join && state.membership.is_none(),
-                ..Standing::of(&state.as_applied(), &founders)
+                ..MembershipView::of(&state.as_applied(), &founders)
             }
         }),
-        refusals: Refusals::default(),
-        on_refused: Arc::new(move |why, by| end_process_refused(&told, why, by, known.last_node())),
+        rejections: PeerRejections::default(),
+        on_rejected: Arc::new(move |why, by| {
+            end_process_rejected(&told, why, by, known.last_node())
+        }),
     })
 }

@@ -17,26 +17,26 @@
     )
 )]
 
-mod assemble;
+mod boot_clock;
 mod certificates;
 mod channels;
-mod clock;
 mod data_dir;
 mod disk;
 mod environment;
 mod full_disk;
 mod http_calls;
 mod identity;
-mod kept_clock;
-mod log_lines;
+mod lifecycle;
+mod log_rate_limit;
 mod logging;
+mod manual_clock;
+mod read_failures;
 mod reload;
-mod resources;
+mod resource_limits;
 mod settings;
 mod stop;
+mod store_maintenance;
 mod time_service;
-mod unreadable;
-mod upkeep;
 
 pub use data_dir::{DataDir, DataDirError};
 pub use environment::environment;
@@ -48,7 +48,7 @@ use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
 use punctual_config::{Problem, ServeConfig};
-use punctual_store::log::identity::ClaimError;
+use punctual_store::log::identity::DirectoryClaimError;
 
 /// Why a node did not start, or stopped by itself. The text says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub enum NodeError {
     DataDir(#[from] DataDirError),
     /// The data directory is another node's.
     #[error(transparent)]
-    Claim(#[from] ClaimError),
+    Claim(#[from] DirectoryClaimError),
     /// The configuration cannot be used on this node.
     #[error("{0}")]
     Config(String),
@@ -96,19 +96,19 @@ pub type Background =
 pub fn run(config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
     reload::defer_hangup()?;
     full_disk::wait(&config);
-    live(config, tell, background).inspect_err(|error| full_disk::outlast(error))
+    run_node(config, tell, background).inspect_err(|error| full_disk::restart_if_full(error))
 }
 
-fn live(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
+fn run_node(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
     let first = first_token(&config, tell)?;
     logging::install(&config.log).map_err(NodeError::Config)?;
     stop::end_process_on_panic();
-    let files = resources::open_files(&config)?;
+    let files = resource_limits::open_files(&config)?;
     config.bounds.connections_max = files.connections;
-    resources::check_memory(&config);
+    resource_limits::check_memory(&config);
     let data = DataDir::lock(&config.data_dir)?;
     disk::fit(&mut config, data.path());
-    punctual_store::log::diverged::check(data.path())?;
+    punctual_store::log::divergence_marker::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     // Use one thread: each entry passes through about six tasks in sequence, and every step would wake a second thread.
     let raft_threads = runtime("raft", 1)?;
@@ -121,10 +121,12 @@ fn live(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(
         ));
     }
     let raft_handle = raft_threads.handle().clone();
-    let outcome = api_threads.block_on(assemble::serve(
+    let outcome = api_threads.block_on(lifecycle::serve(
         config,
         &data,
-        (files.store, first, background),
+        files.store,
+        first,
+        background,
         raft_handle,
     ));
     // A flush or checkpoint may still occupy a thread. It can be abandoned, because its data is already durable.
@@ -137,7 +139,10 @@ fn live(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(
 fn first_token(config: &ServeConfig, tell: Tell) -> Result<FirstToken, NodeError> {
     let given = given_token(config);
     let given = given.map_err(|why| NodeError::Config(format!("admin_token_file: {why}")))?;
-    Ok(FirstToken { given, tell })
+    Ok(FirstToken {
+        given,
+        announce: tell,
+    })
 }
 
 /// Reads the first admin token from `admin_token_file`, if that is set.

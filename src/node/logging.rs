@@ -9,7 +9,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, registry};
 
-use crate::log_lines::LogLines;
+use crate::log_rate_limit::RateLimitedLog;
 use punctual_base::rt::SystemClock;
 use punctual_config::{LogConfig, LogFormat};
 
@@ -31,7 +31,7 @@ pub(super) fn install(config: &LogConfig) -> Result<(), String> {
             config.level
         )
     })?;
-    let writer = LogLines::new(Arc::new(SystemClock), config.format);
+    let writer = RateLimitedLog::new(Arc::new(SystemClock), config.format);
     let lines = layer().with_writer(writer).with_target(true);
     let lines = match config.format {
         LogFormat::Text => lines.with_ansi(false).boxed(),

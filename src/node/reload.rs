@@ -36,7 +36,7 @@ pub(super) fn on_hangup(
     let certificates = certificates.all();
     let reload = move || {
         for certificate in &certificates {
-            certificate.look();
+            certificate.reload();
         }
         if let Some(path) = &file {
             reload_secret(path, &secrets);

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use punctual_api::ApiConfig;
-use punctual_api::access::Login;
+use punctual_api::access::AuthMode;
 use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_config::{PeerConfig, ServeConfig};
 use punctual_http::ServerConfig;
 use punctual_leader::LeaderSettings;
-use punctual_leader::clock::ClockBounds;
+use punctual_leader::clock::ClockLimits;
 use punctual_raft::{NodeAddress, RaftSettings};
 
 /// Returns the addresses at which other nodes reach this node.
@@ -64,7 +64,7 @@ pub(super) fn leader_settings(config: &ServeConfig) -> LeaderSettings {
     LeaderSettings {
         commands_max: count(config.bounds.queued_commands_max),
         claims_max: count(config.bounds.waiting_claims_max),
-        clock: ClockBounds {
+        clock: ClockLimits {
             skew: config.max_clock_skew.into(),
             leap: config.max_clock_leap.into(),
         },
@@ -79,9 +79,9 @@ pub(super) fn api_config(config: &ServeConfig, disk_reserve: u64) -> ApiConfig {
         version: env!("CARGO_PKG_VERSION"),
         hosts: hosts(config),
         login: match (config.dev, config.insecure_no_auth) {
-            (true, _) => Login::Off,
-            (_, true) => Login::Optional,
-            _ => Login::Required,
+            (true, _) => AuthMode::Off,
+            (_, true) => AuthMode::Optional,
+            _ => AuthMode::Required,
         },
         cluster: config.cluster_name.clone(),
         disk_reserve,
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_file_says_reaches_the_part_that_it_is_about() {
+    fn configured_values_reach_their_components() {
         let text = "[raft]\nheartbeat = \"60ms\"\nelection_min = \"300ms\"\nelection_max = \"700ms\"\n\
                     [snapshot]\nlog_bytes = \"2MiB\"\ninterval = \"11s\"\nlog_tail_bytes = \"3MiB\"\n\
                     [bounds]\nconnections_max = 17\nwaiting_claims_max = 18\nqueued_commands_max = 99\n";
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_answers_under_the_names_that_its_file_gives() {
+    fn the_api_accepts_the_configured_host_names() {
         let text = "api_url = \"http://jobs-1.example:7070\"\napi_hosts = [\"jobs.example\"]\n";
         let config = ServeConfig::parse(text).expect("a good file");
         assert_eq!(

@@ -11,8 +11,8 @@ use crate::NodeError;
 use punctual_base::fault::Fault;
 use punctual_config::ServeConfig;
 use punctual_raft::StopHook;
-use punctual_raft::net::Refusal;
-use punctual_store::log::diverged;
+use punctual_raft::net::PeerRejection;
+use punctual_store::log::divergence_marker;
 
 /// Exit status after a fault or a panic.
 const FAULT_STATUS: i32 = 70;
@@ -35,7 +35,7 @@ pub(super) fn own_command() -> Command {
 
 /// Ends the process because of a fault: going on could corrupt the state.
 pub(super) fn end_process(fault: &Fault) -> ! {
-    super::full_disk::outlast(fault);
+    super::full_disk::restart_if_full(fault);
     match fault {
         // A restart does not help with these faults, and their messages already say what to do.
         Fault::Lost(what) | Fault::Diverged(what) => {
@@ -54,7 +54,7 @@ pub(super) fn end_process(fault: &Fault) -> ! {
 pub(super) fn raft_hook(directory: PathBuf) -> StopHook {
     Arc::new(move |fault| {
         if let Fault::Diverged(why) = fault
-            && let Err(fault) = diverged::note(&directory, why)
+            && let Err(fault) = divergence_marker::note(&directory, why)
         {
             tracing::error!(%fault, "do not start this node again");
         }
@@ -63,9 +63,9 @@ pub(super) fn raft_hook(directory: PathBuf) -> StopHook {
 }
 
 /// Logs instructions and exits, because the other members, including node `by`, permanently reject this node.
-pub(super) fn end_process_refused(
+pub(super) fn end_process_rejected(
     config: &ServeConfig,
-    refusal: Refusal,
+    refusal: PeerRejection,
     by: u64,
     last_known: Option<u64>,
 ) -> ! {
@@ -73,15 +73,15 @@ pub(super) fn end_process_refused(
     match refusal {
         // This node has lost its votes and acknowledged writes. Use no structured log fields, so that each command in
         // the instructions ends its line and can be copied.
-        Refusal::Replaced => tracing::error!(
+        PeerRejection::Replaced => tracing::error!(
             "this node is stopping: its node id belongs to a different data directory\n{}",
-            way_back(config, by, last_known)
+            rejoin_instructions(config, by, last_known)
         ),
-        Refusal::TooOld => tracing::error!(
+        PeerRejection::TooOld => tracing::error!(
             "this node is stopping: the cluster of node {by} uses features that version {version} does not support; \
              upgrade this node: start it with the version of the other nodes. Its data is intact and will be used again"
         ),
-        Refusal::Removed => tracing::error!(
+        PeerRejection::Removed => tracing::error!(
             "this node is stopping: it was removed from the cluster, and its id cannot be reused. To use the machine \
              again, empty {dir}, and let it join under a node_id that was never used"
         ),
@@ -90,7 +90,7 @@ pub(super) fn end_process_refused(
 }
 
 /// Exits because this joining node has the same `node_id` as the running node `holder`.
-pub(super) fn end_process_taken(holder: u64) -> ! {
+pub(super) fn end_process_duplicate_id(holder: u64) -> ! {
     tracing::error!(
         "this node is stopping: node {holder} has the same node_id and is running. To replace it, stop it first; to add \
          a node, empty this data directory and join under a node_id that was never used"
@@ -99,7 +99,7 @@ pub(super) fn end_process_taken(holder: u64) -> ! {
 }
 
 /// Returns instructions for adding a machine to the cluster again after it has lost its disk.
-fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
+fn rejoin_instructions(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
     let old = config.node_id;
     let listed = config.peers.iter().map(|p| p.id).max();
     let new = listed.max(last_known).max(Some(old)).unwrap_or(old) + 1;
@@ -110,7 +110,7 @@ fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
     let peer = own.map(|p| p.peer_addr.clone()).or(listens);
     let peer = peer.unwrap_or_else(|| "HOST:PORT".into());
     let api = config.own_api_url();
-    let file = joining(config, new).replace('\n', "\n       ");
+    let file = join_config(config, new).replace('\n', "\n       ");
     let dir = config.data_dir.display();
     format!(
         "Node {by} knows node {old} with a different data directory than {dir}. A node that lost its disk must not return \
@@ -126,7 +126,7 @@ fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
 
 /// Returns the configuration file with which this machine can join as node `new`. The deployment guide shows the same
 /// keys.
-fn joining(config: &ServeConfig, new: u64) -> String {
+fn join_config(config: &ServeConfig, new: u64) -> String {
     let mut lines = vec![
         format!("node_id = {new}  # or another number that was never used"),
         format!("cluster_name = {:?}", config.cluster_name),
@@ -168,12 +168,12 @@ fn joining(config: &ServeConfig, new: u64) -> String {
 }
 
 /// Listens for SIGTERM and SIGINT.
-pub(super) struct Signals {
+pub(super) struct ShutdownSignals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
 }
 
-impl Signals {
+impl ShutdownSignals {
     pub(super) fn listen() -> Result<Self, NodeError> {
         let system = |source| NodeError::System {
             what: "to install signal handlers",
@@ -201,7 +201,7 @@ mod tests {
     use punctual_config::PeerConfig;
 
     #[test]
-    fn the_way_back_can_be_typed_as_it_is() {
+    fn the_rejoin_instructions_can_be_copied_verbatim() {
         let peer = |id: u64| PeerConfig {
             id,
             peer_addr: format!("10.0.0.{id}:7170"),
@@ -218,7 +218,7 @@ mod tests {
             peers: (1..=3).map(peer).collect(),
             ..ServeConfig::default()
         };
-        let text = way_back(&config, 2, Some(4));
+        let text = rejoin_instructions(&config, 2, Some(4));
         for line in [
             "1. punctual --server http://10.0.0.2:7070 cluster remove-member 3\n",
             "cluster add-member --node 5 --peer 10.0.0.3:7170 --api http://10.0.0.3:7070",
@@ -227,7 +227,7 @@ mod tests {
         }
         // The printed file must be usable, and differ from the old one only in the node id and in joining instead of
         // founding.
-        let file = joining(&config, 5);
+        let file = join_config(&config, 5);
         let joined = ServeConfig::parse(&file).expect("readable");
         assert!(joined.check().is_empty());
         let expected = ServeConfig {
@@ -251,6 +251,6 @@ mod tests {
             let key = |line: &str| line.split(" =").next().unwrap_or_default().to_owned();
             text.lines().map(key).collect()
         };
-        assert_eq!(keys(shown), keys(&joining(&told, 4)));
+        assert_eq!(keys(shown), keys(&join_config(&told, 4)));
     }
 }

@@ -1,7 +1,7 @@
 //! Delays startup until the machine's time service has synchronised the clock. Just after a boot, the clock can be
 //! hours ahead, and the cluster's time can never go back. This must run before anything reads the wall clock.
 //!
-//! Invariant: the wait ends when the machine has been up for [`SETTLED`]. Later starts skip the check.
+//! Invariant: the wait ends when the machine has been up for [`BOOT_SYNC_TIME`]. Later starts skip the check.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use punctual_base::time::Millis;
-use punctual_leader::clock::SETTLED;
+use punctual_leader::clock::BOOT_SYNC_TIME;
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,7 @@ fn is_pending(said: &str) -> bool {
 }
 
 pub(super) async fn wait(uptime: Millis, ask: impl AsyncFn() -> Option<String>) {
-    let left = Millis(SETTLED.0.saturating_sub(uptime.0)).to_duration();
+    let left = Millis(BOOT_SYNC_TIME.0.saturating_sub(uptime.0)).to_duration();
     let pending = async || ask().await.is_some_and(|said| is_pending(&said));
     if left.is_zero() || !pending().await {
         return;
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_start_waits_only_while_a_young_machine_is_about_to_set_its_clock() {
+    async fn startup_waits_for_clock_sync_only_just_after_boot() {
         // Seconds of uptime, the time service, when it sets the clock, and how long the start waits.
         for (uptime, service, set_after, waits) in [
             (10, Some("yes"), 0, 0),

@@ -29,7 +29,7 @@ const PACE: Duration = Duration::from_secs(1);
 const KEYS_MAX: usize = 100;
 
 /// An issuer's discovery document and signing keys.
-pub(crate) struct Metadata {
+pub(crate) struct IssuerMetadata {
     /// The discovery document; `null` if `jwks_url` is configured.
     pub(crate) discovery: Value,
     keys: Vec<(Option<String>, DecodingKey)>,
@@ -37,8 +37,8 @@ pub(crate) struct Metadata {
 }
 
 #[derive(Default)]
-struct Cache {
-    known: Option<Arc<Metadata>>,
+struct MetadataCache {
+    known: Option<Arc<IssuerMetadata>>,
     /// When the last failed refresh started, and why it failed.
     failure: Option<(Instant, Error)>,
 }
@@ -48,7 +48,7 @@ pub(crate) struct Issuer {
     pub(crate) client: Client,
     pub(crate) jwks_url: Option<String>,
     pub(crate) bearer_file: Option<PathBuf>,
-    cache: Mutex<Cache>,
+    cache: Mutex<MetadataCache>,
     /// When the last refresh started. Locked during a refresh.
     refreshed_at: tokio::sync::Mutex<Option<Instant>>,
     slots: Semaphore,
@@ -72,7 +72,7 @@ impl Issuer {
         self.slots.try_acquire().map_err(|_| Error::Busy)
     }
 
-    pub(crate) async fn metadata(&self) -> Result<Arc<Metadata>, Error> {
+    pub(crate) async fn metadata(&self) -> Result<Arc<IssuerMetadata>, Error> {
         let (known, has_just_failed) = {
             let cache = self.cache.lock();
             let known = cache
@@ -95,7 +95,7 @@ impl Issuer {
     }
 
     /// Fetches the metadata again. Concurrent callers share a fetch, provided that it started after they called.
-    async fn refresh(&self) -> Result<Arc<Metadata>, Error> {
+    async fn refresh(&self) -> Result<Arc<IssuerMetadata>, Error> {
         let asked_at = Instant::now();
         let mut refreshed_at = self.refreshed_at.lock().await;
         {
@@ -124,7 +124,7 @@ impl Issuer {
         fetched
     }
 
-    async fn fetch(&self, read_at: Instant) -> Result<Metadata, Error> {
+    async fn fetch(&self, read_at: Instant) -> Result<IssuerMetadata, Error> {
         let (discovery, jwks_url) = match &self.jwks_url {
             Some(url) => (
                 Value::Null,
@@ -144,7 +144,7 @@ impl Issuer {
                 "{jwks_url} lists no usable signing key"
             )));
         }
-        Ok(Metadata {
+        Ok(IssuerMetadata {
             discovery,
             keys,
             read_at,
@@ -239,7 +239,7 @@ fn signing_key(json: &Value) -> Option<(Option<String>, DecodingKey)> {
     signs.then_some((jwk.common.key_id, key))
 }
 
-impl Metadata {
+impl IssuerMetadata {
     /// `None` if none of these keys signed the JWT.
     fn decode(
         &self,

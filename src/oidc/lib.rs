@@ -5,24 +5,24 @@
 //! 2. URLs come only from the configuration and the issuer's discovery document, never from a JWT.
 //! 3. Nodes keep no state for a sign-in in progress, so any node can finish it.
 
-mod attempt;
 mod claims;
 mod http;
 mod issuer;
-mod machines;
-mod people;
+mod machine_sign_in;
 mod settings;
+mod sign_in_attempt;
 #[cfg(test)]
 mod tests;
+mod user_sign_in;
 
 use std::time::Duration;
 
 use punctual_base::ids::TokenId;
 
-pub use attempt::{Attempt, loopback_port};
-pub use machines::Machines;
-pub use people::People;
+pub use machine_sign_in::MachineSignIn;
 pub use settings::{CALLBACK_PATH, Grant, GroupRule, MachineRule, Settings};
+pub use sign_in_attempt::{SignInAttempt, loopback_port};
+pub use user_sign_in::UserSignIn;
 
 /// A verified person or machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,9 +55,9 @@ pub enum Error {
 #[derive(Default)]
 pub struct Sso {
     /// `None` if `oidc.issuer` is not set.
-    pub people: Option<People>,
+    pub people: Option<UserSignIn>,
     /// `None` if `oidc.machines` is empty.
-    pub machines: Option<Machines>,
+    pub machines: Option<MachineSignIn>,
 }
 
 impl Sso {
@@ -67,8 +67,8 @@ impl Sso {
     /// The configuration key whose file cannot be used, and why.
     pub fn new(settings: &Settings) -> Result<Self, (&'static str, String)> {
         Ok(Self {
-            people: People::new(settings)?,
-            machines: Machines::new(settings).map_err(|why| ("oidc.machines", why))?,
+            people: UserSignIn::new(settings)?,
+            machines: MachineSignIn::new(settings).map_err(|why| ("oidc.machines", why))?,
         })
     }
 }

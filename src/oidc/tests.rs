@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::claims::Claims;
-use crate::machines::accepts;
-use crate::people::identify;
-use crate::{Attempt, Error, MachineRule, Settings, http, loopback_port};
+use crate::machine_sign_in::accepts;
+use crate::user_sign_in::identify;
+use crate::{Error, MachineRule, Settings, SignInAttempt, http, loopback_port};
 use punctual_base::time::Timestamp;
 use punctual_base::vocabulary::Role::{Operator, Viewer, Worker};
 
@@ -158,7 +158,7 @@ fn unsafe_or_incomplete_settings_name_their_key() {
 #[test]
 fn an_attempt_shows_only_hashes_of_its_verifier() {
     // The example of RFC 7636, appendix B.
-    let attempt = Attempt::resume("dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk");
+    let attempt = SignInAttempt::resume("dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk");
     let url = attempt.url("https://id.example.com/auth?a=b", Some(8250));
     assert!(url.contains("&code_challenge=E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM&"));
     assert!(!url.contains(attempt.verifier()));

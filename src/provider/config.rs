@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{Adapter, Provider, crontab, http, pg_cron};
+use super::{Provider, ProviderAdapter, crontab, http, pg_cron};
 use punctual_client::worker::Settings;
 use punctual_wire::{Span, system};
 
@@ -65,10 +65,10 @@ fn provider(name: &str, table: Table) -> Result<Provider, String> {
         ..Settings::for_queues([system::queue(name)])
     };
     let read_timeout = span("read_timeout", table.read_timeout, 10)?;
-    let adapter: Box<dyn Adapter> = match table.connection {
+    let adapter: Box<dyn ProviderAdapter> = match table.connection {
         Connection::PgCron(adapter) => Box::new(adapter.checked()?),
         Connection::Crontab(adapter) => Box::new(adapter),
-        Connection::Http(config) => Box::new(http::Http::new(config)?),
+        Connection::Http(config) => Box::new(http::HttpAdapter::new(config)?),
     };
     Ok(Provider {
         name: name.into(),

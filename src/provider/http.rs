@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{Adapter, JOBS_MAX, sent};
+use super::{JOBS_MAX, ProviderAdapter, sent};
 use punctual_base::time::Millis;
 use punctual_client::{Authorities, HttpTransport, Method, Request, Response, Transport as _};
 use punctual_wire::v1::ProviderJob;
@@ -30,7 +30,7 @@ pub(super) struct Config {
     ca_file: Option<PathBuf>,
 }
 
-pub(super) struct Http {
+pub(super) struct HttpAdapter {
     config: Config,
     transport: HttpTransport,
 }
@@ -59,7 +59,7 @@ struct Page {
     next_cursor: Option<String>,
 }
 
-impl Http {
+impl HttpAdapter {
     pub(super) fn new(config: Config) -> Result<Self, String> {
         let is_secured = config.url.starts_with("https://");
         if !is_secured && !config.url.starts_with("http://") {
@@ -125,7 +125,7 @@ impl Http {
     }
 }
 
-impl Adapter for Http {
+impl ProviderAdapter for HttpAdapter {
     fn version(&self) -> &'static str {
         "http/1"
     }
@@ -162,7 +162,7 @@ impl Adapter for Http {
             };
             answer.map_or_else(
                 |why| sent(SendOutcome::Unknown, &why),
-                |answer| judged(&answer),
+                |answer| classify_response(&answer),
             )
         })
     }
@@ -172,7 +172,7 @@ fn path(name: &str) -> String {
     format!("/{}", utf8_percent_encode(name, ESCAPED))
 }
 
-fn told(answer: &Response) -> String {
+fn describe_response(answer: &Response) -> String {
     format!(
         "HTTP {} {}",
         answer.status,
@@ -184,12 +184,12 @@ fn parsed<T: DeserializeOwned>(answer: &Response) -> Result<T, String> {
     match answer.status {
         200 => serde_json::from_slice(&answer.body)
             .map_err(|e| format!("the service's response does not follow the HTTP contract (docs/reference/providers.md): {e}")),
-        401 | 403 => Err(format!("check token_file: {}", told(answer))),
+        401 | 403 => Err(format!("check token_file: {}", describe_response(answer))),
         404 => Err(format!(
             "check the provider's url; for a job that does not exist, the 404 response must have the body {{\"absent\": true}}: {}",
-            told(answer)
+            describe_response(answer)
         )),
-        _ => Err(told(answer)),
+        _ => Err(describe_response(answer)),
     }
 }
 
@@ -209,7 +209,7 @@ fn observed(name: &str, answer: &Response) -> Result<Vec<ProviderJob>, String> {
     Ok(vec![job])
 }
 
-fn judged(answer: &Response) -> SendResult {
+fn classify_response(answer: &Response) -> SendResult {
     let outcome = match answer.status {
         200 | 201 | 204 => SendOutcome::Applied,
         400 | 401 | 403 | 405 | 413 | 422 => SendOutcome::Rejected,
@@ -225,7 +225,7 @@ fn judged(answer: &Response) -> SendResult {
             .header("x-request-id")
             .map(|id| id.chars().take(100).collect()),
         retry_after_ms: rest.map(|rest| Millis::from(rest.min(HOUR)).0),
-        ..sent(outcome, &told(answer))
+        ..sent(outcome, &describe_response(answer))
     }
 }
 

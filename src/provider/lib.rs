@@ -30,11 +30,11 @@ use punctual_client::{Client, Error};
 use punctual_wire::v1::ProviderJob;
 use punctual_wire::{Mutation, SendOutcome, SendResult, system};
 
-mod attempt;
 mod config;
 mod crontab;
-mod events;
+mod file_watcher;
 mod http;
+mod lease_handler;
 mod pg_cron;
 
 pub use config::read;
@@ -43,7 +43,7 @@ pub use config::read;
 const JOBS_MAX: usize = 10_000;
 
 /// Reads and writes the jobs of one type of provider. The returned futures are dropped when they time out.
-trait Adapter: Send + Sync {
+trait ProviderAdapter: Send + Sync {
     /// Returns the adapter's name and version, which are recorded with each observation.
     fn version(&self) -> &'static str;
 
@@ -81,7 +81,7 @@ pub struct Provider {
     name: String,
     settings: Settings,
     read_timeout: std::time::Duration,
-    adapter: Box<dyn Adapter>,
+    adapter: Box<dyn ProviderAdapter>,
 }
 
 impl Provider {
@@ -100,13 +100,13 @@ impl Provider {
             system::queue(&self.name),
             self.adapter.watched().map(Path::to_owned),
         );
-        let attempts = attempt::Attempts {
+        let attempts = lease_handler::ProviderLeaseHandler {
             provider: self,
             client: client.clone(),
         };
         let events = async {
             if let Some(directory) = &directory {
-                let error = events::watch(directory, &client, &queue).await;
+                let error = file_watcher::watch(directory, &client, &queue).await;
                 tracing::warn!(queue, %error, "cannot watch the directory; only periodic scans will find changes");
             }
             std::future::pending().await

@@ -14,24 +14,24 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 
 use super::message::{Reply, Request};
-use super::node::{RaftNode, Shared};
-use super::replace::{exchange, namesakes};
+use super::node::{RaftNode, SharedRaftState};
+use super::replace::{exchange, with_same_node_id};
 use super::runtime::NodeRuntime;
-use super::transport::{Lane, PeerError};
-use super::types::{EntryId, Types};
+use super::transport::{ConnectionKind, PeerError};
+use super::types::{EntryId, TypeConfig};
 use super::{
-    BarrierError, Committed, Consensus, ConsensusStatus, Forward, ForwardError, MembershipError,
-    NodeAddress, PeerClock, ProposeError,
+    BarrierError, CommittedProposal, Consensus, ConsensusStatus, ForwardError, MembershipError,
+    NodeAddress, PeerClock, ProposeError, RequestForwarder,
 };
 use punctual_base::fault::Fault;
 use punctual_store::log::LogRecord;
 
 /// Handshake timeout for a node that is being added.
-const GREET: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of a forwarded request or response.
 const FORWARD_BYTES_MAX: usize = 8 * 1024 * 1024 + 64 * 1024;
 
-impl<R: NodeRuntime> Shared<R> {
+impl<R: NodeRuntime> SharedRaftState<R> {
     /// Waits until this node has applied `index`.
     pub(super) async fn applied_at_least(&self, index: u64) -> Result<u64, BarrierError> {
         let mut watching = self.raft.metrics();
@@ -58,7 +58,7 @@ impl<R: NodeRuntime> Shared<R> {
         let allowed = self.settings.leader_silence();
         let asked = tokio::time::Instant::now();
         loop {
-            let heard = *self.heard.lock();
+            let heard = *self.leader_contact.lock();
             let last = match heard {
                 Some((who, at)) if who == leader => at.max(asked),
                 _ => asked,
@@ -78,16 +78,16 @@ impl<R: NodeRuntime> Shared<R> {
     ) -> Result<(), MembershipError> {
         match self.raft.change_membership(change, keep_as_learner).await {
             Ok(changed) => {
-                self.shown(&changed.log_id).await;
+                self.wait_for_membership(&changed.log_id).await;
                 Ok(())
             }
-            Err(error) => Err(refusal(&error)),
+            Err(error) => Err(membership_error(&error)),
         }
     }
 
     /// Waits until the status includes the membership of entry `id`. A membership change can return before the status
     /// is updated.
-    async fn shown(&self, id: &EntryId) {
+    async fn wait_for_membership(&self, id: &EntryId) {
         let mut watching = self.raft.metrics();
         while watching
             .borrow_watched()
@@ -103,17 +103,17 @@ impl<R: NodeRuntime> Shared<R> {
     }
 }
 
-impl<R: NodeRuntime> Shared<R> {
+impl<R: NodeRuntime> SharedRaftState<R> {
     /// Completes an interrupted membership change (joint consensus). Nodes that are only in the old voter set are
     /// removed.
-    pub(super) async fn settle_members(&self) -> Result<(), MembershipError> {
+    pub(super) async fn finish_joint_change(&self) -> Result<(), MembershipError> {
         let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
         self.change(nothing_more, false).await
     }
 }
 
-fn refusal<R: NodeRuntime>(
-    error: &RaftError<Types<R>, ClientWriteError<Types<R>>>,
+fn membership_error<R: NodeRuntime>(
+    error: &RaftError<TypeConfig<R>, ClientWriteError<TypeConfig<R>>>,
 ) -> MembershipError {
     match error {
         RaftError::Fatal(_) => MembershipError::Stopped,
@@ -125,18 +125,18 @@ fn refusal<R: NodeRuntime>(
         RaftError::APIError(ClientWriteError::ChangeMembershipError(why)) => match why {
             ChangeMembershipError::InProgress(_)
             | ChangeMembershipError::UncommittedLeaderLog(_) => MembershipError::InProgress,
-            other => MembershipError::Refused(other.to_string()),
+            other => MembershipError::Rejected(other.to_string()),
         },
     }
 }
 
 /// Fails unless a majority of `voters` responds now. Otherwise, neither the change nor any later entry could commit.
 pub(super) async fn check_majority<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     voters: &BTreeMap<u64, NodeAddress>,
 ) -> Result<(), MembershipError> {
     let ask = |(&id, address)| async move {
-        let answers = crate::replace::answers(shared, id, address).await;
+        let answers = crate::replace::responds(shared, id, address).await;
         (!answers).then(|| id.to_string())
     };
     let mut silent = Vec::new();
@@ -151,7 +151,7 @@ pub(super) async fn check_majority<R: NodeRuntime>(
             return Ok(());
         }
     }
-    Err(MembershipError::Refused(format!(
+    Err(MembershipError::Rejected(format!(
         "{} of {} voters would be unreachable (node {}), so the cluster would lose its majority: start them again, or remove them first",
         silent.len(),
         voters.len(),
@@ -160,7 +160,7 @@ pub(super) async fn check_majority<R: NodeRuntime>(
 }
 
 pub(super) async fn add_learner<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     id: u64,
     address: NodeAddress,
 ) -> Result<(), MembershipError> {
@@ -170,16 +170,20 @@ pub(super) async fn add_learner<R: NodeRuntime>(
         Some(same) if *same == address => return check_member(shared, id, &address).await,
         Some(_) => {
             let why = format!("node {id} is already a member with another address");
-            return Err(MembershipError::Refused(why));
+            return Err(MembershipError::Rejected(why));
         }
         None => {}
     }
     // Check the connection now, rather than adding a learner that never catches up.
-    if let Err(error) = shared.transport.greet(id, &address, GREET).await {
+    if let Err(error) = shared
+        .transport
+        .check_peer(id, &address, HANDSHAKE_TIMEOUT)
+        .await
+    {
         let why = format!(
             "node {id} cannot be added ({error}); start it empty, with --join and a node_id that was never used"
         );
-        return Err(MembershipError::Refused(why));
+        return Err(MembershipError::Rejected(why));
     }
     let nodes = BTreeMap::from([(id, address)]);
     shared.change(ChangeMembers::AddNodes(nodes), true).await
@@ -187,16 +191,19 @@ pub(super) async fn add_learner<R: NodeRuntime>(
 
 /// Adding a member again succeeds only if the node at its address really is that member, not an emptied one.
 async fn check_member<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     id: u64,
     address: &NodeAddress,
 ) -> Result<(), MembershipError> {
     if id == shared.id {
         return Ok(());
     }
-    let greeted = shared.transport.greet(id, address, GREET).await;
+    let greeted = shared
+        .transport
+        .check_peer(id, address, HANDSHAKE_TIMEOUT)
+        .await;
     greeted.map_err(|error| {
-        MembershipError::Refused(format!(
+        MembershipError::Rejected(format!(
             "node {id} is already a member but the leader cannot connect to it ({error}). If it is stopped, start it. If \
              its data directory was lost, a cluster with a peer secret or peer TLS replaces a voter automatically: see \
              `punctual cluster status`. Otherwise run `punctual cluster remove-member {id}`, empty its data directory, \
@@ -205,9 +212,12 @@ async fn check_member<R: NodeRuntime>(
     })
 }
 
-async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), MembershipError> {
+async fn promote<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    id: u64,
+) -> Result<(), MembershipError> {
     if shared.status().members.joint {
-        shared.settle_members().await?;
+        shared.finish_joint_change().await?;
     }
     let status = shared.status();
     if status.members.voters.contains_key(&id) {
@@ -217,7 +227,7 @@ async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), Memb
         let why = format!(
             "node {id} cannot become a voter, because it is not a learner (a non-voting member)"
         );
-        return Err(MembershipError::Refused(why));
+        return Err(MembershipError::Rejected(why));
     }
     let needed = status.committed.unwrap_or(0);
     let held = status.replicated.get(&id).copied().flatten();
@@ -226,7 +236,7 @@ async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), Memb
             leader: status.leader,
         });
     }
-    let old = namesakes(&status.members.voters, id)
+    let old = with_same_node_id(&status.members.voters, id)
         .next()
         .map(|(old, _)| *old);
     if let Some(old) = old {
@@ -253,18 +263,18 @@ async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), Memb
 }
 
 pub(super) async fn remove<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     id: u64,
 ) -> Result<(), MembershipError> {
     if shared.status().members.joint {
-        shared.settle_members().await?;
+        shared.finish_joint_change().await?;
     }
     let status = shared.status();
     let members = &status.members;
     if members.voters.contains_key(&id) {
         if members.voters.len() == 1 {
             let why = "the last voter cannot be removed";
-            return Err(MembershipError::Refused(why.into()));
+            return Err(MembershipError::Rejected(why.into()));
         }
         let mut left = members.voters.clone();
         left.remove(&id);
@@ -294,7 +304,7 @@ fn successor(status: &ConsensusStatus) -> Option<u64> {
     })
 }
 
-async fn transfer<R: NodeRuntime>(shared: &Shared<R>, to: Option<u64>) -> bool {
+async fn transfer<R: NodeRuntime>(shared: &SharedRaftState<R>, to: Option<u64>) -> bool {
     let status = shared.status();
     if !status.is_leader() {
         return true;
@@ -327,7 +337,7 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         &self,
         term: u64,
         payload: Bytes,
-    ) -> BoxFuture<'static, Result<Committed, ProposeError>> {
+    ) -> BoxFuture<'static, Result<CommittedProposal, ProposeError>> {
         self.proposals.propose(term, payload)
     }
 
@@ -358,12 +368,12 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         }
     }
 
-    fn reads(&self) -> u16 {
-        self.shared.settings.reads
+    fn supported_level(&self) -> u16 {
+        self.shared.settings.supported_level
     }
 
-    fn is_left_out(&self) -> bool {
-        let (status, heard) = (self.status(), *self.shared.heard.lock());
+    fn is_isolated(&self) -> bool {
+        let (status, heard) = (self.status(), *self.shared.leader_contact.lock());
         let is_member = status.members.voters.contains_key(&status.id)
             || status.members.learners.contains_key(&status.id);
         let is_led =
@@ -411,7 +421,7 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
     fn trigger_snapshot(&self) -> BoxFuture<'static, ()> {
         let shared = self.shared.clone();
         Box::pin(async move {
-            if let Err(fault) = super::upkeep::snapshot_now(&shared).await {
+            if let Err(fault) = super::compaction::snapshot_now(&shared).await {
                 shared.stop.because(&fault);
             }
         })
@@ -422,14 +432,14 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         Box::pin(async move {
             // An error means that the core task panicked, which the watch task has reported.
             let _panicked = shared.raft.shutdown().await;
-            if let Err(fault) = R::blocking(|| shared.remembered.write()) {
+            if let Err(fault) = R::blocking(|| shared.peer_progress.write()) {
                 tracing::warn!(%fault, "could not save the known log positions of other nodes");
             }
         })
     }
 }
 
-impl<R: NodeRuntime> Forward for RaftNode<R> {
+impl<R: NodeRuntime> RequestForwarder for RaftNode<R> {
     fn forward(
         &self,
         to: u64,
@@ -445,9 +455,10 @@ impl<R: NodeRuntime> Forward for RaftNode<R> {
                 return Err(ForwardError::Unreachable(to));
             };
             let bytes = Request::Forward(request).encode();
-            let call = shared
-                .transport
-                .call(to, &address, Lane::Forward, bytes, deadline);
+            let call =
+                shared
+                    .transport
+                    .call(to, &address, ConnectionKind::Forward, bytes, deadline);
             let answered = tokio::select! {
                 biased;
                 answered = call => answered,

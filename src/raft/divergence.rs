@@ -9,7 +9,7 @@ use super::NodeAddress;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_state::digest::Digest;
-use punctual_store::log::witness::WAY_BACK;
+use punctual_store::log::high_water_mark::REJOIN_INSTRUCTIONS;
 
 fn counterpart(own: &Digest, theirs: &[Digest]) -> Option<u64> {
     let same_place = |other: &&Digest| (other.index, other.scope) == (own.index, own.scope);
@@ -40,7 +40,7 @@ pub(super) fn check(
         {
             return Err(Fault::Diverged(format!(
                 "at log index {} its state differs from that of nodes {most:?}, which agree. Keep a copy of its data \
-                 directory for `punctual store verify --peer`, and check the machine's memory and disk. Then {WAY_BACK}",
+                 directory for `punctual store verify --peer`, and check the machine's memory and disk. Then {REJOIN_INSTRUCTIONS}",
                 own.index
             )));
         }

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeAddress;
 use super::message::{Reply, Request};
-use super::node::{RaftNode, Shared};
-use super::replace::{ANYBODY, is_heard, name_of};
+use super::node::{RaftNode, SharedRaftState};
+use super::replace::{ANY_NODE, configured_id, responded_recently};
 use super::runtime::NodeRuntime;
-use super::transport::Lane;
+use super::transport::ConnectionKind;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -31,8 +31,11 @@ pub struct Invitation {
 }
 
 /// Keeps an invitation that is meant for this node's `node_id`.
-pub(super) fn receive<R: NodeRuntime>(shared: &Shared<R>, invitation: Invitation) -> Reply {
-    if name_of(invitation.voter) != name_of(shared.id) {
+pub(super) fn receive<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    invitation: Invitation,
+) -> Reply {
+    if configured_id(invitation.voter) != configured_id(shared.id) {
         return Reply::Failed(
             "this node cannot replace that voter, because it has a different node_id".into(),
         );
@@ -53,7 +56,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             }
             let voters = &status.members.voters;
             for (&voter, address) in voters {
-                if voter != shared.id && !is_heard(shared, voter) {
+                if voter != shared.id && !responded_recently(shared, voter) {
                     let others = voters.iter().filter(|(id, _)| **id != voter);
                     let others = others.map(|(_, at)| at.peer.clone()).collect();
                     send(shared, voter, address, others).await;
@@ -74,7 +77,7 @@ impl<R: NodeRuntime> RaftNode<R> {
 }
 
 async fn send<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     voter: u64,
     address: &NodeAddress,
     others: Vec<String>,
@@ -85,7 +88,13 @@ async fn send<R: NodeRuntime>(
         others,
     });
     let transport = &shared.transport;
-    let call = transport.call(ANYBODY, address, Lane::Control, request.encode(), PAUSE);
+    let call = transport.call(
+        ANY_NODE,
+        address,
+        ConnectionKind::Control,
+        request.encode(),
+        PAUSE,
+    );
     // Usually the voter is simply down, and nothing listens there.
     let _unanswered = call.await;
 }

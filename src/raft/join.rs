@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use openraft::ChangeMembers;
 
 use super::consensus::{add_learner, check_majority, remove};
-use super::node::Shared;
-use super::replace::{Progress, answers, namesakes, wait_until_caught_up};
+use super::node::SharedRaftState;
+use super::replace::{Progress, responds, wait_until_caught_up, with_same_node_id};
 use super::runtime::NodeRuntime;
 use super::{MembershipError, NodeAddress};
 
@@ -18,7 +18,7 @@ const VOTERS_MAX: usize = 9;
 
 /// Makes node `id` a learner, or a voter once it is a learner that has caught up.
 pub(super) async fn step<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     id: u64,
     address: NodeAddress,
 ) -> Result<Progress, MembershipError> {
@@ -28,8 +28,8 @@ pub(super) async fn step<R: NodeRuntime>(
         let why = format!("the cluster already has {VOTERS_MAX} voters; remove one first");
         return Ok(Progress::Waits(why));
     }
-    if let Some((&other, at)) = namesakes(&members.learners, id).next() {
-        if answers(shared, other, at).await {
+    if let Some((&other, at)) = with_same_node_id(&members.learners, id).next() {
+        if responds(shared, other, at).await {
             return Ok(Progress::Taken(other));
         }
         remove(shared, other).await?;

@@ -26,69 +26,69 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use punctual_base::fault::Fault;
-use punctual_state::machine::EntryAnswer;
+use punctual_state::state_machine::EntryResult;
 use punctual_store::log::{LogRecord, Position};
 
-mod barrier;
-mod changes;
-mod clocks;
+mod bootstrap;
+mod compaction;
 mod consensus;
-mod detector;
+mod data_loss_check;
 mod divergence;
-mod founding;
-mod incoming;
+mod failure_detector;
 mod invite;
 mod join;
 mod log;
-mod loss;
-mod machine;
+mod lost_entries;
 mod message;
 pub mod net;
 mod network;
 mod node;
+mod peer_polling;
 #[cfg(test)]
 #[allow(unreachable_pub, reason = "it is public where it lies")]
 #[path = "../../jepsen/src/port.rs"]
 mod port;
 mod propose;
-mod reach;
-mod recall;
+mod reachability;
+mod read_barrier;
 mod replace;
+mod revision_counter;
 mod runtime;
 mod server;
 mod settings;
-mod stop;
+mod snapshot_receiver;
+mod snapshot_transfers;
+mod state_machine;
+mod stop_hook;
 #[cfg(test)]
 mod tests;
-mod transfers;
 mod transport;
 mod types;
-mod upkeep;
 
-pub use changes::Changes;
-pub use clocks::PeerClock;
 pub use invite::Invitation;
-pub use loss::{other_voters, unreadable};
-pub use node::{NodeParts, RaftNode};
+pub use lost_entries::{other_voters, unreadable};
+pub use node::{RaftDependencies, RaftNode};
+pub use peer_polling::PeerClock;
 pub use punctual_model::cluster_errors::{BarrierError, ForwardError, MembershipError};
-pub use replace::{ANYBODY, drawn_id, name_of};
+pub use replace::{ANY_NODE, configured_id, replacement_id};
+pub use revision_counter::RevisionCounter;
 pub use runtime::NodeRuntime;
 
 /// A node on the production runtime.
 pub type TokioNode = RaftNode<openraft_rt_tokio::TokioRuntime>;
 
 pub use settings::{PROPOSAL_BYTES_MAX, RaftSettings};
-pub use stop::StopHook;
-pub use transport::{Lane, PeerError, PeerHandler, PeerTransport};
+pub use stop_hook::StopHook;
+pub use transport::{ConnectionKind, PeerError, PeerHandler, PeerTransport};
 pub use types::sole_member;
 
 /// A proposal that is committed and applied on this node.
 #[derive(Clone, Debug)]
-pub struct Committed {
+pub struct CommittedProposal {
     /// The entry's position in the log.
     pub position: Position,
     /// The state machine's result: the outcomes of the entry's commands.
-    pub answer: EntryAnswer,
+    pub result: EntryResult,
 }
 
 /// The reason why a proposal failed.
@@ -227,7 +227,7 @@ pub trait Consensus: Send + Sync + 'static {
         &self,
         term: u64,
         payload: Bytes,
-    ) -> BoxFuture<'static, Result<Committed, ProposeError>>;
+    ) -> BoxFuture<'static, Result<CommittedProposal, ProposeError>>;
 
     /// A linearizable read barrier by read-index: resolves to an index that covers every write acknowledged before the
     /// call, once this node has applied it. Concurrent calls share one round. A follower asks the leader.
@@ -265,13 +265,13 @@ pub trait Consensus: Send + Sync + 'static {
     fn peer_clocks(&self) -> Vec<PeerClock>;
 
     /// The highest feature level that this node supports.
-    fn reads(&self) -> u16 {
+    fn supported_level(&self) -> u16 {
         punctual_base::record::level()
     }
 
     /// Whether this node is not a member, or its leader has gone silent. The status still names that leader until
     /// another is known.
-    fn is_left_out(&self) -> bool {
+    fn is_isolated(&self) -> bool {
         false
     }
 
@@ -301,7 +301,7 @@ pub trait Consensus: Send + Sync + 'static {
 }
 
 /// Requests from one node's API to another's, over the peer network; their content is opaque to `raft`.
-pub trait Forward: Send + Sync + 'static {
+pub trait RequestForwarder: Send + Sync + 'static {
     /// Sends `request` to node `to`, and waits up to `deadline` for the response. Dropping the future cancels the
     /// remote handler.
     fn forward(

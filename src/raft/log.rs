@@ -15,17 +15,17 @@ use futures::{Stream, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
-use super::loss;
-use super::network::Heartbeats;
+use super::lost_entries;
+use super::network::HeartbeatStatus;
 use super::runtime::NodeRuntime;
-use super::stop::Stop;
+use super::stop_hook::StopHandle;
 use super::types::{
-    EntryId, RaftEntryOf, RaftVoteOf, Types, from_position, from_record, from_vote, io_error,
-    to_position, to_record, to_vote,
+    EntryId, OpenraftEntry, OpenraftVote, TypeConfig, from_position, from_record, from_vote,
+    io_error, to_position, to_record, to_vote,
 };
 use punctual_base::canary::planted;
-use punctual_state::machine::Machine;
-use punctual_store::log::{LogStore, LogWrite, Synced};
+use punctual_state::state_machine::ReplicatedStateMachine;
+use punctual_store::log::{LogStore, LogWrite, SyncCallback};
 
 /// Maximum bytes of entries in one read. This limits the size of an append request, and of one batch for the state
 /// machine.
@@ -35,9 +35,9 @@ pub(super) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024 - 64 * 1024;
 pub(super) struct LogAdapter<R> {
     store: Arc<dyn LogStore>,
     /// Used to check that no applied entry is truncated.
-    machine: Arc<dyn Machine>,
-    stop: Stop,
-    heartbeats: Heartbeats,
+    machine: Arc<dyn ReplicatedStateMachine>,
+    stop: StopHandle,
+    heartbeats: HeartbeatStatus,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -56,9 +56,9 @@ impl<R> Clone for LogAdapter<R> {
 impl<R> LogAdapter<R> {
     pub(super) fn new(
         store: Arc<dyn LogStore>,
-        machine: Arc<dyn Machine>,
-        stop: Stop,
-        heartbeats: Heartbeats,
+        machine: Arc<dyn ReplicatedStateMachine>,
+        stop: StopHandle,
+        heartbeats: HeartbeatStatus,
     ) -> Self {
         Self {
             store,
@@ -71,7 +71,7 @@ impl<R> LogAdapter<R> {
 }
 
 impl<R: NodeRuntime> LogAdapter<R> {
-    fn read(&self, from: u64, to: u64, max_bytes: u64) -> io::Result<Vec<RaftEntryOf>> {
+    fn read(&self, from: u64, to: u64, max_bytes: u64) -> io::Result<Vec<OpenraftEntry>> {
         let records = self
             .store
             .read(from, to, max_bytes)
@@ -115,8 +115,8 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-impl<R: NodeRuntime> RaftLogReader<Types<R>> for LogAdapter<R> {
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntryOf>>
+impl<R: NodeRuntime> RaftLogReader<TypeConfig<R>> for LogAdapter<R> {
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<OpenraftEntry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -128,14 +128,14 @@ impl<R: NodeRuntime> RaftLogReader<Types<R>> for LogAdapter<R> {
         &mut self,
         start: u64,
         end: u64,
-    ) -> io::Result<Vec<RaftEntryOf>> {
+    ) -> io::Result<Vec<OpenraftEntry>> {
         self.read(start, end, READ_BYTES_MAX)
     }
 
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
-    ) -> impl Stream<Item = io::Result<RaftEntryOf>> + OptionalSend
+    ) -> impl Stream<Item = io::Result<OpenraftEntry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -158,16 +158,16 @@ impl<R: NodeRuntime> RaftLogReader<Types<R>> for LogAdapter<R> {
         Box::pin(futures::StreamExt::flatten(chunks))
     }
 
-    async fn read_vote(&mut self) -> io::Result<Option<RaftVoteOf>> {
+    async fn read_vote(&mut self) -> io::Result<Option<OpenraftVote>> {
         let status = self.store.status().map_err(|f| io_error(&f))?;
         Ok(status.vote.map(|vote| from_vote(&vote)))
     }
 }
 
-impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
+impl<R: NodeRuntime> RaftLogStorage<TypeConfig<R>> for LogAdapter<R> {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types<R>>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig<R>>> {
         let status = self.store.status().map_err(|f| io_error(&f))?;
         Ok(LogState {
             last_purged_log_id: status.purged.map(|p| from_position(&p)),
@@ -179,16 +179,16 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &RaftVoteOf) -> io::Result<()> {
+    async fn save_vote(&mut self, vote: &OpenraftVote) -> io::Result<()> {
         if planted("vote_forgotten") {
             return Ok(());
         }
         self.write_and_sync(LogWrite::Vote(to_vote(vote))).await
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<R>>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig<R>>) -> io::Result<()>
     where
-        I: IntoIterator<Item = RaftEntryOf> + OptionalSend,
+        I: IntoIterator<Item = OpenraftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let records = entries.into_iter().map(to_record).collect();
@@ -197,7 +197,7 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
             callback.io_completed(written.map_err(|f| io_error(&f)));
             return Ok(());
         }
-        let synced: Synced = Box::new(move |outcome| {
+        let synced: SyncCallback = Box::new(move |outcome| {
             callback.io_completed(outcome.map_err(|f| io_error(&f)));
         });
         // A leader syncs in the background, so that it can replicate entries and send heartbeats meanwhile.
@@ -214,7 +214,7 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
     // durable too.
     async fn truncate_after(&mut self, last: Option<EntryId>) -> io::Result<()> {
         let after = last.map(|id| id.index());
-        if let Err(fault) = loss::check_truncation(self.machine.as_ref(), after) {
+        if let Err(fault) = lost_entries::check_truncation(self.machine.as_ref(), after) {
             self.stop.because(&fault);
             return Err(io_error(&fault));
         }

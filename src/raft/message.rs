@@ -7,7 +7,7 @@
 //!    the message.
 //! 3. Terms and indexes that could overflow never reach Raft, in requests or responses.
 
-mod numbers;
+mod range_checks;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use punctual_base::fault::Fault;
 use punctual_base::record::{self, Format};
 use punctual_state::digest::Digest;
-use punctual_store::log::witness::Witnessed;
+use punctual_store::log::high_water_mark::Witnessed;
 use punctual_store::log::{LogRecord, LogVote, Position};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

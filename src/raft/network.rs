@@ -25,22 +25,23 @@ use openraft::raft::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::NodeAddress;
-use super::loss::unreadable;
-use super::machine::{Image, ImageSnapshot};
+use super::lost_entries::unreadable;
 use super::message::{Reply, Request};
-use super::reach::Reach;
+use super::reachability::ReachabilityTracker;
 use super::runtime::NodeRuntime;
 use super::settings::RaftSettings;
-use super::stop::Stop;
-use super::transfers::Transfers;
-use super::transport::{Lane, PeerError, PeerTransport};
+use super::snapshot_transfers::SnapshotTransfers;
+use super::state_machine::{RaftSnapshot, SnapshotContents};
+use super::stop_hook::StopHandle;
+use super::transport::{ConnectionKind, PeerError, PeerTransport};
 use super::types::{
-    RaftVoteOf, Types, encode_members, from_position, from_vote, to_position, to_record, to_vote,
+    OpenraftVote, TypeConfig, encode_members, from_position, from_vote, to_position, to_record,
+    to_vote,
 };
 use punctual_base::fault::Fault;
 use punctual_store::log::LogStore;
 
-type Rpc<R> = RPCError<Types<R>>;
+type RpcFailure<R> = RPCError<TypeConfig<R>>;
 
 /// How long a new commit index is held back, so that it can be sent together with new entries.
 const COMMIT_LINGER: Duration = Duration::from_millis(1);
@@ -48,9 +49,9 @@ const COMMIT_LINGER: Duration = Duration::from_millis(1);
 /// Reports whether this node is sending heartbeats. openraft holds heartbeat clients exactly while it leads other
 /// nodes.
 #[derive(Clone, Default)]
-pub(super) struct Heartbeats(Weak<()>);
+pub(super) struct HeartbeatStatus(Weak<()>);
 
-impl Heartbeats {
+impl HeartbeatStatus {
     pub(super) fn are_sent(&self) -> bool {
         // The network factory holds one reference itself, and each heartbeat client holds another.
         self.0.strong_count() > 1
@@ -58,23 +59,23 @@ impl Heartbeats {
 }
 
 /// Creates openraft's clients for other nodes.
-pub(super) struct Network<R> {
+pub(super) struct NetworkFactory<R> {
     transport: Arc<dyn PeerTransport>,
     log: Arc<dyn LogStore>,
     settings: RaftSettings,
-    reach: Arc<Reach>,
-    stop: Stop,
+    reach: Arc<ReachabilityTracker>,
+    stop: StopHandle,
     beating: Arc<()>,
-    pub(super) transfers: Arc<Transfers>,
+    pub(super) transfers: Arc<SnapshotTransfers>,
     runtime: PhantomData<fn() -> R>,
 }
 
-impl<R> Network<R> {
+impl<R> NetworkFactory<R> {
     pub(super) fn new(
         transport: Arc<dyn PeerTransport>,
         log: Arc<dyn LogStore>,
         settings: RaftSettings,
-        stop: Stop,
+        stop: StopHandle,
     ) -> Self {
         Self {
             transport,
@@ -88,91 +89,97 @@ impl<R> Network<R> {
         }
     }
 
-    pub(super) fn heartbeats(&self) -> Heartbeats {
-        Heartbeats(Arc::downgrade(&self.beating))
+    pub(super) fn heartbeats(&self) -> HeartbeatStatus {
+        HeartbeatStatus(Arc::downgrade(&self.beating))
     }
 
-    fn client(&self, to: u64, address: &NodeAddress, lane: Lane) -> Client<R> {
-        Client {
+    fn client(&self, to: u64, address: &NodeAddress, priority: ConnectionKind) -> PeerClient<R> {
+        PeerClient {
             to,
             address: address.clone(),
-            lane,
+            kind: priority,
             transport: Arc::clone(&self.transport),
             log: Arc::clone(&self.log),
             settings: self.settings.clone(),
             reach: Arc::clone(&self.reach),
             stop: self.stop.clone(),
             transfers: Arc::clone(&self.transfers),
-            _beating: matches!(lane, Lane::Control).then(|| Arc::clone(&self.beating)),
+            _beating: matches!(priority, ConnectionKind::Control)
+                .then(|| Arc::clone(&self.beating)),
             runtime: PhantomData,
         }
     }
 }
 
-impl<R: NodeRuntime> RaftNetworkFactory<Types<R>> for Network<R> {
-    type Network = Client<R>;
+impl<R: NodeRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory<R> {
+    type Network = PeerClient<R>;
 
-    async fn new_client(&mut self, target: u64, node: &NodeAddress) -> Client<R> {
-        self.client(target, node, Lane::Log)
+    async fn new_client(&mut self, target: u64, node: &NodeAddress) -> PeerClient<R> {
+        self.client(target, node, ConnectionKind::Log)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeAddress) -> Client<R> {
-        self.client(target, node, Lane::Control)
+    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeAddress) -> PeerClient<R> {
+        self.client(target, node, ConnectionKind::Control)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, node: &NodeAddress) -> Client<R> {
-        self.client(target, node, Lane::Snapshot)
+    async fn new_snapshot_client(&mut self, target: u64, node: &NodeAddress) -> PeerClient<R> {
+        self.client(target, node, ConnectionKind::Snapshot)
     }
 }
 
 /// openraft's client for one node and one kind of connection.
-pub(super) struct Client<R> {
+pub(super) struct PeerClient<R> {
     to: u64,
     address: NodeAddress,
-    lane: Lane,
+    kind: ConnectionKind,
     transport: Arc<dyn PeerTransport>,
     log: Arc<dyn LogStore>,
     settings: RaftSettings,
-    reach: Arc<Reach>,
-    stop: Stop,
-    transfers: Arc<Transfers>,
+    reach: Arc<ReachabilityTracker>,
+    stop: StopHandle,
+    transfers: Arc<SnapshotTransfers>,
     _beating: Option<Arc<()>>,
     runtime: PhantomData<fn() -> R>,
 }
 
-fn failure<R: NodeRuntime>(error: &PeerError) -> Rpc<R> {
+fn failure<R: NodeRuntime>(error: &PeerError) -> RpcFailure<R> {
     match error {
         PeerError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(error)),
         PeerError::Lost(_) => RPCError::Network(NetworkError::new(error)),
     }
 }
 
-fn odd<R: NodeRuntime>(reply: &Reply) -> Rpc<R> {
+fn unexpected_reply<R: NodeRuntime>(reply: &Reply) -> RpcFailure<R> {
     RPCError::Network(NetworkError::from_string(format!(
         "unexpected answer: {reply:?}"
     )))
 }
 
-impl<R: NodeRuntime> Client<R> {
-    async fn call(&self, lane: Lane, request: &Request, within: Duration) -> Result<Reply, Rpc<R>> {
-        let answer = self
-            .transport
-            .call(self.to, &self.address, lane, request.encode(), within);
+impl<R: NodeRuntime> PeerClient<R> {
+    async fn call(
+        &self,
+        priority: ConnectionKind,
+        request: &Request,
+        within: Duration,
+    ) -> Result<Reply, RpcFailure<R>> {
+        let answer =
+            self.transport
+                .call(self.to, &self.address, priority, request.encode(), within);
         let answer = answer.await;
         self.reach.note(self.to, &answer);
         let bytes = answer.map_err(|e| failure(&e))?;
         let reply =
             Reply::decode(&bytes).map_err(|f| RPCError::Network(NetworkError::from_string(f)))?;
-        match reply.is_sound() {
+        match reply.is_in_range() {
             true => Ok(reply),
-            false => Err(odd(&reply)),
+            false => Err(unexpected_reply(&reply)),
         }
     }
 
     /// The library checks that it still leads and only then reads the commit index for an append. If this node lost and
     /// regained leadership in between, the append pairs the old term with a newer commit index, and a follower could
     /// apply an entry that was overwritten. The later term is saved before that index exists, so this check catches it.
-    fn check_term(&self, term: u64) -> Result<(), Rpc<R>> {
+    fn check_term(&self, term: u64) -> Result<(), RpcFailure<R>> {
         let error = |why: String| RPCError::Network(NetworkError::from_string(why));
         let status = self.log.status().map_err(|f| error(f.to_string()))?;
         match status.vote.is_some_and(|saved| saved.term > term) {
@@ -185,9 +192,9 @@ impl<R: NodeRuntime> Client<R> {
 
     async fn ask_vote(
         &self,
-        rpc: VoteRequest<Types<R>>,
+        rpc: VoteRequest<TypeConfig<R>>,
         pre: bool,
-    ) -> Result<VoteResponse<Types<R>>, Rpc<R>> {
+    ) -> Result<VoteResponse<TypeConfig<R>>, RpcFailure<R>> {
         let request = Request::Vote {
             vote: to_vote(&rpc.vote),
             last: rpc.last_log_id.as_ref().map(to_position),
@@ -195,7 +202,7 @@ impl<R: NodeRuntime> Client<R> {
             pre,
         };
         let within = self.settings.vote_deadline();
-        match self.call(Lane::Control, &request, within).await? {
+        match self.call(ConnectionKind::Control, &request, within).await? {
             Reply::Voted {
                 vote,
                 granted,
@@ -205,12 +212,12 @@ impl<R: NodeRuntime> Client<R> {
                 vote_granted: granted,
                 last_log_id: last.map(|p| from_position(&p)),
             }),
-            other => Err(odd(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
     /// Stops this node if reading its snapshot failed. An unreadable state must be neither sent nor served.
-    fn readable<T>(&self, read: Result<T, Fault>) -> Result<T, Rpc<R>> {
+    fn readable<T>(&self, read: Result<T, Fault>) -> Result<T, RpcFailure<R>> {
         read.map_err(|fault| {
             self.stop.because(&unreadable(&fault));
             RPCError::Network(NetworkError::from_string(fault))
@@ -218,30 +225,30 @@ impl<R: NodeRuntime> Client<R> {
     }
 
     /// Sends a snapshot chunk with retries. Without them, a large snapshot might never cross an unreliable link.
-    async fn send_piece(&self, piece: &Request) -> Result<Reply, Rpc<R>> {
+    async fn send_chunk(&self, piece: &Request) -> Result<Reply, RpcFailure<R>> {
         const RETRIES: u32 = 2;
         let idle = self.settings.snapshot_idle();
         for _ in 0..RETRIES {
-            match self.call(self.lane, piece, idle).await {
+            match self.call(self.kind, piece, idle).await {
                 Err(RPCError::Network(_)) => {}
                 answer => return answer,
             }
         }
-        self.call(self.lane, piece, idle).await
+        self.call(self.kind, piece, idle).await
     }
 
-    async fn send_image(
+    async fn send_snapshot(
         &self,
-        vote: RaftVoteOf,
-        snapshot: ImageSnapshot,
-    ) -> Result<RaftVoteOf, Rpc<R>> {
-        let Image::Local(checkpoint) = snapshot.snapshot else {
+        vote: OpenraftVote,
+        snapshot: RaftSnapshot,
+    ) -> Result<OpenraftVote, RpcFailure<R>> {
+        let SnapshotContents::Local(checkpoint) = snapshot.snapshot else {
             let why = "a received snapshot cannot be forwarded to another node";
             return Err(RPCError::Network(NetworkError::from_string(why)));
         };
         let idle = self.settings.snapshot_idle();
         // Verifying the snapshot reads all of it, so first check that the node is reachable.
-        let greeted = self.transport.greet(self.to, &self.address, idle);
+        let greeted = self.transport.check_peer(self.to, &self.address, idle);
         greeted.await.map_err(|e| failure(&e))?;
         let index = snapshot.meta.last_log_id.as_ref().map_or(0, |id| id.index);
         let bytes = checkpoint.files().iter().map(|file| file.len).sum();
@@ -263,10 +270,10 @@ impl<R: NodeRuntime> Client<R> {
                 .map(|f| (f.name.clone(), f.len))
                 .collect(),
         };
-        let session = match self.call(self.lane, &begin, idle).await? {
+        let session = match self.call(self.kind, &begin, idle).await? {
             Reply::Session(session) => session,
             Reply::Installed(vote) => return Ok(from_vote(&vote)),
-            other => return Err(odd(&other)),
+            other => return Err(unexpected_reply(&other)),
         };
         let piece = self.settings.snapshot_piece_bytes;
         for (number, file) in checkpoint.files().iter().enumerate() {
@@ -282,29 +289,29 @@ impl<R: NodeRuntime> Client<R> {
                     checksum: xxh3_64(&bytes),
                     bytes: Bytes::from(bytes),
                 };
-                match self.send_piece(&chunk).await? {
+                match self.send_chunk(&chunk).await? {
                     Reply::Session(same) if same == session && sent > 0 => offset += sent,
-                    other => return Err(odd(&other)),
+                    other => return Err(unexpected_reply(&other)),
                 }
             }
         }
         let end = Request::SnapshotEnd { session };
         let within = self.settings.snapshot_install();
-        match self.call(self.lane, &end, within).await? {
+        match self.call(self.kind, &end, within).await? {
             Reply::Installed(vote) => Ok(from_vote(&vote)),
-            other => Err(odd(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 }
 
-impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
-    type SnapshotData = Image;
+impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
+    type SnapshotData = SnapshotContents;
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Types<R>>,
+        rpc: AppendEntriesRequest<TypeConfig<R>>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<R>>, Rpc<R>> {
+    ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RpcFailure<R>> {
         self.check_term(to_vote(&rpc.vote).term)?;
         let request = Request::Append {
             vote: to_vote(&rpc.vote),
@@ -312,18 +319,18 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
             commit: rpc.leader_commit.as_ref().map(to_position),
             records: rpc.entries.into_iter().map(to_record).collect(),
         };
-        let within = match self.lane {
-            Lane::Control => self.settings.heartbeat_deadline(),
+        let within = match self.kind {
+            ConnectionKind::Control => self.settings.heartbeat_deadline(),
             _ => self.settings.append_deadline(),
         };
-        match self.call(self.lane, &request, within).await? {
+        match self.call(self.kind, &request, within).await? {
             Reply::Appended(None) => Ok(AppendEntriesResponse::Success),
             Reply::Appended(Some(upto)) => Ok(AppendEntriesResponse::PartialSuccess(
                 upto.map(|p| from_position(&p)),
             )),
             Reply::Conflict => Ok(AppendEntriesResponse::Conflict),
             Reply::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(from_vote(&vote))),
-            other => Err(odd(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -331,39 +338,45 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types<R>>, Rpc<R>>>, Rpc<R>>>
+    ) -> BoxFuture<
+        's,
+        Result<
+            BoxStream<'s, Result<StreamAppendResult<TypeConfig<R>>, RpcFailure<R>>>,
+            RpcFailure<R>,
+        >,
+    >
     where
-        S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
     {
-        let input = with_fewer_empty(input, |rpc| rpc.entries.is_empty());
+        let input = skip_empty_appends(input, |rpc| rpc.entries.is_empty());
         stream_append_sequential(self, Box::pin(input), option)
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<Types<R>>,
+        rpc: VoteRequest<TypeConfig<R>>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<Types<R>>, Rpc<R>> {
+    ) -> Result<VoteResponse<TypeConfig<R>>, RpcFailure<R>> {
         self.ask_vote(rpc, false).await
     }
 
     async fn pre_vote(
         &mut self,
-        rpc: VoteRequest<Types<R>>,
+        rpc: VoteRequest<TypeConfig<R>>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<Types<R>>, Rpc<R>> {
+    ) -> Result<VoteResponse<TypeConfig<R>>, RpcFailure<R>> {
         self.ask_vote(rpc, true).await
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: RaftVoteOf,
-        snapshot: ImageSnapshot,
+        vote: OpenraftVote,
+        snapshot: RaftSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
+    ) -> Result<SnapshotResponse<TypeConfig<R>>, StreamingError<TypeConfig<R>>> {
         // Poll `cancel` first, so that a slow chunk cannot keep a cancelled transfer alive.
-        let sending = R::select2(cancel, self.send_image(vote, snapshot)).await;
+        let sending = R::select2(cancel, self.send_snapshot(vote, snapshot)).await;
         let is_installed = matches!(sending, openraft::async_runtime::Select2::Second(Ok(_)));
         self.transfers.end(self.to, is_installed);
         match sending {
@@ -379,19 +392,19 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
 
     async fn transfer_leader(
         &mut self,
-        req: TransferLeaderRequest<Types<R>>,
+        req: TransferLeaderRequest<TypeConfig<R>>,
         _option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types<R>>, Rpc<R>> {
+    ) -> Result<TransferLeaderResponse<TypeConfig<R>>, RpcFailure<R>> {
         let request = Request::Transfer {
             from: to_vote(req.from_leader()),
             to: *req.to_node_id(),
             last: req.last_log_id().map(to_position),
         };
         let within = self.settings.vote_deadline();
-        match self.call(Lane::Control, &request, within).await? {
+        match self.call(ConnectionKind::Control, &request, within).await? {
             // Ignore a rejection. openraft would only log it, and the next election decides either way.
             Reply::Transferred(_) => Ok(Ok(())),
-            other => Err(odd(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
@@ -403,7 +416,7 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
 
 /// Drops an append that carries only a commit index if another append follows within [`COMMIT_LINGER`]. Under load,
 /// this halves the messages. A stream's last append, such as a heartbeat or probe, is sent immediately.
-fn with_fewer_empty<T>(
+fn skip_empty_appends<T>(
     appends: impl Stream<Item = T> + Unpin,
     is_empty: fn(&T) -> bool,
 ) -> impl Stream<Item = T> {
@@ -431,14 +444,14 @@ mod tests {
     use tokio::time::{Instant, sleep_until};
 
     /// A follower that accepts every append.
-    struct Accepting;
+    struct AcceptingFollower;
 
-    impl PeerTransport for Accepting {
+    impl PeerTransport for AcceptingFollower {
         fn call(
             &self,
             _: u64,
             _: &NodeAddress,
-            _: Lane,
+            _: ConnectionKind,
             _: Bytes,
             _: Duration,
         ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
@@ -455,17 +468,17 @@ mod tests {
         };
         let log = Arc::new(MemLog::open(&MemDisk::new(), Arc::new(InstantSync)));
         log.submit(LogWrite::Vote(vote(5)), Box::new(drop)).unwrap();
-        let network = Network::<openraft_rt_tokio::TokioRuntime>::new(
-            Arc::new(Accepting),
+        let network = NetworkFactory::<openraft_rt_tokio::TokioRuntime>::new(
+            Arc::new(AcceptingFollower),
             log,
             RaftSettings::default(),
-            Stop::new(Arc::new(|fault: &Fault| panic!("{fault}"))),
+            StopHandle::new(Arc::new(|fault: &Fault| panic!("{fault}"))),
         );
         let address = NodeAddress {
             peer: "follower:1".into(),
             api: String::new(),
         };
-        let mut client = network.client(2, &address, Lane::Log);
+        let mut client = network.client(2, &address, ConnectionKind::Log);
         for (term, is_sent) in [(5, true), (3, false)] {
             let append = AppendEntriesRequest {
                 vote: from_vote(&vote(term)),
@@ -486,7 +499,7 @@ mod tests {
             sleep_until(began + Duration::from_millis(ms)).await;
             entries
         });
-        let sent = with_fewer_empty(Box::pin(made), |entries| entries.is_empty());
+        let sent = skip_empty_appends(Box::pin(made), |entries| entries.is_empty());
         let sent: Vec<_> = sent
             .map(|it| (began.elapsed().as_millis(), it))
             .collect()

@@ -15,27 +15,27 @@ use openraft::metrics::RaftMetrics;
 use openraft::{Config, Instant, Raft, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 
-use super::changes::Changes;
-use super::incoming::Incoming;
 use super::log::LogAdapter;
-use super::machine::MachineAdapter;
-use super::network::Network;
+use super::network::NetworkFactory;
+use super::revision_counter::RevisionCounter;
 use super::runtime::NodeRuntime;
-use super::server::Server;
+use super::server::PeerServer;
 use super::settings::RaftSettings;
-use super::stop::{Stop, StopHook};
+use super::snapshot_receiver::SnapshotReceiver;
+use super::state_machine::MachineAdapter;
+use super::stop_hook::{StopHandle, StopHook};
 use super::transport::{PeerHandler, PeerTransport};
-use super::types::{Types, fault_of, to_members, to_position, to_vote};
+use super::types::{TypeConfig, fault_of, to_members, to_position, to_vote};
 use super::{ConsensusStatus, ForwardHandler, NodeAddress, Role};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_base::time::Millis;
-use punctual_state::machine::Machine;
-use punctual_store::log::remembered::Remembered;
+use punctual_state::state_machine::ReplicatedStateMachine;
+use punctual_store::log::peer_positions::PeerLogPositions;
 use punctual_store::log::{LogStore, LogVote, Position};
 
 /// The dependencies and settings for [`RaftNode::start`].
-pub struct NodeParts {
+pub struct RaftDependencies {
     /// This node's id: never 0, never used by another node, also not after its removal.
     pub id: u64,
     /// The cluster's name, used in log messages.
@@ -43,8 +43,8 @@ pub struct NodeParts {
     pub settings: RaftSettings,
     pub log: Arc<dyn LogStore>,
     /// The saved record of how far the other nodes' logs have reached.
-    pub remembered: Remembered,
-    pub machine: Arc<dyn Machine>,
+    pub peer_progress: PeerLogPositions,
+    pub machine: Arc<dyn ReplicatedStateMachine>,
     pub transport: Arc<dyn PeerTransport>,
     /// Handles API requests that other nodes forward.
     pub forwards: Arc<dyn ForwardHandler>,
@@ -54,39 +54,39 @@ pub struct NodeParts {
     pub on_stop: StopHook,
 }
 
-pub(super) type RaftOf<R> = Raft<Types<R>, MachineAdapter<R>>;
+pub(super) type RaftInstance<R> = Raft<TypeConfig<R>, MachineAdapter<R>>;
 
 /// State shared by all tasks of one Raft node.
-pub(super) struct Shared<R: NodeRuntime> {
+pub(super) struct SharedRaftState<R: NodeRuntime> {
     pub(super) id: u64,
-    pub(super) raft: RaftOf<R>,
+    pub(super) raft: RaftInstance<R>,
     pub(super) settings: RaftSettings,
     pub(super) log: Arc<dyn LogStore>,
-    pub(super) remembered: Remembered,
-    pub(super) recall: super::recall::Recall,
-    pub(super) stop: Stop,
-    pub(super) machine: Arc<dyn Machine>,
+    pub(super) peer_progress: PeerLogPositions,
+    pub(super) data_loss_check: super::data_loss_check::DataLossCheck,
+    pub(super) stop: StopHandle,
+    pub(super) machine: Arc<dyn ReplicatedStateMachine>,
     pub(super) transport: Arc<dyn PeerTransport>,
     pub(super) forwards: Arc<dyn ForwardHandler>,
     pub(super) rt: Arc<dyn Runtime>,
-    pub(super) changes: Changes,
-    pub(super) clocks: super::clocks::Clocks,
+    pub(super) changes: RevisionCounter,
+    pub(super) clocks: super::peer_polling::PeerClockTable,
     /// The leader that this node follows, and when it was last heard.
-    pub(super) heard: Mutex<Option<(u64, tokio::time::Instant)>>,
+    pub(super) leader_contact: Mutex<Option<(u64, tokio::time::Instant)>>,
     /// The latest invitation that this node has not acted on.
     pub(super) invitation: Mutex<Option<super::Invitation>>,
     /// The log size and snapshot age, as last measured for metrics.
-    pub(super) sizes: super::upkeep::Sizes,
-    pub(super) transfers: Arc<super::transfers::Transfers>,
+    pub(super) sizes: super::compaction::LogMetrics,
+    pub(super) transfers: Arc<super::snapshot_transfers::SnapshotTransfers>,
     recovered: AtomicBool,
     installs: AtomicU64,
 }
 
 /// A running node. Clones share it; dropping the last one ends its tasks.
 pub struct RaftNode<R: NodeRuntime> {
-    pub(super) shared: Arc<Shared<R>>,
-    pub(super) proposals: super::propose::Proposals<R>,
-    pub(super) barrier: super::barrier::Barrier,
+    pub(super) shared: Arc<SharedRaftState<R>>,
+    pub(super) proposals: super::propose::ProposalQueue<R>,
+    pub(super) barrier: super::read_barrier::ReadBarrier,
     tasks: Arc<Vec<AbortOnDrop>>,
 }
 
@@ -123,7 +123,7 @@ fn library_config(cluster: &str, s: &RaftSettings, elects: bool) -> Result<Arc<C
     config.validate().map(Arc::new).map_err(|e| fault_of(&e))
 }
 
-impl NodeParts {
+impl RaftDependencies {
     fn check(&self) -> Result<(), Fault> {
         self.settings.check()?;
         match self.id {
@@ -139,13 +139,16 @@ impl<R: NodeRuntime> RaftNode<R> {
     ///
     /// # Errors
     /// Bad settings; a log or state that cannot be read or that contradict each other.
-    pub async fn start(parts: NodeParts) -> Result<(Self, Arc<dyn PeerHandler>), Fault> {
+    pub async fn start(parts: RaftDependencies) -> Result<(Self, Arc<dyn PeerHandler>), Fault> {
         parts.check()?;
-        super::loss::compare(parts.log.as_ref(), parts.machine.as_ref())?;
-        let recall = super::recall::Recall::new(&parts.log.status()?, parts.remembered.is_copy());
-        let config = library_config(&parts.cluster, &parts.settings, recall.is_done())?;
-        let stop = Stop::new(parts.on_stop);
-        let network = Network::new(
+        super::lost_entries::compare(parts.log.as_ref(), parts.machine.as_ref())?;
+        let loss_check = super::data_loss_check::DataLossCheck::new(
+            &parts.log.status()?,
+            parts.peer_progress.is_copy(),
+        );
+        let config = library_config(&parts.cluster, &parts.settings, loss_check.is_done())?;
+        let stop = StopHandle::new(parts.on_stop);
+        let network = NetworkFactory::new(
             Arc::clone(&parts.transport),
             Arc::clone(&parts.log),
             parts.settings.clone(),
@@ -159,44 +162,44 @@ impl<R: NodeRuntime> RaftNode<R> {
         );
         let transfers = Arc::clone(&network.transfers);
         let machine = MachineAdapter::new(Arc::clone(&parts.machine));
-        let raft = RaftOf::<R>::new(parts.id, config, network, log, machine)
+        let raft = RaftInstance::<R>::new(parts.id, config, network, log, machine)
             .await
             .map_err(|e| fault_of(&e))?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedRaftState {
             id: parts.id,
             raft,
             settings: parts.settings,
             log: parts.log,
-            remembered: parts.remembered,
-            recall,
+            peer_progress: parts.peer_progress,
+            data_loss_check: loss_check,
             stop,
             machine: parts.machine,
             transport: parts.transport,
             forwards: parts.forwards,
             rt: parts.rt,
-            changes: Changes::default(),
-            clocks: super::clocks::Clocks::default(),
-            heard: Mutex::new(None),
+            changes: RevisionCounter::default(),
+            clocks: super::peer_polling::PeerClockTable::default(),
+            leader_contact: Mutex::new(None),
             invitation: Mutex::new(None),
-            sizes: super::upkeep::Sizes::default(),
+            sizes: super::compaction::LogMetrics::default(),
             transfers,
             recovered: AtomicBool::new(false),
             installs: AtomicU64::new(0),
         });
-        let incoming = Arc::new(Incoming::new(Arc::clone(&shared)));
-        let sweeping = super::incoming::sweep(&incoming);
-        let server: Arc<dyn PeerHandler> = Arc::new(Server::new(Arc::clone(&shared), incoming));
+        let incoming = Arc::new(SnapshotReceiver::new(Arc::clone(&shared)));
+        let sweeping = super::snapshot_receiver::start_cleanup(&incoming);
+        let server: Arc<dyn PeerHandler> = Arc::new(PeerServer::new(Arc::clone(&shared), incoming));
         let (proposals, proposing) = super::propose::start(&shared);
-        let (barrier, reading) = super::barrier::start(&shared);
+        let (barrier, reading) = super::read_barrier::start(&shared);
         let tasks = vec![
             proposing,
             reading,
             watch(&shared),
             recover(&shared),
-            super::recall::start(&shared),
-            super::upkeep::start(&shared),
-            super::clocks::start(&shared),
-            super::detector::start(&shared),
+            super::data_loss_check::start(&shared),
+            super::compaction::start(&shared),
+            super::peer_polling::start(&shared),
+            super::failure_detector::start(&shared),
             sweeping,
         ];
         let node = Self {
@@ -213,7 +216,7 @@ impl<R: NodeRuntime> RaftNode<R> {
     ///
     /// # Errors
     /// Raft rejects the members, or stops.
-    pub async fn found(&self, members: BTreeMap<u64, NodeAddress>) -> Result<(), Fault> {
+    pub async fn bootstrap(&self, members: BTreeMap<u64, NodeAddress>) -> Result<(), Fault> {
         let fresh = {
             let status = self.shared.log.status()?;
             status.vote.is_none() && status.last.is_none()
@@ -236,12 +239,12 @@ impl<R: NodeRuntime> RaftNode<R> {
     }
 }
 
-fn is_not_allowed<R: NodeRuntime>(e: &openraft::error::InitializeError<Types<R>>) -> bool {
+fn is_not_allowed<R: NodeRuntime>(e: &openraft::error::InitializeError<TypeConfig<R>>) -> bool {
     matches!(e, openraft::error::InitializeError::NotAllowed(_))
 }
 
-impl<R: NodeRuntime> Shared<R> {
-    pub(super) fn metrics(&self) -> RaftMetrics<Types<R>> {
+impl<R: NodeRuntime> SharedRaftState<R> {
+    pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig<R>> {
         self.raft.metrics().borrow_watched().clone()
     }
 
@@ -337,7 +340,7 @@ impl<R: NodeRuntime> Shared<R> {
     }
 }
 
-fn role<R: NodeRuntime>(metrics: &RaftMetrics<Types<R>>) -> Role {
+fn role<R: NodeRuntime>(metrics: &RaftMetrics<TypeConfig<R>>) -> Role {
     if metrics.running_state.is_err() {
         return Role::Stopped;
     }
@@ -354,7 +357,7 @@ fn role<R: NodeRuntime>(metrics: &RaftMetrics<Types<R>>) -> Role {
 ///
 /// The task waits on openraft's server metrics, because the full metrics change several times per entry. openraft
 /// publishes the server metrics first, so the task then waits for the full metrics, which the status reads, to match.
-fn watch<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> punctual_base::rt::TaskHandle {
+fn watch<R: NodeRuntime>(shared: &Arc<SharedRaftState<R>>) -> punctual_base::rt::TaskHandle {
     let mut full = shared.raft.metrics();
     let mut server = shared.raft.server_metrics();
     let changes = shared.changes.clone();
@@ -410,7 +413,7 @@ fn watch<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> punctual_base::rt::TaskHand
 
 /// Starts a task that sets `recovered` once this node has reapplied everything that it may have served before its
 /// restart.
-fn recover<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> punctual_base::rt::TaskHandle {
+fn recover<R: NodeRuntime>(shared: &Arc<SharedRaftState<R>>) -> punctual_base::rt::TaskHandle {
     let weak = Arc::downgrade(shared);
     let raft = shared.raft.clone();
     let task = async move {

@@ -18,33 +18,33 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::{Semaphore, mpsc};
 
-use super::node::{RaftOf, Shared};
+use super::node::{RaftInstance, SharedRaftState};
 use super::runtime::NodeRuntime;
 use super::settings::PROPOSAL_BYTES_MAX;
-use super::types::{BatchBytes, Types, to_position};
-use super::{Committed, ProposeError};
+use super::types::{BatchBytes, TypeConfig, to_position};
+use super::{CommittedProposal, ProposeError};
 use punctual_base::rt::TaskHandle;
 
-type Outcome<R> = ClientWriteResult<Types<R>>;
+type WriteResult<R> = ClientWriteResult<TypeConfig<R>>;
 
-struct Queued<R: NodeRuntime> {
+struct QueuedProposal<R: NodeRuntime> {
     term: u64,
     payload: Bytes,
-    responder: ProgressResponder<Types<R>, Outcome<R>>,
+    responder: ProgressResponder<TypeConfig<R>, WriteResult<R>>,
 }
 
 /// Handle for submitting proposals. Clones share the queue and its limits.
-pub(super) struct Proposals<R: NodeRuntime> {
-    raft: RaftOf<R>,
+pub(super) struct ProposalQueue<R: NodeRuntime> {
+    raft: RaftInstance<R>,
     node: u64,
     /// Number of queued proposals that the background task has not passed to Raft yet.
     waiting: Arc<AtomicUsize>,
-    queue: mpsc::UnboundedSender<Queued<R>>,
+    queue: mpsc::UnboundedSender<QueuedProposal<R>>,
     slots: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
 }
 
-impl<R: NodeRuntime> Clone for Proposals<R> {
+impl<R: NodeRuntime> Clone for ProposalQueue<R> {
     fn clone(&self) -> Self {
         Self {
             raft: self.raft.clone(),
@@ -58,9 +58,11 @@ impl<R: NodeRuntime> Clone for Proposals<R> {
 }
 
 /// Starts the task that passes queued proposals to Raft.
-pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> (Proposals<R>, TaskHandle) {
+pub(super) fn start<R: NodeRuntime>(
+    shared: &Arc<SharedRaftState<R>>,
+) -> (ProposalQueue<R>, TaskHandle) {
     // The semaphores limit this channel: each proposal holds permits until it completes or is dropped.
-    let (queue, mut queued) = mpsc::unbounded_channel::<Queued<R>>();
+    let (queue, mut queued) = mpsc::unbounded_channel::<QueuedProposal<R>>();
     let raft = shared.raft.clone();
     let node = shared.id;
     let waiting = Arc::new(AtomicUsize::new(0));
@@ -79,7 +81,7 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> (Proposals<R>, T
         .settings
         .proposal_bytes_max
         .clamp(PROPOSAL_BYTES_MAX, Semaphore::MAX_PERMITS);
-    let proposals = Proposals {
+    let proposals = ProposalQueue {
         raft: shared.raft.clone(),
         node,
         waiting,
@@ -91,25 +93,29 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> (Proposals<R>, T
 }
 
 /// Gives a proposal to Raft; `false` when Raft has stopped.
-async fn hand_over<R: NodeRuntime>(raft: &RaftOf<R>, node: u64, next: Queued<R>) -> bool {
-    let office = LeaderId {
+async fn hand_over<R: NodeRuntime>(
+    raft: &RaftInstance<R>,
+    node: u64,
+    next: QueuedProposal<R>,
+) -> bool {
+    let leadership = LeaderId {
         term: next.term,
         node_id: node,
     };
     raft.write(BatchBytes(next.payload))
-        .with_leader(office)
+        .with_leader(leadership)
         .responder(next.responder)
         .await
         .is_ok()
 }
 
-impl<R: NodeRuntime> Proposals<R> {
+impl<R: NodeRuntime> ProposalQueue<R> {
     pub(super) fn propose(
         &self,
         term: u64,
         payload: Bytes,
-    ) -> BoxFuture<'static, Result<Committed, ProposeError>> {
-        let room = u32::try_from(payload.len().max(1))
+    ) -> BoxFuture<'static, Result<CommittedProposal, ProposeError>> {
+        let reservation = u32::try_from(payload.len().max(1))
             .ok()
             .filter(|_| payload.len() <= PROPOSAL_BYTES_MAX)
             .and_then(|len| {
@@ -117,23 +123,27 @@ impl<R: NodeRuntime> Proposals<R> {
                 let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(len).ok()?;
                 Some((slot, bytes))
             });
-        let Some(room) = room else {
+        let Some(reservation) = reservation else {
             return Box::pin(std::future::ready(Err(ProposeError::Overloaded)));
         };
         let Some(answer) = self.send(term, payload) else {
             return Box::pin(std::future::ready(Err(ProposeError::Stopped)));
         };
         Box::pin(async move {
-            let _room = room;
-            settle::<R>(answer).await
+            let _permit = reservation;
+            await_result::<R>(answer).await
         })
     }
 
     /// Submits a proposal and returns the receiver for its result, or `None` if Raft has stopped.
-    fn send(&self, term: u64, payload: Bytes) -> Option<OneshotReceiverOf<Types<R>, Outcome<R>>> {
+    fn send(
+        &self,
+        term: u64,
+        payload: Bytes,
+    ) -> Option<OneshotReceiverOf<TypeConfig<R>, WriteResult<R>>> {
         if self.waiting.load(Ordering::Acquire) == 0 {
             let (responder, answer) = ProgressResponder::complete_only();
-            let direct = Queued {
+            let direct = QueuedProposal {
                 term,
                 payload: payload.clone(),
                 responder,
@@ -147,7 +157,7 @@ impl<R: NodeRuntime> Proposals<R> {
             }
         }
         let (responder, answer) = ProgressResponder::complete_only();
-        let queued = Queued {
+        let queued = QueuedProposal {
             term,
             payload,
             responder,
@@ -157,15 +167,15 @@ impl<R: NodeRuntime> Proposals<R> {
     }
 }
 
-async fn settle<R: NodeRuntime>(
-    answer: OneshotReceiverOf<Types<R>, Outcome<R>>,
-) -> Result<Committed, ProposeError> {
+async fn await_result<R: NodeRuntime>(
+    answer: OneshotReceiverOf<TypeConfig<R>, WriteResult<R>>,
+) -> Result<CommittedProposal, ProposeError> {
     // Raft drops the other end only when it stops.
     let outcome = answer.await.map_err(|_| ProposeError::Stopped)?;
     match outcome {
-        Ok(response) => Ok(Committed {
+        Ok(response) => Ok(CommittedProposal {
             position: to_position(&response.log_id),
-            answer: response.data.0,
+            result: response.data.0,
         }),
         // Raft returns these errors before it appends anything.
         Err(ClientWriteError::ForwardToLeader(to)) => Err(ProposeError::NotLeader {

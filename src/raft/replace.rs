@@ -17,17 +17,17 @@ use serde::{Deserialize, Serialize};
 
 use super::consensus::{add_learner, check_majority, remove};
 use super::message::{Reply, Request};
-use super::node::{RaftNode, Shared};
+use super::node::{RaftNode, SharedRaftState};
 use super::runtime::NodeRuntime;
-use super::transport::Lane;
-use super::{ConsensusStatus, MembershipError, NodeAddress, clocks};
+use super::transport::ConnectionKind;
+use super::{ConsensusStatus, MembershipError, NodeAddress, peer_polling};
 use punctual_base::canary::planted;
 use punctual_base::time::Millis;
 
 /// A target id that matches any node at the address. A joining node uses it because it does not know the members' ids.
-pub const ANYBODY: u64 = 0;
+pub const ANY_NODE: u64 = 0;
 /// Exclusive upper limit for a configured `node_id`.
-const NAMES: u64 = 10_000_000;
+const NODE_ID_LIMIT: u64 = 10_000_000;
 /// How long a voter must be silent before it is replaced, because it may just be restarting.
 const SILENT: Millis = Millis::secs(3);
 /// Interval between a joining node's requests. `DEADLINE` is the timeout of each.
@@ -36,14 +36,14 @@ const DEADLINE: Duration = Duration::from_secs(5);
 
 /// The `node_id` that the node `id` was configured with.
 #[must_use]
-pub const fn name_of(id: u64) -> u64 {
-    id % NAMES
+pub const fn configured_id(id: u64) -> u64 {
+    id % NODE_ID_LIMIT
 }
 
 /// Derives an internal id below 2^53 from the configured `node_id` (`name`) and a random number (`draw`).
 #[must_use]
-pub const fn drawn_id(name: u64, draw: u64) -> u64 {
-    (1 + draw % ((1 << 53) / NAMES - 1)) * NAMES + name
+pub const fn replacement_id(name: u64, draw: u64) -> u64 {
+    (1 + draw % ((1 << 53) / NODE_ID_LIMIT - 1)) * NODE_ID_LIMIT + name
 }
 
 /// The progress of a node that is joining or replacing a voter.
@@ -59,25 +59,25 @@ pub(super) enum Progress {
 }
 
 /// The other nodes that have the same configured `node_id` as node `id`.
-pub(super) fn namesakes(
+pub(super) fn with_same_node_id(
     nodes: &BTreeMap<u64, NodeAddress>,
     id: u64,
 ) -> impl Iterator<Item = (&u64, &NodeAddress)> {
     nodes
         .iter()
-        .filter(move |(other, _)| **other != id && name_of(**other) == name_of(id))
+        .filter(move |(other, _)| **other != id && configured_id(**other) == configured_id(id))
 }
 
-pub(super) async fn answers<R: NodeRuntime>(
-    shared: &Shared<R>,
+pub(super) async fn responds<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
     id: u64,
     address: &NodeAddress,
 ) -> bool {
-    id == shared.id || clocks::ask(shared, id, address).await.is_some()
+    id == shared.id || peer_polling::poll_peer(shared, id, address).await.is_some()
 }
 
 /// Whether node `id` responded within the last few seconds.
-pub(super) fn is_heard<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> bool {
+pub(super) fn responded_recently<R: NodeRuntime>(shared: &SharedRaftState<R>, id: u64) -> bool {
     let now = shared.rt.clock().monotonic();
     let clocks = shared.clocks.all();
     clocks
@@ -87,12 +87,12 @@ pub(super) fn is_heard<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> bool {
 
 /// Performs the next step for the joining node `id`. `auto` is that node's `auto_replace` setting.
 pub(super) async fn step<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     id: u64,
     address: NodeAddress,
     auto: bool,
 ) -> Result<Progress, MembershipError> {
-    let (status, name) = (shared.status(), name_of(id));
+    let (status, name) = (shared.status(), configured_id(id));
     if !status.is_leader() {
         return Ok(Progress::Elsewhere(
             status.leader_address().map(|at| at.peer.clone()),
@@ -105,7 +105,7 @@ pub(super) async fn step<R: NodeRuntime>(
     if members.voters.contains_key(&id) {
         return Ok(Progress::Votes);
     }
-    let Some((&old, at)) = namesakes(&members.voters, id).next() else {
+    let Some((&old, at)) = with_same_node_id(&members.voters, id).next() else {
         if shared.settings.auto_join {
             return super::join::step(shared, id, address).await;
         }
@@ -121,18 +121,18 @@ pub(super) async fn step<R: NodeRuntime>(
             "the replacement is waiting: the new node must first get an internal id that differs from that of the old node {old} (node_id {name})"
         )));
     }
-    if answers(shared, old, at).await && !planted("living_name_taken") {
+    if responds(shared, old, at).await && !planted("living_name_taken") {
         // The new node will now exit. Remove it, because a dead learner would keep the feature level from rising.
         remove(shared, id).await?;
         return Ok(Progress::Taken(old));
     }
-    if let Some((&other, at)) = namesakes(&members.learners, id).next() {
-        if answers(shared, other, at).await {
+    if let Some((&other, at)) = with_same_node_id(&members.learners, id).next() {
+        if responds(shared, other, at).await {
             return Ok(Progress::Taken(other));
         }
         remove(shared, other).await?;
     }
-    let waits = if is_heard(shared, old) {
+    let waits = if responded_recently(shared, old) {
         format!(
             "the replacement is waiting, because the old node {old} was still responding a moment ago"
         )
@@ -154,7 +154,7 @@ pub(super) async fn step<R: NodeRuntime>(
 
 /// Makes learner `new` a voter and removes voter `old`.
 pub(super) async fn exchange<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     old: u64,
     new: u64,
 ) -> Result<(), MembershipError> {
@@ -164,8 +164,8 @@ pub(super) async fn exchange<R: NodeRuntime>(
     else {
         return Err(MembershipError::InProgress);
     };
-    if answers(shared, old, &lost).await {
-        return Err(MembershipError::Refused(format!(
+    if responds(shared, old, &lost).await {
+        return Err(MembershipError::Rejected(format!(
             "node {old} has the same node_id and is still running; stop it first"
         )));
     }
@@ -189,7 +189,7 @@ pub(super) async fn exchange<R: NodeRuntime>(
 /// Waits briefly, then checks that learner `id` has all entries committed as of `before`. Under load, it never has the
 /// very latest.
 pub(super) async fn wait_until_caught_up<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     id: u64,
     before: &ConsensusStatus,
 ) -> Result<(), MembershipError> {
@@ -214,7 +214,7 @@ impl<R: NodeRuntime> RaftNode<R> {
     ///
     /// # Errors
     /// Returns the internal id of a running node that has the same `node_id`.
-    pub async fn take_place(&self, own: NodeAddress, others: Vec<String>) -> Result<(), u64> {
+    pub async fn join_as_voter(&self, own: NodeAddress, others: Vec<String>) -> Result<(), u64> {
         let shared = &self.shared;
         let request = Request::Replace {
             peer: own.peer,
@@ -223,7 +223,7 @@ impl<R: NodeRuntime> RaftNode<R> {
         }
         .encode();
         let (mut leader, mut said) = (None, String::new());
-        let purpose = match shared.id == name_of(shared.id) {
+        let purpose = match shared.id == configured_id(shared.id) {
             true => "joining the cluster",
             false => "replacing a lost disk",
         };
@@ -240,7 +240,13 @@ impl<R: NodeRuntime> RaftNode<R> {
             };
             let answer = shared
                 .transport
-                .call(ANYBODY, &at, Lane::Control, request.clone(), DEADLINE)
+                .call(
+                    ANY_NODE,
+                    &at,
+                    ConnectionKind::Control,
+                    request.clone(),
+                    DEADLINE,
+                )
                 .await;
             let waits = match answer.as_deref().map(Reply::decode) {
                 Ok(Ok(Reply::Replacing(Progress::Votes))) => break,

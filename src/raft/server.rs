@@ -19,17 +19,17 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
 
-use super::incoming::Incoming;
-use super::loss;
+use super::data_loss_check;
+use super::lost_entries;
 use super::message::{Reply, Request};
 use super::network::failed;
-use super::node::Shared;
-use super::recall;
+use super::node::SharedRaftState;
 use super::replace::{self, Progress};
 use super::runtime::NodeRuntime;
-use super::transport::{Lane, PeerHandler};
+use super::snapshot_receiver::SnapshotReceiver;
+use super::transport::{ConnectionKind, PeerHandler};
 use super::types::{
-    Types, from_position, from_record, from_vote, stored_members, to_position, to_vote,
+    TypeConfig, from_position, from_record, from_vote, stored_members, to_position, to_vote,
 };
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
@@ -46,28 +46,33 @@ const LEAP_MAX: u64 = 1 << 20;
 const MEMBER_LEAP_MAX: u64 = 1 << 32;
 
 /// Handles the requests that other nodes send to this one.
-pub(super) struct Server<R: NodeRuntime> {
-    shared: Arc<Shared<R>>,
-    incoming: Arc<Incoming<R>>,
+pub(super) struct PeerServer<R: NodeRuntime> {
+    shared: Arc<SharedRaftState<R>>,
+    incoming: Arc<SnapshotReceiver<R>>,
 }
 
-impl<R: NodeRuntime> Server<R> {
-    pub(super) fn new(shared: Arc<Shared<R>>, incoming: Arc<Incoming<R>>) -> Self {
+impl<R: NodeRuntime> PeerServer<R> {
+    pub(super) fn new(shared: Arc<SharedRaftState<R>>, incoming: Arc<SnapshotReceiver<R>>) -> Self {
         Self { shared, incoming }
     }
 }
 
-impl<R: NodeRuntime> PeerHandler for Server<R> {
-    fn handle(&self, from: u64, _lane: Lane, request: Bytes) -> BoxFuture<'static, Bytes> {
+impl<R: NodeRuntime> PeerHandler for PeerServer<R> {
+    fn handle(
+        &self,
+        from: u64,
+        _kind: ConnectionKind,
+        request: Bytes,
+    ) -> BoxFuture<'static, Bytes> {
         let shared = Arc::clone(&self.shared);
         let incoming = Arc::clone(&self.incoming);
         Box::pin(async move {
             let reply = match Request::decode(&request) {
-                Ok(request) if recall::must_wait(&shared, &request) => {
+                Ok(request) if data_loss_check::must_wait(&shared, &request) => {
                     Reply::Failed("this node has just started and is still checking its data with the other nodes".into())
                 }
-                Ok(request) => match refusal(&shared, from, &request) {
-                    None => answer(&shared, &incoming, from, request).await,
+                Ok(request) => match rejection_reason(&shared, from, &request) {
+                    None => respond(&shared, &incoming, from, request).await,
                     Some(why) => {
                         tracing::warn!(from, "rejected a request from another node: {why}");
                         Reply::Failed(why.to_owned())
@@ -81,12 +86,12 @@ impl<R: NodeRuntime> PeerHandler for Server<R> {
 }
 
 /// Returns the reason to reject `request` if its term or log index is implausible.
-fn refusal<R: NodeRuntime>(
-    shared: &Shared<R>,
+fn rejection_reason<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
     from: u64,
     request: &Request,
 ) -> Option<&'static str> {
-    if !request.is_sound() && !planted("term_overflows") {
+    if !request.is_in_range() && !planted("term_overflows") {
         return Some("the request has an impossibly high term or log index");
     }
     let leap = request.term()?.saturating_sub(shared.vote().term);
@@ -104,9 +109,9 @@ fn refusal<R: NodeRuntime>(
         .then_some("the request's term is far above this node's, and its sender is not a member")
 }
 
-async fn answer<R: NodeRuntime>(
-    shared: &Shared<R>,
-    incoming: &Incoming<R>,
+async fn respond<R: NodeRuntime>(
+    shared: &SharedRaftState<R>,
+    incoming: &SnapshotReceiver<R>,
     from: u64,
     request: Request,
 ) -> Reply {
@@ -118,7 +123,7 @@ async fn answer<R: NodeRuntime>(
             records,
         } => {
             let has_entries = !records.is_empty();
-            let rpc = entries(records).map(|entries| AppendEntriesRequest::<Types<R>> {
+            let rpc = entries(records).map(|entries| AppendEntriesRequest::<TypeConfig<R>> {
                 vote: from_vote(&vote),
                 prev_log_id: prev.map(|p| from_position(&p)),
                 entries,
@@ -176,24 +181,24 @@ async fn answer<R: NodeRuntime>(
 }
 
 /// Builds this node's status response, including what it remembers of the log of node `from`.
-fn clock<R: NodeRuntime>(shared: &Shared<R>, from: u64) -> Reply {
+fn clock<R: NodeRuntime>(shared: &SharedRaftState<R>, from: u64) -> Reply {
     Reply::Clock {
         wall: shared.rt.clock().wall().millis(),
-        reads: shared.settings.reads,
-        own: recall::own(shared),
-        yours: recall::of(shared, from),
+        reads: shared.settings.supported_level,
+        own: data_loss_check::own_progress(shared),
+        yours: data_loss_check::progress_of(shared, from),
         digests: shared.machine.digests(),
     }
 }
 
-fn entries(records: Vec<LogRecord>) -> Result<Vec<super::types::RaftEntryOf>, Fault> {
+fn entries(records: Vec<LogRecord>) -> Result<Vec<super::types::OpenraftEntry>, Fault> {
     records.into_iter().map(from_record).collect()
 }
 
 /// Fails if the current leader's log differs from entries that this node has applied.
 fn check_leader<R: NodeRuntime>(
-    shared: &Shared<R>,
-    rpc: &AppendEntriesRequest<Types<R>>,
+    shared: &SharedRaftState<R>,
+    rpc: &AppendEntriesRequest<TypeConfig<R>>,
 ) -> Result<(), Fault> {
     let Some(applied) = shared
         .applied()
@@ -205,15 +210,15 @@ fn check_leader<R: NodeRuntime>(
     let ids = rpc.prev_log_id.iter().chain(sent).map(to_position);
     // Once two logs diverge, all later entries differ too. So comparing the newest common index is enough.
     match ids.filter(|id| id.index <= applied.index).last() {
-        Some(newest) => loss::check_held(shared.log.as_ref(), &applied, &newest),
+        Some(newest) => lost_entries::check_applied_entry(shared.log.as_ref(), &applied, &newest),
         None => Ok(()),
     }
 }
 
 async fn append<R: NodeRuntime>(
-    shared: &Shared<R>,
+    shared: &SharedRaftState<R>,
     from: u64,
-    rpc: AppendEntriesRequest<Types<R>>,
+    rpc: AppendEntriesRequest<TypeConfig<R>>,
     has_entries: bool,
 ) -> Reply {
     if let Err(fault) = check_leader(shared, &rpc) {
@@ -222,7 +227,7 @@ async fn append<R: NodeRuntime>(
     }
     // Record the contact now, because the append below may wait for this node's disk.
     if to_vote(&rpc.vote) >= shared.vote() {
-        *shared.heard.lock() = Some((from, tokio::time::Instant::now()));
+        *shared.leader_contact.lock() = Some((from, tokio::time::Instant::now()));
     }
     let reply = match shared.raft.append_entries(rpc).await {
         Ok(AppendEntriesResponse::Success) => Reply::Appended(None),
@@ -240,8 +245,8 @@ async fn append<R: NodeRuntime>(
 }
 
 async fn vote_on<R: NodeRuntime>(
-    shared: &Shared<R>,
-    rpc: VoteRequest<Types<R>>,
+    shared: &SharedRaftState<R>,
+    rpc: VoteRequest<TypeConfig<R>>,
     pre: bool,
 ) -> Reply {
     let outcome = if pre {
@@ -260,7 +265,7 @@ async fn vote_on<R: NodeRuntime>(
 }
 
 /// Confirms leadership with a majority, and returns the log index that a read must wait for.
-pub(super) async fn read_index<R: NodeRuntime>(shared: &Shared<R>) -> Reply {
+pub(super) async fn read_index<R: NodeRuntime>(shared: &SharedRaftState<R>) -> Reply {
     let asked = shared.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
     match asked {
         Ok(linearizer) => Reply::ReadIndex(linearizer.read_log_id().index()),

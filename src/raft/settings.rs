@@ -52,7 +52,7 @@ pub struct RaftSettings {
     /// Whether the leader automatically adds a node that asks to join with a new `node_id`.
     pub auto_join: bool,
     /// The highest feature level that this node supports. The simulation lowers it to imitate an older build.
-    pub reads: u16,
+    pub supported_level: u16,
 }
 
 /// Maximum size of one proposal.
@@ -81,7 +81,7 @@ impl Default for RaftSettings {
             leader_restore: false,
             auto_replace: true,
             auto_join: false,
-            reads: punctual_base::record::level(),
+            supported_level: punctual_base::record::level(),
         }
     }
 }
@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_hold_and_contradictions_are_refused() {
+    fn defaults_are_valid_and_contradictions_are_rejected() {
         assert!(RaftSettings::default().check().is_ok());
         assert!(!RaftSettings::default().leader_restore);
         let swapped = RaftSettings {

@@ -13,7 +13,7 @@ use super::NodeAddress;
 
 /// The kind of traffic on a connection. Each kind has its own connection, so that it never queues behind another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Lane {
+pub enum ConnectionKind {
     /// Entries of the log.
     Log,
     /// Heartbeats, votes, read-index, transfer of leadership: small and urgent.
@@ -23,7 +23,7 @@ pub enum Lane {
     Forward,
 }
 
-impl Lane {
+impl ConnectionKind {
     pub const ALL: [Self; 4] = [Self::Log, Self::Control, Self::Snapshot, Self::Forward];
 }
 
@@ -46,14 +46,14 @@ pub trait PeerTransport: Send + Sync + 'static {
         &self,
         to: u64,
         address: &NodeAddress,
-        lane: Lane,
+        priority: ConnectionKind,
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>>;
 
     /// Checks that node `to` is reachable at `address`, with the right cluster, id and data directory. A transport that
     /// cannot check this returns `Ok`.
-    fn greet(
+    fn check_peer(
         &self,
         _to: u64,
         _address: &NodeAddress,
@@ -64,7 +64,7 @@ pub trait PeerTransport: Send + Sync + 'static {
 
     /// Resolves when the process of node `to` seems to have exited: its connection closed, and new ones are refused.
     /// This is only a hint, which may be wrong or never arrive. The default never resolves.
-    fn ended(&self, _to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
+    fn wait_for_exit(&self, _to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
 }
@@ -72,5 +72,10 @@ pub trait PeerTransport: Send + Sync + 'static {
 /// Handles requests from other nodes.
 pub trait PeerHandler: Send + Sync + 'static {
     /// Returns the response to a request from node `from`.
-    fn handle(&self, from: u64, lane: Lane, request: Bytes) -> BoxFuture<'static, Bytes>;
+    fn handle(
+        &self,
+        from: u64,
+        priority: ConnectionKind,
+        request: Bytes,
+    ) -> BoxFuture<'static, Bytes>;
 }

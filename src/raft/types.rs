@@ -21,40 +21,40 @@ use super::runtime::NodeRuntime;
 use super::{Members, NodeAddress};
 use punctual_base::fault::Fault;
 use punctual_base::framing::fields::{Reader, Writer};
-use punctual_state::machine::EntryAnswer;
+use punctual_state::state_machine::EntryResult;
 use punctual_store::log::{LogBody, LogRecord, LogVote, Position};
 
 /// openraft's type configuration for runtime `R`.
-pub(super) struct Types<R>(PhantomData<fn() -> R>);
+pub(super) struct TypeConfig<R>(PhantomData<fn() -> R>);
 
-impl<R> fmt::Debug for Types<R> {
+impl<R> fmt::Debug for TypeConfig<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Types")
     }
 }
-impl<R> Clone for Types<R> {
+impl<R> Clone for TypeConfig<R> {
     fn clone(&self) -> Self {
         *self
     }
 }
-impl<R> Copy for Types<R> {}
-impl<R> Default for Types<R> {
+impl<R> Copy for TypeConfig<R> {}
+impl<R> Default for TypeConfig<R> {
     fn default() -> Self {
         Self(PhantomData)
     }
 }
-impl<R> PartialEq for Types<R> {
+impl<R> PartialEq for TypeConfig<R> {
     fn eq(&self, _other: &Self) -> bool {
         true
     }
 }
-impl<R> Eq for Types<R> {}
-impl<R> PartialOrd for Types<R> {
+impl<R> Eq for TypeConfig<R> {}
+impl<R> PartialOrd for TypeConfig<R> {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl<R> Ord for Types<R> {
+impl<R> Ord for TypeConfig<R> {
     fn cmp(&self, _other: &Self) -> std::cmp::Ordering {
         std::cmp::Ordering::Equal
     }
@@ -77,9 +77,9 @@ impl fmt::Display for BatchBytes {
 
 /// The result of applying an entry, used as openraft's response type.
 #[derive(Clone, Default)]
-pub(super) struct Answer(pub(super) EntryAnswer);
+pub(super) struct ApplyResponse(pub(super) EntryResult);
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for ApplyResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() {
             "answer"
@@ -89,25 +89,25 @@ impl fmt::Debug for Answer {
     }
 }
 
-pub(super) type LeaderName = LeaderId<u64, u64>;
-pub(super) type EntryId = LogId<LeaderName>;
+pub(super) type RaftLeaderId = LeaderId<u64, u64>;
+pub(super) type EntryId = LogId<RaftLeaderId>;
 pub(super) type MemberSet = Membership<u64, NodeAddress>;
-pub(super) type StoredMembers = StoredMembership<LeaderName, u64, NodeAddress>;
-pub(super) type ImageMeta = SnapshotMeta<LeaderName, u64, NodeAddress>;
-pub(super) type Body = EntryPayload<BatchBytes, u64, NodeAddress>;
-pub(super) type RaftEntryOf = openraft::Entry<LeaderName, Body>;
-pub(super) type RaftVoteOf = Vote<LeaderName>;
+pub(super) type StoredMembers = StoredMembership<RaftLeaderId, u64, NodeAddress>;
+pub(super) type RaftSnapshotMeta = SnapshotMeta<RaftLeaderId, u64, NodeAddress>;
+pub(super) type RaftEntryBody = EntryPayload<BatchBytes, u64, NodeAddress>;
+pub(super) type OpenraftEntry = openraft::Entry<RaftLeaderId, RaftEntryBody>;
+pub(super) type OpenraftVote = Vote<RaftLeaderId>;
 
-impl<R: NodeRuntime> RaftTypeConfig for Types<R> {
+impl<R: NodeRuntime> RaftTypeConfig for TypeConfig<R> {
     type D = BatchBytes;
-    type R = Answer;
+    type R = ApplyResponse;
     type NodeId = u64;
     type Node = NodeAddress;
     type Term = u64;
-    type LeaderId = LeaderName;
-    type Vote = RaftVoteOf;
-    type Payload = Body;
-    type Entry = RaftEntryOf;
+    type LeaderId = RaftLeaderId;
+    type Vote = OpenraftVote;
+    type Payload = RaftEntryBody;
+    type Entry = OpenraftEntry;
     type AsyncRuntime = R;
     type Responder<T>
         = openraft::impls::ProgressResponder<Self, T>
@@ -143,7 +143,7 @@ pub(super) fn from_position(p: &Position) -> EntryId {
     )
 }
 
-pub(super) fn to_vote(vote: &RaftVoteOf) -> LogVote {
+pub(super) fn to_vote(vote: &OpenraftVote) -> LogVote {
     LogVote {
         term: vote.leader_id().term,
         leader: vote.leader_id().node_id,
@@ -151,8 +151,8 @@ pub(super) fn to_vote(vote: &RaftVoteOf) -> LogVote {
     }
 }
 
-pub(super) fn from_vote(vote: &LogVote) -> RaftVoteOf {
-    RaftVoteOf::from_leader_id(
+pub(super) fn from_vote(vote: &LogVote) -> OpenraftVote {
+    OpenraftVote::from_leader_id(
         LeaderId {
             term: vote.term,
             node_id: vote.leader,
@@ -161,7 +161,7 @@ pub(super) fn from_vote(vote: &LogVote) -> RaftVoteOf {
     )
 }
 
-pub(super) fn to_record(entry: RaftEntryOf) -> LogRecord {
+pub(super) fn to_record(entry: OpenraftEntry) -> LogRecord {
     LogRecord {
         position: to_position(&entry.log_id),
         body: match entry.payload {
@@ -172,8 +172,8 @@ pub(super) fn to_record(entry: RaftEntryOf) -> LogRecord {
     }
 }
 
-pub(super) fn from_record(record: LogRecord) -> Result<RaftEntryOf, Fault> {
-    Ok(RaftEntryOf {
+pub(super) fn from_record(record: LogRecord) -> Result<OpenraftEntry, Fault> {
+    Ok(OpenraftEntry {
         log_id: from_position(&record.position),
         payload: match record.body {
             LogBody::Blank => EntryPayload::Blank,

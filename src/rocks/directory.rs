@@ -65,11 +65,11 @@ impl Drop for Directory {
 }
 
 /// The `state` directory of a node.
-pub(super) struct Layout {
+pub(super) struct StateDirLayout {
     root: PathBuf,
 }
 
-impl Layout {
+impl StateDirLayout {
     /// Opens the `state` directory in `data_dir`, creating it if needed.
     pub(super) fn open(data_dir: &Path) -> Result<Self, Fault> {
         let root = data_dir.join("state");
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_or_missing_byte_of_a_pointer_is_refused() {
+    fn any_flipped_bit_or_missing_byte_of_a_pointer_is_rejected() {
         let good = pointer(42).into_bytes();
         for place in 0..good.len() {
             assert!(parse_pointer(&good[..place]).is_err());

@@ -18,7 +18,7 @@ use self_cell::self_cell;
 use super::directory::Directory;
 use super::options::{self, RocksMemory};
 use punctual_base::fault::Fault;
-use punctual_store::{Direction, Family, KeyRange, Row, View, Visit, WriteBatch};
+use punctual_store::{Direction, Family, KeyRange, Row, ScanVisitor, View, WriteBatch};
 
 /// The database type. Column families never change, so their handles need no lock.
 pub(super) type Db = DBWithThreadMode<SingleThreaded>;
@@ -32,14 +32,14 @@ const MARKER: &[u8] = b"state 1";
 
 /// An open RocksDB database. Dropping it flushes and closes it, then deletes its directory if that is marked for
 /// deletion.
-pub(super) struct Instance {
+pub(super) struct RocksInstance {
     // Field order matters: the database must close before its directory is deleted.
     db: Db,
     read: ReadOptions,
     directory: Arc<Directory>,
 }
 
-impl Instance {
+impl RocksInstance {
     /// Creates an empty instance at `path` and closes it again.
     pub(super) fn create(path: &Path, memory: &RocksMemory) -> Result<(), Fault> {
         let mut settings = options::instance(memory);
@@ -172,9 +172,10 @@ impl Instance {
     fn scan_with(
         &self,
         read: ReadOptions,
-        (family, range): (Family, &KeyRange),
+        family: Family,
+        range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         let mut rows = self.db.raw_iterator_cf_opt(self.family(family)?, read);
         match direction {
@@ -195,7 +196,7 @@ impl Instance {
     }
 }
 
-impl View for Instance {
+impl View for RocksInstance {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         self.get_with(&self.read, family, key)
     }
@@ -209,24 +210,24 @@ impl View for Instance {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         if range.is_empty() {
             return Ok(());
         }
-        self.scan_with(options::scan(range), (family, range), direction, visit)
+        self.scan_with(options::scan(range), family, range, direction, visit)
     }
 }
 
-type Pinned<'a> = SnapshotWithThreadMode<'a, Db>;
+type BorrowedSnapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
 // RocksDB's snapshot borrows its instance, and a view must own both. This is the one self-reference
 // of the crate; the macro's unsafe code is `self_cell`'s, reviewed there.
 self_cell!(
     struct Owned {
-        owner: Arc<Instance>,
+        owner: Arc<RocksInstance>,
         #[covariant]
-        dependent: Pinned,
+        dependent: BorrowedSnapshot,
     }
 );
 
@@ -238,8 +239,8 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn new(instance: Arc<Instance>) -> Self {
-        let owned = Owned::new(instance, |instance| Pinned::new(&instance.db));
+    pub(super) fn new(instance: Arc<RocksInstance>) -> Self {
+        let owned = Owned::new(instance, |instance| BorrowedSnapshot::new(&instance.db));
         let mut read = options::read();
         read.set_snapshot(owned.borrow_dependent());
         Self { read, owned }
@@ -261,7 +262,7 @@ impl View for Snapshot {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         if range.is_empty() {
             return Ok(());
@@ -269,7 +270,7 @@ impl View for Snapshot {
         let mut read = options::scan(range);
         read.set_snapshot(self.owned.borrow_dependent());
         let instance = self.owned.borrow_owner();
-        instance.scan_with(read, (family, range), direction, visit)
+        instance.scan_with(read, family, range, direction, visit)
     }
 }
 

@@ -20,13 +20,13 @@
     )
 )]
 
+mod checkpoints;
 mod directory;
+mod file_list;
 mod instance;
-mod listing;
 pub mod log;
 mod options;
 mod statistics;
-mod transfer;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -36,25 +36,25 @@ use parking_lot::{Mutex, RwLock};
 pub use self::options::RocksMemory;
 pub use self::statistics::{FamilyStatistics, RocksStatistics};
 
-use self::directory::{Directory, Layout};
-use self::instance::{Instance, Snapshot, fault};
-use self::transfer::{RocksCheckpoint, RocksStaging};
+use self::checkpoints::{RocksCheckpoint, RocksStaging};
+use self::directory::{Directory, StateDirLayout};
+use self::instance::{RocksInstance, Snapshot, fault};
 use punctual_base::fault::Fault;
 use punctual_store::{
-    Checkpoint, Direction, Family, KeyRange, Staging, StateStore, View, Visit, WriteBatch,
+    Checkpoint, Direction, Family, KeyRange, ScanVisitor, StagingArea, StateStore, View, WriteBatch,
 };
 
 /// A [`StateStore`] in `<data directory>/state`. The caller must ensure that a directory is only opened once at a time.
 pub struct RocksStore {
-    layout: Layout,
+    layout: StateDirLayout,
     memory: RocksMemory,
     /// The current database. Readers clone the `Arc` and release the lock immediately.
-    live: RwLock<Arc<Instance>>,
-    numbers: Mutex<Numbers>,
+    live: RwLock<Arc<RocksInstance>>,
+    numbers: Mutex<DirectoryCounters>,
 }
 
 /// Counters for directory names. A process never uses a number twice.
-struct Numbers {
+struct DirectoryCounters {
     /// The last generation number assigned, to a staged snapshot or to the live database.
     generation: u64,
     /// The last checkpoint number assigned.
@@ -70,19 +70,19 @@ impl RocksStore {
     /// families, the marker or `CURRENT` are missing or damaged; [`Fault::Storage`] for the rest.
     /// Nothing is removed on an error.
     pub fn open(data_dir: &Path, memory: &RocksMemory) -> Result<Self, Fault> {
-        let layout = Layout::open(data_dir)?;
+        let layout = StateDirLayout::open(data_dir)?;
         let number = match layout.current()? {
             Some(number) => number,
             None => first_generation(&layout, memory)?,
         };
         let directory = Directory::new(layout.generation(number), false);
-        let instance = Instance::open(directory, memory)?;
+        let instance = RocksInstance::open(directory, memory)?;
         layout.remove_leftovers(number)?;
         Ok(Self {
             layout,
             memory: memory.clone(),
             live: RwLock::new(Arc::new(instance)),
-            numbers: Mutex::new(Numbers {
+            numbers: Mutex::new(DirectoryCounters {
                 generation: number,
                 checkpoint: 0,
             }),
@@ -97,7 +97,7 @@ impl RocksStore {
         statistics::collect(&self.live(), &self.memory)
     }
 
-    fn live(&self) -> Arc<Instance> {
+    fn live(&self) -> Arc<RocksInstance> {
         Arc::clone(&self.live.read())
     }
 }
@@ -108,22 +108,22 @@ impl RocksStore {
 /// See [`RocksStore::open`].
 pub fn read_image(path: &Path, memory: &RocksMemory) -> Result<Arc<dyn View>, Fault> {
     let directory = Directory::new(path.to_owned(), false);
-    Ok(Arc::new(Instance::open_read_only(directory, memory)?))
+    Ok(Arc::new(RocksInstance::open_read_only(directory, memory)?))
 }
 
 /// Chooses the generation when `CURRENT` is missing, and writes that file. Creates an empty database, or adopts the
 /// only existing one, which is complete if a crash happened just before `CURRENT` was written.
-fn first_generation(layout: &Layout, memory: &RocksMemory) -> Result<u64, Fault> {
+fn first_generation(layout: &StateDirLayout, memory: &RocksMemory) -> Result<u64, Fault> {
     let number = match layout.generations()?.as_slice() {
         [] => {
-            Instance::create(&layout.creating()?, memory)?;
+            RocksInstance::create(&layout.creating()?, memory)?;
             layout.created(1)?;
             1
         }
         [only] => {
             // Open the database only to validate it, because CURRENT must never name an invalid one.
             let directory = Directory::new(layout.generation(*only), false);
-            Instance::open(directory, memory)?;
+            RocksInstance::open(directory, memory)?;
             *only
         }
         several => {
@@ -152,7 +152,7 @@ impl View for RocksStore {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         self.live().scan(family, range, direction, visit)
     }
@@ -182,7 +182,7 @@ impl StateStore for RocksStore {
         Ok(Arc::new(checkpoint))
     }
 
-    fn stage(&self) -> Result<Box<dyn Staging>, Fault> {
+    fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
         let number = {
             let mut numbers = self.numbers.lock();
             numbers.generation = numbers.generation.saturating_add(1);
@@ -193,7 +193,7 @@ impl StateStore for RocksStore {
         Ok(Box::new(staging))
     }
 
-    fn install(&self, staged: Box<dyn Staging>) -> Result<(), Fault> {
+    fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault> {
         let staged = staged
             .into_any()
             .downcast::<RocksStaging>()

@@ -18,14 +18,14 @@ use rocksdb::{DB, Direction, IteratorMode};
 
 use punctual_base::fault::Fault;
 use punctual_base::pace::Pace;
-use punctual_store::log::image::Image;
-use punctual_store::log::record::{Stored, decode_entry};
-use punctual_store::log::witness::{Witness, Witnessed};
-use punctual_store::log::{LogRecord, LogStatus, LogStore, LogWrite, Position, Synced};
+use punctual_store::log::contents::LogContents;
+use punctual_store::log::high_water_mark::{LogHighWaterMark, Witnessed};
+use punctual_store::log::record::{StoredEntry, decode_entry};
+use punctual_store::log::{LogRecord, LogStatus, LogStore, LogWrite, Position, SyncCallback};
 
-mod mending;
-mod opening;
-mod torn_tail;
+mod open;
+mod repair;
+mod torn_write;
 mod writer;
 
 /// Bytes of synced entries kept in memory.
@@ -54,9 +54,9 @@ fn family<'a>(db: &'a DB, name: &str) -> Result<Arc<rocksdb::BoundColumnFamily<'
         .ok_or_else(|| Fault::corrupt(format!("the Raft log's column family {name} is missing")))
 }
 
-struct State {
+struct RocksLogState {
     /// Vote, purge watermark and the newest entries; older ones are on disk only.
-    tail: Image,
+    tail: LogContents,
     /// Bytes of the entries in `tail`.
     tail_bytes: u64,
     /// The first index that is not purged. `tail` starts later if older entries are only on disk.
@@ -67,9 +67,9 @@ struct State {
     synced: Option<u64>,
     /// The last purged index that is synced to disk. The value in `tail` may be ahead.
     purged_on_disk: Option<u64>,
-    queue: VecDeque<(LogWrite, Synced)>,
+    queue: VecDeque<(LogWrite, SyncCallback)>,
     /// The writer's state. A writing thread takes it until its callbacks have run, which excludes other writers.
-    disk: Option<writer::OnDisk>,
+    disk: Option<writer::DiskState>,
     syncs: Pace,
     /// Incremented by each truncation and purge. A disk read is retried if this changed meanwhile.
     generation: u64,
@@ -77,19 +77,19 @@ struct State {
     closing: bool,
 }
 
-struct Shared {
+struct SharedLog {
     db: DB,
-    state: Mutex<State>,
+    state: Mutex<RocksLogState>,
     /// Signalled when a write is queued or the log is closing.
     work: Condvar,
     /// Signalled when the log is closing.
     closing: Condvar,
-    witness: Witness,
+    high_water_mark: LogHighWaterMark,
 }
 
 /// A [`LogStore`] on disk. Dropping it writes what was submitted and stops its threads.
 pub struct RocksLog {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
@@ -111,7 +111,7 @@ impl RocksLog {
     /// # Errors
     /// As [`Self::open`].
     pub fn open_sized(data_dir: &Path, file_bytes: usize) -> Result<Self, Fault> {
-        opening::open(data_dir, file_bytes)
+        open::open(data_dir, file_bytes)
     }
 
     /// Implements `--accept-data-loss`: repairs the log so that it continues after `applied`, the state's last entry.
@@ -120,7 +120,7 @@ impl RocksLog {
     /// # Errors
     /// [`Fault::Storage`]; [`Fault::UnknownFormat`] for entries of a newer build, which are left unchanged.
     pub fn accept_loss(data_dir: &Path, applied: Option<Position>) -> Result<(), Fault> {
-        mending::accept_loss(data_dir, applied)
+        repair::accept_loss(data_dir, applied)
     }
 
     /// Creates an empty log in `data_dir` that continues after `last`, the last entry of a restored state. Blocks.
@@ -128,7 +128,7 @@ impl RocksLog {
     /// # Errors
     /// [`Fault::Storage`].
     pub fn begin_after(data_dir: &Path, last: Position) -> Result<(), Fault> {
-        mending::begin_after(data_dir, last)
+        repair::begin_after(data_dir, last)
     }
 }
 
@@ -137,8 +137,8 @@ impl RocksLog {
 ///
 /// # Errors
 /// See [`RocksLog::open`].
-pub fn survey(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
-    opening::survey(data_dir)
+pub fn read_status(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
+    open::read_status(data_dir)
 }
 
 impl Drop for RocksLog {
@@ -157,7 +157,7 @@ impl Drop for RocksLog {
     }
 }
 
-impl State {
+impl RocksLogState {
     fn alive(&self) -> Result<(), Fault> {
         match &self.failed {
             Some(fault) => Err(fault.clone()),
@@ -218,8 +218,8 @@ impl State {
     }
 }
 
-impl Shared {
-    fn stored(&self, index: u64) -> Result<Option<Stored>, Fault> {
+impl SharedLog {
+    fn stored(&self, index: u64) -> Result<Option<StoredEntry>, Fault> {
         let entries = family(&self.db, ENTRIES)?;
         let bytes = self
             .db
@@ -258,7 +258,7 @@ impl Shared {
         Ok(taken)
     }
 
-    fn truncate(&self, state: &mut State, after: Option<u64>) -> Result<(), Fault> {
+    fn truncate(&self, state: &mut RocksLogState, after: Option<u64>) -> Result<(), Fault> {
         let reaches_disk = match (after, state.tail.records.front()) {
             (Some(after), Some(first)) => after < first.record.position.index,
             (Some(after), None) => state.last.is_some_and(|last| after < last.index),
@@ -289,7 +289,11 @@ impl Shared {
         Ok(())
     }
 
-    fn enqueue(&self, write: LogWrite, synced: Synced) -> Result<MutexGuard<'_, State>, Fault> {
+    fn enqueue(
+        &self,
+        write: LogWrite,
+        synced: SyncCallback,
+    ) -> Result<MutexGuard<'_, RocksLogState>, Fault> {
         let mut state = self.state.lock();
         state.alive()?;
         state.check(&write)?;
@@ -298,7 +302,7 @@ impl Shared {
         Ok(state)
     }
 
-    fn apply(&self, state: &mut State, write: &LogWrite) -> Result<(), Fault> {
+    fn apply(&self, state: &mut RocksLogState, write: &LogWrite) -> Result<(), Fault> {
         match write {
             LogWrite::Vote(_) => state.tail.apply(write),
             LogWrite::Append(records) => {
@@ -336,16 +340,16 @@ impl LogStore for RocksLog {
     }
 
     fn durable(&self) -> Witnessed {
-        self.shared.witness.observed()
+        self.shared.high_water_mark.observed()
     }
 
-    fn submit(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
+    fn submit(&self, write: LogWrite, synced: SyncCallback) -> Result<(), Fault> {
         drop(self.shared.enqueue(write, synced)?);
         self.shared.work.notify_one();
         Ok(())
     }
 
-    fn submit_in_place(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
+    fn submit_in_place(&self, write: LogWrite, synced: SyncCallback) -> Result<(), Fault> {
         let is_small = matches!(&write, LogWrite::Append(records)
             if records.iter().map(LogRecord::weight).sum::<u64>() <= IN_PLACE_BYTES);
         let mut state = self.shared.enqueue(write, synced)?;

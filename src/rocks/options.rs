@@ -125,7 +125,7 @@ pub(super) fn families(memory: &RocksMemory) -> Vec<ColumnFamilyDescriptor> {
 
 /// A column family's access pattern, which decides its filters, compression and compaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Use {
+enum AccessPattern {
     /// Singletons and counters: small, always in memory.
     Tiny,
     /// Point lookups, often for keys that do not exist.
@@ -136,13 +136,13 @@ enum Use {
     Queue,
 }
 
-const fn use_of(family: Family) -> Use {
+const fn access_pattern(family: Family) -> AccessPattern {
     match family {
-        Family::Meta => Use::Tiny,
-        Family::Live | Family::Keys => Use::Lookup,
-        Family::Body | Family::History => Use::Archive,
-        Family::Lines | Family::DueMinute | Family::DueHour | Family::DueDay | Family::DueFar => {
-            Use::Queue
+        Family::Meta => AccessPattern::Tiny,
+        Family::Live | Family::Keys => AccessPattern::Lookup,
+        Family::Body | Family::History => AccessPattern::Archive,
+        Family::Queues | Family::DueMinute | Family::DueHour | Family::DueDay | Family::DueFar => {
+            AccessPattern::Queue
         }
     }
 }
@@ -156,7 +156,7 @@ pub(super) fn size_files(options: &mut Options, file_bytes: usize) {
 }
 
 fn of_family(family: Family, memory: &RocksMemory) -> Options {
-    let kind = use_of(family);
+    let kind = access_pattern(family);
     let mut options = Options::default();
     size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
@@ -165,15 +165,15 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_compression_type(DBCompressionType::Lz4);
     match kind {
-        Use::Tiny => {}
-        Use::Lookup => {
+        AccessPattern::Tiny => {}
+        AccessPattern::Lookup => {
             options.set_bottommost_compression_type(DBCompressionType::Zstd);
             // Every insert first checks that its key is absent. A bloom filter of half a MiB avoids searching the
             // memtable for it.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(1.0 / 128.0);
         }
-        Use::Archive => {
+        AccessPattern::Archive => {
             // A different compression for the last level forces files to be rewritten. A tiny disk has no space for
             // that copy.
             if memory.file_bytes > TINY_FILE_BYTES {
@@ -189,7 +189,9 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
         }
         // Compact files that are half tombstones early. Scans start at a watermark and skip them, but the tombstones
         // and their deleted keys use space.
-        Use::Queue => options.add_compact_on_deletion_collector_factory(4_096, 2_048, 0.5),
+        AccessPattern::Queue => {
+            options.add_compact_on_deletion_collector_factory(4_096, 2_048, 0.5)
+        }
     }
     options.set_block_based_table_factory(&table(kind, memory));
     options
@@ -197,7 +199,7 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
 
 /// Table options. Data, indexes and filters all use the block cache, so memory does not grow with the data. Indexes and
 /// filters are partitioned, so a lookup loads only a few KiB of them.
-fn table(kind: Use, memory: &RocksMemory) -> BlockBasedOptions {
+fn table(kind: AccessPattern, memory: &RocksMemory) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&memory.cache);
     table.set_block_size(16 * 1024);
@@ -207,7 +209,7 @@ fn table(kind: Use, memory: &RocksMemory) -> BlockBasedOptions {
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_pin_top_level_index_and_filter(true);
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    if matches!(kind, Use::Lookup | Use::Archive) {
+    if matches!(kind, AccessPattern::Lookup | AccessPattern::Archive) {
         table.set_bloom_filter(10.0, false);
         table.set_whole_key_filtering(true);
         table.set_partition_filters(true);

@@ -2,7 +2,7 @@
 
 use rocksdb::properties;
 
-use super::instance::{Instance, fault};
+use super::instance::{RocksInstance, fault};
 use super::options::RocksMemory;
 use punctual_base::fault::Fault;
 use punctual_store::{Family, PerFamily};
@@ -44,7 +44,10 @@ pub struct RocksStatistics {
     pub snapshot_count: u64,
 }
 
-pub(super) fn collect(instance: &Instance, memory: &RocksMemory) -> Result<RocksStatistics, Fault> {
+pub(super) fn collect(
+    instance: &RocksInstance,
+    memory: &RocksMemory,
+) -> Result<RocksStatistics, Fault> {
     let families = PerFamily::try_build(|family| of_family(instance, family))?;
     let whole = |name: &properties::PropName| {
         let value = instance.db().property_int_value(name);
@@ -67,7 +70,7 @@ pub(super) fn collect(instance: &Instance, memory: &RocksMemory) -> Result<Rocks
     })
 }
 
-fn of_family(instance: &Instance, family: Family) -> Result<FamilyStatistics, Fault> {
+fn of_family(instance: &RocksInstance, family: Family) -> Result<FamilyStatistics, Fault> {
     let handle = instance.family(family)?;
     let value = |name: &properties::PropName| {
         let value = instance.db().property_int_value_cf(handle, name);

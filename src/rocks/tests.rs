@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use super::*;
-use punctual_store::conformance::{Subject, contents, copy, puts};
+use punctual_store::conformance::{StoreFixture, contents, copy, puts};
 use punctual_store::conformance_suite;
 
 /// A small memory budget, so that even small tests cause flushes and evictions.
@@ -19,18 +19,18 @@ fn memory() -> RocksMemory {
 }
 
 /// Creates stores in a temporary directory. A restart closes and reopens the store; the `crash` module tests kills.
-struct OnDisk {
+struct RocksStoreFixture {
     root: TempDir,
     created: Cell<u32>,
 }
 
-impl OnDisk {
+impl RocksStoreFixture {
     fn place(&self, number: u32) -> PathBuf {
         self.root.path().join(format!("node-{number}"))
     }
 }
 
-impl Subject for OnDisk {
+impl StoreFixture for RocksStoreFixture {
     type Store = RocksStore;
     const HISTORIES: u32 = 16;
 
@@ -58,7 +58,7 @@ impl Subject for OnDisk {
     }
 }
 
-conformance_suite!(OnDisk);
+conformance_suite!(RocksStoreFixture);
 
 /// A data directory with an opened store.
 fn opened() -> (TempDir, RocksStore) {
@@ -154,7 +154,7 @@ fn a_generation_that_current_names_must_exist() {
 }
 
 #[test]
-fn without_current_the_only_generation_is_adopted_and_several_are_refused() {
+fn without_current_the_only_generation_is_adopted_and_several_are_rejected() {
     let (dir, store) = opened();
     store.write(puts(Family::Live, &[(b"a", b"1")])).unwrap();
     store.flush().unwrap();
@@ -173,7 +173,7 @@ fn without_current_the_only_generation_is_adopted_and_several_are_refused() {
 }
 
 #[test]
-fn a_cut_creation_starts_again() {
+fn an_interrupted_creation_starts_again() {
     let dir = TempDir::new().unwrap();
     let creating = dir.path().join("state/creating");
     fs::create_dir_all(&creating).unwrap();
@@ -288,7 +288,7 @@ fn the_end_of_a_discarded_range_is_excluded() {
 }
 
 #[test]
-fn a_flipped_byte_is_an_error_or_harmless_and_never_another_answer() {
+fn a_flipped_byte_never_returns_wrong_data() {
     let (dir, store) = opened();
     for n in 0..600_u32 {
         let key = n.wrapping_mul(2_654_435_761).to_be_bytes();
@@ -318,8 +318,8 @@ fn a_flipped_byte_is_an_error_or_harmless_and_never_another_answer() {
         let read = || {
             let memory = memory();
             let directory = Directory::new(instance.clone(), false);
-            let opened = Instance::open_read_only(directory, &memory)?;
-            let mut rows = punctual_store::conformance::Model::new();
+            let opened = RocksInstance::open_read_only(directory, &memory)?;
+            let mut rows = punctual_store::conformance::ExpectedContents::new();
             let all = KeyRange::prefix(b"");
             opened.scan(Family::Live, &all, Direction::Forward, &mut |key, value| {
                 rows.insert((Family::Live, key.to_vec()), value.to_vec());
@@ -367,14 +367,14 @@ fn filled() -> (TempDir, RocksStore) {
 }
 
 #[test]
-fn an_unreadable_row_is_told_of_whoever_reads_it() {
+fn every_read_of_a_damaged_row_is_reported() {
     let (dir, store) = filled();
     drop(store);
     flip(&dir);
     let told = Arc::new(Mutex::new(Vec::new()));
     let noted = Arc::clone(&told);
     let hook = Arc::new(move |fault: &Fault| noted.lock().push(fault.clone()));
-    let store = punctual_store::Watched::new(Arc::new(reopen(&dir).unwrap()), hook);
+    let store = punctual_store::ErrorReportingStore::new(Arc::new(reopen(&dir).unwrap()), hook);
     let keys: Vec<_> = (0..1_000_u64).map(u64::to_be_bytes).collect();
     let count = |view: &dyn View| {
         let failed = keys

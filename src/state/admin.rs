@@ -5,20 +5,20 @@
 //! 1. The term, the watermarks, the index base and the feature level never decrease.
 //! 2. Every change by a user writes an audit record. The leader's own housekeeping does not.
 
-mod limits;
-mod objects;
+mod cluster_events;
+mod key_limits;
 mod pauses;
-mod records;
+mod tenants_and_queues;
 mod tokens;
 
-pub(super) use pauses::{may_lift, owner_of};
+pub(super) use pauses::{may_resume, owner_of};
 
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
 use crate::history::is_kept;
+use crate::memory::MemoryState;
 use crate::operations;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
@@ -43,13 +43,13 @@ const INTEGER_END: u64 = 1 << 53;
 
 /// Records the entry's term as the current leader's term. The same term may repeat this; an older term is rejected.
 impl Apply for TakeOffice {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         if context.term < context.state.cluster.office_term {
             return Err(Refusal::NotInOffice.into());
         }
@@ -65,13 +65,13 @@ impl Apply for TakeOffice {
 }
 
 impl Apply for CorrectClock {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let now = context.now;
         let cluster = context.cluster_mut();
         cluster.retiming = self.offset != cluster.corrections.offset();
@@ -84,13 +84,13 @@ impl Apply for CorrectClock {
 
 /// Raises watermarks of the due index, never above log time.
 impl Apply for AdvanceWatermarks {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         for (level, at) in &self.levels {
             let at = (*at).min(context.now);
             let place = level.index();
@@ -108,13 +108,13 @@ impl Apply for AdvanceWatermarks {
 /// Advances the oldest retained history and idempotency buckets, as far as log time allows. Also deletes pointers to
 /// expired rows.
 impl Apply for AdvanceRetention {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         for (class, first) in &self.classes {
             let first = (*first).min(RetentionClass(*class).first_kept(context.now));
             let place = usize::from(*class);
@@ -133,7 +133,7 @@ impl Apply for AdvanceRetention {
             }
         }
         for (tenant, id) in self.forget.iter().take(FORGET_MAX) {
-            forget(context, tenant, id)?;
+            delete_expired_pointer(context, tenant, id)?;
         }
         operations::forget_old(context, KEPT_MAX);
         Ok(Outcome::Done)
@@ -141,7 +141,11 @@ impl Apply for AdvanceRetention {
 }
 
 /// Deletes the pointer row of a client-chosen execution id if the history row that it points to has expired.
-fn forget(context: &mut Context<'_>, tenant: &TenantId, id: &str) -> Result<(), Fault> {
+fn delete_expired_pointer(
+    context: &mut Context<'_>,
+    tenant: &TenantId,
+    id: &str,
+) -> Result<(), Fault> {
     let (Ok(tenant), Ok(id)) = (context.tenant(tenant), ExecutionId::new(id)) else {
         return Ok(());
     };
@@ -158,13 +162,13 @@ fn forget(context: &mut Context<'_>, tenant: &TenantId, id: &str) -> Result<(), 
 /// Sets the time zone data release or the index base. An index base is ignored unless it is a multiple of 2^40, larger
 /// than the current base, and below 2^53.
 impl Apply for PutSettings {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let present = &context.state.cluster;
         let release = self
             .zone_release
@@ -192,15 +196,15 @@ impl Apply for PutSettings {
 }
 
 impl Apply for RaiseLevel {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
     /// Raises the feature level. The level never decreases, because data written at the higher level must stay
     /// readable.
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         if self.to > context.state.cluster.level() {
             ClusterState::check_level(self.to)?;
             let cluster = context.cluster_mut();
@@ -219,7 +223,7 @@ pub(super) const fn written(written: Written, revision: Revision) -> Outcome {
 }
 
 /// Notifies the leader that limits, pauses or weights have changed.
-pub(super) fn review(context: &mut Context<'_>) {
+pub(super) fn request_admission_review(context: &mut Context<'_>) {
     context.effects.push(Effect::ReviewAdmission);
 }
 

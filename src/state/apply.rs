@@ -7,16 +7,16 @@
 //! 2. The outcome of a command with an idempotency key is stored in the same entry, unless the command was rejected.
 
 use crate::context::Context;
-use crate::control::{edited_by, guarded};
-use crate::prefetch::{self, Rows};
-use crate::resident::Resident;
+use crate::control::{apply_unless_managed, edited_by};
+use crate::memory::MemoryState;
+use crate::prefetch::{self, PrefetchKeys};
 use crate::tenant_deletion;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Effect, IdempotencyRecord, Outcome, Refusal};
-use punctual_model::command::{Batch, Command, Envelope, Idempotency};
+use punctual_model::command::{Command, CommandBatch, Envelope, Idempotency};
 #[allow(
     clippy::wildcard_imports,
     reason = "the table of commands names them all"
@@ -54,10 +54,10 @@ const IDEMPOTENCY_BUCKETS: u32 = 3;
 /// A [`Fault`] if an invariant is broken or the store is unreadable. `state` may then be partly updated, so the node
 /// must stop.
 pub fn apply_batch(
-    state: &mut Resident,
+    state: &mut MemoryState,
     base: &dyn View,
     position: Position,
-    batch: &Batch,
+    batch: &CommandBatch,
 ) -> Result<AppliedBatch, Fault> {
     let mut txn = Txn::new(base);
     txn.prefetch(prefetch::keys_of(state, batch))?;
@@ -78,7 +78,7 @@ pub fn apply_batch(
 }
 
 /// The result of applying one command.
-pub(crate) type Verdict = Result<Outcome, ApplyError>;
+pub(crate) type ApplyResult = Result<Outcome, ApplyError>;
 
 /// Why a command has no outcome.
 #[derive(Debug)]
@@ -116,22 +116,22 @@ pub(super) trait Apply {
 
     /// Returns the tenant under which the command's idempotency record is stored, if that tenant exists. Returns `None`
     /// for commands without a tenant, and for commands on the tenant itself, which may create it.
-    fn tenant(&self, state: &Resident) -> Option<TenantNo>;
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo>;
 
     /// Lists the rows that the command will read, so that an entry's rows can be fetched together. This is only a hint;
     /// see [`prefetch`].
-    fn reads(&self, rows: &mut Rows<'_>);
+    fn reads(&self, rows: &mut PrefetchKeys<'_>);
 
     /// Applies the command to the state.
     ///
     /// # Errors
     /// A rejection, or a [`Fault`]. After a fault, no part of the entry is written.
-    fn apply(&self, context: &mut Context<'_>) -> Verdict;
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult;
 
     /// Applies this command as a step of another command. The outer command may already have changed the state, so it
     /// must handle a rejection itself instead of passing it on with `?`.
     fn try_apply(&self, context: &mut Context<'_>) -> Result<Result<Outcome, Refusal>, Fault> {
-        separate(self.apply(context))
+        split_rejection(self.apply(context))
     }
 }
 
@@ -162,35 +162,39 @@ pub fn weight(command: &Command) -> usize {
 fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outcome, Fault> {
     let command = body(&envelope.command);
     if let Command::Admin(AdminCommand::TakeOffice(_)) = envelope.command {
-        return settle(command.apply(context));
+        return into_outcome(command.apply(context));
     }
     if context.state.cluster.office_term != context.term && !planted("deposed_leader_writes") {
         return Ok(Outcome::Refused(Refusal::NotInOffice));
     }
-    let carry_out = |context: &mut Context<'_>| match tenant_deletion::refusal(
+    let carry_out = |context: &mut Context<'_>| match tenant_deletion::reject_if_deleting(
         context,
         &envelope.command,
         command,
     ) {
         Some(refusal) => Ok(Outcome::Refused(refusal)),
-        None => settle(guarded(context, edited_by(&envelope.command), command)),
+        None => into_outcome(apply_unless_managed(
+            context,
+            edited_by(&envelope.command),
+            command,
+        )),
     };
     let Some(key) = envelope.idempotency else {
         return carry_out(context);
     };
     let tenant = command.tenant(context.state).unwrap_or(NO_TENANT);
-    if let Some(answer) = recall(context, tenant, key)? {
+    if let Some(answer) = stored_outcome(context, tenant, key)? {
         return Ok(answer);
     }
     let outcome = carry_out(context)?;
     if !matches!(outcome, Outcome::Refused(_)) && !planted("idempotency_key_forgotten") {
-        remember(context, tenant, key, &outcome)?;
+        store_outcome(context, tenant, key, &outcome)?;
     }
     Ok(outcome)
 }
 
 /// Separates a rejection, which the caller handles, from a fault, which it passes on.
-pub(crate) fn separate(verdict: Verdict) -> Result<Result<Outcome, Refusal>, Fault> {
+pub(crate) fn split_rejection(verdict: ApplyResult) -> Result<Result<Outcome, Refusal>, Fault> {
     match verdict {
         Ok(outcome) => Ok(Ok(outcome)),
         Err(ApplyError::Rejected(refusal)) => Ok(Err(refusal)),
@@ -198,13 +202,13 @@ pub(crate) fn separate(verdict: Verdict) -> Result<Result<Outcome, Refusal>, Fau
     }
 }
 
-fn settle(verdict: Verdict) -> Result<Outcome, Fault> {
-    Ok(separate(verdict)?.unwrap_or_else(Outcome::Refused))
+fn into_outcome(verdict: ApplyResult) -> Result<Outcome, Fault> {
+    Ok(split_rejection(verdict)?.unwrap_or_else(Outcome::Refused))
 }
 
 /// Returns the buckets that may contain an idempotency record, newest first.
 pub(super) fn idempotency_buckets(
-    state: &Resident,
+    state: &MemoryState,
     newest: u32,
 ) -> impl Iterator<Item = u32> + use<> {
     let oldest = newest.saturating_sub(IDEMPOTENCY_BUCKETS - 1);
@@ -212,11 +216,11 @@ pub(super) fn idempotency_buckets(
 }
 
 /// Returns the time at which the idempotency records in `bucket` expire.
-pub(super) fn forgotten_at(bucket: u32) -> Timestamp {
+pub(super) fn idempotency_expires_at(bucket: u32) -> Timestamp {
     keys::idempotency_bucket_begins(bucket.saturating_add(IDEMPOTENCY_BUCKETS))
 }
 
-fn recall(
+fn stored_outcome(
     context: &Context<'_>,
     tenant: TenantNo,
     key: Idempotency,
@@ -235,7 +239,7 @@ fn recall(
     Ok(None)
 }
 
-fn remember(
+fn store_outcome(
     context: &mut Context<'_>,
     tenant: TenantNo,
     key: Idempotency,
@@ -245,7 +249,7 @@ fn remember(
     let record = IdempotencyRecord {
         fingerprint: key.fingerprint,
         outcome: outcome.clone(),
-        index: context.token,
+        index: context.log_index,
     };
     context.put(
         Family::Keys,

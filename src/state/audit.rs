@@ -9,7 +9,7 @@
 
 mod check;
 
-pub use check::{Checked, check};
+pub use check::{AuditCheckItem, check};
 
 use sha2::{Digest, Sha256};
 
@@ -32,7 +32,7 @@ pub(crate) fn class() -> RetentionClass {
 /// Extends the hash chain with the `records` of the entry at log index `token`. The hashed bytes must match the
 /// description in `docs/reference/history.md`.
 #[must_use]
-pub fn follow(before: ChainPoint, token: u64, records: &[AuditRecord]) -> ChainPoint {
+pub fn extend_chain(before: ChainPoint, token: u64, records: &[AuditRecord]) -> ChainPoint {
     let number = before.number.saturating_add(1);
     let mut hash = Sha256::new();
     hash.update(before.hash);
@@ -92,7 +92,13 @@ impl Context<'_> {
 
     fn write_audit(&mut self, tenant: TenantNo, mut record: AuditRecord) -> Result<(), Fault> {
         let slot = self.next_slot();
-        let key = keys::audit(class(), class().bucket(self.now), tenant, self.token, slot);
+        let key = keys::audit(
+            class(),
+            class().bucket(self.now),
+            tenant,
+            self.log_index,
+            slot,
+        );
         self.put(Family::History, key, &record)?;
         // The change feed and the hash chain are also read by callers that may not see payloads.
         record.detail = None;
@@ -134,9 +140,9 @@ pub(crate) fn write_link(context: &mut Context<'_>) -> Result<(), Fault> {
             context.delete(Family::Meta, key);
         }
     }
-    let point = follow(head, context.token, &said);
+    let point = extend_chain(head, context.log_index, &said);
     context.put(Family::Meta, keys::CHAIN_HEAD.to_vec(), &point)?;
-    let key = keys::chain_link(class(), bucket, context.token);
+    let key = keys::chain_link(class(), bucket, context.log_index);
     context.put(Family::History, key, &AuditLink { point, records })
 }
 

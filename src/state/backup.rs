@@ -8,7 +8,7 @@
 
 pub mod archive;
 pub mod manifest;
-pub mod renew;
+pub mod restore;
 
 #[cfg(test)]
 mod tests;

@@ -14,12 +14,12 @@ mod steps;
 
 pub(crate) use steps::{remove, step};
 
-use crate::apply::{Apply, Verdict};
-use crate::context::{Context, shift};
+use crate::apply::{Apply, ApplyResult};
+use crate::context::{Context, adjust_count};
 use crate::executions::submit::submitted;
-use crate::prefetch::Rows;
+use crate::memory::{MemoryState, read};
+use crate::prefetch::PrefetchKeys;
 use crate::quotas;
-use crate::resident::{Resident, read};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -45,7 +45,7 @@ pub(crate) fn find(
     id: &BatchId,
 ) -> Result<Option<JobBatch>, Fault> {
     let found: Option<JobBatch> = read(view, Family::Live, &keys::batch(tenant, id))?;
-    Ok(found.filter(|batch| !batch.is_at(BatchTask::Remove)))
+    Ok(found.filter(|batch| !batch.has_task(BatchTask::Remove)))
 }
 
 /// Writes a batch, and updates its entries in the due index and the index of blocked batches.
@@ -73,7 +73,7 @@ fn put_member(
     member: &Member,
 ) -> Result<(), Fault> {
     if let Some(former) = former {
-        shift(batch.counts.of(former), -1)?;
+        adjust_count(batch.counts.of(former), -1)?;
     }
     *batch.counts.of(member) += 1;
     let key = keys::member(batch.tenant, &batch.id, &member.name);
@@ -119,7 +119,7 @@ pub(crate) fn admit(
         _ => false,
     };
     if !is_accepted {
-        return Ok(Err(closed(&batch)));
+        return Ok(Err(closed_error(&batch)));
     }
     let position = batch.counts.total();
     let member = Membership {
@@ -127,8 +127,8 @@ pub(crate) fn admit(
         name: format!("{position:010}"),
         is_host: false,
     };
-    let room = quotas::within(Quota::BatchMembers, BATCH_MEMBERS.max, position);
-    Ok(room.map(|()| links_of(member)))
+    let quota_check = quotas::within(Quota::BatchMembers, BATCH_MEMBERS.max, position);
+    Ok(quota_check.map(|()| links_of(member)))
 }
 
 /// Checks that `holder`, an existing execution returned in place of a new member, is already in the batch. Otherwise
@@ -136,7 +136,7 @@ pub(crate) fn admit(
 ///
 /// # Errors
 /// A [`Fault`] if the store cannot be read.
-pub(crate) fn check_stand_in(
+pub(crate) fn check_existing_member(
     context: &Context<'_>,
     tenant: TenantNo,
     add: Option<&AddToBatch>,
@@ -170,7 +170,7 @@ fn links_of(member: Membership) -> Box<Links> {
 }
 
 /// Builds the error for a closed batch. It reports "cancelled" or "expired" even while members are still running.
-fn closed(batch: &JobBatch) -> Refusal {
+fn closed_error(batch: &JobBatch) -> Refusal {
     let state = match batch.outcome() {
         state @ (BatchState::Cancelled | BatchState::Expired) => state,
         _ => batch.state(),
@@ -273,21 +273,21 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
 }
 
 impl Apply for CreateBatch {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let open = context.state.usage.get(&tenant).map_or(0, |u| u.batches);
         quotas::within(Quota::Batches, OPEN_BATCHES.max, open)?;
-        context.queue_admits(&self.queue, tenant)?;
+        context.check_queue_access(&self.queue, tenant)?;
         for follow_up in &self.follow_ups {
-            context.queue_admits(&follow_up.queue, tenant)?;
+            context.check_queue_access(&follow_up.queue, tenant)?;
         }
-        let id = context.mint(tenant);
+        let id = context.new_execution_id(tenant);
         if !self.follow_ups.is_empty() {
             let items = self.follow_ups.clone();
             context.put(
@@ -323,13 +323,13 @@ impl Apply for CreateBatch {
 }
 
 impl Apply for SteerBatch {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let mut batch = find(&context.txn, tenant, &self.id)?.ok_or(Refusal::BatchNotFound)?;
         expire(context, &mut batch);
@@ -363,7 +363,7 @@ impl Apply for SteerBatch {
                 batch.blocked = None;
                 Some("batch.retry")
             }
-            _ => return Err(closed(&batch).into()),
+            _ => return Err(closed_error(&batch).into()),
         };
         store(context, batch)?;
         if let Some(action) = audited {

@@ -5,14 +5,14 @@
 //! 2. A cancellation request is recorded only once.
 //! 3. A finished execution does not change.
 
-use crate::apply::{Apply, Verdict};
+use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_runs;
-use crate::checks;
 use crate::context::Context;
-use crate::finishing::{self, Final};
-use crate::lease_end::{self, End};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::finishing::{self, ExecutionEnd};
+use crate::lease_end::{self, LeaseEnd};
+use crate::memory::MemoryState;
+use crate::preconditions;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::executions::{CancelExecution, CancelMode};
@@ -25,21 +25,21 @@ use punctual_store::{Family, keys, value};
 /// Cancels an unleased execution immediately. For a leased one, asks the worker to stop, or ends the lease with
 /// `mode: now`.
 impl Apply for CancelExecution {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.execution(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         let Some(execution) = context.get::<Execution>(Family::Live, &row)? else {
-            return answer_final(context, tenant, self);
+            return already_final(context, tenant, self);
         };
-        checks::expect(self.expect, Some(execution.revision))?;
+        preconditions::expect(self.expect, Some(execution.revision))?;
         let is_leased = context.state.lease(tenant, &self.id).is_some();
         if is_leased && self.mode == CancelMode::Request && execution.cancel.is_some() {
             return Ok(Outcome::Cancelled(CancelDid::Requested));
@@ -69,18 +69,22 @@ pub(super) fn stop(
             record(context, &mut execution);
             match host_runs::stop(context, &execution, mode)? {
                 true => Ok(CancelDid::Requested),
-                false => withdraw(context, execution),
+                false => cancel_unleased(context, execution),
             }
         }
         (true, CancelMode::Request) => {
             record(context, &mut execution);
-            ask(context, &execution)
+            ask_worker_to_stop(context, &execution)
         }
         (true, CancelMode::Now) => end_now(context, execution),
     }
 }
 
-fn answer_final(context: &Context<'_>, tenant: TenantNo, command: &CancelExecution) -> Verdict {
+fn already_final(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    command: &CancelExecution,
+) -> ApplyResult {
     let Some((_, _, done)) = context.final_execution(tenant, &command.id)? else {
         return Err(Refusal::ExecutionNotFound.into());
     };
@@ -102,12 +106,12 @@ fn record(context: &Context<'_>, execution: &mut Execution) {
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn withdraw(
+pub(super) fn cancel_unleased(
     context: &mut Context<'_>,
     mut execution: Execution,
 ) -> Result<CancelDid, Fault> {
     record(context, &mut execution);
-    let end = Final::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
+    let end = ExecutionEnd::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
     finishing::finish(context, execution, end)?;
     Ok(CancelDid::Cancelled)
 }
@@ -116,7 +120,10 @@ pub(super) fn withdraw(
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn ask(context: &mut Context<'_>, execution: &Execution) -> Result<CancelDid, Fault> {
+pub(super) fn ask_worker_to_stop(
+    context: &mut Context<'_>,
+    execution: &Execution,
+) -> Result<CancelDid, Fault> {
     let place = (execution.id.clone(), execution.tenant);
     if let Some(lease) = context.state.lease_mut(&place) {
         lease.cancel_requested = true;
@@ -131,7 +138,11 @@ pub(super) fn ask(context: &mut Context<'_>, execution: &Execution) -> Result<Ca
 
 fn end_now(context: &mut Context<'_>, mut execution: Execution) -> Result<CancelDid, Fault> {
     record(context, &mut execution);
-    lease_end::end(context, execution, End::plain(AttemptOutcome::Cancelled, 0))?;
+    lease_end::end(
+        context,
+        execution,
+        LeaseEnd::plain(AttemptOutcome::Cancelled, 0),
+    )?;
     Ok(CancelDid::Cancelled)
 }
 

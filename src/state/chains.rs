@@ -16,7 +16,7 @@ pub(crate) mod followers;
 pub(crate) mod joins;
 mod outcome;
 mod parents;
-pub(crate) mod recorded;
+pub(crate) mod run_lookup;
 
 pub(crate) use decide::step;
 
@@ -37,7 +37,7 @@ const WAIT: Millis = Millis(CHAIN_WAIT_MS.max);
 
 /// Selects the followers for which a parent's report creates a join if none exists.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Opens {
+enum JoinCreation {
     All,
     /// Only followers that list this parent first, and so take their scheduled times from it.
     IfFirstParent,
@@ -80,15 +80,16 @@ pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Re
         return Ok(());
     };
     let opens = match execution.cause {
-        Cause::Due | Cause::CatchUp | Cause::Triggered => Opens::All,
-        _ => Opens::None,
+        Cause::Due | Cause::CatchUp | Cause::Triggered => JoinCreation::All,
+        _ => JoinCreation::None,
     };
     let state = ParentState::Running(execution.id.clone());
     report(
         context,
         (execution.tenant, parent),
         &ChainRun::of(execution),
-        (&state, opens),
+        &state,
+        opens,
     )
 }
 
@@ -105,7 +106,8 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
         context,
         (execution.tenant, parent),
         &ChainRun::of(execution),
-        (&state, Opens::None),
+        &state,
+        JoinCreation::None,
     )
 }
 
@@ -139,15 +141,16 @@ pub(crate) fn report_skip(
     let is_uncounted = record.at_least && record.count == 1 && context.has(feature::CHAIN_LOOKUPS);
     let count = if is_uncounted { 0 } else { record.count };
     let opens = match count {
-        1 => Opens::All,
-        _ => Opens::IfFirstParent,
+        1 => JoinCreation::All,
+        _ => JoinCreation::IfFirstParent,
     };
     let state = ParentState::Skipped(record.to, count);
     report(
         context,
         (schedule.tenant, &schedule.id),
         &ChainRun::At(record.from),
-        (&state, opens),
+        &state,
+        opens,
     )
 }
 
@@ -169,35 +172,36 @@ fn report(
     context: &mut Context<'_>,
     (tenant, parent): (TenantNo, &ScheduleId),
     run: &ChainRun,
-    (state, opens): (&ParentState, Opens),
+    state: &ParentState,
+    opens: JoinCreation,
 ) -> Result<(), Fault> {
     for follower in context.state.followers_of(tenant, parent) {
         if let Some((schedule, status)) = schedules::load(context, tenant, &follower)? {
-            let news = News {
+            let news = ParentReport {
                 parent,
                 run: run.clone(),
                 state: state.clone(),
                 opens,
             };
-            tell(context, &schedule, &status, news)?;
+            report_to_follower(context, &schedule, &status, news)?;
         }
     }
     Ok(())
 }
 
 /// A parent's report, as one follower receives it.
-struct News<'a> {
+struct ParentReport<'a> {
     parent: &'a ScheduleId,
     run: ChainRun,
     state: ParentState,
-    opens: Opens,
+    opens: JoinCreation,
 }
 
-fn tell(
+fn report_to_follower(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &ScheduleStatus,
-    mut news: News<'_>,
+    mut news: ParentReport<'_>,
 ) -> Result<(), Fault> {
     let (tenant, rule) = (schedule.tenant, &schedule.spec.rule);
     let mut parents = rule.parent_ids().iter();
@@ -209,7 +213,7 @@ fn tell(
             _ => from,
         };
         if rule.parent_window(position) > Millis::ZERO {
-            let near = recorded::parent_times(rule, position, &(from..=to));
+            let near = run_lookup::parent_times(rule, position, &(from..=to));
             return joins::wake(context, tenant, &schedule.id, &near);
         }
         if has_lookups && position == 0 && (from..to).contains(&status.cursor) {
@@ -222,7 +226,8 @@ fn tell(
     // Ignore times from before the schedule got its parents, because an earlier rule may already have run them.
     let is_own_time = news.run.nominal_at().is_none_or(|at| at > status.cursor);
     let opens = is_own_time
-        && (news.opens == Opens::All || (news.opens == Opens::IfFirstParent && position == 0));
+        && (news.opens == JoinCreation::All
+            || (news.opens == JoinCreation::IfFirstParent && position == 0));
     let found = joins::find(context, tenant, &schedule.id, &news.run)?;
     let new = || opens.then(|| Join::new(schedule, news.run.clone(), context.now));
     let Some(mut join) = found.or_else(new) else {

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use crate::admin::written;
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
-use crate::lease_end::End;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
-use crate::{checks, notices, quotas};
+use crate::lease_end::LeaseEnd;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
+use crate::{notifications, preconditions, quotas};
 use punctual_base::ids::{ChannelId, Revision, TenantNo};
 use punctual_base::limits::CHANNELS;
 use punctual_base::width;
@@ -26,17 +26,17 @@ use punctual_model::execution::{AttemptOutcome, Execution};
 pub(crate) type ChannelKey = (TenantNo, ChannelId);
 
 impl Apply for PutChannel {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let key = (tenant, self.id.clone());
         let present = context.state.channels.get(&key);
-        checks::expect(self.expect, present.map(|row| row.revision))?;
+        preconditions::expect(self.expect, present.map(|row| row.revision))?;
         if present.map(|row| &row.definition) == self.definition.as_ref() {
             let revision = present.map_or(Revision::default(), |row| row.revision);
             return Ok(written(Written::Unchanged, revision));
@@ -49,7 +49,7 @@ impl Apply for PutChannel {
             return Ok(written(Written::Deleted, revision));
         };
         if is_new {
-            room_for_channel(context.state, tenant)?;
+            check_channel_quota(context.state, tenant)?;
             let row = Channel {
                 tenant,
                 id: self.id.clone(),
@@ -73,7 +73,7 @@ impl Apply for PutChannel {
     }
 }
 
-fn room_for_channel(state: &Resident, tenant: TenantNo) -> Result<(), Refusal> {
+fn check_channel_quota(state: &MemoryState, tenant: TenantNo) -> Result<(), Refusal> {
     if !quotas::has_shares(state) {
         let count = width::to_u64(state.channels.len());
         return quotas::within(Quota::Channels, CHANNELS.max, count);
@@ -83,16 +83,16 @@ fn room_for_channel(state: &Resident, tenant: TenantNo) -> Result<(), Refusal> {
 }
 
 impl Apply for PutSubscription {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         match &self.subscriber {
             Subscriber::Tenant(id) => state.tenant_numbers.get(id).copied(),
             Subscriber::Queue(_) => None,
         }
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let revision = context.revision();
         let (row, owner, action, name) = match &self.subscriber {
             Subscriber::Tenant(id) => {
@@ -119,7 +119,7 @@ impl Apply for PutSubscription {
 }
 
 /// Updates a channel's delivery status after an attempt, if the execution delivers a notification to a channel.
-pub(crate) fn note_attempt(context: &mut Context<'_>, execution: &Execution, end: &End) {
+pub(crate) fn note_attempt(context: &mut Context<'_>, execution: &Execution, end: &LeaseEnd) {
     if execution.template.kind.as_str() != KIND {
         return;
     }
@@ -135,7 +135,7 @@ pub(crate) fn note_attempt(context: &mut Context<'_>, execution: &Execution, end
             }
         }
         AttemptOutcome::Failed | AttemptOutcome::AttemptTimeout => {
-            let error = notices::attempt_error(end.outcome, &end.error);
+            let error = notifications::attempt_error(end.outcome, &end.error);
             note_failure(context, &key, error);
         }
         // Other outcomes reflect the state of the worker, not of the channel.

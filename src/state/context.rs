@@ -7,26 +7,26 @@
 //! 3. Nothing here uses a clock or randomness. Time is [`Context::now`], and ids derive from the log position.
 
 mod due_index;
-mod lines;
 mod memory;
+mod ready_queue;
 mod rows;
 
-pub use lines::{payload_len, ready_item};
-pub use memory::{Counted, DELETED_QUEUES_MAX, QUEUES_MAX, TENANTS_MAX, shift};
+pub use memory::{CountedState, DELETED_QUEUES_MAX, QUEUES_MAX, TENANTS_MAX, adjust_count};
+pub use ready_queue::{payload_len, ready_item};
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use crate::resident::Resident;
+use crate::memory::MemoryState;
 use crate::{audit, feed};
-use memory::Dirty;
+use memory::DirtyRows;
 use punctual_base::fault::Fault;
 use punctual_base::feature::Feature;
 use punctual_base::ids::{ExecutionId, OperationId, Revision, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::cluster::AppliedRow;
 use punctual_model::command::outcome::Effect;
-use punctual_model::command::{Actor, Batch, Envelope};
+use punctual_model::command::{Actor, CommandBatch, Envelope};
 use punctual_model::feed::FeedEvent;
 use punctual_model::history::AuditRecord;
 use punctual_store::log::Position;
@@ -44,7 +44,7 @@ pub struct Caller {
 }
 
 pub struct Context<'a> {
-    pub state: &'a mut Resident,
+    pub state: &'a mut MemoryState,
     /// The entry's pending writes, layered over the store.
     pub txn: Txn<'a>,
     /// Replicated time of this entry.
@@ -52,7 +52,7 @@ pub struct Context<'a> {
     /// The term of the leader that proposed this entry.
     pub term: u64,
     /// The Raft log index plus the index base. Fencing tokens and incarnations created by this entry have this value.
-    pub token: u64,
+    pub log_index: u64,
     /// The sender of the current command.
     pub caller: Caller,
     /// The bulk operation whose step is being applied.
@@ -67,16 +67,21 @@ pub struct Context<'a> {
     pub(crate) audited: Vec<((TenantNo, u32), AuditRecord)>,
     /// History buckets in which this entry found finished executions, most recent first. The next lookup tries them
     /// first.
-    found_in: RefCell<Vec<crate::history::Place>>,
+    found_in: RefCell<Vec<crate::history::HistoryBucket>>,
     position: Position,
     place: u32,
     slot: u32,
-    dirty: Dirty,
+    dirty: DirtyRows,
 }
 
 impl<'a> Context<'a> {
     /// Creates the context for applying `batch`, the log entry at `position`.
-    pub fn new(state: &'a mut Resident, txn: Txn<'a>, position: Position, batch: &Batch) -> Self {
+    pub fn new(
+        state: &'a mut MemoryState,
+        txn: Txn<'a>,
+        position: Position,
+        batch: &CommandBatch,
+    ) -> Self {
         let now = state.applied.now.max(batch.proposed_at);
         let token = position.index.saturating_add(state.cluster.index_base);
         Self {
@@ -84,7 +89,7 @@ impl<'a> Context<'a> {
             txn,
             now,
             term: batch.term,
-            token,
+            log_index: token,
             caller: Caller::default(),
             operation: None,
             effects: Vec::new(),
@@ -95,7 +100,7 @@ impl<'a> Context<'a> {
             position,
             place: 0,
             slot: 0,
-            dirty: Dirty::default(),
+            dirty: DirtyRows::default(),
         }
     }
 
@@ -113,7 +118,7 @@ impl<'a> Context<'a> {
     /// The revision given to objects that the current command changes.
     #[must_use]
     pub const fn revision(&self) -> Revision {
-        Revision::new(self.token, self.place)
+        Revision::new(self.log_index, self.place)
     }
 
     /// Whether the cluster's feature level includes a feature.
@@ -130,9 +135,9 @@ impl<'a> Context<'a> {
     }
 
     /// Generates a new execution id.
-    pub fn mint(&mut self, tenant: TenantNo) -> ExecutionId {
+    pub fn new_execution_id(&mut self, tenant: TenantNo) -> ExecutionId {
         let slot = self.next_slot();
-        ExecutionId::mint(self.token, slot, tenant)
+        ExecutionId::mint(self.log_index, slot, tenant)
     }
 
     /// Writes the changed in-memory rows and the applied position. Returns the store's write batch and the leader's

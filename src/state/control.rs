@@ -7,25 +7,25 @@
 //! 2. Each step checks all its own preconditions: the plan's hash, the policy evaluation, the approvals, and each
 //!    change's base revision.
 
-mod deleted;
-mod foreign;
+mod deleted_resources;
 mod plans;
+mod provider_reports;
+mod provider_resources;
 mod providers;
 mod quota;
 mod registry;
 mod renaming;
-mod reports;
 mod resources;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use quota::room_for_schedule;
-pub use registry::Registry;
+pub(crate) use quota::check_schedule_quota;
+pub use registry::ResourceRegistry;
 
-use crate::apply::{Apply, NO_TENANT, Verdict, body};
+use crate::apply::{Apply, ApplyResult, NO_TENANT, body};
 use crate::context::Context;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
 use punctual_model::channel::Subscriber;
 use punctual_model::command::Command;
@@ -79,13 +79,13 @@ pub(super) fn edited_by_item(item: &OperationItem) -> Option<ResourceName> {
 }
 
 /// Applies a command, or rejects it if the object that it edits is managed by a manifest.
-pub(super) fn guarded(
+pub(super) fn apply_unless_managed(
     context: &mut Context<'_>,
     edited: Option<ResourceName>,
     command: &dyn Apply,
-) -> Verdict {
+) -> ApplyResult {
     if let Some(name) = edited
-        && let Some(row) = Registry(&context.txn).resource(&name)?
+        && let Some(row) = ResourceRegistry(&context.txn).resource(&name)?
     {
         return Err(ControlRefusal::Managed(row.collection).into());
     }
@@ -102,21 +102,21 @@ fn signed(context: &Context<'_>) -> Signed {
 }
 
 impl Apply for ForceWrite {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         body(&self.write.command()).tenant(state)
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         body(&self.write.command()).reads(rows);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let command = self.write.command();
         let answer = body(&command).apply(context)?;
         if let Outcome::Written { written, .. } | Outcome::Schedule { written, .. } = &answer
             && *written != Written::Unchanged
             && let Some(name) = edited_by(&command)
-            && let Some(mut row) = Registry(&context.txn).resource(&name)?
+            && let Some(mut row) = ResourceRegistry(&context.txn).resource(&name)?
         {
             row.drift.get_or_insert_with(|| signed(context));
             row.revision = context.revision();

@@ -4,12 +4,12 @@
 //! removes nothing by mistake.
 
 use crate::admin::written;
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
-use crate::history::{Place, is_kept};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
-use crate::{dead_groups, executions};
+use crate::history::{HistoryBucket, is_kept};
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
+use crate::{dead_letter_groups, executions};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::admin::{DeadLetterRef, MaintainDeadLetters, PutDeadLetterLimit};
@@ -21,13 +21,13 @@ use punctual_store::{Family, keys};
 /// Sets a queue's dead letter limit. The queue's revision does not change, because the limit is not part of its
 /// definition.
 impl Apply for PutDeadLetterLimit {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let Some(queue) = context.queue(&self.queue) else {
             return Err(Refusal::QueueNotFound.into());
         };
@@ -51,13 +51,13 @@ impl Apply for MaintainDeadLetters {
         1 + self.expired.len() + self.over_limit.len() + self.ungrouped.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         for (queue, count) in &self.expired {
             count_removed(context, *queue, *count, 0);
         }
@@ -71,7 +71,7 @@ impl Apply for MaintainDeadLetters {
         }
         for item in &self.ungrouped {
             if let Some(mut done) = load(context, item)?.filter(|done| done.error_group.is_none()) {
-                dead_groups::enter(context, &mut done, place(item))?;
+                dead_letter_groups::add_to_group(context, &mut done, place(item))?;
                 context.put(Family::History, key(item), &done)?;
             }
         }
@@ -98,7 +98,7 @@ fn count_removed(context: &mut Context<'_>, queue: QueueNo, expired: u64, droppe
     }
 }
 
-const fn place(item: &DeadLetterRef) -> Place {
+const fn place(item: &DeadLetterRef) -> HistoryBucket {
     (RetentionClass(item.class), item.bucket)
 }
 

@@ -9,13 +9,13 @@
 //!    rows.
 
 use crate::context::Context;
-use crate::finishing::{self, Final};
+use crate::finishing::{self, ExecutionEnd};
 use crate::{executions, quotas};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::{limits, width};
-use punctual_model::after::{After, Awaited, Otherwise, Verdict};
 use punctual_model::command::outcome::{Quota, Refusal};
+use punctual_model::dependency::{After, Awaited, DependencyStatus, Otherwise};
 use punctual_model::execution::{Execution, ExecutionState, FinalReason};
 use punctual_store::{Family, keys};
 
@@ -23,7 +23,7 @@ use punctual_store::{Family, keys};
 const REPLAYS_FOLLOWED: usize = 10;
 
 /// The initial dependency state for a new execution, or the reason to reject the execution.
-type LookedUp = Result<Result<Option<Box<Awaited>>, Refusal>, Fault>;
+type DependencyLookup = Result<Result<Option<Box<Awaited>>, Refusal>, Fault>;
 
 fn open(
     context: &Context<'_>,
@@ -37,20 +37,24 @@ fn open(
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn look_up(context: &Context<'_>, tenant: TenantNo, after: Option<&After>) -> LookedUp {
+pub(super) fn look_up(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    after: Option<&After>,
+) -> DependencyLookup {
     let Some(after) = after else {
         return Ok(Ok(None));
     };
     let mut awaited = Awaited::new(after.clone());
     for id in &after.executions {
         if let Some(mut first) = open(context, tenant, id)? {
-            make_room(context, &mut first)?;
+            prune_dependents(context, &mut first)?;
             let count = width::to_u64(first.dependents.len());
             if let Err(refusal) = quotas::within(Quota::Dependents, limits::DEPENDENTS.max, count) {
                 return Ok(Err(refusal));
             }
         } else if let Some((_, _, done)) = context.final_execution(tenant, id)? {
-            awaited.note(id, done.execution.state);
+            awaited.record_end(id, done.execution.state);
         } else {
             let execution = id.clone();
             return Ok(Err(Refusal::DependencyNotFound { execution }));
@@ -64,11 +68,11 @@ pub(super) fn look_up(context: &Context<'_>, tenant: TenantNo, after: Option<&Af
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn look_up_again(context: &Context<'_>, dead: &Execution) -> LookedUp {
+pub(super) fn look_up_for_replay(context: &Context<'_>, dead: &Execution) -> DependencyLookup {
     let Some(former) = dead
         .awaited
         .as_ref()
-        .filter(|a| a.verdict() == Verdict::Unmet)
+        .filter(|a| a.status() == DependencyStatus::Unmet)
     else {
         return Ok(Ok(None));
     };
@@ -97,7 +101,7 @@ pub(super) fn look_up_again(context: &Context<'_>, dead: &Execution) -> LookedUp
     };
     let found = look_up(context, dead.tenant, Some(&after))?;
     if let Ok(Some(awaited)) = &found
-        && awaited.verdict() == Verdict::Unmet
+        && awaited.status() == DependencyStatus::Unmet
         && let Some(blocker) = awaited.blocker().cloned()
     {
         return Ok(Err(Refusal::DependencyUnmet { blocker }));
@@ -117,7 +121,7 @@ fn waiting(context: &Context<'_>, first: &Execution) -> Result<Vec<Execution>, F
 
 /// If the list of dependents is full, removes those that no longer wait. Removing a dependent as soon as it stops
 /// waiting would cost one write for each of its dependencies.
-fn make_room(context: &Context<'_>, first: &mut Execution) -> Result<(), Fault> {
+fn prune_dependents(context: &Context<'_>, first: &mut Execution) -> Result<(), Fault> {
     if first.dependents.len() >= limits::DEPENDENTS.longest() {
         first.dependents = waiting(context, first)?
             .into_iter()
@@ -132,12 +136,15 @@ fn make_room(context: &Context<'_>, first: &mut Execution) -> Result<(), Fault> 
 /// # Errors
 /// Any [`Fault`]; [`Fault::Invariant`] if a dependency has ended since [`look_up`].
 pub(super) fn link(context: &mut Context<'_>, new: &Execution) -> Result<(), Fault> {
-    let awaited = new.awaited.iter().filter(|a| a.verdict() == Verdict::Waits);
+    let awaited = new
+        .awaited
+        .iter()
+        .filter(|a| a.status() == DependencyStatus::Pending);
     for id in awaited.flat_map(|awaited| &awaited.open) {
         let gone = || Fault::invariant(format!("{} waits for {id}, which is not open", new.id));
         let mut first = open(context, new.tenant, id)?.ok_or_else(gone)?;
         if !first.dependents.contains(&new.id) {
-            make_room(context, &mut first)?;
+            prune_dependents(context, &mut first)?;
             first.dependents.push(new.id.clone());
             context.put(Family::Live, keys::execution(new.tenant, id), &first)?;
         }
@@ -149,17 +156,17 @@ pub(super) fn link(context: &mut Context<'_>, new: &Execution) -> Result<(), Fau
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), Fault> {
+pub(super) fn notify_dependents(context: &mut Context<'_>, ended: &Execution) -> Result<(), Fault> {
     for mut next in waiting(context, ended)? {
         if let Some(awaited) = &mut next.awaited {
-            awaited.note(&ended.id, ended.state);
+            awaited.record_end(&ended.id, ended.state);
         }
         next.retime(&context.state.cluster.corrections);
-        if next.verdict() == Verdict::Met {
+        if next.dependency_status() == DependencyStatus::Met {
             // Lateness and `timeouts.start` count from the time at which the dependencies were met.
             next.due_at = next.due_at.max(context.now);
         }
-        finishing::take_out(context, &mut next)?;
+        finishing::remove_from_indexes(context, &mut next)?;
         executions::place(context, &mut next)?;
         context.put(Family::Live, keys::execution(next.tenant, &next.id), &next)?;
     }
@@ -167,13 +174,14 @@ pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), F
 }
 
 /// Returns the final state for an execution whose dependencies can never be met, or `None` if it can still run.
-pub(super) fn unmet(execution: &Execution) -> Option<Final> {
+pub(super) fn unmet(execution: &Execution) -> Option<ExecutionEnd> {
     let awaited = execution.awaited.as_ref()?;
     let state = match awaited.after.otherwise {
         Otherwise::Cancel => ExecutionState::Cancelled,
         Otherwise::DeadLetter => ExecutionState::DeadLettered,
     };
-    (awaited.verdict() == Verdict::Unmet).then(|| Final::plain(state, FinalReason::DependencyUnmet))
+    (awaited.status() == DependencyStatus::Unmet)
+        .then(|| ExecutionEnd::plain(state, FinalReason::DependencyUnmet))
 }
 
 #[cfg(test)]

@@ -20,11 +20,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::resident::Resident;
+use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_store::{Family, StateStore};
-use rows::Rows;
+use rows::RowScanner;
 
 /// Number of digests kept for each scope, so that a slightly lagging node still finds one to compare with.
 const KEPT: usize = 3;
@@ -52,15 +52,15 @@ pub struct Digest {
 }
 
 #[derive(Default)]
-struct OfScope {
-    reading: Option<Arc<Mutex<(Rows, Digest)>>>,
+struct ScopeDigests {
+    reading: Option<Arc<Mutex<(RowScanner, Digest)>>>,
     done: VecDeque<Digest>,
 }
 
 /// One replica's completed digests, and those still being computed.
 pub struct Digests {
     spans: [(Scope, Millis); 2],
-    scopes: Mutex<BTreeMap<Scope, OfScope>>,
+    scopes: Mutex<BTreeMap<Scope, ScopeDigests>>,
 }
 
 impl Default for Digests {
@@ -81,7 +81,7 @@ impl Digests {
 
     /// Starts a digest for each scope whose interval has changed since log time `before`. Call it after an entry, while
     /// nothing else writes to `store`.
-    pub(crate) fn mark(&self, before: Timestamp, state: &Resident, store: &dyn StateStore) {
+    pub(crate) fn mark(&self, before: Timestamp, state: &MemoryState, store: &dyn StateStore) {
         for (scope, span) in self.spans {
             let number = |at: Timestamp| at.since(FIRST_SPAN).0.checked_div(span.0);
             if number(before) == number(state.applied.now) {
@@ -98,7 +98,7 @@ impl Digests {
                 .or_default()
                 .reading
                 .get_or_insert_with(|| {
-                    let rows = Rows::new(store.snapshot(), &state.cluster, families);
+                    let rows = RowScanner::new(store.snapshot(), &state.cluster, families);
                     Arc::new(Mutex::new((
                         rows,
                         Digest {

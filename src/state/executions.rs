@@ -15,26 +15,26 @@ pub(crate) mod submit;
 
 use std::sync::Arc;
 
-use crate::apply::{Apply, Verdict};
+use crate::apply::{Apply, ApplyResult};
 use crate::batches;
 use crate::chains;
-use crate::context::{Context, Counted};
-use crate::dead_groups;
+use crate::context::{Context, CountedState};
+use crate::dead_letter_groups;
 use crate::dependencies;
-use crate::history::Place;
+use crate::history::HistoryBucket;
 use crate::label_index;
+use crate::memory::MemoryState;
 use crate::operations;
-use crate::prefetch::Rows;
+use crate::prefetch::PrefetchKeys;
 use crate::quotas;
-use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
-use punctual_model::after::{self, Awaited};
 use punctual_model::batch::Links;
 use punctual_model::command::executions::DeleteExecution;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::dependency::{self, Awaited};
 use punctual_model::due::DueKind;
 use punctual_model::execution::{
     Cause, Execution, ExecutionState, FinalExecution, INLINE_PAYLOAD_MAX, OccurrenceRef,
@@ -104,7 +104,7 @@ fn create_timed(
     links: Option<Box<Links>>,
     due_offset: Option<i64>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
-    if let Err(refusal) = room_for(context, new.tenant, Some(new.queue), None) {
+    if let Err(refusal) = check_quota(context, new.tenant, Some(new.queue), None) {
         return Ok(Err(refusal));
     }
     insert(context, new, links, due_offset).map(Ok)
@@ -120,14 +120,14 @@ pub(super) fn insert(
     let mut execution = assemble(context, new);
     execution.due_offset = due_offset;
     execution.links = links;
-    store_apart(context, &mut execution)?;
+    store_auxiliary_rows(context, &mut execution)?;
     context.feed_execution("created", &execution, execution.cause.as_str());
     dependencies::link(context, &execution)?;
     label_index::add(context, &execution, None);
     batches::note_start(context, &execution)?;
     chains::note_start(context, &execution)?;
     context.usage_mut(execution.tenant).open += 1;
-    operations::note(context, execution.operation, |tally| tally.made += 1)?;
+    operations::update_tally(context, execution.operation, |tally| tally.made += 1)?;
     place(context, &mut execution)?;
     let key = keys::execution(execution.tenant, &execution.id);
     let id = execution.id.clone();
@@ -144,34 +144,36 @@ pub(super) fn insert(
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let (tenant, due_at) = (execution.tenant, execution.due_at);
-    let next = match execution.verdict() {
-        after::Verdict::Waits => None,
-        after::Verdict::Unmet => Some(context.now),
-        after::Verdict::Met if execution.buffered => execution.ready_deadline(),
-        after::Verdict::Met if due_at > context.now => Some(due_at),
-        after::Verdict::Met => return context.offer(execution, due_at),
+    let next = match execution.dependency_status() {
+        dependency::DependencyStatus::Pending => None,
+        dependency::DependencyStatus::Unmet => Some(context.now),
+        dependency::DependencyStatus::Met if execution.buffered => execution.ready_deadline(),
+        dependency::DependencyStatus::Met if due_at > context.now => Some(due_at),
+        dependency::DependencyStatus::Met => return context.make_ready(execution, due_at),
     };
     let id = execution.id.as_str();
     execution.due_key = next.map(|at| context.arm(tenant, DueKind::Execution, id, at));
-    context.count(execution.queue, tenant, Counted::Waiting, 1)
+    context.count(execution.queue, tenant, CountedState::Waiting, 1)
 }
 
 /// Checks that the tenant may create one more execution.
 ///
 /// # Errors
 /// See [`quotas::check_new_execution`].
-pub(super) fn room_for(
+pub(super) fn check_quota(
     context: &Context<'_>,
     tenant: TenantNo,
     queue: Option<QueueNo>,
     leaving: Option<&Execution>,
 ) -> Result<(), Refusal> {
-    quotas::room_for(context.state, tenant, queue, leaving)
+    quotas::check_new_execution(context.state, tenant, queue, leaving)
 }
 
 fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
     let chosen_id = new.id.is_some();
-    let id = new.id.unwrap_or_else(|| context.mint(new.tenant));
+    let id = new
+        .id
+        .unwrap_or_else(|| context.new_execution_id(new.tenant));
     let mut execution = Execution {
         tenant: new.tenant,
         id,
@@ -228,7 +230,7 @@ fn delivery_id(cluster: u64, new: &Execution) -> Box<str> {
 
 /// Writes an execution's auxiliary rows: a large payload, the pointer for a client-chosen id, and the unique key's
 /// holder.
-fn store_apart(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
+fn store_auxiliary_rows(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let payload = &mut execution.template.payload;
     if payload.len() > INLINE_PAYLOAD_MAX {
         let bytes = std::mem::take(payload);
@@ -270,7 +272,7 @@ fn store_apart(context: &mut Context<'_>, execution: &mut Execution) -> Result<(
 pub(super) fn erase_final(
     context: &mut Context<'_>,
     done: &FinalExecution,
-    (class, bucket): Place,
+    (class, bucket): HistoryBucket,
 ) -> Result<(), Fault> {
     let (tenant, id) = (done.execution.tenant, &done.execution.id);
     context.delete(
@@ -282,20 +284,20 @@ pub(super) fn erase_final(
         context.delete(Family::Keys, keys::pointer(id, tenant));
     }
     crate::logs::discard(context, &done.execution, (class, bucket))?;
-    dead_groups::leave(context, done, (class, bucket))
+    dead_letter_groups::remove_from_group(context, done, (class, bucket))
 }
 
 /// Deletes a finished execution and frees its client-chosen id. Its row in the schedule's occurrence history stays.
 impl Apply for DeleteExecution {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.execution(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         if context.txn.contains(Family::Live, &row)? {

@@ -8,13 +8,13 @@
 
 mod read;
 
-pub use read::{FeedPage, Missed, read};
+pub use read::{FeedPage, FeedUnavailable, read};
 
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
 use crate::history::is_kept;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::admin::PutFeed;
@@ -35,20 +35,20 @@ const STRETCHES_MAX: usize = 128;
 
 /// Returns the log index after which the feed is complete. Events up to this index may be missing.
 #[must_use]
-pub fn horizon(state: &Resident) -> u64 {
+pub fn horizon(state: &MemoryState) -> u64 {
     let mut stretches = state.feed.stretches.iter();
     let gone = stretches.rfind(|s| !is_kept(&state.cluster, RetentionClass(s.class), s.bucket));
     gone.map_or(state.feed.from, |stretch| stretch.last)
 }
 
 impl Apply for PutFeed {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let revision = context.revision();
         let feed = &mut context.state.feed;
         if feed.retention == self.retention {
@@ -57,7 +57,7 @@ impl Apply for PutFeed {
         }
         if feed.retention.is_none() || self.retention.is_none() {
             *feed = FeedState {
-                from: context.token,
+                from: context.log_index,
                 ..FeedState::default()
             };
         }
@@ -169,7 +169,7 @@ impl Context<'_> {
 /// Writes the current entry's events. The entry that enables the feed writes none, because its events would be
 /// incomplete.
 pub(crate) fn write(context: &mut Context<'_>) -> Result<(), Fault> {
-    let token = context.token;
+    let token = context.log_index;
     let is_due = !context.events.is_empty() && context.state.feed.from < token;
     let Some(retention) = context.state.feed.retention.filter(|_| is_due) else {
         return Ok(());

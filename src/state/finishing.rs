@@ -11,11 +11,14 @@
 //! 3. The same log entry updates the schedule's open list, totals and recent outcomes, and pauses or completes the
 //!    schedule if needed.
 
-use crate::context::{Context, Counted};
+use crate::context::{Context, CountedState};
 use crate::firing::overlap;
 use crate::label_index;
-use crate::notices::{self, alarm};
-use crate::{batches, chains, dead_groups, dependencies, history, operations, parking, schedules};
+use crate::notifications::{self, alarm};
+use crate::{
+    batches, chains, dead_letter_groups, dependencies, history, operations, parked_executions,
+    schedules,
+};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::ScheduleId;
@@ -33,7 +36,7 @@ use punctual_store::{Family, keys};
 
 /// The final state, reason and result with which an execution ends.
 #[derive(Debug)]
-pub(super) struct Final {
+pub(super) struct ExecutionEnd {
     pub(super) state: ExecutionState,
     pub(super) reason: FinalReason,
     /// The JSON result that the worker returned, or empty if there is none.
@@ -42,7 +45,7 @@ pub(super) struct Final {
     pub(super) truncated: bool,
 }
 
-impl Final {
+impl ExecutionEnd {
     /// Creates an end without a result.
     pub(super) const fn plain(state: ExecutionState, reason: FinalReason) -> Self {
         Self {
@@ -56,15 +59,15 @@ impl Final {
 
 /// The retention class and bucket that contain a history row.
 #[derive(Clone, Copy)]
-struct Place {
+struct HistoryLocation {
     class: RetentionClass,
     bucket: u32,
 }
 
 /// An execution that has been moved to the history. Its schedule and the leader have not been updated yet.
-pub(super) struct Ended {
+pub(super) struct ArchivedExecution {
     pub(super) done: FinalExecution,
-    place: Place,
+    place: HistoryLocation,
     was_offered: bool,
 }
 
@@ -77,12 +80,12 @@ pub(super) struct Ended {
 pub(super) fn finish(
     context: &mut Context<'_>,
     execution: Execution,
-    end: Final,
+    end: ExecutionEnd,
 ) -> Result<(), Fault> {
-    let ended = conclude(context, execution, end)?;
+    let ended = move_to_history(context, execution, end)?;
     // A run on every host has one outcome and one notification, when its batch ends.
     if ended.done.execution.host().is_none() {
-        tell_schedule(context, &ended)?;
+        update_schedule(context, &ended)?;
     }
     announce(context, &ended)
 }
@@ -92,27 +95,23 @@ pub(super) fn finish(
 ///
 /// # Errors
 /// As [`finish`].
-pub(super) fn conclude(
+pub(super) fn move_to_history(
     context: &mut Context<'_>,
     mut execution: Execution,
-    mut end: Final,
-) -> Result<Ended, Fault> {
+    mut end: ExecutionEnd,
+) -> Result<ArchivedExecution, Fault> {
     let was_offered = execution.state == ExecutionState::Ready && !execution.parked;
-    take_out(context, &mut execution)?;
+    remove_from_indexes(context, &mut execution)?;
     let open = &mut context.usage_mut(execution.tenant).open;
-    crate::context::shift(open, -1)?;
-    operations::note(context, execution.operation, |tally| {
+    crate::context::adjust_count(open, -1)?;
+    operations::update_tally(context, execution.operation, |tally| {
         tally.ended += 1;
         tally.tried += u64::from(execution.attempts_started == 0);
     })?;
-    let class = history::class_for(
-        context.state,
-        (execution.tenant, execution.queue),
-        end.state,
-    );
+    let class = history::class_for(context.state, execution.tenant, execution.queue, end.state);
     let bucket = class.bucket(context.now);
-    let place = Place { class, bucket };
-    take_in_payload(context, &mut execution)?;
+    let place = HistoryLocation { class, bucket };
+    inline_payload(context, &mut execution)?;
     execution.state = end.state;
     execution.state_since = context.now;
     execution.next_attempt_at = None;
@@ -132,7 +131,7 @@ pub(super) fn conclude(
         replayed_as: None,
         error_group: None,
     };
-    dead_groups::enter(context, &mut done, (class, bucket))?;
+    dead_letter_groups::add_to_group(context, &mut done, (class, bucket))?;
     context.feed_ended(&done);
     let execution = &done.execution;
     context.delete(
@@ -144,11 +143,11 @@ pub(super) fn conclude(
     crate::logs::expire_with(context, execution, (class, bucket))?;
     label_index::remove(context, execution, None);
     label_index::add(context, execution, Some((class, bucket)));
-    let_go_of_keys(context, execution, place)?;
-    dependencies::tell(context, execution)?;
+    release_keys(context, execution, place)?;
+    dependencies::notify_dependents(context, execution)?;
     batches::note_end(context, execution)?;
     chains::note_end(context, execution)?;
-    Ok(Ended {
+    Ok(ArchivedExecution {
         done,
         place,
         was_offered,
@@ -159,7 +158,10 @@ pub(super) fn conclude(
 ///
 /// # Errors
 /// Any [`Fault`]; [`Fault::Invariant`] if the execution is leased or already finished.
-pub(super) fn take_out(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
+pub(super) fn remove_from_indexes(
+    context: &mut Context<'_>,
+    execution: &mut Execution,
+) -> Result<(), Fault> {
     let kind = match execution.state {
         // The lease has just ended, so the execution is in no queue or index.
         ExecutionState::Leased => return Ok(()),
@@ -168,15 +170,20 @@ pub(super) fn take_out(context: &mut Context<'_>, execution: &mut Execution) -> 
             if lease.is_some() {
                 return Err(Fault::invariant(format!("{} is leased", execution.id)));
             }
-            context.withdraw(execution, false)?;
+            context.dequeue(execution, false)?;
             DueKind::StartDeadline
         }
         ExecutionState::Waiting => {
-            context.count(execution.queue, execution.tenant, Counted::Waiting, -1)?;
+            context.count(execution.queue, execution.tenant, CountedState::Waiting, -1)?;
             DueKind::Execution
         }
         ExecutionState::BackingOff => {
-            context.count(execution.queue, execution.tenant, Counted::BackingOff, -1)?;
+            context.count(
+                execution.queue,
+                execution.tenant,
+                CountedState::BackingOff,
+                -1,
+            )?;
             DueKind::Execution
         }
         state => {
@@ -194,7 +201,7 @@ pub(super) fn take_out(context: &mut Context<'_>, execution: &mut Execution) -> 
 }
 
 /// Moves a separately stored payload into the execution's row.
-fn take_in_payload(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
+fn inline_payload(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     if execution.payload == StoredPayload::Inline {
         return Ok(());
     }
@@ -209,10 +216,10 @@ fn take_in_payload(context: &mut Context<'_>, execution: &mut Execution) -> Resu
     Ok(())
 }
 
-fn let_go_of_keys(
+fn release_keys(
     context: &mut Context<'_>,
     execution: &Execution,
-    place: Place,
+    place: HistoryLocation,
 ) -> Result<(), Fault> {
     if let Some(unique) = &execution.unique_key {
         let key = keys::unique(execution.tenant, unique);
@@ -252,7 +259,7 @@ fn let_go_of_keys(
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
+pub(super) fn announce(context: &mut Context<'_>, ended: &ArchivedExecution) -> Result<(), Fault> {
     let done = &ended.done;
     let execution = &done.execution;
     context.effects.push(Effect::AnnounceFinal {
@@ -264,7 +271,9 @@ pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), F
         schedule: execution.occurrence.as_ref().map(|o| o.schedule.clone()),
     });
     match &execution.template.concurrency_key {
-        Some(name) if ended.was_offered => parking::fill_slot(context, execution.tenant, name, 1),
+        Some(name) if ended.was_offered => {
+            parked_executions::fill_slot(context, execution.tenant, name, 1)
+        }
         _ => Ok(()),
     }
 }
@@ -274,7 +283,10 @@ pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), F
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn enter_ledger(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
+pub(super) fn record_occurrence(
+    context: &mut Context<'_>,
+    ended: &ArchivedExecution,
+) -> Result<(), Fault> {
     let done = &ended.done;
     let execution = &done.execution;
     let Some(occurrence) = &execution.occurrence else {
@@ -292,14 +304,14 @@ pub(super) fn enter_ledger(context: &mut Context<'_>, ended: &Ended) -> Result<(
         reason: done.reason,
         finished_at: done.finished_at,
     };
-    let Place { class, bucket } = ended.place;
+    let HistoryLocation { class, bucket } = ended.place;
     // A replay or backfill uses a separate key, so that it does not overwrite the regular run of the same time.
     let is_by_rule = matches!(execution.cause, Cause::Due | Cause::CatchUp);
     let key = match is_by_rule {
-        true => keys::ledger(class, bucket, tenant, id, at, incarnation),
+        true => keys::occurrence(class, bucket, tenant, id, at, incarnation),
         false => {
             let made = (at, incarnation);
-            keys::ledger_manual((class, bucket), tenant, id, made, &execution.id)
+            keys::manual_occurrence(class, bucket, tenant, id, made, &execution.id)
         }
     };
     context.put(Family::History, key, &row)
@@ -307,12 +319,12 @@ pub(super) fn enter_ledger(context: &mut Context<'_>, ended: &Ended) -> Result<(
 
 /// Records a finished run in the occurrence history and the schedule's status. The status is not updated if the
 /// schedule has been deleted or recreated.
-fn tell_schedule(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
-    enter_ledger(context, ended)?;
+fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Result<(), Fault> {
+    record_occurrence(context, ended)?;
     let done = &ended.done;
     let execution = &done.execution;
-    let Some((id, mut status)) = known_by(context, execution)? else {
-        return notices::of_end(context, done, None);
+    let Some((id, mut status)) = owning_schedule(context, execution)? else {
+        return notifications::on_execution_end(context, done, None);
     };
     let tenant = execution.tenant;
     let key = keys::status(tenant, id);
@@ -320,9 +332,9 @@ fn tell_schedule(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> 
     status.buffered.retain(|buffered| *buffered != execution.id);
     count_outcome(context, &mut status, done);
     if execution.state == ExecutionState::Succeeded {
-        alarm::restart(context, (tenant, id), &mut status);
+        alarm::restart(context, tenant, id, &mut status);
     }
-    notices::of_end(context, done, Some(&mut status.told))?;
+    notifications::on_execution_end(context, done, Some(&mut status.told))?;
     overlap::start_next(context, tenant, &mut status)?;
     let failed = execution.state == ExecutionState::DeadLettered;
     let may_be_over = status.next.is_none() && status.open.is_empty();
@@ -331,13 +343,13 @@ fn tell_schedule(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> 
         let schedule: Schedule = context
             .get(Family::Live, &row)?
             .ok_or_else(|| Fault::invariant(format!("status of {id} without a schedule")))?;
-        go_on(context, &schedule, &mut status)?;
+        advance_schedule(context, &schedule, &mut status)?;
     }
     context.put_hot(key, status)
 }
 
 /// Returns the id and status of the schedule that lists this execution as open.
-fn known_by<'e>(
+fn owning_schedule<'e>(
     context: &Context<'_>,
     execution: &'e Execution,
 ) -> Result<Option<(&'e ScheduleId, ScheduleStatus)>, Fault> {
@@ -389,7 +401,7 @@ pub(super) fn count_outcome(
 
 /// Updates an active schedule after a run ends: pauses it after too many failures, plans the next `after_end`
 /// occurrence, or completes it.
-fn go_on(
+fn advance_schedule(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &mut ScheduleStatus,

@@ -14,11 +14,11 @@ pub mod overlap;
 pub(super) mod skips;
 pub(super) mod steps;
 
-use crate::apply::{Apply, Verdict};
+use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
 use crate::executions::{self, NewExecution};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::schedules;
 use punctual_base::canary::planted;
 use punctual_base::ids::TenantNo;
@@ -36,22 +36,22 @@ impl Apply for FireOccurrences {
         1 + self.steps.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         Some(self.tenant)
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let key = keys::schedule(self.tenant, &self.id);
         let Some(schedule) = context.txn.share::<Schedule>(Family::Live, &key)? else {
             return Err(Refusal::Superseded.into());
         };
         let mut status = schedules::load_status(context, &schedule)?;
         let read = schedules::seen(&schedule, &status);
-        let sound = schedules::leads_on(&self.plan, Some(read))
+        let sound = schedules::moves_forward(&self.plan, Some(read))
             && steps::lie_between(read.cursor, &self.steps, self.plan.cursor);
         let is_stale = (self.seen != read || !sound) && !planted("occurrence_fired_twice");
         if status.state != ScheduleState::Active || is_stale {
@@ -60,7 +60,7 @@ impl Apply for FireOccurrences {
         schedules::disarm(context, &schedule, &mut status);
         status.catching_up = self.catching_up;
         let decided = steps::decide(context, &schedule, &mut status, &self.steps)?;
-        schedules::follow(context, &schedule, &mut status, &self.plan);
+        schedules::apply_plan(context, &schedule, &mut status, &self.plan);
         context.put_hot(keys::status(self.tenant, &self.id), status)?;
         Ok(Outcome::Fired {
             created: decided.created,
@@ -71,15 +71,15 @@ impl Apply for FireOccurrences {
 
 /// Runs a schedule manually, even if it is paused. The run counts for the overlap policy, but is not an occurrence.
 impl Apply for TriggerSchedule {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let Some((schedule, mut status)) = schedules::load(context, tenant, &self.id)? else {
             return Err(Refusal::ScheduleNotFound.into());
@@ -91,7 +91,7 @@ impl Apply for TriggerSchedule {
             policy: self.overlap.unwrap_or(schedule.spec.overlap.policy),
             ..schedule.spec.overlap
         };
-        let buffered = match overlap::judge(policy, &status) {
+        let buffered = match overlap::must_buffer(policy, &status) {
             Ok(buffered) => buffered,
             Err(blocker) => return Err(Refusal::Overlap { blocker }.into()),
         };
@@ -123,7 +123,7 @@ impl Apply for TriggerSchedule {
             executions::create_linked(context, new, Links::of_schedule(&schedule.spec))??;
         status.open.push(execution.clone());
         if buffered {
-            overlap::enter(context, &schedule, &mut status, policy)?;
+            overlap::buffer_newest(context, &schedule, &mut status, policy)?;
         }
         schedules::store_status(context, &schedule, &status)?;
         let target = schedules::target(&self.tenant, &self.id);

@@ -12,12 +12,12 @@
 
 use std::sync::Arc;
 
-use crate::apply::{Apply, Verdict};
-use crate::context::{Context, Counted};
-use crate::notices::overdue;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
-use crate::{limits, parking};
+use crate::apply::{Apply, ApplyResult};
+use crate::context::{Context, CountedState};
+use crate::memory::MemoryState;
+use crate::notifications::overdue;
+use crate::prefetch::PrefetchKeys;
+use crate::{limits, parked_executions};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -36,17 +36,17 @@ impl Apply for GrantLeases {
         self.items.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         for item in &self.items {
             rows.execution(item.tenant, &item.execution);
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let mut results = Vec::with_capacity(self.items.len());
         for item in &self.items {
             results.push(match grant_one(context, self, item)? {
@@ -75,7 +75,7 @@ fn grant_one(
     let Some(mut execution) = context.txn.share::<Execution>(Family::Live, &row)? else {
         return Ok(Err(GrantRefusal::NotReady));
     };
-    if let Err(why) = fits(context, item, &execution) {
+    if let Err(why) = check_ready(context, item, &execution) {
         return Ok(Err(why));
     }
     if context.granted.contains(&item.execution) {
@@ -94,12 +94,12 @@ fn grant_one(
             return Ok(Err(why));
         }
     };
-    if !parking::take_or_reserve(context, &execution) {
+    if !parked_executions::take_or_reserve(context, &execution) {
         return Ok(Err(GrantRefusal::Throttled));
     }
     limits::spend(context, &execution, spending);
-    context.withdraw(&execution, true)?;
-    context.count(execution.queue, execution.tenant, Counted::Leased, 1)?;
+    context.dequeue(&execution, true)?;
+    context.count(execution.queue, execution.tenant, CountedState::Leased, 1)?;
     if execution.parked || execution.due_key.is_some() {
         let execution = Arc::make_mut(&mut execution);
         execution.parked = false;
@@ -127,7 +127,7 @@ fn grant_one(
 }
 
 /// Checks that the execution is still ready, and in the queue that the leader expects.
-fn fits(
+fn check_ready(
     context: &Context<'_>,
     item: &GrantItem,
     execution: &Execution,
@@ -145,7 +145,7 @@ fn fits(
         return Err(GrantRefusal::NotReady);
     }
     let last = execution.attempts.last();
-    if last.is_some_and(|attempt| attempt.fencing_token >= context.token) {
+    if last.is_some_and(|attempt| attempt.fencing_token >= context.log_index) {
         return Err(GrantRefusal::NotReady);
     }
     Ok(())
@@ -162,7 +162,7 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
         attempt: execution.attempts_started.saturating_add(1),
         fencing_token: match planted("token_from_a_counter") {
             true => u64::from(execution.attempts_started) + 1,
-            false => context.token,
+            false => context.log_index,
         },
         worker: command.worker.clone(),
         request_id: command.request_id.clone(),

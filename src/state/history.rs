@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crate::apply::NO_TENANT;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
@@ -31,15 +31,16 @@ pub const KEEP_DEAD: Millis = Millis::days(90);
 /// The retention class of an execution that ends in `state`: by its queue, else by its tenant, else the default.
 #[must_use]
 pub fn class_for(
-    resident: &Resident,
-    (tenant, queue): (TenantNo, QueueNo),
+    memory: &MemoryState,
+    tenant: TenantNo,
+    queue: QueueNo,
     state: ExecutionState,
 ) -> RetentionClass {
-    let of_queue = resident
+    let of_queue = memory
         .queues
         .get(&queue)
         .and_then(|row| span_of(row.spec.retention, state));
-    let of_tenant = || span_of(resident.tenants.get(&tenant)?.spec.retention?, state);
+    let of_tenant = || span_of(memory.tenants.get(&tenant)?.spec.retention?, state);
     RetentionClass::for_span(of_queue.or_else(of_tenant).unwrap_or(match state {
         ExecutionState::Succeeded => KEEP_SUCCEEDED,
         ExecutionState::DeadLettered => KEEP_DEAD,
@@ -90,9 +91,10 @@ pub(crate) fn first_row(
 }
 
 /// Reads and decodes up to `max` rows from a range of the `live` column family.
-pub(crate) fn first_rows<T: value::Stored>(
+pub(crate) fn first_rows<T: value::StoredRow>(
     view: &dyn View,
-    (range, direction): (&KeyRange, Direction),
+    range: &KeyRange,
+    direction: Direction,
     max: usize,
 ) -> Result<Vec<T>, Fault> {
     let mut rows = Vec::new();
@@ -136,14 +138,14 @@ pub fn kept_buckets(
 }
 
 /// A retention class and a bucket number, which together locate history rows.
-pub type Place = (RetentionClass, u32);
+pub type HistoryBucket = (RetentionClass, u32);
 
 /// Lists all unexpired buckets in search order: the default retention classes first, and newer buckets before older
 /// ones.
-fn places(cluster: &ClusterState, now: Timestamp) -> Vec<Place> {
+fn buckets_to_search(cluster: &ClusterState, now: Timestamp) -> Vec<HistoryBucket> {
     let usual = [KEEP_SUCCEEDED, KEEP_DEAD, KEEP_OTHER].map(RetentionClass::for_span);
     let of = |class| kept_buckets(cluster, class, now).map(move |bucket| (class, bucket));
-    let mut all: Vec<Place> = RetentionClass::all().flat_map(of).collect();
+    let mut all: Vec<HistoryBucket> = RetentionClass::all().flat_map(of).collect();
     all.sort_by_cached_key(|(class, bucket)| (!usual.contains(class), class.bucket(now) - bucket));
     all
 }
@@ -156,7 +158,7 @@ fn places(cluster: &ClusterState, now: Timestamp) -> Vec<Place> {
 pub fn find_final(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,
-    (now, near): (Timestamp, &[Place]),
+    (now, near): (Timestamp, &[HistoryBucket]),
     tenant: TenantNo,
     id: &ExecutionId,
 ) -> Result<Option<(RetentionClass, u32, FinalExecution)>, Fault> {
@@ -167,7 +169,7 @@ pub fn find_final(
         };
         return probe(get, cluster, RetentionClass(class), bucket, tenant, id);
     }
-    let others = std::iter::once_with(|| places(cluster, now)).flatten();
+    let others = std::iter::once_with(|| buckets_to_search(cluster, now)).flatten();
     for (class, bucket) in near.iter().copied().chain(others) {
         let found = probe(get, cluster, class, bucket, tenant, id)?;
         if found.is_some() {
@@ -179,22 +181,19 @@ pub fn find_final(
 
 /// Returns the retention classes that the current queues and tenants use for finished executions.
 #[must_use]
-pub fn classes_in_use(resident: &Resident) -> BTreeSet<RetentionClass> {
+pub fn classes_in_use(memory: &MemoryState) -> BTreeSet<RetentionClass> {
     let of = |queue: &QueueNo| {
         [
             ExecutionState::Succeeded,
             ExecutionState::Cancelled,
             ExecutionState::DeadLettered,
         ]
-        .map(|state| class_for(resident, (NO_TENANT, *queue), state))
+        .map(|state| class_for(memory, NO_TENANT, *queue, state))
     };
-    let of_tenants = resident
-        .tenants
-        .values()
-        .filter_map(|row| row.spec.retention);
+    let of_tenants = memory.tenants.values().filter_map(|row| row.spec.retention);
     let spans = of_tenants.flat_map(|own| [own.succeeded, own.other, own.dead_lettered]);
     let of_tenants = spans.flatten().map(RetentionClass::for_span);
-    resident
+    memory
         .queues
         .keys()
         .flat_map(of)
@@ -204,7 +203,7 @@ pub fn classes_in_use(resident: &Resident) -> BTreeSet<RetentionClass> {
 
 /// The part of the history that [`find_recent`] searches.
 #[derive(Clone, Copy, Debug)]
-pub struct Recent<'a> {
+pub struct RecentHistory<'a> {
     /// The retention classes to search.
     pub classes: &'a BTreeSet<RetentionClass>,
     /// The current log time.
@@ -221,7 +220,7 @@ pub struct Recent<'a> {
 pub fn find_recent(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,
-    recent: Recent<'_>,
+    recent: RecentHistory<'_>,
     tenant: TenantNo,
     id: &ExecutionId,
 ) -> Result<Option<FinalExecution>, Fault> {

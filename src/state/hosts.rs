@@ -6,11 +6,11 @@
 use std::ops::ControlFlow;
 
 use crate::admin::written;
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
 use crate::history::first_rows;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::TenantNo;
@@ -22,7 +22,7 @@ use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
 fn stored(view: &dyn View, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault> {
     let all = KeyRange::prefix(&keys::host(tenant, ""));
-    first_rows(view, (&all, Direction::Forward), HOSTS.longest())
+    first_rows(view, &all, Direction::Forward, HOSTS.longest())
 }
 
 /// Lists one tenant's hosts by name or, if `tenant` is `None`, the hosts shared by all tenants.
@@ -43,17 +43,17 @@ impl Apply for NoteHosts {
         self.workers.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         self.tenant
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         for name in self.workers.iter().filter_map(|w| host::name_in(&w.labels)) {
             rows.add(Family::Live, keys::host(self.tenant, name));
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let is_gone = |no| {
             let row = context.state.tenants.get(&no);
             row.is_none_or(|row| row.deletion.is_some())
@@ -158,13 +158,13 @@ fn audit_forgotten(context: &mut Context<'_>, host: &Host) -> Result<(), Fault> 
 }
 
 impl Apply for RetireHost {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(self.tenant.as_ref()?).copied()
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = self
             .tenant
             .as_ref()

@@ -7,12 +7,12 @@
 use std::ops::ControlFlow;
 
 use crate::admin::written;
-use crate::apply::{Apply, Verdict};
+use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
-use crate::history::{Place, first_row, kept_range, past_its_tag};
-use crate::prefetch::Rows;
+use crate::history::{HistoryBucket, first_row, kept_range, past_its_tag};
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::quotas;
-use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::limits::INDEXED_LABELS;
@@ -34,9 +34,9 @@ pub(crate) const LISTED_MAX: u64 = 2 * INDEXED_LABELS.max;
 
 /// The keys of `execution`'s entries for the labels whose state is `wanted`. `place` is `None` for an open execution.
 pub(crate) fn entries(
-    state: &Resident,
+    state: &MemoryState,
     execution: &Execution,
-    place: Option<Place>,
+    place: Option<HistoryBucket>,
     wanted: impl Fn(LabelState) -> bool,
 ) -> Vec<Vec<u8>> {
     let labels = &execution.template.labels;
@@ -55,7 +55,7 @@ pub(crate) fn entries(
     listed.filter_map(|(name, _)| key(name)).collect()
 }
 
-pub(crate) const fn family(place: Option<Place>) -> Family {
+pub(crate) const fn family(place: Option<HistoryBucket>) -> Family {
     match place {
         None => Family::Live,
         Some(_) => Family::History,
@@ -63,7 +63,7 @@ pub(crate) const fn family(place: Option<Place>) -> Family {
 }
 
 /// Adds index entries for an execution in the history bucket `place`, or for an open execution if `place` is `None`.
-pub(crate) fn add(context: &mut Context<'_>, execution: &Execution, place: Option<Place>) {
+pub(crate) fn add(context: &mut Context<'_>, execution: &Execution, place: Option<HistoryBucket>) {
     let wanted = |state| state != LabelState::Dropping;
     for key in entries(context.state, execution, place, wanted) {
         context.txn.put(family(place), key, Vec::new());
@@ -71,7 +71,11 @@ pub(crate) fn add(context: &mut Context<'_>, execution: &Execution, place: Optio
 }
 
 /// Removes an execution's index entries from the history bucket `place`, or from the live rows if `place` is `None`.
-pub(crate) fn remove(context: &mut Context<'_>, execution: &Execution, place: Option<Place>) {
+pub(crate) fn remove(
+    context: &mut Context<'_>,
+    execution: &Execution,
+    place: Option<HistoryBucket>,
+) {
     for key in entries(context.state, execution, place, |_| true) {
         context.delete(family(place), key);
     }
@@ -84,13 +88,13 @@ fn index_of(context: &Context<'_>, tenant: TenantNo) -> LabelIndex {
 }
 
 impl Apply for PutIndexedLabels {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let before = index_of(context, tenant).labels;
         let mut labels = before.clone();
@@ -127,18 +131,18 @@ impl Apply for AdvanceLabelIndex {
         STEP_ROWS
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let mut index = index_of(context, self.tenant);
         if !index.is_changing() {
             return Ok(Outcome::Done);
         }
-        let mut step = Step {
+        let mut step = IndexingStep {
             tenant: self.tenant,
             cursor: std::mem::take(&mut index.cursor),
             rows: 0,
@@ -168,14 +172,14 @@ impl Apply for AdvanceLabelIndex {
 
 /// One step of the pass that rebuilds a tenant's label index. Each `visit` method returns whether it reached the end of
 /// its range.
-struct Step {
+struct IndexingStep {
     tenant: TenantNo,
     cursor: Vec<u8>,
     rows: usize,
     bytes: usize,
 }
 
-impl Step {
+impl IndexingStep {
     fn visit_open(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
         let prefix = [&[keys::EXECUTION], self.tenant.0.to_be_bytes().as_slice()].concat();
         self.visit(context, &prefix, None)
@@ -208,7 +212,7 @@ impl Step {
         &mut self,
         context: &mut Context<'_>,
         prefix: &[u8],
-        place: Option<Place>,
+        place: Option<HistoryBucket>,
     ) -> Result<bool, Fault> {
         let mut range = KeyRange::prefix(prefix);
         range.from = range.from.max(self.cursor.clone());

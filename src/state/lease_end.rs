@@ -6,13 +6,13 @@
 //! 2. Ending a lease writes the lease's row, the execution's row, and one row in the history, the due index or a ready
 //!    queue. [`crate::finishing`] lists the cases that write more.
 
-use crate::brakes;
 use crate::channels;
-use crate::context::{Context, Counted};
-use crate::finishing::{self, Final};
+use crate::circuit_breakers;
+use crate::context::{Context, CountedState};
+use crate::finishing::{self, ExecutionEnd};
 use crate::operations;
-use crate::parking;
-use crate::retrying::{self, Next, Wish};
+use crate::parked_executions;
+use crate::retries::{self, RetryDecision, RetryHint};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -27,7 +27,7 @@ use punctual_store::{Family, keys};
 
 /// The outcome, error and result with which a lease ends.
 #[derive(Debug)]
-pub(super) struct End {
+pub(super) struct LeaseEnd {
     pub(super) outcome: AttemptOutcome,
     /// The error or release reason as JSON, or empty if there is none.
     pub(super) error: Vec<u8>,
@@ -36,10 +36,10 @@ pub(super) struct End {
     /// Whether the error or result was truncated.
     pub(super) truncated: bool,
     /// Whether and when the worker wants the job to be retried.
-    pub(super) wish: Wish,
+    pub(super) retry_hint: RetryHint,
 }
 
-impl End {
+impl LeaseEnd {
     /// Creates an end without an error or result, which is retried according to the retry policy.
     pub(super) const fn plain(outcome: AttemptOutcome, draw: u32) -> Self {
         Self {
@@ -47,13 +47,13 @@ impl End {
             error: Vec::new(),
             result: Vec::new(),
             truncated: false,
-            wish: Wish::policy(draw),
+            retry_hint: RetryHint::policy(draw),
         }
     }
 }
 
 /// Encodes an operator's or worker's reason as JSON, for an attempt's `error` field.
-pub(super) fn noted(words: Option<&str>) -> Vec<u8> {
+pub(super) fn encode_reason(words: Option<&str>) -> Vec<u8> {
     // Encoding a string cannot fail.
     words
         .and_then(|text| serde_json::to_vec(text).ok())
@@ -62,7 +62,7 @@ pub(super) fn noted(words: Option<&str>) -> Vec<u8> {
 
 /// The state of an execution after its lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct After {
+pub(super) struct StateAfterLease {
     pub(super) state: ExecutionState,
     /// End of backoff or delay.
     pub(super) next_attempt_at: Option<Timestamp>,
@@ -91,19 +91,19 @@ pub(super) fn leased_row(
 pub(super) fn end(
     context: &mut Context<'_>,
     mut execution: Execution,
-    end: End,
-) -> Result<After, Fault> {
+    end: LeaseEnd,
+) -> Result<StateAfterLease, Fault> {
     let tenant = execution.tenant;
-    let is_spared = brakes::note(context, &execution, &end)?;
+    let is_spared = circuit_breakers::record_attempt(context, &execution, &end)?;
     channels::note_attempt(context, &execution, &end);
     let place = (execution.id.clone(), tenant);
     let Some(lease) = context.state.remove_lease(&place) else {
         return Err(Fault::invariant(format!("{} has no lease", execution.id)));
     };
     context.delete(Family::Live, keys::lease(tenant, &lease.execution));
-    context.count(lease.queue, tenant, Counted::Leased, -1)?;
-    let freed = parking::give_back(context, &lease);
-    let next = settle(context, &mut execution, &lease, &end, is_spared)?;
+    context.count(lease.queue, tenant, CountedState::Leased, -1)?;
+    let freed = parked_executions::release_slots(context, &lease);
+    let next = count_attempt(context, &mut execution, &lease, &end, is_spared)?;
     let is_cut = end.truncated || end.error.len() > NOTE_MAX;
     let is_marked = is_cut && context.has(feature::TRUNCATED_ERRORS);
     if execution.attempts.len() >= ATTEMPTS_KEPT_MAX {
@@ -120,59 +120,60 @@ pub(super) fn end(
         worker: lease.worker.clone(),
         concurrency_key: lease.concurrency_key.clone(),
         outcome: end.outcome,
-        is_retried: !matches!(next, Next::Final(..)) && execution.attempts_started == lease.attempt,
+        is_retried: !matches!(next, RetryDecision::Final(..))
+            && execution.attempts_started == lease.attempt,
     });
-    if !matches!(next, Next::Final(..)) {
+    if !matches!(next, RetryDecision::Final(..)) {
         context.feed_execution("requeued", &execution, end.outcome.as_str());
     }
     execution.state = ExecutionState::Leased;
     let after = match next {
-        Next::Final(state, reason) => {
-            let done = Final {
+        RetryDecision::Final(state, reason) => {
+            let done = ExecutionEnd {
                 state,
                 reason,
                 result: end.result,
                 truncated: is_cut,
             };
             finishing::finish(context, execution, done)?;
-            After {
+            StateAfterLease {
                 state,
                 next_attempt_at: None,
                 reason: Some(reason),
             }
         }
-        Next::Ready => {
+        RetryDecision::Ready => {
             // The execution takes back the slot that it freed, so no parked execution is promoted.
-            return offer_again(context, execution);
+            return requeue(context, execution);
         }
-        Next::Later { state, delay } => {
+        RetryDecision::Later { state, delay } => {
             let at = context.now.plus(delay);
             execution.next_attempt_at = Some(at);
             wait(context, execution, state, at)?
         }
     };
     if let Some(name) = &lease.concurrency_key {
-        parking::fill_slot(context, tenant, name, freed)?;
+        parked_executions::fill_slot(context, tenant, name, freed)?;
     }
     Ok(after)
 }
 
 /// Updates the attempt counters of the execution and its bulk operation, and decides the execution's next state.
-fn settle(
+fn count_attempt(
     context: &mut Context<'_>,
     execution: &mut Execution,
     lease: &Lease,
-    end: &End,
+    end: &LeaseEnd,
     is_spared: bool,
-) -> Result<Next, Fault> {
+) -> Result<RetryDecision, Fault> {
     let spent = execution.attempts_started;
-    retrying::settle(execution, lease, end.outcome);
+    retries::count_attempt(execution, lease, end.outcome);
     if is_spared {
         execution.attempts_started = spent;
         execution.spared = execution.spared.saturating_add(1);
     }
     if spent == 0 && execution.attempts_started > 0 {
-        operations::note(context, execution.operation, |tally| {
+        operations::update_tally(context, execution.operation, |tally| {
             let is_good = matches!(
                 end.outcome,
                 AttemptOutcome::Succeeded | AttemptOutcome::Cancelled
@@ -181,14 +182,14 @@ fn settle(
             tally.failed += u64::from(!is_good);
         })?;
     }
-    let wish = Wish {
+    let wish = RetryHint {
         is_retry_after: execution.template.is_http_job() && context.has(feature::HTTP_RETRY_AFTER),
-        ..end.wish
+        ..end.retry_hint
     };
     Ok(
-        match retrying::next(execution, end.outcome, wish, context.now) {
+        match retries::next(execution, end.outcome, wish, context.now) {
             // Without a delay, this job would stay first in the queue and be used for every circuit breaker trial.
-            Next::Ready if is_spared => Next::Later {
+            RetryDecision::Ready if is_spared => RetryDecision::Later {
                 state: ExecutionState::BackingOff,
                 delay: Millis(1),
             },
@@ -202,8 +203,8 @@ fn record_attempt(
     now: Timestamp,
     execution: &mut Execution,
     lease: &Lease,
-    end: &End,
-    next: Next,
+    end: &LeaseEnd,
+    next: RetryDecision,
     truncated: bool,
 ) {
     execution.attempts.reserve_exact(1);
@@ -225,12 +226,12 @@ fn record_attempt(
     });
 }
 
-fn offer_again(context: &mut Context<'_>, mut execution: Execution) -> Result<After, Fault> {
+fn requeue(context: &mut Context<'_>, mut execution: Execution) -> Result<StateAfterLease, Fault> {
     let line_at = execution.line_at.unwrap_or(execution.due_at);
-    context.offer(&mut execution, line_at)?;
+    context.make_ready(&mut execution, line_at)?;
     let row = keys::execution(execution.tenant, &execution.id);
     context.put(Family::Live, row, &execution)?;
-    Ok(After {
+    Ok(StateAfterLease {
         state: ExecutionState::Ready,
         next_attempt_at: None,
         reason: None,
@@ -247,7 +248,7 @@ pub(super) fn wait(
     mut execution: Execution,
     state: ExecutionState,
     at: Timestamp,
-) -> Result<After, Fault> {
+) -> Result<StateAfterLease, Fault> {
     let due_at = execution.total_deadline().map_or(at, |end| end.min(at));
     let tenant = execution.tenant;
     let key = context.arm(tenant, DueKind::Execution, execution.id.as_str(), due_at);
@@ -257,13 +258,13 @@ pub(super) fn wait(
     execution.parked = false;
     execution.due_key = Some(key);
     let counted = match state {
-        ExecutionState::BackingOff => Counted::BackingOff,
-        _ => Counted::Waiting,
+        ExecutionState::BackingOff => CountedState::BackingOff,
+        _ => CountedState::Waiting,
     };
     context.count(execution.queue, tenant, counted, 1)?;
     let row = keys::execution(tenant, &execution.id);
     context.put(Family::Live, row, &execution)?;
-    Ok(After {
+    Ok(StateAfterLease {
         state,
         next_attempt_at: Some(at),
         reason: None,

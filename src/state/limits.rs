@@ -7,8 +7,8 @@
 //! 3. Rate limits depend only on log time. Each stores a single `u64` of nanoseconds.
 
 use crate::context::Context;
-use crate::gates::{self, Gate, Subject};
-use crate::{brakes, throttles};
+use crate::grant_conditions::{self, GrantCondition, GrantSubject};
+use crate::{circuit_breakers, throttles};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::GrantRefusal;
 use punctual_model::execution::Execution;
@@ -21,7 +21,7 @@ const LATENESS_NS: u64 = 100 * NANOS_PER_MILLI;
 
 /// The new theoretical arrival times of the queue, tenant and key rate limiters after a grant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Spending {
+pub(super) struct RateLimitCharge {
     queue: Option<u64>,
     tenant: Option<u64>,
     key: Option<u64>,
@@ -34,47 +34,64 @@ pub(super) struct Spending {
 pub(super) fn admit(
     context: &Context<'_>,
     execution: &Execution,
-) -> Result<Spending, GrantRefusal> {
-    let subject = Subject::of(execution);
-    let standing = Gate::ALL.iter().filter(|gate| !gate.is_rate());
-    for gate in standing {
-        if gate.look(context.state, context.now, subject, 0).is_some() {
-            return Err(refusal(*gate));
+) -> Result<RateLimitCharge, GrantRefusal> {
+    let subject = GrantSubject::of(execution);
+    let standing = GrantCondition::ALL
+        .iter()
+        .filter(|condition| !condition.is_rate());
+    for condition in standing {
+        if condition
+            .check(context.state, context.now, subject, 0)
+            .is_some()
+        {
+            return Err(rejection_for(*condition));
         }
     }
     admit_rates(context, execution)
 }
 
 /// Returns the rejection reason for a grant that this condition blocks.
-pub(super) const fn refusal(gate: Gate) -> GrantRefusal {
-    match gate {
-        Gate::ClusterPause
-        | Gate::TenantPause
-        | Gate::QueuePause
-        | Gate::KindPause
-        | Gate::KeyPause => GrantRefusal::Paused,
-        Gate::QueueKeyLimit
-        | Gate::ClusterThrottle
-        | Gate::TenantThrottle
-        | Gate::QueueThrottle
-        | Gate::KindThrottle
-        | Gate::KeyThrottle => GrantRefusal::Throttled,
-        Gate::QueueAccess => GrantRefusal::NotAllowed,
-        Gate::QueueBrake | Gate::KindBrake | Gate::KeyBrake => GrantRefusal::Braked,
-        Gate::KeyLimit | Gate::KeyRate => GrantRefusal::KeyFull,
-        Gate::QueueLimit | Gate::QueueRate => GrantRefusal::QueueFull,
-        Gate::TenantLimit | Gate::TenantRate => GrantRefusal::TenantFull,
+pub(super) const fn rejection_for(condition: GrantCondition) -> GrantRefusal {
+    match condition {
+        GrantCondition::ClusterPause
+        | GrantCondition::TenantPause
+        | GrantCondition::QueuePause
+        | GrantCondition::KindPause
+        | GrantCondition::KeyPause => GrantRefusal::Paused,
+        GrantCondition::QueueKeyLimit
+        | GrantCondition::ClusterThrottle
+        | GrantCondition::TenantThrottle
+        | GrantCondition::QueueThrottle
+        | GrantCondition::KindThrottle
+        | GrantCondition::KeyThrottle => GrantRefusal::Throttled,
+        GrantCondition::QueueAccess => GrantRefusal::NotAllowed,
+        GrantCondition::QueueBreaker | GrantCondition::KindBreaker | GrantCondition::KeyBreaker => {
+            GrantRefusal::Braked
+        }
+        GrantCondition::KeyLimit | GrantCondition::KeyRate => GrantRefusal::KeyFull,
+        GrantCondition::QueueLimit | GrantCondition::QueueRate => GrantRefusal::QueueFull,
+        GrantCondition::TenantLimit | GrantCondition::TenantRate => GrantRefusal::TenantFull,
     }
 }
 
 /// Whether `execution` is blocked by its queue or job kind. Other executions with the same concurrency key may then
 /// still be able to run.
-pub(super) fn is_held(context: &Context<'_>, execution: &Execution) -> bool {
-    let subject = Subject::of(execution);
-    gates::first(Gate::OF_PLACE, context.state, context.now, subject, 0).is_some()
+pub(super) fn is_blocked_by_queue_or_kind(context: &Context<'_>, execution: &Execution) -> bool {
+    let subject = GrantSubject::of(execution);
+    grant_conditions::first_blocking(
+        GrantCondition::OF_QUEUE_OR_KIND,
+        context.state,
+        context.now,
+        subject,
+        0,
+    )
+    .is_some()
 }
 
-fn admit_rates(context: &Context<'_>, execution: &Execution) -> Result<Spending, GrantRefusal> {
+fn admit_rates(
+    context: &Context<'_>,
+    execution: &Execution,
+) -> Result<RateLimitCharge, GrantRefusal> {
     let state = &*context.state;
     let queue = state.queues.get(&execution.queue);
     let tenant = state.tenants.get(&execution.tenant);
@@ -100,12 +117,12 @@ fn admit_rates(context: &Context<'_>, execution: &Execution) -> Result<Spending,
         return Err(GrantRefusal::RateLimited { until });
     }
     let [queue, tenant, key] = spent;
-    Ok(Spending { queue, tenant, key })
+    Ok(RateLimitCharge { queue, tenant, key })
 }
 
 /// Charges a grant to the rate limits, using the values that [`admit`] computed.
-pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: Spending) {
-    brakes::spend(context, execution);
+pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: RateLimitCharge) {
+    circuit_breakers::spend(context, execution);
     throttles::spend(context, execution);
     if let Some(tat_ns) = spending.queue
         && let Some(row) = context.queue_mut(execution.queue)
@@ -152,11 +169,11 @@ pub(super) fn take_behind(
         .saturating_mul(NANOS_PER_MILLI);
     let per_ns = rate.per.0.max(1).saturating_mul(NANOS_PER_MILLI);
     let interval = per_ns.div_ceil(u64::from(rate.count.max(1)));
-    let room = interval.saturating_mul(u64::from(rate.burst.max(1)));
+    let space_left = interval.saturating_mul(u64::from(rate.burst.max(1)));
     let is_late = tat_ns < now_ns && now_ns - tat_ns <= LATENESS_NS;
     let from = if is_late { tat_ns } else { tat_ns.max(now_ns) };
     let next = from.saturating_add(interval.saturating_mul(under_way.saturating_add(1)));
-    let admitted_from = next.saturating_sub(room);
+    let admitted_from = next.saturating_sub(space_left);
     if admitted_from <= now_ns {
         return Ok(next);
     }

@@ -11,11 +11,11 @@ pub mod read;
 use std::ops::ControlFlow;
 
 use crate::admin::written;
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
-use crate::history::{Place, first_row, is_kept};
-use crate::prefetch::Rows;
-use crate::resident::{LeaseKey, Resident};
+use crate::history::{HistoryBucket, first_row, is_kept};
+use crate::memory::{LeaseKey, MemoryState};
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_model::command::outcome::{Outcome, Refusal, ReportResult, Written};
@@ -33,8 +33,8 @@ const DELETE_ROW_MIN: usize = 512;
 
 /// How many bytes of each log a queue keeps.
 #[must_use]
-pub fn max_bytes(resident: &Resident, queue: QueueNo) -> u64 {
-    let own = resident.queues.get(&queue).and_then(|q| q.log_max_bytes);
+pub fn max_bytes(memory: &MemoryState, queue: QueueNo) -> u64 {
+    let own = memory.queues.get(&queue).and_then(|q| q.log_max_bytes);
     own.unwrap_or(DEFAULT_MAX_BYTES)
 }
 
@@ -120,7 +120,7 @@ fn put_expiry(context: &mut Context<'_>, row: &LogExpiry) -> Result<(), Fault> {
 pub(crate) fn expire_with(
     context: &mut Context<'_>,
     execution: &Execution,
-    (class, bucket): Place,
+    (class, bucket): HistoryBucket,
 ) -> Result<(), Fault> {
     let row = LogExpiry::of(execution, Some((class.0, bucket)));
     row.map_or(Ok(()), |row| put_expiry(context, &row))
@@ -130,7 +130,7 @@ pub(crate) fn expire_with(
 pub(crate) fn discard(
     context: &mut Context<'_>,
     execution: &Execution,
-    (class, bucket): Place,
+    (class, bucket): HistoryBucket,
 ) -> Result<(), Fault> {
     let Some(row) = LogExpiry::of(execution, Some((class.0, bucket))) else {
         return Ok(());
@@ -162,13 +162,13 @@ impl Apply for DeleteLogs {
         1 + self.logs.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let (mut budget, mut done) = (DELETE_BYTES, 0);
         for row in &self.logs {
             let key = keys::log_expiry(row);
@@ -206,13 +206,13 @@ impl Apply for DeleteLogs {
 /// Sets a queue's log size limit. The queue's revision does not change, because the limit is not part of its
 /// definition.
 impl Apply for PutLogLimit {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let Some(queue) = context.queue(&self.queue) else {
             return Err(Refusal::QueueNotFound.into());
         };

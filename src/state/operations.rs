@@ -5,11 +5,11 @@
 //! 1. A step is applied at most once, by a compare-and-swap on the operation's step count.
 //! 2. If an item cannot be processed yet, the step stops before that item, so none is skipped.
 
-use crate::apply::{Apply, Verdict, separate};
+use crate::apply::{Apply, ApplyResult, split_rejection};
 use crate::context::{Caller, Context};
-use crate::control::{edited_by_item, guarded};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::control::{apply_unless_managed, edited_by_item};
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::tenant_deletion;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -24,15 +24,15 @@ use punctual_model::policy::PauseInfo;
 
 /// Starts a bulk operation.
 impl Apply for CreateOperation {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
-        has_room(&context.state.operations, tenant)?;
+        check_operation_quota(&context.state.operations, tenant)?;
         forget_old(context, KEPT_MAX - 1);
         let id = OperationId(context.revision());
         context.put_operation(Operation {
@@ -70,7 +70,7 @@ impl Apply for CreateOperation {
 type Operations = std::collections::BTreeMap<OperationId, Operation>;
 
 /// Checks that the tenant may start another bulk operation.
-fn has_room(all: &Operations, tenant: TenantNo) -> Result<(), Refusal> {
+fn check_operation_quota(all: &Operations, tenant: TenantNo) -> Result<(), Refusal> {
     let under_way = |row: &&Operation| row.ended_at().is_none();
     let own = all.values().filter(under_way);
     let own = own.filter(|row| row.tenant == tenant).count() as u64;
@@ -108,13 +108,13 @@ pub(super) fn forget_old(context: &mut Context<'_>, most: usize) {
 
 /// Pauses, resumes or aborts an operation.
 impl Apply for SteerOperation {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.operations.get(&self.operation).map(|row| row.tenant)
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let Some(mut row) = context.state.operations.get(&self.operation).cloned() else {
             return Err(Refusal::OperationNotFound.into());
         };
@@ -173,20 +173,21 @@ impl Apply for StepOperation {
         1 + self.items.len() + chains.sum::<usize>()
     }
 
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.operations.get(&self.operation).map(|row| row.tenant)
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         for item in &self.items {
             body(item).reads(rows);
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let row = context.state.operations.get(&self.operation);
         let fits = self.items.len() <= items_max(context.state.cluster.level());
-        let is_next = |row: &&Operation| row.goes_on(context.now) && row.steps == self.seen && fits;
+        let is_next =
+            |row: &&Operation| row.is_active_at(context.now) && row.steps == self.seen && fits;
         let Some(row) = row.filter(is_next) else {
             return Err(Refusal::Superseded.into());
         };
@@ -202,10 +203,10 @@ impl Apply for StepOperation {
             return tenant_deletion::step(context, row, &name);
         }
         context.operation = Some(self.operation);
-        let dealt = deal_with(context, &self.items)?;
+        let dealt = apply_items(context, &self.items)?;
         context.operation = None;
         context.caller = leader;
-        let done = dealt.done + dealt.refused;
+        let done = dealt.done + dealt.rejected;
         let now = context.now;
         let present = context.state.operations.get(&self.operation);
         if done == 0
@@ -219,8 +220,8 @@ impl Apply for StepOperation {
         };
         row.steps += 1;
         row.done += u64::from(dealt.done);
-        row.refused += u64::from(dealt.refused);
-        row.refusal = dealt.refusal.or(row.refusal.take());
+        row.refused += u64::from(dealt.rejected);
+        row.refusal = dealt.rejection.or(row.refusal.take());
         match (&dealt.waits_for, &self.next) {
             (None, None) => row.state = OperationState::Done { at: now },
             (None, Some(next)) => row.cursor.clone_from(next),
@@ -252,36 +253,40 @@ fn body(item: &OperationItem) -> &dyn Apply {
 
 /// The result of applying the items of one step.
 #[derive(Default)]
-struct Dealt {
+struct StepResult {
     done: u32,
-    refused: u32,
-    refusal: Option<Refusal>,
+    rejected: u32,
+    rejection: Option<Refusal>,
     /// The temporary rejection that blocked the item after `last`.
     waits_for: Option<Refusal>,
     last: Option<Vec<u8>>,
 }
 
-fn deal_with(context: &mut Context<'_>, items: &[OperationItem]) -> Result<Dealt, Fault> {
-    let mut dealt = Dealt::default();
+fn apply_items(context: &mut Context<'_>, items: &[OperationItem]) -> Result<StepResult, Fault> {
+    let mut dealt = StepResult::default();
     for item in items {
-        match separate(guarded(context, edited_by_item(item), body(item)))? {
+        match split_rejection(apply_unless_managed(
+            context,
+            edited_by_item(item),
+            body(item),
+        ))? {
             Ok(_) => dealt.done += 1,
-            Err(refusal) if passes(&refusal) => {
+            Err(refusal) if is_temporary(&refusal) => {
                 dealt.waits_for = Some(refusal);
                 break;
             }
             Err(refusal) => {
-                dealt.refused += 1;
-                dealt.refusal = Some(refusal);
+                dealt.rejected += 1;
+                dealt.rejection = Some(refusal);
             }
         }
-        dealt.last = Some(item.place());
+        dealt.last = Some(item.cursor());
     }
     Ok(dealt)
 }
 
 /// Whether a rejection is temporary, so that the same command may succeed later.
-const fn passes(refusal: &Refusal) -> bool {
+const fn is_temporary(refusal: &Refusal) -> bool {
     matches!(
         refusal,
         Refusal::QuotaExceeded { .. }
@@ -296,7 +301,7 @@ const fn passes(refusal: &Refusal) -> bool {
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(super) fn note(
+pub(super) fn update_tally(
     context: &mut Context<'_>,
     operation: Option<OperationId>,
     count: impl FnOnce(&mut Tally),
@@ -306,7 +311,7 @@ pub(super) fn note(
     };
     count(&mut row.executions);
     let objection = row
-        .objection()
+        .auto_pause_reason()
         .filter(|_| row.state == OperationState::Running);
     let is_over = objection.is_some();
     if is_over {

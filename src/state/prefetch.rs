@@ -5,14 +5,14 @@
 //! schedule's status or a large payload, whose keys come from other rows.
 
 use crate::apply::{self, NO_TENANT};
-use crate::resident::Resident;
+use crate::memory::MemoryState;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_model::command::Batch;
+use punctual_model::command::CommandBatch;
 use punctual_store::{Family, keys};
 
 /// Keys that the commands of `batch` read, in any order, perhaps more than once.
-pub(super) fn keys_of(state: &Resident, batch: &Batch) -> Vec<(Family, Vec<u8>)> {
-    let mut rows = Rows {
+pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family, Vec<u8>)> {
+    let mut rows = PrefetchKeys {
         state,
         keys: Vec::with_capacity(batch.commands.len()),
     };
@@ -35,13 +35,13 @@ pub(super) fn keys_of(state: &Resident, batch: &Batch) -> Vec<(Family, Vec<u8>)>
 }
 
 /// Collects the keys of the rows that commands will read.
-pub(super) struct Rows<'a> {
+pub(super) struct PrefetchKeys<'a> {
     /// The in-memory state before the entry is applied.
-    pub(super) state: &'a Resident,
+    pub(super) state: &'a MemoryState,
     keys: Vec<(Family, Vec<u8>)>,
 }
 
-impl Rows<'_> {
+impl PrefetchKeys<'_> {
     pub(super) fn add(&mut self, family: Family, key: Vec<u8>) {
         self.keys.push((family, key));
     }

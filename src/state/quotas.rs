@@ -3,8 +3,8 @@
 //!
 //! Invariant: the checks read only the in-memory state.
 
-use crate::gates::{Gate, Subject};
-use crate::resident::Resident;
+use crate::grant_conditions::{GrantCondition, GrantSubject};
+use crate::memory::MemoryState;
 use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::limits::{KEYS, tenant_share};
@@ -18,8 +18,8 @@ use punctual_model::queue::KeyState;
 ///
 /// # Errors
 /// [`Refusal::QueueNotAllowed`]; [`Refusal::QuotaExceeded`] for `open_executions_max` and `max_pending`.
-pub fn room_for(
-    state: &Resident,
+pub fn check_new_execution(
+    state: &MemoryState,
     tenant: TenantNo,
     queue: Option<QueueNo>,
     leaving: Option<&Execution>,
@@ -35,12 +35,12 @@ pub fn room_for(
         )?;
     }
     let Some(no) = queue else { return Ok(()) };
-    let subject = Subject {
+    let subject = GrantSubject {
         tenant: Some(tenant),
         queue: Some(no),
-        ..Subject::default()
+        ..GrantSubject::default()
     };
-    let access = Gate::QueueAccess.look(state, state.applied.now, subject, 0);
+    let access = GrantCondition::QueueAccess.check(state, state.applied.now, subject, 0);
     if access.is_some() {
         return Err(Refusal::QueueNotAllowed);
     }
@@ -67,7 +67,7 @@ pub(super) fn within(quota: Quota, limit: u64, current: u64) -> Result<(), Refus
 }
 
 /// Whether each tenant is restricted to a share of the cluster's limits. A sole tenant may use the whole limit.
-pub(super) fn has_shares(state: &Resident) -> bool {
+pub(super) fn has_shares(state: &MemoryState) -> bool {
     state.cluster.has(feature::TENANT_SHARES) && state.tenants.len() > 1
 }
 
@@ -92,7 +92,11 @@ pub(super) fn within_share_of<'a, T: PartialEq + ?Sized + 'a>(
 }
 
 /// Whether the tenant may give one more concurrency key a limit or a pause.
-pub(super) fn room_for_key(state: &Resident, tenant: TenantNo, key: &str) -> Result<(), Refusal> {
+pub(super) fn check_key_quota(
+    state: &MemoryState,
+    tenant: TenantNo,
+    key: &str,
+) -> Result<(), Refusal> {
     let present = state.keys.get(&(tenant, key.to_owned()));
     let total = width::to_u64(state.keys.len());
     if !has_shares(state) {

@@ -2,52 +2,52 @@
 //!
 //! Invariant: all reads through one [`StateReader`] see the state after the same log entry.
 
-mod groups;
+mod batches_and_chains;
 pub mod lists;
 mod upcoming;
 
-pub use groups::ParentResult;
+pub use batches_and_chains::ParentResult;
 
 use std::ops::{ControlFlow, Deref};
 
-use crate::apply::{forgotten_at, idempotency_buckets};
-use crate::held::Held;
+use crate::apply::{idempotency_buckets, idempotency_expires_at};
 use crate::history;
-use crate::replica::token_of;
-use crate::resident::{Resident, read};
+use crate::memory::{MemoryState, read};
+use crate::read_guard::MemoryReadGuard;
+use crate::replica::log_index_of;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::almanac::CalendarUse;
+use punctual_model::calendars::CalendarUse;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
 use punctual_model::due::Level;
 use punctual_model::execution::{Execution, ExecutionState, FinalExecution, StoredPayload};
 use punctual_model::history::UniqueHolder;
 use punctual_model::lease::Lease;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
-use punctual_store::{Direction, Family, KeyRange, View, due, keys, value};
+use punctual_store::{Direction, Family, KeyRange, View, due_keys, keys, value};
 
 /// A row of a ready queue or parked list: the time it was queued, the execution's id, and the encoded value.
-type InLine = (Timestamp, ExecutionId, Vec<u8>);
+type QueuedRow = (Timestamp, ExecutionId, Vec<u8>);
 
 /// Maximum number of tenant and priority combinations read to find a queue's oldest ready execution.
 const HEADS_READ: usize = 1_000;
 
 /// Reads a consistent view of the state. It holds the read lock on the in-memory state, and dereferences to that state.
-pub struct Reader<'a> {
-    resident: Held<'a>,
+pub struct StateReader<'a> {
+    memory: MemoryReadGuard<'a>,
     store: &'a dyn View,
 }
 
 /// An execution read from the store, either open or finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum StoredExecution {
     /// Open, with its live lease if it has one.
     Open(Box<Execution>, Option<Box<Lease>>),
     Final(Box<FinalExecution>),
 }
 
-impl Found {
+impl StoredExecution {
     #[must_use]
     pub fn execution(&self) -> &Execution {
         match self {
@@ -87,36 +87,36 @@ impl Found {
     }
 }
 
-impl Deref for Reader<'_> {
-    type Target = Resident;
+impl Deref for StateReader<'_> {
+    type Target = MemoryState;
 
-    fn deref(&self) -> &Resident {
-        &self.resident
+    fn deref(&self) -> &MemoryState {
+        &self.memory
     }
 }
 
-impl<'a> Reader<'a> {
+impl<'a> StateReader<'a> {
     #[must_use]
-    pub fn new(resident: Held<'a>, store: &'a dyn View) -> Self {
-        Self { resident, store }
+    pub fn new(memory: MemoryReadGuard<'a>, store: &'a dyn View) -> Self {
+        Self { memory, store }
     }
 
     /// Replicated time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.resident.applied.now
+        self.memory.applied.now
     }
 
     /// Log index of the last applied entry, as used by `X-Log-Index` and `min_index`.
     #[must_use]
-    pub fn token(&self) -> u64 {
-        token_of(&self.resident)
+    pub fn log_index(&self) -> u64 {
+        log_index_of(&self.memory)
     }
 
     /// Returns a reader for plans, managed resources and policies.
     #[must_use]
-    pub fn registry(&self) -> crate::control::Registry<'_> {
-        crate::control::Registry(self.store)
+    pub fn registry(&self) -> crate::control::ResourceRegistry<'_> {
+        crate::control::ResourceRegistry(self.store)
     }
 
     /// A schedule with its status.
@@ -164,20 +164,24 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
-    pub fn execution(&self, tenant: TenantNo, id: &ExecutionId) -> Result<Option<Found>, Fault> {
+    pub fn execution(
+        &self,
+        tenant: TenantNo,
+        id: &ExecutionId,
+    ) -> Result<Option<StoredExecution>, Fault> {
         let open: Option<Execution> = read(self.store, Family::Live, &keys::execution(tenant, id))?;
         if let Some(execution) = open {
-            let lease = self.resident.lease(tenant, id).cloned().map(Box::new);
-            return Ok(Some(Found::Open(Box::new(execution), lease)));
+            let lease = self.memory.lease(tenant, id).cloned().map(Box::new);
+            return Ok(Some(StoredExecution::Open(Box::new(execution), lease)));
         }
         let found = history::find_final(
             &mut |family, key| self.store.get(family, key),
-            &self.resident.cluster,
+            &self.memory.cluster,
             (self.now(), &[]),
             tenant,
             id,
         )?;
-        Ok(found.map(|(_, _, done)| Found::Final(Box::new(done))))
+        Ok(found.map(|(_, _, done)| StoredExecution::Final(Box::new(done))))
     }
 
     /// The last lines of an attempt's log (`None`: the latest attempt), as plain text. Empty if there is no such log.
@@ -213,11 +217,11 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn top_priority(&self, queue: QueueNo, tenant: TenantNo) -> Result<Option<u8>, Fault> {
-        let prefix = keys::ready_line(queue, tenant);
+        let prefix = keys::ready_prefix(queue, tenant);
         let (range, mut first) = (KeyRange::prefix(&prefix), None);
         self.store
-            .scan(Family::Lines, &range, Direction::Forward, &mut |key, _| {
-                first = key.get(prefix.len()..).and_then(keys::decode_line_order);
+            .scan(Family::Queues, &range, Direction::Forward, &mut |key, _| {
+                first = key.get(prefix.len()..).and_then(keys::decode_queue_order);
                 ControlFlow::Break(())
             })?;
         Ok(first.map(|(priority, ..)| priority))
@@ -227,16 +231,16 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
-    pub fn answer(
+    pub fn stored_outcome(
         &self,
         tenant: TenantNo,
         hash: &[u8; 16],
     ) -> Result<Option<(IdempotencyRecord, Timestamp)>, Fault> {
         let newest = keys::idempotency_bucket(self.now());
-        for bucket in idempotency_buckets(&self.resident, newest) {
+        for bucket in idempotency_buckets(&self.memory, newest) {
             let row = keys::idempotency(bucket, tenant, hash);
             if let Some(found) = read(self.store, Family::Keys, &row)? {
-                return Ok(Some((found, forgotten_at(bucket))));
+                return Ok(Some((found, idempotency_expires_at(bucket))));
             }
         }
         Ok(None)
@@ -248,9 +252,11 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn oldest_ready(&self, queue: QueueNo) -> Result<Option<Timestamp>, Fault> {
-        let waiting = self.lines_of(queue).filter(|(_, counts)| counts.ready > 0);
+        let waiting = self
+            .tenant_counts(queue)
+            .filter(|(_, counts)| counts.ready > 0);
         let lines = waiting.flat_map(|(tenant, _)| {
-            let line = keys::ready_line(queue, tenant);
+            let line = keys::ready_prefix(queue, tenant);
             (0..=9_u8).map(move |rank| [line.as_slice(), &[rank]].concat())
         });
         let mut oldest: Option<Timestamp> = None;
@@ -259,8 +265,8 @@ impl<'a> Reader<'a> {
             let mut head = None;
             let range = KeyRange::prefix(&prefix);
             self.store
-                .scan(Family::Lines, &range, Direction::Forward, &mut |key, _| {
-                    head = keys::decode_line_order(key.get(order..).unwrap_or_default());
+                .scan(Family::Queues, &range, Direction::Forward, &mut |key, _| {
+                    head = keys::decode_queue_order(key.get(order..).unwrap_or_default());
                     ControlFlow::Break(())
                 })?;
             if let Some((_, at, _)) = head {
@@ -284,9 +290,9 @@ impl<'a> Reader<'a> {
             loop {
                 let bucket = level.bucket(from);
                 let mut first = None;
-                for shard in 0..due::SHARDS {
-                    let end = [due::bucket_start(bucket), vec![shard + 1]].concat();
-                    let range = KeyRange::new(due::seek(level, shard, from), end);
+                for shard in 0..due_keys::SHARDS {
+                    let end = [due_keys::bucket_start(bucket), vec![shard + 1]].concat();
+                    let range = KeyRange::new(due_keys::seek(level, shard, from), end);
                     first = first
                         .into_iter()
                         .chain(self.first_due(level, &range)?)
@@ -310,8 +316,8 @@ impl<'a> Reader<'a> {
     /// Returns the start of the first non-empty bucket after the one that contains `at`.
     fn next_bucket(&self, level: Level, at: Timestamp) -> Result<Option<Timestamp>, Fault> {
         let later = KeyRange::new(
-            due::bucket_start(level.bucket(at).saturating_add(1)),
-            due::bucket_start(u32::MAX),
+            due_keys::bucket_start(level.bucket(at).saturating_add(1)),
+            due_keys::bucket_start(u32::MAX),
         );
         let first = self.first_due(level, &later)?;
         Ok(first.map(|at| level.bucket_start(at)))
@@ -320,11 +326,15 @@ impl<'a> Reader<'a> {
     fn first_due(&self, level: Level, range: &KeyRange) -> Result<Option<Timestamp>, Fault> {
         let mut first = None;
         let mut take = |key: &[u8], _: &[u8]| {
-            first = due::decode(level, key).map(|entry| entry.key.at);
+            first = due_keys::decode(level, key).map(|entry| entry.key.at);
             ControlFlow::Break(())
         };
-        self.store
-            .scan(due::family(level), range, Direction::Forward, &mut take)?;
+        self.store.scan(
+            due_keys::family(level),
+            range,
+            Direction::Forward,
+            &mut take,
+        )?;
         Ok(first)
     }
 
@@ -332,13 +342,13 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
-    pub fn head_of_line(
+    pub fn head_of_ready_queue(
         &self,
         queue: QueueNo,
         tenant: TenantNo,
         max: usize,
     ) -> Result<Vec<(Timestamp, LineValue)>, Fault> {
-        let rows = self.head(&keys::ready_line(queue, tenant), max)?;
+        let rows = self.head(&keys::ready_prefix(queue, tenant), max)?;
         let decoded = rows.into_iter();
         let decoded = decoded.map(|(at, _, bytes)| Ok((at, value::decode(&bytes)?)));
         decoded.collect()
@@ -355,7 +365,7 @@ impl<'a> Reader<'a> {
         concurrency_key: &str,
         max: usize,
     ) -> Result<Vec<(Timestamp, Execution)>, Fault> {
-        let rows = self.head(&keys::parked_line(tenant, concurrency_key), max)?;
+        let rows = self.head(&keys::parked_prefix(tenant, concurrency_key), max)?;
         let mut found = Vec::with_capacity(rows.len());
         for (at, id, _) in rows {
             let row = keys::execution(tenant, &id);
@@ -366,11 +376,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the first `max` rows of a ready queue or parked list.
-    fn head(&self, prefix: &[u8], max: usize) -> Result<Vec<InLine>, Fault> {
+    fn head(&self, prefix: &[u8], max: usize) -> Result<Vec<QueuedRow>, Fault> {
         let mut rows = Vec::new();
         let range = KeyRange::prefix(prefix);
         self.store.scan(
-            Family::Lines,
+            Family::Queues,
             &range,
             Direction::Forward,
             &mut |key, bytes| {
@@ -378,7 +388,7 @@ impl<'a> Reader<'a> {
                     return ControlFlow::Break(());
                 }
                 let order = key.get(prefix.len()..).unwrap_or_default();
-                let order = keys::decode_line_order(order);
+                let order = keys::decode_queue_order(order);
                 rows.extend(order.map(|(_, at, id)| (at, id, bytes.to_vec())));
                 ControlFlow::Continue(())
             },

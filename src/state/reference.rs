@@ -8,18 +8,22 @@
 //! implementations differ, the documentation in the `model` crate decides which is wrong.
 
 mod admin;
-mod almanac;
 mod attempts;
 mod batches;
-mod brakes;
+mod calendars;
 mod cancellation;
 mod chains;
 mod channels;
+mod circuit_breakers;
+mod clock_corrections;
+mod cluster_events;
+mod comparable_state;
 mod control;
 mod dead_letters;
 mod dependencies;
-mod ends;
 mod executions;
+mod feed_and_audit;
+mod finishing;
 mod firing;
 mod generate;
 mod golden;
@@ -27,21 +31,17 @@ mod hosts;
 mod label_index;
 mod leases;
 mod logs;
-mod notices;
-mod observe;
+mod notifications;
 mod operations;
 mod overlaps;
-mod records;
+mod plan_reviews;
 mod replays;
-mod retiming;
 mod retries;
-mod reviews;
 mod schedules;
 mod tenant_deletion;
 mod tests;
 mod throttles;
 mod tokens;
-mod trails;
 
 use std::collections::BTreeMap;
 
@@ -51,10 +51,10 @@ use punctual_base::ids::{
 };
 use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
-use punctual_model::almanac::{Calendar, Zones};
-use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::calendars::{Calendar, Zones};
 use punctual_model::chain::Join;
 use punctual_model::channel::{Channel, Subscriber};
+use punctual_model::circuit_breaker::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{AdminCommand, PauseScope};
 use punctual_model::command::control::ControlCommand;
@@ -63,7 +63,7 @@ use punctual_model::command::leases::LeaseCommand;
 use punctual_model::command::operations::OperationCommand;
 use punctual_model::command::outcome::{IdempotencyRecord, Outcome, Refusal};
 use punctual_model::command::schedules::ScheduleCommand;
-use punctual_model::command::{Actor, Batch, Command, Envelope, Expect};
+use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect};
 use punctual_model::due::{DueKey, Level};
 use punctual_model::execution::{Execution, FinalExecution};
 use punctual_model::history::{AuditRecord, LedgerRow};
@@ -76,7 +76,7 @@ use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_model::tenant::{Tenant, TenantSpec};
 use punctual_model::throttle::Throttle;
 
-type Answer = Result<Outcome, Refusal>;
+type CommandResult = Result<Outcome, Refusal>;
 
 /// Milliseconds between the earliest instant and the epoch.
 const BEFORE_EPOCH: i64 = 2_208_988_800_000;
@@ -91,7 +91,7 @@ const DAYS_90: u8 = 7;
 
 /// A schedule with its status and earlier definitions.
 #[derive(Clone, Debug)]
-struct Planned {
+struct ModelSchedule {
     row: Schedule,
     status: ScheduleStatus,
     former: BTreeMap<u64, Schedule>,
@@ -99,7 +99,7 @@ struct Planned {
 
 /// An open execution with its lease and large payload.
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenExecution {
     /// The row as stored. A large payload is in `body` instead.
     row: Execution,
     lease: Option<Lease>,
@@ -109,7 +109,7 @@ struct Open {
 
 /// Limits of a concurrency key.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Limits {
+struct KeyLimits {
     max_leased: Option<u32>,
     rate: Option<RateLimit>,
     tat_ns: u64,
@@ -119,9 +119,9 @@ struct Limits {
 
 /// A row of history.
 #[derive(Clone, Debug, PartialEq)]
-enum Record {
+enum HistoryRow {
     Final(Box<FinalExecution>),
-    Ledger(LedgerRow),
+    Occurrence(LedgerRow),
     Audit(AuditRecord),
     /// A group's number of dead letters and, for the overflow group, the number of groups.
     Group(u64, u32),
@@ -143,13 +143,13 @@ struct Caller {
 
 /// The record for a client-chosen id: the submission's fingerprint and, once finished, its history bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Chosen {
+struct ChosenIdRecord {
     fingerprint: u64,
     history: Option<(u8, u32)>,
 }
 
 /// A map keyed by tenant number and name.
-type Named<T> = BTreeMap<(u32, String), T>;
+type ByTenantAndName<T> = BTreeMap<(u32, String), T>;
 
 /// The reference model's complete state.
 struct Model {
@@ -159,28 +159,28 @@ struct Model {
     queues: BTreeMap<u32, Queue>,
     deleted_queues: BTreeMap<u32, DeletedQueue>,
     tokens: BTreeMap<String, Token>,
-    limits: Named<Limits>,
+    limits: ByTenantAndName<KeyLimits>,
     throttles: BTreeMap<PauseScope, Throttle>,
-    brakes: BTreeMap<BrakeScope, Brake>,
+    breakers: BTreeMap<BrakeScope, Brake>,
     channels: BTreeMap<crate::channels::ChannelKey, Channel>,
-    schedules: Named<Planned>,
-    calendars: Named<Calendar>,
+    schedules: ByTenantAndName<ModelSchedule>,
+    calendars: ByTenantAndName<Calendar>,
     zones: Zones,
-    open: Named<Open>,
-    chosen: Named<Chosen>,
-    batches: Named<batches::Group>,
-    joins: Named<Join>,
+    open: ByTenantAndName<OpenExecution>,
+    chosen: ByTenantAndName<ChosenIdRecord>,
+    batches: ByTenantAndName<batches::ModelBatch>,
+    joins: ByTenantAndName<Join>,
     /// Hosts that serve all tenants are under tenant 0.
-    hosts: Named<Host>,
-    control: control::Control,
-    history: BTreeMap<Vec<u8>, Record>,
-    trails: trails::Trails,
-    logs: logs::Logs,
+    hosts: ByTenantAndName<Host>,
+    control: control::ControlPlaneModel,
+    history: BTreeMap<Vec<u8>, HistoryRow>,
+    feed_and_audit: feed_and_audit::FeedAndAudit,
+    logs: logs::JobLogs,
     operations: BTreeMap<OperationId, Operation>,
     /// The bulk operation whose step is being applied.
     operation: Option<OperationId>,
-    answers: BTreeMap<(u32, u32, [u8; 16]), IdempotencyRecord>,
-    token: u64,
+    stored_outcomes: BTreeMap<(u32, u32, [u8; 16]), IdempotencyRecord>,
+    log_index: u64,
     place: u32,
     slot: u32,
     caller: Caller,
@@ -220,26 +220,26 @@ impl Model {
             queues: [(1, queue)].into(),
             deleted_queues: BTreeMap::new(),
             tokens: BTreeMap::new(),
-            limits: Named::new(),
+            limits: ByTenantAndName::new(),
             throttles: BTreeMap::new(),
-            brakes: BTreeMap::new(),
+            breakers: BTreeMap::new(),
             channels: BTreeMap::new(),
-            schedules: Named::new(),
-            calendars: Named::new(),
+            schedules: ByTenantAndName::new(),
+            calendars: ByTenantAndName::new(),
             zones: Zones::default(),
-            open: Named::new(),
-            chosen: Named::new(),
-            batches: Named::new(),
-            joins: Named::new(),
-            hosts: Named::new(),
-            control: control::Control::default(),
+            open: ByTenantAndName::new(),
+            chosen: ByTenantAndName::new(),
+            batches: ByTenantAndName::new(),
+            joins: ByTenantAndName::new(),
+            hosts: ByTenantAndName::new(),
+            control: control::ControlPlaneModel::default(),
             history: BTreeMap::new(),
-            trails: trails::Trails::default(),
-            logs: logs::Logs::default(),
+            feed_and_audit: feed_and_audit::FeedAndAudit::default(),
+            logs: logs::JobLogs::default(),
             operations: BTreeMap::new(),
             operation: None,
-            answers: BTreeMap::new(),
-            token: 0,
+            stored_outcomes: BTreeMap::new(),
+            log_index: 0,
             place: 0,
             slot: 0,
             caller: Caller::default(),
@@ -248,9 +248,9 @@ impl Model {
     }
 
     /// Applies the entry at `index`.
-    fn apply(&mut self, index: u64, batch: &Batch) -> Vec<Outcome> {
+    fn apply(&mut self, index: u64, batch: &CommandBatch) -> Vec<Outcome> {
         self.now = self.now.max(batch.proposed_at);
-        self.token = index + self.cluster.index_base;
+        self.log_index = index + self.cluster.index_base;
         self.slot = 0;
         self.granted.clear();
         let mut outcomes = Vec::new();
@@ -263,7 +263,7 @@ impl Model {
     }
 
     fn revision(&self) -> Revision {
-        Revision::new(self.token, self.place)
+        Revision::new(self.log_index, self.place)
     }
 
     fn envelope(&mut self, term: u64, envelope: &Envelope) -> Outcome {
@@ -276,8 +276,8 @@ impl Model {
                 _ => self.now,
             },
         };
-        if let Command::Admin(AdminCommand::TakeOffice(office)) = &envelope.command {
-            return self.take_office(term, office.node);
+        if let Command::Admin(AdminCommand::TakeOffice(leadership)) = &envelope.command {
+            return self.become_leader(term, leadership.node);
         }
         if self.cluster.office_term != term {
             return Outcome::Refused(Refusal::NotInOffice);
@@ -290,7 +290,7 @@ impl Model {
         let tenant = self.scope(&envelope.command);
         let half_day = half_days(self.now);
         for bucket in [half_day, half_day - 1, half_day - 2] {
-            let found = self.answers.get(&(bucket, tenant, key.hash));
+            let found = self.stored_outcomes.get(&(bucket, tenant, key.hash));
             if let Some(found) = found.filter(|_| bucket >= self.cluster.idempotency_from) {
                 return if found.fingerprint == key.fingerprint {
                     Outcome::Replayed(Box::new(found.outcome.clone()))
@@ -305,21 +305,22 @@ impl Model {
                 let record = IdempotencyRecord {
                     fingerprint: key.fingerprint,
                     outcome: outcome.clone(),
-                    index: self.token,
+                    index: self.log_index,
                 };
-                self.answers.insert((half_day, tenant, key.hash), record);
+                self.stored_outcomes
+                    .insert((half_day, tenant, key.hash), record);
                 outcome
             }
         }
     }
 
-    fn command(&mut self, command: &Command) -> Answer {
+    fn command(&mut self, command: &Command) -> CommandResult {
         self.is_open_to(command)?;
         self.unmanaged(control::edited(command))?;
         self.unguarded(command)
     }
 
-    fn unguarded(&mut self, command: &Command) -> Answer {
+    fn unguarded(&mut self, command: &Command) -> CommandResult {
         match command {
             Command::Admin(command) => self.admin(command),
             Command::Schedule(command) => match command {
@@ -458,11 +459,11 @@ impl Model {
     }
 
     fn audit(&mut self, tenant: u32, action: &str, target: String) {
-        self.trails.audited(action, &target);
+        self.feed_and_audit.audited(action, &target);
         let slot = self.slot();
         let bucket = class_bucket(DAYS_90, self.now);
         let mut key = history_key(DAYS_90, bucket, tenant, b'A');
-        key.extend(self.token.to_be_bytes());
+        key.extend(self.log_index.to_be_bytes());
         key.extend(slot.to_be_bytes());
         let record = AuditRecord {
             detail: None,
@@ -473,7 +474,7 @@ impl Model {
             action: action.to_owned(),
             target,
         };
-        self.history.insert(key, Record::Audit(record));
+        self.history.insert(key, HistoryRow::Audit(record));
     }
 
     /// Whether this history bucket has not expired yet.
@@ -491,7 +492,7 @@ impl Model {
 }
 
 /// Checks a write's precondition against the current revision.
-fn demand(expect: Expect, current: Option<Revision>) -> Result<(), Refusal> {
+fn check_revision(expect: Expect, current: Option<Revision>) -> Result<(), Refusal> {
     match expect {
         Expect::Any => Ok(()),
         Expect::Absent => match current {

@@ -13,11 +13,11 @@ use parking_lot::RwLock;
 
 use crate::apply::{apply_batch, weight};
 use crate::digest::{Digest, Digests};
-use crate::held::Held;
-use crate::machine::{Applied, EntryAnswer, Machine};
-use crate::reader::Reader;
-use crate::rehearsal::Rehearsal;
-use crate::resident::{Resident, encode_membership};
+use crate::dry_run::DryRunState;
+use crate::memory::{MemoryState, encode_membership};
+use crate::read_guard::MemoryReadGuard;
+use crate::reader::StateReader;
+use crate::state_machine::{AppliedPosition, EntryResult, ReplicatedStateMachine};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
@@ -26,13 +26,13 @@ use punctual_model::command::codec;
 use punctual_model::command::outcome::{Effect, Outcome};
 use punctual_model::queue::QueueDefaults;
 use punctual_store::log::{LogBody, LogRecord, Position};
-use punctual_store::{Checkpoint, Family, Staging, StateStore, View, WriteBatch, keys, value};
+use punctual_store::{Checkpoint, Family, StagingArea, StateStore, View, WriteBatch, keys, value};
 
 /// The result of a batch of commands, which the proposer receives inside [`EntryResult`].
 #[derive(Debug)]
-pub struct BatchAnswer {
+pub struct CommandBatchResult {
     /// Log index of the entry plus the index base.
-    pub token: u64,
+    pub log_index: u64,
     /// Log time after the entry.
     pub now: Timestamp,
     /// One outcome for each command, in command order.
@@ -60,7 +60,7 @@ impl EffectSink for NoEffects {
 
 pub struct Replica {
     store: Arc<dyn StateStore>,
-    resident: RwLock<Resident>,
+    memory: RwLock<MemoryState>,
     sink: RwLock<Arc<dyn EffectSink>>,
     durable: AtomicU64,
     /// Whether any queue has defaults. If none has, submissions need not wait for the state lock to look them up.
@@ -78,13 +78,13 @@ impl Replica {
     /// # Errors
     /// Any [`Fault`] from reading or decoding.
     pub fn open(store: Arc<dyn StateStore>) -> Result<Self, Fault> {
-        let resident = Resident::load(store.as_ref() as &dyn View)?;
-        let durable = resident.applied.position.map_or(0, |p| p.index);
+        let memory = MemoryState::load(store.as_ref() as &dyn View)?;
+        let durable = memory.applied.position.map_or(0, |p| p.index);
         Ok(Self {
             store,
-            has_defaults: AtomicBool::new(!resident.with_defaults.is_empty()),
-            applied_time: AtomicI64::new(resident.applied.now.millis()),
-            resident: RwLock::new(resident),
+            has_defaults: AtomicBool::new(!memory.with_defaults.is_empty()),
+            applied_time: AtomicI64::new(memory.applied.now.millis()),
+            memory: RwLock::new(memory),
             sink: RwLock::new(Arc::new(NoEffects)),
             durable: AtomicU64::new(durable),
             unflushed_weight: AtomicU64::new(0),
@@ -104,34 +104,34 @@ impl Replica {
     }
 
     /// Updates the values that are read without the lock. The caller holds the write lock.
-    fn publish(&self, resident: &Resident) {
+    fn publish(&self, memory: &MemoryState) {
         self.has_defaults
-            .store(!resident.with_defaults.is_empty(), Ordering::Release);
+            .store(!memory.with_defaults.is_empty(), Ordering::Release);
         self.applied_time
-            .store(resident.applied.now.millis(), Ordering::Release);
+            .store(memory.applied.now.millis(), Ordering::Release);
     }
 
     /// Returns a consistent reader of memory and store. It blocks entries from being applied, so use it only for point
     /// reads.
     #[must_use]
     #[track_caller]
-    pub fn read(&self) -> Reader<'_> {
-        Reader::new(self.resident(), self.store.as_ref() as &dyn View)
+    pub fn read(&self) -> StateReader<'_> {
+        StateReader::new(self.memory(), self.store.as_ref() as &dyn View)
     }
 
     /// Locks the in-memory state for reading.
     #[track_caller]
-    pub fn resident(&self) -> Held<'_> {
-        Held::take(&self.resident)
+    pub fn memory(&self) -> MemoryReadGuard<'_> {
+        MemoryReadGuard::take(&self.memory)
     }
 
     /// Takes a cheap snapshot of the store for scans, and returns it with its log time and log index.
     #[must_use]
     #[track_caller]
     pub fn view(&self) -> (Arc<dyn View>, Timestamp, u64) {
-        let resident = self.resident();
-        let token = token_of(&resident);
-        (self.store.snapshot(), resident.applied.now, token)
+        let memory = self.memory();
+        let token = log_index_of(&memory);
+        (self.store.snapshot(), memory.applied.now, token)
     }
 
     /// Returns a queue's default job settings, if it has any.
@@ -141,10 +141,10 @@ impl Replica {
         if !self.has_defaults.load(Ordering::Acquire) {
             return None;
         }
-        let resident = self.resident();
-        resident
+        let memory = self.memory();
+        memory
             .queues
-            .get(resident.queue_numbers.get(queue)?)?
+            .get(memory.queue_numbers.get(queue)?)?
             .spec
             .defaults
             .clone()
@@ -168,12 +168,12 @@ impl Replica {
     ///
     /// # Errors
     /// Any [`Fault`] from reading or decoding.
-    pub fn rehearsal(&self) -> Result<Rehearsal, Fault> {
+    pub fn dry_run(&self) -> Result<DryRunState, Fault> {
         let view = self.store.snapshot();
-        Ok(Rehearsal::new(Resident::load(view.as_ref())?, view))
+        Ok(DryRunState::new(MemoryState::load(view.as_ref())?, view))
     }
 
-    fn apply_one(&self, entry: LogRecord) -> Result<EntryAnswer, Fault> {
+    fn apply_one(&self, entry: LogRecord) -> Result<EntryResult, Fault> {
         match entry.body {
             LogBody::Blank => self.apply_bare(entry.position, None),
             LogBody::Membership(bytes) => self.apply_bare(entry.position, Some(bytes)),
@@ -185,26 +185,26 @@ impl Replica {
         &self,
         position: Position,
         membership: Option<Bytes>,
-    ) -> Result<EntryAnswer, Fault> {
-        let mut resident = self.resident.write();
-        check_order(&resident, position)?;
+    ) -> Result<EntryResult, Fault> {
+        let mut memory = self.memory.write();
+        check_order(&memory, position)?;
         self.store
-            .write(bare_entry(&mut resident, position, membership)?)?;
+            .write(bare_entry(&mut memory, position, membership)?)?;
         Ok(None)
     }
 
-    fn apply_commands(&self, position: Position, bytes: &[u8]) -> Result<EntryAnswer, Fault> {
+    fn apply_commands(&self, position: Position, bytes: &[u8]) -> Result<EntryResult, Fault> {
         let batch = codec::decode(bytes)?;
-        let mut resident = self.resident.write();
-        check_order(&resident, position)?;
+        let mut memory = self.memory.write();
+        check_order(&memory, position)?;
         let base = self.store.as_ref() as &dyn View;
-        let before = resident.applied.now;
-        let applied = apply_batch(&mut resident, base, position, &batch)?;
+        let before = memory.applied.now;
+        let applied = apply_batch(&mut memory, base, position, &batch)?;
         self.store.write(applied.writes)?;
-        self.digests.mark(before, &resident, self.store.as_ref());
-        self.publish(&resident);
-        let token = token_of(&resident);
-        drop(resident);
+        self.digests.mark(before, &memory, self.store.as_ref());
+        self.publish(&memory);
+        let token = log_index_of(&memory);
+        drop(memory);
         let weights = batch.commands.iter().map(|it| weight(&it.command).max(1));
         self.unflushed_weight
             .fetch_add(width::to_u64(weights.sum()), Ordering::Relaxed);
@@ -212,8 +212,8 @@ impl Replica {
             let sink = Arc::clone(&*self.sink.read());
             sink.deliver(position, applied.effects);
         }
-        let answer = BatchAnswer {
-            token,
+        let answer = CommandBatchResult {
+            log_index: token,
             now: applied.now,
             outcomes: applied.outcomes,
         };
@@ -224,7 +224,7 @@ impl Replica {
 /// Applies a blank or membership entry. As with [`apply_batch`], the node must stop if the returned batch cannot be
 /// written.
 pub(crate) fn bare_entry(
-    resident: &mut Resident,
+    memory: &mut MemoryState,
     position: Position,
     membership: Option<Bytes>,
 ) -> Result<WriteBatch, Fault> {
@@ -234,19 +234,19 @@ pub(crate) fn bare_entry(
         if !planted("snapshot_without_membership") {
             writes.put(Family::Meta, keys::MEMBERSHIP.to_vec(), value);
         }
-        resident.membership = Some((position, bytes));
+        memory.membership = Some((position, bytes));
     }
-    resident.applied.position = Some(position);
+    memory.applied.position = Some(position);
     writes.put(
         Family::Meta,
         keys::APPLIED.to_vec(),
-        value::encode(&resident.applied)?,
+        value::encode(&memory.applied)?,
     );
     Ok(writes)
 }
 
-fn check_order(resident: &Resident, position: Position) -> Result<(), Fault> {
-    match resident.applied.position {
+fn check_order(memory: &MemoryState, position: Position) -> Result<(), Fault> {
+    match memory.applied.position {
         Some(last) if position.index != last.index + 1 => Err(Fault::invariant(format!(
             "entry {} applied after entry {}",
             position.index, last.index
@@ -257,21 +257,21 @@ fn check_order(resident: &Resident, position: Position) -> Result<(), Fault> {
 
 /// The public log index of the last applied entry: the Raft index plus the index base.
 #[must_use]
-pub fn token_of(resident: &Resident) -> u64 {
-    let index = resident.applied.position.map_or(0, |p| p.index);
-    index.saturating_add(resident.cluster.index_base)
+pub fn log_index_of(memory: &MemoryState) -> u64 {
+    let index = memory.applied.position.map_or(0, |p| p.index);
+    index.saturating_add(memory.cluster.index_base)
 }
 
-impl Machine for Replica {
-    fn applied(&self) -> Applied {
-        self.resident().as_applied()
+impl ReplicatedStateMachine for Replica {
+    fn applied(&self) -> AppliedPosition {
+        self.memory().as_applied()
     }
 
     fn durable_index(&self) -> u64 {
         self.durable.load(Ordering::Acquire)
     }
 
-    fn apply(&self, entries: Vec<LogRecord>) -> Result<Vec<EntryAnswer>, Fault> {
+    fn apply(&self, entries: Vec<LogRecord>) -> Result<Vec<EntryResult>, Fault> {
         entries
             .into_iter()
             .map(|entry| self.apply_one(entry))
@@ -279,7 +279,7 @@ impl Machine for Replica {
     }
 
     fn flush(&self) -> Result<u64, Fault> {
-        let index = self.resident().applied.position.map_or(0, |p| p.index);
+        let index = self.memory().applied.position.map_or(0, |p| p.index);
         self.unflushed_weight.store(0, Ordering::Relaxed);
         if !planted("purge_before_flush") {
             self.store.flush()?;
@@ -288,10 +288,10 @@ impl Machine for Replica {
         Ok(self.durable.fetch_max(index, Ordering::AcqRel).max(index))
     }
 
-    fn checkpoint(&self) -> Result<(Applied, Arc<dyn Checkpoint>), Fault> {
+    fn checkpoint(&self) -> Result<(AppliedPosition, Arc<dyn Checkpoint>), Fault> {
         let checkpoint = self.store.checkpoint()?;
         let view = checkpoint.view()?;
-        let applied = Resident::load(view.as_ref())?.as_applied();
+        let applied = MemoryState::load(view.as_ref())?.as_applied();
         Ok((applied, checkpoint))
     }
 
@@ -299,18 +299,18 @@ impl Machine for Replica {
         self.digests.done()
     }
 
-    fn stage(&self) -> Result<Box<dyn Staging>, Fault> {
+    fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
         self.store.stage()
     }
 
-    fn install(&self, staged: Box<dyn Staging>) -> Result<Applied, Fault> {
-        let mut resident = self.resident.write();
+    fn install(&self, staged: Box<dyn StagingArea>) -> Result<AppliedPosition, Fault> {
+        let mut memory = self.memory.write();
         self.digests.forget();
         self.store.install(staged)?;
-        *resident = Resident::load(self.store.as_ref() as &dyn View)?;
-        self.publish(&resident);
-        let applied = resident.as_applied();
-        drop(resident);
+        *memory = MemoryState::load(self.store.as_ref() as &dyn View)?;
+        self.publish(&memory);
+        let applied = memory.as_applied();
+        drop(memory);
         self.durable
             .store(applied.position.map_or(0, |p| p.index), Ordering::Release);
         self.sink.read().replaced();

@@ -8,11 +8,11 @@
 //!    The exception is a clock that is set back (`clock_correction`), and even then no run is created again.
 //! 3. An active schedule with no future occurrence completes in the entry that ends its last open execution.
 
+mod clock_correction;
 mod pausing;
 mod put;
 mod removal;
 mod replan;
-mod retiming;
 
 pub(super) use pausing::pause_itself;
 
@@ -87,7 +87,7 @@ pub(super) const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
 }
 
 /// Whether `plan` keeps or advances the cursor in `seen`, and its next occurrence is after its cursor.
-pub(super) fn leads_on(plan: &Plan, seen: Option<Seen>) -> bool {
+pub(super) fn moves_forward(plan: &Plan, seen: Option<Seen>) -> bool {
     let ahead = plan.next.is_none_or(|next| next.nominal_at > plan.cursor);
     ahead && seen.is_none_or(|seen| plan.cursor >= seen.cursor)
 }
@@ -123,7 +123,7 @@ pub(super) fn arm(context: &mut Context<'_>, schedule: &Schedule, status: &mut S
 
 /// Moves the cursor and next occurrence to those of `plan`, completes the schedule if it has nothing left to run, and
 /// sets its timer. The previous due entry must already be removed.
-pub(super) fn follow(
+pub(super) fn apply_plan(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &mut ScheduleStatus,
@@ -143,7 +143,7 @@ pub(super) fn follow(
 }
 
 /// Like [`apply_plan`], but reactivates a completed schedule that can run again.
-fn follow_anew(
+fn reactivate_with_plan(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &mut ScheduleStatus,
@@ -155,7 +155,7 @@ fn follow_anew(
     if is_completed && (is_chained || upcoming(context, schedule, status, plan).is_some()) {
         status.state = ScheduleState::Active;
     }
-    follow(context, schedule, status, plan);
+    apply_plan(context, schedule, status, plan);
 }
 
 /// Returns the next occurrence under `plan`. `status` must already have the plan's cursor.
@@ -211,7 +211,7 @@ pub(super) fn is_used_up(schedule: &Schedule, status: &ScheduleStatus) -> bool {
 
 /// Adds a replay or backfill to the schedule's open executions. A completed schedule becomes active until that
 /// execution ends. The caller writes the status row.
-pub(super) fn take_on(
+pub(super) fn add_open_execution(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &mut ScheduleStatus,
@@ -243,7 +243,7 @@ pub(super) fn is_over(schedule: &Schedule, status: &ScheduleStatus) -> bool {
 }
 
 /// Builds the outcome of a command that writes a schedule.
-fn answer(written: Written, schedule: &Schedule) -> Outcome {
+fn schedule_outcome(written: Written, schedule: &Schedule) -> Outcome {
     Outcome::Schedule {
         written,
         incarnation: schedule.incarnation,

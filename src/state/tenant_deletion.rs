@@ -9,18 +9,18 @@
 //! 2. The state is consistent after every step, because schedules and executions are ended by ordinary commands.
 //! 3. Audit records stay for their retention period, and the tenant's number is never reused.
 
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
-use crate::control::Registry;
+use crate::control::ResourceRegistry;
 use crate::history::{first_row, kept_range, past_its_tag};
 use crate::label_index;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
-use crate::{audit, batches, chains, checks, dead_groups};
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
+use crate::{audit, batches, chains, dead_letter_groups, preconditions};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{OperationId, TenantId, TenantNo};
 use punctual_base::time::Millis;
-use punctual_model::brake::BrakeScope;
+use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::admin::{
     AdminCommand, DeleteTenant, PauseScope, PutThrottle, SetPause,
 };
@@ -40,7 +40,7 @@ use punctual_model::queue::KeyState;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::Schedule;
 use punctual_store::keys::{self, HistoryKey};
-use punctual_store::value::{self, Stored};
+use punctual_store::value::{self, StoredRow};
 use punctual_store::{Family, KeyRange};
 
 /// Maximum number of objects that one step removes.
@@ -49,7 +49,7 @@ const STEP_MAX: u32 = 100;
 /// Rejects a command that would change a tenant that is being deleted. The leader's commands are allowed, so leases
 /// still expire.
 #[inline]
-pub(crate) fn refusal(
+pub(crate) fn reject_if_deleting(
     context: &Context<'_>,
     command: &Command,
     body: &dyn Apply,
@@ -61,7 +61,7 @@ pub(crate) fn refusal(
     let tenant = match command {
         Command::Operation(OperationCommand::Steer(_)) => return None,
         Command::Control(ControlCommand::Force(force)) => {
-            return refusal(context, &force.write.command(), body);
+            return reject_if_deleting(context, &force.write.command(), body);
         }
         Command::Admin(AdminCommand::PutTenant(put)) => context.tenant(&put.tenant).ok(),
         Command::Admin(
@@ -78,13 +78,13 @@ pub(crate) fn refusal(
 }
 
 impl Apply for DeleteTenant {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let no = context.tenant(&self.tenant).unwrap_or(NO_TENANT);
         let Some(row) = context.state.tenants.get(&no).cloned() else {
             return Err(Refusal::TenantNotFound.into());
@@ -96,8 +96,8 @@ impl Apply for DeleteTenant {
             let written = Written::Existing;
             return Ok(Outcome::Written { written, revision });
         }
-        checks::expect(self.expect, Some(row.revision))?;
-        if let Some(managed) = Registry(&context.txn).any_of(&self.tenant)? {
+        preconditions::expect(self.expect, Some(row.revision))?;
+        if let Some(managed) = ResourceRegistry(&context.txn).any_of(&self.tenant)? {
             return Err(ControlRefusal::TenantManaged(managed).into());
         }
         let used = context.state.usage.get(&no).copied().unwrap_or_default();
@@ -158,7 +158,7 @@ pub(crate) fn mark(
 }
 
 /// Removes as many objects as the operation's rate allows in 100 ms, and the tenant itself once it is empty.
-pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantId) -> Verdict {
+pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantId) -> ApplyResult {
     let others = context.state.operations.values();
     let others = others.filter(|other| other.tenant == row.tenant && other.id != row.id);
     for id in others.map(|other| other.id).collect::<Vec<_>>() {
@@ -166,7 +166,7 @@ pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantI
     }
     let mut done = 0;
     while done < row.spec.rate.div_ceil(10).clamp(1, STEP_MAX) {
-        if !remove_next(context, (row.tenant, name), &mut row.cursor)? {
+        if !remove_next(context, row.tenant, name, &mut row.cursor)? {
             remove_tenant(context, row.tenant, name)?;
             row.state = OperationState::Done { at: context.now };
             break;
@@ -183,7 +183,8 @@ pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantI
 /// avoids scanning past all earlier deletions.
 fn remove_next(
     context: &mut Context<'_>,
-    (no, name): (TenantNo, &TenantId),
+    no: TenantNo,
+    name: &TenantId,
     cursor: &mut Vec<u8>,
 ) -> Result<bool, Fault> {
     let (tenant, expect) = (name.clone(), Expect::Any);
@@ -216,7 +217,7 @@ fn remove_next(
 
 /// Returns the tenant's next row with this tag, which must exist. The search wraps around, because a notification may
 /// have been created before the cursor.
-fn next_live<T: Stored>(
+fn next_live<T: StoredRow>(
     context: &Context<'_>,
     tag: u8,
     tenant: TenantNo,
@@ -299,7 +300,7 @@ fn remove_history(
             }
             if found.tag == keys::FINAL {
                 let done: FinalExecution = value::decode(&bytes)?;
-                dead_groups::leave(context, &done, (class, found.bucket))?;
+                dead_letter_groups::remove_from_group(context, &done, (class, found.bucket))?;
                 label_index::remove(context, &done.execution, Some((class, found.bucket)));
                 crate::logs::discard(context, &done.execution, (class, found.bucket))?;
                 if done.execution.chosen_id {
@@ -319,13 +320,13 @@ fn remove_tenant(context: &mut Context<'_>, no: TenantNo, name: &TenantId) -> Re
         |scope: &&BrakeScope| matches!(scope, BrakeScope::Key { tenant, .. } if tenant == name);
     let brakes: Vec<_> = context
         .state
-        .brakes
+        .breakers
         .keys()
         .filter(is_its)
         .cloned()
         .collect();
     for scope in &brakes {
-        context.remove_brake(scope);
+        context.remove_breaker(scope);
     }
     let is_its = |scope: &&PauseScope| matches!(scope, PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. } if tenant == name);
     let throttles: Vec<_> = context
@@ -342,7 +343,7 @@ fn remove_tenant(context: &mut Context<'_>, no: TenantNo, name: &TenantId) -> Re
         .cluster_mut()
         .troubled
         .retain(|(tenant, _)| *tenant != no);
-    crate::almanac::remove_all(context, no);
+    crate::calendars::remove_all(context, no);
     crate::channels::remove_all(context, no);
     context.remove_tenant(no);
     context.effects.push(Effect::ReviewAdmission);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::apply::apply_batch;
 use crate::history;
-use crate::resident::{Resident, read};
+use crate::memory::{MemoryState, read};
 use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantId, TenantNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::executions::{
@@ -18,7 +18,7 @@ use punctual_model::command::leases::{
     ReportItem, ReportLeases, RevokeCause, RevokeLeases,
 };
 use punctual_model::command::outcome::{Effect, GrantResult, Outcome, ReportResult};
-use punctual_model::command::{Actor, Batch, Command, Envelope, Expect, codec};
+use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect, codec};
 use punctual_model::due::{DueEntry, DueKind, Level};
 use punctual_model::execution::{Execution, FinalExecution};
 use punctual_model::history::AuditRecord;
@@ -27,18 +27,18 @@ use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
 use punctual_store::log::Position;
 use punctual_store::{
-    Direction, Family, KeyRange, MemStore, StateStore, View, WriteBatch, due, keys, value,
+    Direction, Family, KeyRange, MemStore, StateStore, View, WriteBatch, due_keys, keys, value,
 };
 
 mod admin;
-mod check;
-mod groups;
+mod batches_and_chains;
+mod invariants;
 mod measure;
 mod schedules;
 
 pub(crate) use admin::{a_pause, queue_id, tenant_id};
-pub(crate) use check::is_sound;
-pub(crate) use groups::{a_batch, a_follower, a_host};
+pub(crate) use batches_and_chains::{a_batch, a_follower, a_host};
+pub(crate) use invariants::is_sound;
 pub(crate) use schedules::{a_put, create, minute, plan, skip};
 
 /// Log time of a new [`StateFixture`].
@@ -48,9 +48,9 @@ pub(crate) const TENANT: TenantNo = TenantNo::DEFAULT;
 pub(crate) const LEASE: Millis = Millis::secs(10);
 
 /// A state machine with an in-memory store, for tests. It starts with a leader in term 1.
-pub(crate) struct World {
+pub(crate) struct StateFixture {
     pub(crate) store: MemStore,
-    pub(crate) state: Resident,
+    pub(crate) state: MemoryState,
     /// Timestamp of the next entry. Tests change it to advance time.
     pub(crate) now: Timestamp,
     /// Term of the next entry.
@@ -60,25 +60,25 @@ pub(crate) struct World {
     /// The writes of the last entry.
     pub(crate) writes: WriteBatch,
     index: u64,
-    witness: check::Witness,
+    earlier: invariants::EarlierState,
 }
 
 /// The rows of a grant, as copies that a test may change.
-pub(crate) struct Granted {
+pub(crate) struct GrantedRows {
     pub(crate) lease: Lease,
     pub(crate) execution: Execution,
 }
 
-impl World {
+impl StateFixture {
     /// Creates an empty state with a leader in term 1.
     pub(crate) fn new() -> Self {
         let store = MemStore::new();
-        let mut state = Resident::load(&store).expect("an empty store loads");
+        let mut state = MemoryState::load(&store).expect("an empty store loads");
         state.cluster.office_term = 1;
-        let mut office = WriteBatch::default();
+        let mut leadership = WriteBatch::default();
         let row = value::encode(&state.cluster).expect("encodes");
-        office.put(Family::Meta, keys::CLUSTER.to_vec(), row);
-        store.write(office).expect("a memory store writes");
+        leadership.put(Family::Meta, keys::CLUSTER.to_vec(), row);
+        store.write(leadership).expect("a memory store writes");
         Self {
             store,
             state,
@@ -87,7 +87,7 @@ impl World {
             effects: Vec::new(),
             writes: WriteBatch::default(),
             index: 0,
-            witness: check::Witness::default(),
+            earlier: invariants::EarlierState::default(),
         }
     }
 
@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Log index that the next entry will have.
-    pub(crate) fn next_token(&self) -> u64 {
+    pub(crate) fn next_log_index(&self) -> u64 {
         self.index + 1 + self.state.cluster.index_base
     }
 
@@ -109,7 +109,7 @@ impl World {
             leader: 1,
             index: self.index,
         };
-        let batch = Batch {
+        let batch = CommandBatch {
             proposed_at: self.now,
             term: self.term,
             commands: envelopes,
@@ -131,7 +131,7 @@ impl World {
         self.writes = applied.writes.clone();
         self.store.write(applied.writes).expect("writes");
         self.effects = applied.effects;
-        check::holds(self);
+        invariants::check_entry(self);
         applied.outcomes
     }
 
@@ -188,9 +188,9 @@ impl World {
     }
 
     /// Grants one execution, which must succeed.
-    pub(crate) fn grant(&mut self, worker: &str, id: &ExecutionId) -> Granted {
+    pub(crate) fn grant(&mut self, worker: &str, id: &ExecutionId) -> GrantedRows {
         match self.grant_all(worker, &[id]).pop() {
-            Some(GrantResult::Granted(granted)) => Granted {
+            Some(GrantResult::Granted(granted)) => GrantedRows {
                 lease: Lease::clone(&granted.lease),
                 execution: Execution::clone(&granted.execution),
             },
@@ -325,8 +325,8 @@ impl World {
     pub(crate) fn due_entries(&self) -> Vec<DueEntry> {
         let mut found = Vec::new();
         for level in Level::ALL {
-            for key in self.rows(due::family(level), &[]).into_keys() {
-                found.push(due::decode(level, &key).expect("a due key"));
+            for key in self.rows(due_keys::family(level), &[]).into_keys() {
+                found.push(due_keys::decode(level, &key).expect("a due key"));
             }
         }
         found
@@ -334,7 +334,7 @@ impl World {
 
     /// Number of keys that the last entry wrote. It excludes the audit link and `meta` rows, such as counts, which are
     /// written only once per entry.
-    pub(crate) fn budget(&self) -> usize {
+    pub(crate) fn keys_written(&self) -> usize {
         let own = |op: &&(Family, punctual_store::InlineKey, _)| {
             let is_link = op.0 == Family::History && op.1.get(9) == Some(&keys::CHAIN_LINK);
             op.0 != Family::Meta && !is_link

@@ -4,12 +4,12 @@
 //! Invariant: an expired row counts as absent. It is deleted by the next grant in its scope, or the next change to any
 //! throttle.
 
-use crate::admin::{owner_of, review, written};
-use crate::apply::{Apply, Verdict};
+use crate::admin::{owner_of, request_admission_review, written};
+use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
-use crate::gates::{Gate, Subject};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::grant_conditions::{GrantCondition, GrantSubject};
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::{limits, quotas};
 use punctual_base::ids::{Revision, TenantId, TenantNo};
 use punctual_base::limits::THROTTLES;
@@ -22,13 +22,13 @@ use punctual_model::throttle::Throttle;
 
 /// Sets or removes a throttle. Changing the rate makes its full burst available.
 impl Apply for PutThrottle {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let owner = owner_of(context, &self.scope)?;
         let mut row = in_force(context, &self.scope);
         let ramp = self.spec.and(row.ramp);
@@ -40,9 +40,9 @@ impl Apply for PutThrottle {
         }
         (row.spec, row.ramp) = (self.spec, ramp);
         replace(context, row)?;
-        let (noun, name) = self.scope.words();
+        let (noun, name) = self.scope.type_and_name();
         context.audit(owner, &format!("{noun}.throttle"), name)?;
-        review(context);
+        request_admission_review(context);
         Ok(written(Written::Updated, context.revision()))
     }
 }
@@ -97,7 +97,7 @@ const fn tenant_of(scope: &PauseScope) -> Option<&TenantId> {
 }
 
 /// Returns the time until which the throttle's rate or ramp blocks a grant, after `under_way` pending grants.
-pub(super) fn slowed(row: &Throttle, under_way: u64, now: Timestamp) -> Option<Timestamp> {
+pub(super) fn blocked_until(row: &Throttle, under_way: u64, now: Timestamp) -> Option<Timestamp> {
     let by_rate = row.spec_at(now).and_then(|spec| {
         let at = limits::take_behind(&spec.rate?, row.rate_tat_ns, under_way, now).err()?;
         Some(at.min(spec.until.unwrap_or(at)))
@@ -112,8 +112,8 @@ pub(super) fn slowed(row: &Throttle, under_way: u64, now: Timestamp) -> Option<T
 /// Charges a permitted grant to every throttle and ramp that covers the execution.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
     let now = context.now;
-    for gate in Gate::THROTTLES {
-        let Some(before) = gate.throttle(context.state, Subject::of(execution)) else {
+    for condition in GrantCondition::THROTTLES {
+        let Some(before) = condition.throttle(context.state, GrantSubject::of(execution)) else {
             continue;
         };
         let mut row = before.clone();

@@ -11,9 +11,9 @@
 //! 5. No live entry is below its watermark, and no watermark is above log time.
 //! 6. The audit log matches its hash chain.
 
+mod batches_and_chains;
 mod control;
 mod executions;
-mod groups;
 mod index;
 mod labels;
 mod logs;
@@ -23,15 +23,15 @@ mod schedules;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::resident::{Resident, read};
+use crate::memory::{MemoryState, read};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::due::{DueEntry, Level};
 use punctual_model::queue::LineCounts;
 use punctual_model::retention::RetentionClass;
 use punctual_model::tenant::TenantUsage;
-use punctual_store::value::{self, Stored};
-use punctual_store::{Direction, Family, KeyRange, View, due, keys};
+use punctual_store::value::{self, StoredRow};
+use punctual_store::{Direction, Family, KeyRange, View, due_keys, keys};
 
 /// Maximum number of problems that a report lists. Further problems are only counted.
 pub const PROBLEMS_MAX: usize = 200;
@@ -51,7 +51,7 @@ pub struct Problem {
 
 /// The result of verifying a state: the rows checked and the problems found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct VerifyReport {
     /// Index of the last applied entry; 0 for an empty state.
     pub applied_index: u64,
     /// Index of the last applied entry, or `None` for an empty state.
@@ -64,7 +64,7 @@ pub struct Report {
     pub problem_count: u64,
 }
 
-impl Report {
+impl VerifyReport {
     /// Whether no problem was found.
     #[must_use]
     pub const fn is_sound(&self) -> bool {
@@ -77,25 +77,25 @@ impl Report {
 /// # Errors
 /// [`Fault::Storage`] when the store cannot be read; [`Fault::UnknownFormat`] for data of a newer build. Rows that do
 /// not decode are problems, except for those that every node must load at start.
-pub fn verify(view: &dyn View) -> Result<Report, Fault> {
-    let resident = Resident::load(view)?;
-    let mut check = Check {
+pub fn verify(view: &dyn View) -> Result<VerifyReport, Fault> {
+    let memory = MemoryState::load(view)?;
+    let mut check = StateVerifier {
         view,
-        resident: &resident,
-        report: Report::default(),
+        memory: &memory,
+        report: VerifyReport::default(),
         counts: BTreeMap::new(),
         usage: BTreeMap::new(),
         calendar_use: BTreeMap::new(),
         parked: BTreeMap::new(),
         dead_groups: BTreeMap::new(),
     };
-    check.report.applied = resident.applied.position.map(|p| p.index);
+    check.report.applied = memory.applied.position.map(|p| p.index);
     check.report.applied_index = check.report.applied.unwrap_or(0);
     check.watermarks();
     check.live()?;
     check.calendars()?;
     check.followers()?;
-    check.lines()?;
+    check.queue_entries()?;
     check.due_index()?;
     check.bodies()?;
     check.logs()?;
@@ -110,10 +110,10 @@ pub fn verify(view: &dyn View) -> Result<Report, Fault> {
 type Row = (Vec<u8>, Vec<u8>);
 
 /// The state of a verification in progress: the report and the recounts so far.
-struct Check<'a> {
+struct StateVerifier<'a> {
     view: &'a dyn View,
-    resident: &'a Resident,
-    report: Report,
+    memory: &'a MemoryState,
+    report: VerifyReport,
     counts: BTreeMap<(QueueNo, TenantNo), LineCounts>,
     usage: BTreeMap<TenantNo, TenantUsage>,
     calendar_use: BTreeMap<(TenantNo, String), u64>,
@@ -122,7 +122,7 @@ struct Check<'a> {
     dead_groups: BTreeMap<Vec<u8>, i64>,
 }
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     fn problem(&mut self, object: impl FnOnce() -> String, what: impl Into<String>) {
         self.report.problem_count += 1;
         if self.report.problems.len() < PROBLEMS_MAX {
@@ -137,7 +137,7 @@ impl Check<'_> {
         *self.report.checked.entry(what).or_default() += 1;
     }
 
-    fn read<T: Stored>(&mut self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
+    fn read<T: StoredRow>(&mut self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         match read(self.view, family, key) {
             Err(Fault::Corrupt(why)) => {
                 self.problem(|| row_name(family, key), why);
@@ -147,7 +147,7 @@ impl Check<'_> {
         }
     }
 
-    fn decode<T: Stored>(
+    fn decode<T: StoredRow>(
         &mut self,
         family: Family,
         key: &[u8],
@@ -209,17 +209,17 @@ impl Check<'_> {
 
     /// Whether `entry` is in the due index and not below its level's watermark.
     fn has_due(&self, entry: &DueEntry) -> Result<bool, Fault> {
-        let from = self.resident.cluster.due_from.get(entry.key.level.index());
+        let from = self.memory.cluster.due_from.get(entry.key.level.index());
         let above = from.is_none_or(|from| entry.key.at >= *from);
         let there = self
             .view
-            .get(due::family(entry.key.level), &due::encode(entry))?;
+            .get(due_keys::family(entry.key.level), &due_keys::encode(entry))?;
         Ok(above && there.is_some())
     }
 
     fn watermarks(&mut self) {
-        let now = self.resident.applied.now;
-        let cluster = &self.resident.cluster;
+        let now = self.memory.applied.now;
+        let cluster = &self.memory.cluster;
         for (level, from) in Level::ALL.into_iter().zip(cluster.due_from) {
             if from > now {
                 let name = || format!("start position of the {level:?} timer index");
@@ -256,16 +256,16 @@ impl Check<'_> {
                 self.problem(|| row_name(Family::History, &key), what);
             }
         }
-        let resident = self.resident;
+        let memory = self.memory;
         let none = LineCounts::default();
-        let lines: Vec<_> = resident
+        let lines: Vec<_> = memory
             .counts
             .keys()
             .chain(self.counts.keys())
             .copied()
             .collect();
         for line in lines {
-            let kept = resident.counts.get(&line).unwrap_or(&none);
+            let kept = memory.counts.get(&line).unwrap_or(&none);
             let found = *self.counts.entry(line).or_default();
             if *kept != found {
                 let name = || format!("counts of queue {} tenant {}", line.0.0, line.1.0);
@@ -276,14 +276,14 @@ impl Check<'_> {
                 self.counts.insert(line, *kept);
             }
         }
-        let tenants: Vec<_> = resident
+        let tenants: Vec<_> = memory
             .usage
             .keys()
             .chain(self.usage.keys())
             .copied()
             .collect();
         for tenant in tenants {
-            let kept = resident.usage.get(&tenant).copied().unwrap_or_default();
+            let kept = memory.usage.get(&tenant).copied().unwrap_or_default();
             let found = *self.usage.entry(tenant).or_default();
             if kept != found {
                 let name = || format!("usage of tenant {}", tenant.0);
@@ -294,14 +294,14 @@ impl Check<'_> {
                 self.usage.insert(tenant, kept);
             }
         }
-        let names: Vec<_> = resident
+        let names: Vec<_> = memory
             .keys
             .keys()
             .chain(self.parked.keys())
             .cloned()
             .collect();
         for name in names {
-            let kept = resident.keys.get(&name).map_or(0, |row| row.parked);
+            let kept = memory.keys.get(&name).map_or(0, |row| row.parked);
             let found = self.parked.get(&name).copied().unwrap_or(0);
             if kept != found {
                 let object = || format!("concurrency key {}/{}", name.0.0, name.1);

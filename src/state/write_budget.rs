@@ -7,30 +7,34 @@
 use std::collections::BTreeMap;
 
 use crate::testkit::{
-    LEASE, START, TENANT, World, a_batch, a_follower, a_put, complete, create, fail, minute, plan,
-    release, renew, skip, submission, submit_command,
+    LEASE, START, StateFixture, TENANT, a_batch, a_follower, a_put, complete, create, fail, minute,
+    plan, release, renew, skip, submission, submit_command,
 };
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::Millis;
-use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{
     CancelMode, DeleteExecution, ExecutionCommand, OnConflict, ReplayExecution,
     RescheduleExecution, SubmitExecution, UniqueKey,
 };
 use punctual_model::command::schedules::{RemoveSchedule, ScheduleCommand, Step};
 use punctual_model::command::{Actor, Command, Envelope, Expect, Idempotency};
+use punctual_model::dependency::{After, Otherwise, RunIf};
 use punctual_model::execution::{Cause, INLINE_PAYLOAD_MAX};
-use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Planned, SkipReason};
 
 /// The number of keys written by each named action.
 #[derive(Default)]
-struct Measured(BTreeMap<&'static str, usize>);
+struct WriteCounts(BTreeMap<&'static str, usize>);
 
-impl Measured {
-    fn note(&mut self, what: &'static str, world: &World) {
-        assert_eq!(self.0.insert(what, world.budget()), None, "{what} twice");
+impl WriteCounts {
+    fn note(&mut self, what: &'static str, world: &StateFixture) {
+        assert_eq!(
+            self.0.insert(what, world.keys_written()),
+            None,
+            "{what} twice"
+        );
     }
 }
 
@@ -47,8 +51,8 @@ fn documented() -> BTreeMap<String, usize> {
     rows.collect()
 }
 
-fn dependencies(measured: &mut Measured) {
-    let mut world = World::new();
+fn dependencies(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     let first = world.plain();
     let after = Some(After {
         executions: vec![first.clone()],
@@ -65,8 +69,8 @@ fn dependencies(measured: &mut Measured) {
     measured.note("complete, a dependent starts", &world);
 }
 
-fn groups(measured: &mut Measured) {
-    let mut world = World::with_groups();
+fn groups(measured: &mut WriteCounts) {
+    let mut world = StateFixture::with_groups();
     let batch = world.create_batch(a_batch(&[]));
     let member = world.add_members(&batch, 1).remove(0);
     measured.note("submit, to a batch", &world);
@@ -78,8 +82,8 @@ fn groups(measured: &mut Measured) {
     measured.note("fire, with a follower", &world);
 }
 
-fn submissions(measured: &mut Measured) {
-    let mut world = World::new();
+fn submissions(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     let mut one = |what, change: &dyn Fn(&mut SubmitExecution)| {
         let mut wanted = submission(START);
         change(&mut wanted);
@@ -116,8 +120,8 @@ fn submissions(measured: &mut Measured) {
     measured.note("submit, idempotency key", &world);
 }
 
-fn leases(measured: &mut Measured) {
-    let mut world = World::new();
+fn leases(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     let id = world.plain();
     let granted = world.grant("w", &id);
     measured.note("grant", &world);
@@ -170,8 +174,8 @@ fn leases(measured: &mut Measured) {
     measured.note("grant, parked at its key", &world);
 }
 
-fn cancels(measured: &mut Measured) {
-    let mut world = World::new();
+fn cancels(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     let id = world.plain();
     world.cancel(&id, CancelMode::Request);
     measured.note("cancel, not leased", &world);
@@ -183,8 +187,8 @@ fn cancels(measured: &mut Measured) {
     measured.note("cancel now, leased", &world);
 }
 
-fn dead_letters(measured: &mut Measured) {
-    let mut world = World::new();
+fn dead_letters(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     world.raise_level(2);
     let mut wanted = submission(START);
     wanted.template.retry.max_attempts = 1;
@@ -230,8 +234,8 @@ fn dead_letters(measured: &mut Measured) {
     measured.note("retry now, backing off", &world);
 }
 
-fn schedules(measured: &mut Measured) {
-    let mut world = World::new();
+fn schedules(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     world.put_seen(a_put("s"));
     measured.note("schedule created", &world);
     let put = Command::Schedule(ScheduleCommand::Put(Box::new(a_put("t"))));
@@ -256,8 +260,8 @@ fn schedules(measured: &mut Measured) {
     measured.note("schedule deleted, one earlier definition", &world);
 }
 
-fn firing(measured: &mut Measured) {
-    let mut world = World::new();
+fn firing(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     world.put_seen(a_put("s"));
     world.now = minute(1);
     let made = world.fired(
@@ -297,12 +301,12 @@ fn firing(measured: &mut Measured) {
     measured.note("completed schedule removed", &world);
 }
 
-fn overlaps(measured: &mut Measured) {
-    let mut world = World::new();
+fn overlaps(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.overlap.policy = Overlap::CancelRunning;
     world.put_seen(put);
-    let fire = |world: &mut World, n: u64| {
+    let fire = |world: &mut StateFixture, n: u64| {
         // Do not advance time, so that the lease stays valid.
         let planned = Planned {
             nominal_at: minute(n),
@@ -325,8 +329,8 @@ fn overlaps(measured: &mut Measured) {
     measured.note("complete, a buffered one starts", &world);
 }
 
-fn notices(measured: &mut Measured) {
-    let mut world = World::new();
+fn notifications(measured: &mut WriteCounts) {
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.template.notify = Some(Notify {
         on: NoticeEvent::ALL.iter().copied().collect(),
@@ -361,7 +365,7 @@ fn notices(measured: &mut Measured) {
 
 #[test]
 fn every_command_writes_what_storage_md_says() {
-    let mut measured = Measured::default();
+    let mut measured = WriteCounts::default();
     submissions(&mut measured);
     leases(&mut measured);
     cancels(&mut measured);
@@ -369,7 +373,7 @@ fn every_command_writes_what_storage_md_says() {
     schedules(&mut measured);
     firing(&mut measured);
     overlaps(&mut measured);
-    notices(&mut measured);
+    notifications(&mut measured);
     dependencies(&mut measured);
     groups(&mut measured);
     let measured: BTreeMap<String, usize> = measured
@@ -381,7 +385,7 @@ fn every_command_writes_what_storage_md_says() {
 }
 
 #[test]
-fn the_common_path_stays_within_its_bounds() {
+fn the_common_path_stays_within_its_limits() {
     let documented = documented();
     for (what, bound) in [
         ("submit", 3),

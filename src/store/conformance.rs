@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::{Checkpoint, Direction, Family, KeyRange, Staging, StateStore, View, WriteBatch};
+use crate::{Checkpoint, Direction, Family, KeyRange, StagingArea, StateStore, View, WriteBatch};
 
 pub mod histories;
 pub mod reads;
@@ -27,7 +27,7 @@ pub mod transfer;
 pub mod writes;
 
 /// Creates and restarts the stores that the conformance suite tests.
-pub trait Subject: Sized {
+pub trait StoreFixture: Sized {
     /// The store implementation under test.
     type Store: StateStore;
 
@@ -53,7 +53,7 @@ macro_rules! conformance_suite {
             reads: ranges_are_half_open_both_ways;
             reads: a_prefix_range_holds_exactly_the_keys_with_that_prefix;
             reads: a_break_ends_a_scan;
-            reads: multi_get_answers_in_order_with_absences;
+            reads: multi_get_keeps_order_and_reports_missing_keys;
             reads: empty_keys_and_values_are_kept;
             reads: large_values_are_kept_whole;
             reads: a_scan_may_read_the_store_again;
@@ -70,7 +70,7 @@ macro_rules! conformance_suite {
             transfer: an_install_is_durable_and_takes_writes;
             transfer: an_unsealed_or_foreign_staging_is_not_installed;
             transfer: a_damaged_or_incomplete_staging_is_not_sealed;
-            transfer: names_that_leave_the_directory_are_refused;
+            transfer: names_that_leave_the_directory_are_rejected;
             transfer: a_dropped_staging_leaves_the_store_as_it_was;
             histories: random_histories_equal_a_plain_map;
         );
@@ -79,7 +79,7 @@ macro_rules! conformance_suite {
         $(
             #[test]
             fn $name() {
-                let subject = <$subject as $crate::conformance::Subject>::new();
+                let subject = <$subject as $crate::conformance::StoreFixture>::new();
                 $crate::conformance::$area::$name(&subject);
             }
         )*
@@ -87,13 +87,13 @@ macro_rules! conformance_suite {
 }
 
 /// The expected contents of a store.
-pub type Model = BTreeMap<(Family, Vec<u8>), Vec<u8>>;
+pub type ExpectedContents = BTreeMap<(Family, Vec<u8>), Vec<u8>>;
 
 /// A key and its value.
-pub type Pair = (Vec<u8>, Vec<u8>);
+pub type KeyValuePair = (Vec<u8>, Vec<u8>);
 
 /// Writes `batch` to the model as a store would.
-pub fn write_model(model: &mut Model, batch: &WriteBatch) {
+pub fn write_model(model: &mut ExpectedContents, batch: &WriteBatch) {
     for (family, key, value) in &batch.ops {
         let place = (*family, key.to_vec());
         match value {
@@ -113,7 +113,12 @@ pub fn puts(family: Family, rows: &[(&[u8], &[u8])]) -> WriteBatch {
 }
 
 /// Collects the keys and values in `range`.
-pub fn scan(view: &dyn View, family: Family, range: &KeyRange, direction: Direction) -> Vec<Pair> {
+pub fn scan(
+    view: &dyn View,
+    family: Family,
+    range: &KeyRange,
+    direction: Direction,
+) -> Vec<KeyValuePair> {
     let mut pairs = Vec::new();
     view.scan(family, range, direction, &mut |key, value| {
         pairs.push((key.to_vec(), value.to_vec()));
@@ -124,9 +129,9 @@ pub fn scan(view: &dyn View, family: Family, range: &KeyRange, direction: Direct
 }
 
 /// Collects all rows of all column families.
-pub fn contents(view: &dyn View) -> Model {
+pub fn contents(view: &dyn View) -> ExpectedContents {
     let all = KeyRange::prefix(b"");
-    let mut model = Model::new();
+    let mut model = ExpectedContents::new();
     for family in Family::ALL {
         let pairs = scan(view, family, &all, Direction::Forward);
         assert!(pairs.is_sorted_by(|a, b| a.0 < b.0), "strictly ascending");
@@ -136,7 +141,7 @@ pub fn contents(view: &dyn View) -> Model {
 }
 
 /// Copies every file of `checkpoint` into `staging`, `piece` bytes at a time.
-pub fn copy(checkpoint: &dyn Checkpoint, staging: &mut dyn Staging, piece: usize) {
+pub fn copy(checkpoint: &dyn Checkpoint, staging: &mut dyn StagingArea, piece: usize) {
     for file in checkpoint.files() {
         staging.append(&file.name, b"").unwrap();
         let mut offset = 0;

@@ -14,11 +14,11 @@ const INLINE_BYTES: usize = 40;
 pub struct InlineKey {
     /// The first bytes, padded with zeros.
     head: [u8; INLINE_BYTES],
-    whole: Whole,
+    whole: KeyStorage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Whole {
+enum KeyStorage {
     /// The length of a key that fits into the head.
     Inline(usize),
     Long(Box<[u8]>),
@@ -30,16 +30,16 @@ impl InlineKey {
         let (mut head, len) = ([0; INLINE_BYTES], bytes.len().min(INLINE_BYTES));
         head[..len].copy_from_slice(&bytes[..len]);
         let whole = match len == bytes.len() {
-            true => Whole::Inline(len),
-            false => Whole::Long(bytes.into()),
+            true => KeyStorage::Inline(len),
+            false => KeyStorage::Long(bytes.into()),
         };
         Self { head, whole }
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
         match &self.whole {
-            Whole::Inline(_) => 0,
-            Whole::Long(bytes) => bytes.len(),
+            KeyStorage::Inline(_) => 0,
+            KeyStorage::Long(bytes) => bytes.len(),
         }
     }
 
@@ -61,8 +61,8 @@ impl Deref for InlineKey {
 
     fn deref(&self) -> &[u8] {
         match &self.whole {
-            Whole::Inline(len) => &self.head[..*len],
-            Whole::Long(bytes) => bytes,
+            KeyStorage::Inline(len) => &self.head[..*len],
+            KeyStorage::Long(bytes) => bytes,
         }
     }
 }

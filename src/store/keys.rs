@@ -5,18 +5,18 @@
 //! 1. Numbers are big-endian, so keys sort in the order of their parts.
 //! 2. A name in a key comes last or ends with a zero byte, which no name contains.
 
-mod almanac;
+mod audit_and_feed;
+mod calendars;
 pub mod control;
 mod groups;
 mod labels;
 mod logs;
-mod trails;
 
-pub use {almanac::*, groups::*, labels::*, logs::*, trails::*};
+pub use {audit_and_feed::*, calendars::*, groups::*, labels::*, logs::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::brake::BrakeScope;
+use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::admin::PauseScope;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::SkipReason;
@@ -41,7 +41,7 @@ pub const TOKEN: u8 = b'a';
 /// First key byte for a bulk operation, in the `meta` column family.
 pub const OPERATION: u8 = b'o';
 /// First key byte for a circuit breaker, in the `meta` column family.
-pub const BRAKE: u8 = b'b';
+pub const CIRCUIT_BREAKER: u8 = b'b';
 /// First key byte for a notification channel, in the `meta` column family.
 pub const CHANNEL: u8 = b'd';
 /// First key byte for a tenant's job counts in a queue, in the `meta` column family.
@@ -75,7 +75,7 @@ const IDEMPOTENCY_SPAN: Millis = Millis::hours(12);
 /// Key tag for a finished execution, in the `history` column family.
 pub const FINAL: u8 = b'E';
 /// Key tag for an occurrence history row, in the `history` column family.
-pub const LEDGER: u8 = b'O';
+pub const OCCURRENCE: u8 = b'O';
 /// Key tag for an audit record, in the `history` column family.
 pub const AUDIT: u8 = b'A';
 /// Key tag for a group of dead letters, in the `history` column family.
@@ -134,7 +134,7 @@ pub fn token(id: &TokenId) -> Vec<u8> {
 /// Key of a throttle, in the `meta` column family.
 #[must_use]
 pub fn throttle(scope: &PauseScope) -> Vec<u8> {
-    let (noun, name) = scope.words();
+    let (noun, name) = scope.type_and_name();
     [&[THROTTLE], noun.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
@@ -146,9 +146,9 @@ pub fn channel(tenant: TenantNo, name: &str) -> Vec<u8> {
 
 /// Key of a circuit breaker, in the `meta` column family.
 #[must_use]
-pub fn brake(scope: &BrakeScope) -> Vec<u8> {
+pub fn circuit_breaker(scope: &BrakeScope) -> Vec<u8> {
     let (noun, name) = (scope.noun(), scope.name());
-    [&[BRAKE], noun.as_bytes(), &[0], name.as_bytes()].concat()
+    [&[CIRCUIT_BREAKER], noun.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
 /// Key of a bulk operation, in the `meta` column family.
@@ -220,7 +220,7 @@ pub fn body(tenant: TenantNo, id: &ExecutionId) -> Vec<u8> {
 
 /// Key prefix of a tenant's ready jobs in one queue, in the `lines` column family.
 #[must_use]
-pub fn ready_line(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
+pub fn ready_prefix(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
     let mut key = with_u32(READY, queue.0);
     key.extend_from_slice(&tenant.0.to_be_bytes());
     key
@@ -228,7 +228,7 @@ pub fn ready_line(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
 
 /// Encodes the suffix that orders ready and parked jobs: priority descending, then time, then id.
 #[must_use]
-pub fn line_order(priority: u8, at: Timestamp, id: &ExecutionId) -> Vec<u8> {
+pub fn queue_order(priority: u8, at: Timestamp, id: &ExecutionId) -> Vec<u8> {
     let mut key = Vec::with_capacity(9 + id.as_str().len());
     key.push(9_u8.saturating_sub(priority));
     push_time(&mut key, at);
@@ -238,7 +238,7 @@ pub fn line_order(priority: u8, at: Timestamp, id: &ExecutionId) -> Vec<u8> {
 
 /// Decodes a suffix made by [`queue_order`].
 #[must_use]
-pub fn decode_line_order(order: &[u8]) -> Option<(u8, Timestamp, ExecutionId)> {
+pub fn decode_queue_order(order: &[u8]) -> Option<(u8, Timestamp, ExecutionId)> {
     let (rank, rest) = order.split_first()?;
     let (at, id) = rest.split_at_checked(8)?;
     let offset = u64::from_be_bytes(at.try_into().ok()?);
@@ -259,14 +259,14 @@ pub fn ready(
     at: Timestamp,
     id: &ExecutionId,
 ) -> Vec<u8> {
-    let mut key = ready_line(queue, tenant);
-    key.extend_from_slice(&line_order(priority, at, id));
+    let mut key = ready_prefix(queue, tenant);
+    key.extend_from_slice(&queue_order(priority, at, id));
     key
 }
 
 /// Key prefix of the jobs parked at one concurrency key, in the `lines` column family.
 #[must_use]
-pub fn parked_line(tenant: TenantNo, concurrency_key: &str) -> Vec<u8> {
+pub fn parked_prefix(tenant: TenantNo, concurrency_key: &str) -> Vec<u8> {
     let mut key = named(PARKED, tenant, concurrency_key);
     key.push(0);
     key
@@ -281,8 +281,8 @@ pub fn parked(
     at: Timestamp,
     id: &ExecutionId,
 ) -> Vec<u8> {
-    let mut key = parked_line(tenant, concurrency_key);
-    key.extend_from_slice(&line_order(priority, at, id));
+    let mut key = parked_prefix(tenant, concurrency_key);
+    key.extend_from_slice(&queue_order(priority, at, id));
     key
 }
 
@@ -377,13 +377,13 @@ pub fn final_prefix(class: RetentionClass, bucket: u32, tenant: TenantNo) -> Vec
 
 /// Key prefix of a schedule's occurrence history in one bucket, in the `history` column family.
 #[must_use]
-pub fn ledger_prefix(
+pub fn occurrence_prefix(
     class: RetentionClass,
     bucket: u32,
     tenant: TenantNo,
     id: &ScheduleId,
 ) -> Vec<u8> {
-    let mut key = history(class, bucket, tenant, LEDGER);
+    let mut key = history(class, bucket, tenant, OCCURRENCE);
     key.extend_from_slice(id.as_str().as_bytes());
     key.push(0);
     key
@@ -391,7 +391,7 @@ pub fn ledger_prefix(
 
 /// Key of a finished run's occurrence history row, in the `history` column family.
 #[must_use]
-pub fn ledger(
+pub fn occurrence(
     class: RetentionClass,
     bucket: u32,
     tenant: TenantNo,
@@ -399,7 +399,7 @@ pub fn ledger(
     nominal_at: Timestamp,
     incarnation: u64,
 ) -> Vec<u8> {
-    let mut key = ledger_prefix(class, bucket, tenant, id);
+    let mut key = occurrence_prefix(class, bucket, tenant, id);
     push_time(&mut key, nominal_at);
     key.extend_from_slice(&incarnation.to_be_bytes());
     key
@@ -408,14 +408,15 @@ pub fn ledger(
 /// Occurrence history key of a run that was started manually at `created_at`, or that replays that scheduled time. It
 /// sorts after the rule's own occurrence at the same time.
 #[must_use]
-pub fn ledger_manual(
-    (class, bucket): (RetentionClass, u32),
+pub fn manual_occurrence(
+    class: RetentionClass,
+    bucket: u32,
     tenant: TenantNo,
     id: &ScheduleId,
     (created_at, incarnation): (Timestamp, u64),
     execution: &ExecutionId,
 ) -> Vec<u8> {
-    let mut key = ledger(class, bucket, tenant, id, created_at, incarnation);
+    let mut key = occurrence(class, bucket, tenant, id, created_at, incarnation);
     key.push(MANUAL);
     key.extend_from_slice(execution.as_str().as_bytes());
     key
@@ -424,14 +425,15 @@ pub fn ledger_manual(
 /// Occurrence history key of consecutive skips that begin at `nominal_at`. It sorts by reason, after an execution with
 /// the same time, which is possible in a daylight saving gap.
 #[must_use]
-pub fn ledger_skip(
-    (class, bucket): (RetentionClass, u32),
+pub fn skipped_occurrence(
+    class: RetentionClass,
+    bucket: u32,
     tenant: TenantNo,
     id: &ScheduleId,
     (nominal_at, incarnation): (Timestamp, u64),
     reason: SkipReason,
 ) -> Vec<u8> {
-    let mut key = ledger(class, bucket, tenant, id, nominal_at, incarnation);
+    let mut key = occurrence(class, bucket, tenant, id, nominal_at, incarnation);
     key.push(reason as u8);
     key
 }

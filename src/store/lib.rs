@@ -19,7 +19,7 @@
     )
 )]
 
-pub mod due;
+pub mod due_keys;
 pub mod keys;
 pub mod value;
 
@@ -28,24 +28,24 @@ use std::sync::Arc;
 
 use punctual_base::fault::Fault;
 
+mod column_family;
 #[cfg(any(test, feature = "testing"))]
 pub mod conformance;
-mod family;
 mod inline_key;
 pub mod log;
 pub mod mem;
 mod overlay;
+mod read_error_hook;
 mod row;
 pub mod txn;
-mod watched;
 mod write_back;
 
-pub use family::{Family, PerFamily};
+pub use column_family::{Family, PerFamily};
 pub use inline_key::InlineKey;
 pub use mem::MemStore;
-pub use row::{Hot, Row};
+pub use read_error_hook::{ErrorReportingStore, ReadErrorCallback};
+pub use row::{HotRow, Row};
 pub use txn::Txn;
-pub use watched::{OnUnreadable, Watched};
 pub use write_back::WriteBack;
 
 /// A half-open range of keys: `from` included, `to` excluded (`None`: to the end of the family).
@@ -117,7 +117,7 @@ pub enum Direction {
 }
 
 /// The callback that a scan calls with each key and value. `Break` ends the scan.
-pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+pub type ScanVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// Read access to the store's current content or to a snapshot. Reads may block on the disk.
 pub trait View: Send + Sync {
@@ -160,7 +160,7 @@ pub trait View: Send + Sync {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault>;
 }
 
@@ -226,7 +226,7 @@ pub trait Checkpoint: Send + Sync {
 }
 
 /// A staging area that collects the files of a checkpoint from another node. Dropping it deletes them.
-pub trait Staging: Send + Sync {
+pub trait StagingArea: Send + Sync {
     /// Appends `bytes` to file `name` (created at the first call). Bytes arrive in order.
     ///
     /// # Errors
@@ -265,7 +265,7 @@ pub trait StateStore: View + 'static {
         Ok(())
     }
 
-    /// The first read that failed, if the store is [`Watched`].
+    /// The first read that failed, if the store is [`ErrorReportingStore`].
     fn damage(&self) -> Option<Fault> {
         None
     }
@@ -283,14 +283,14 @@ pub trait StateStore: View + 'static {
     ///
     /// # Errors
     /// [`Fault::Storage`].
-    fn stage(&self) -> Result<Box<dyn Staging>, Fault>;
+    fn stage(&self) -> Result<Box<dyn StagingArea>, Fault>;
 
     /// Atomically replaces the store's content with a sealed staging area. A crash at any step leaves the old or the
     /// new content. Durable on return. Earlier snapshots keep the old content.
     ///
     /// # Errors
     /// [`Fault::Storage`].
-    fn install(&self, staged: Box<dyn Staging>) -> Result<(), Fault>;
+    fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault>;
 
     /// Hints that files which lie entirely within `range` may be deleted. A replicated and flushed watermark must
     /// already hide those keys from every reader. The store may ignore the hint.

@@ -9,8 +9,8 @@
 //! Images are persistent maps (`imbl` B-trees that share nodes), so a snapshot, flush or crash only updates a few
 //! reference counts. Version lists under a lock would need garbage collection, and would hold the lock during scans.
 
+mod checkpoint_files;
 mod image;
-mod transfer;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -19,16 +19,16 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use self::image::{Image, Op};
+use self::image::{StoreImage, WriteOp};
 use super::{
-    Checkpoint, Direction, Family, KeyRange, Staging, StateStore, View, Visit, WriteBatch,
-    is_plain_file_name,
+    Checkpoint, Direction, Family, KeyRange, ScanVisitor, StagingArea, StateStore, View,
+    WriteBatch, is_plain_file_name,
 };
 use punctual_base::fault::Fault;
 
 /// A step that can be made to fail, see [`MemStore::fail`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemStep {
+pub enum FailPoint {
     /// [`StateStore::write`]: nothing is written.
     Write,
     /// [`StateStore::flush`]: nothing becomes durable.
@@ -37,9 +37,9 @@ pub enum MemStep {
     Checkpoint,
     /// [`StateStore::stage`].
     Stage,
-    /// [`Staging::append`]: nothing is appended.
+    /// [`StagingArea::append`]: nothing is appended.
     Append,
-    /// [`Staging::seal`].
+    /// [`StagingArea::seal`].
     Seal,
     /// [`StateStore::install`] before the switch: the old content stays.
     Install,
@@ -51,36 +51,36 @@ pub enum MemStep {
 /// The error inside an injected [`Fault::Storage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("injected at {0:?}")]
-pub struct Injected(pub MemStep);
+pub struct InjectedError(pub FailPoint);
 
 /// The source of the [`Fault::Storage`] that is returned when a handle is used after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the process that held this store has crashed")]
-pub struct Crashed;
+pub struct CrashedError;
 
 /// A change that is visible and not yet durable.
-enum Pending {
-    Batch(Vec<Op>),
-    Replace(Box<Image>),
+enum UnflushedWrite {
+    Batch(Vec<WriteOp>),
+    Replace(Box<StoreImage>),
 }
 
 /// The simulated disk, which outlives the process: the visible rows, the durable rows and the unflushed writes.
 #[derive(Default)]
-struct Disk {
-    visible: Image,
-    durable: Image,
-    pending: Vec<Pending>,
+struct SimulatedDisk {
+    visible: StoreImage,
+    durable: StoreImage,
+    pending: Vec<UnflushedWrite>,
     /// Number of crashes so far. Only handles created since the last crash are valid.
     life: u64,
     /// Sequence number of the latest staging area. Earlier ones can no longer be filled or installed.
     staging: u64,
     /// Injected faults: the step that will fail, and how many times it succeeds first.
-    faults: Vec<(MemStep, usize)>,
+    faults: Vec<(FailPoint, usize)>,
 }
 
-impl Disk {
+impl SimulatedDisk {
     /// Fails if an injected fault of `step` is due; otherwise counts the step.
-    fn pass(&mut self, step: MemStep) -> Result<(), Fault> {
+    fn check_fail_point(&mut self, step: FailPoint) -> Result<(), Fault> {
         let mut due = None;
         for (place, (kind, left)) in self.faults.iter_mut().enumerate() {
             if *kind == step {
@@ -93,7 +93,7 @@ impl Disk {
         match due {
             Some(place) => {
                 self.faults.swap_remove(place);
-                Err(Fault::storage(format!("{step:?}"), Injected(step)))
+                Err(Fault::storage(format!("{step:?}"), InjectedError(step)))
             }
             None => Ok(()),
         }
@@ -102,7 +102,7 @@ impl Disk {
 
 /// An in-memory [`StateStore`]. Each run of the simulated process has its own handle.
 pub struct MemStore {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<SimulatedDisk>>,
     life: u64,
 }
 
@@ -131,8 +131,8 @@ impl MemStore {
         let disk = &mut *disk;
         for pending in disk.pending.drain(..).take(keep) {
             match pending {
-                Pending::Batch(ops) => disk.durable.apply(&ops),
-                Pending::Replace(image) => disk.durable = *image,
+                UnflushedWrite::Batch(ops) => disk.durable.apply(&ops),
+                UnflushedWrite::Replace(image) => disk.durable = *image,
             }
         }
         disk.visible = disk.durable.clone();
@@ -164,27 +164,30 @@ impl MemStore {
     }
 
     /// Lets `passing` more steps of kind `step` succeed and fails the one after them, once.
-    pub fn fail(&self, step: MemStep, passing: usize) {
+    pub fn fail(&self, step: FailPoint, passing: usize) {
         self.disk.lock().faults.push((step, passing));
     }
 
     /// Locks the disk. Fails if this handle was created before the last crash.
-    fn alive(&self) -> Result<MutexGuard<'_, Disk>, Fault> {
+    fn alive(&self) -> Result<MutexGuard<'_, SimulatedDisk>, Fault> {
         lock_alive(&self.disk, self.life)
     }
 
     /// Returns a cheap clone of the visible image, so that it can be read without holding the lock.
-    fn visible(&self) -> Result<Image, Fault> {
+    fn visible(&self) -> Result<StoreImage, Fault> {
         Ok(self.alive()?.visible.clone())
     }
 }
 
-fn lock_alive(disk: &Mutex<Disk>, life: u64) -> Result<MutexGuard<'_, Disk>, Fault> {
+fn lock_alive(
+    disk: &Mutex<SimulatedDisk>,
+    life: u64,
+) -> Result<MutexGuard<'_, SimulatedDisk>, Fault> {
     let guard = disk.lock();
     if guard.life == life {
         Ok(guard)
     } else {
-        Err(Fault::storage("use of a memory store", Crashed))
+        Err(Fault::storage("use of a memory store", CrashedError))
     }
 }
 
@@ -202,7 +205,7 @@ impl View for MemStore {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         self.visible()?.scan(family, range, direction, visit)
     }
@@ -211,7 +214,7 @@ impl View for MemStore {
 impl StateStore for MemStore {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
         let mut disk = self.alive()?;
-        disk.pass(MemStep::Write)?;
+        disk.check_fail_point(FailPoint::Write)?;
         for (family, key, _) in batch.new_keys.iter().filter_map(|at| batch.ops.get(*at)) {
             if disk.visible.rows(*family).contains_key(&**key) {
                 let key = key.escape_ascii();
@@ -222,13 +225,13 @@ impl StateStore for MemStore {
         }
         let ops = image::share(batch)?;
         disk.visible.apply(&ops);
-        disk.pending.push(Pending::Batch(ops));
+        disk.pending.push(UnflushedWrite::Batch(ops));
         Ok(())
     }
 
     fn flush(&self) -> Result<(), Fault> {
         let mut disk = self.alive()?;
-        disk.pass(MemStep::Flush)?;
+        disk.check_fail_point(FailPoint::Flush)?;
         disk.durable = disk.visible.clone();
         disk.pending.clear();
         Ok(())
@@ -237,21 +240,21 @@ impl StateStore for MemStore {
     fn snapshot(&self) -> Arc<dyn View> {
         match self.visible() {
             Ok(image) => Arc::new(image),
-            Err(fault) => Arc::new(Dead(fault)),
+            Err(fault) => Arc::new(CrashedView(fault)),
         }
     }
 
     fn checkpoint(&self) -> Result<Arc<dyn Checkpoint>, Fault> {
         let mut disk = self.alive()?;
-        disk.pass(MemStep::Checkpoint)?;
+        disk.check_fail_point(FailPoint::Checkpoint)?;
         let image = disk.visible.clone();
         drop(disk);
-        Ok(Arc::new(transfer::MemCheckpoint::new(image)?))
+        Ok(Arc::new(checkpoint_files::MemCheckpoint::new(image)?))
     }
 
-    fn stage(&self) -> Result<Box<dyn Staging>, Fault> {
+    fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
         let mut disk = self.alive()?;
-        disk.pass(MemStep::Stage)?;
+        disk.check_fail_point(FailPoint::Stage)?;
         disk.staging = disk.staging.saturating_add(1);
         Ok(Box::new(MemStaging {
             disk: Arc::clone(&self.disk),
@@ -262,7 +265,7 @@ impl StateStore for MemStore {
         }))
     }
 
-    fn install(&self, staged: Box<dyn Staging>) -> Result<(), Fault> {
+    fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault> {
         let staged = staged
             .into_any()
             .downcast::<MemStaging>()
@@ -272,10 +275,10 @@ impl StateStore for MemStore {
         let (true, Some(image)) = (own, staged.sealed) else {
             return Err(Fault::invariant("the last staging, sealed, is installed"));
         };
-        disk.pass(MemStep::Install)?;
+        disk.check_fail_point(FailPoint::Install)?;
         disk.visible = image.clone();
-        disk.pending.push(Pending::Replace(Box::new(image)));
-        disk.pass(MemStep::InstallSync)?;
+        disk.pending.push(UnflushedWrite::Replace(Box::new(image)));
+        disk.check_fail_point(FailPoint::InstallSync)?;
         disk.durable = disk.visible.clone();
         disk.pending.clear();
         disk.staging = disk.staging.saturating_add(1);
@@ -310,9 +313,9 @@ impl StateStore for MemStore {
 }
 
 /// The snapshot that a handle returns after a crash. Every read fails.
-struct Dead(Fault);
+struct CrashedView(Fault);
 
-impl View for Dead {
+impl View for CrashedView {
     fn get(&self, _: Family, _: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         Err(self.0.clone())
     }
@@ -321,37 +324,43 @@ impl View for Dead {
         Err(self.0.clone())
     }
 
-    fn scan(&self, _: Family, _: &KeyRange, _: Direction, _: &mut Visit<'_>) -> Result<(), Fault> {
+    fn scan(
+        &self,
+        _: Family,
+        _: &KeyRange,
+        _: Direction,
+        _: &mut ScanVisitor<'_>,
+    ) -> Result<(), Fault> {
         Err(self.0.clone())
     }
 }
 
 /// Received files in memory. They do not survive a crash.
 struct MemStaging {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<SimulatedDisk>>,
     life: u64,
     number: u64,
     files: BTreeMap<String, Vec<u8>>,
-    sealed: Option<Image>,
+    sealed: Option<StoreImage>,
 }
 
 impl MemStaging {
     /// Fails if the process has crashed, if a newer staging area exists, or if a fault was injected for `step`.
-    fn step(&self, step: MemStep) -> Result<(), Fault> {
+    fn step(&self, step: FailPoint) -> Result<(), Fault> {
         let mut disk = lock_alive(&self.disk, self.life)?;
         if disk.staging != self.number {
             return Err(Fault::invariant("only the last staging is used"));
         }
-        disk.pass(step)
+        disk.check_fail_point(step)
     }
 }
 
-impl Staging for MemStaging {
+impl StagingArea for MemStaging {
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), Fault> {
         if !is_plain_file_name(name) {
             return Err(Fault::corrupt(format!("{name:?} is not a plain file name")));
         }
-        self.step(MemStep::Append)?;
+        self.step(FailPoint::Append)?;
         if self.sealed.is_some() {
             return Err(Fault::invariant("nothing is appended to a sealed staging"));
         }
@@ -361,8 +370,8 @@ impl Staging for MemStaging {
     }
 
     fn seal(&mut self) -> Result<Arc<dyn View>, Fault> {
-        self.step(MemStep::Seal)?;
-        let image = transfer::decode_all(&self.files)?;
+        self.step(FailPoint::Seal)?;
+        let image = checkpoint_files::decode_all(&self.files)?;
         self.sealed = Some(image.clone());
         Ok(Arc::new(image))
     }

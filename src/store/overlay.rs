@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use crate::{Direction, Family, InlineKey, KeyRange, Row, View, Visit};
+use crate::{Direction, Family, InlineKey, KeyRange, Row, ScanVisitor, View};
 use punctual_base::fault::Fault;
 
 /// A key with its pending value. `None` is a delete.
@@ -41,7 +41,7 @@ pub(crate) fn scan<'a>(
     range: &KeyRange,
     direction: Direction,
     mut pending: impl DoubleEndedIterator<Item = PendingRow<'a>>,
-    visit: &mut Visit<'_>,
+    visit: &mut ScanVisitor<'_>,
 ) -> Result<(), Fault> {
     let mut pending = std::iter::from_fn(|| match direction {
         Direction::Forward => pending.next(),
@@ -53,7 +53,7 @@ pub(crate) fn scan<'a>(
     }
     let mut result = Ok(());
     let mut visit_pending =
-        |(key, row): PendingRow<'_>, visit: &mut Visit<'_>| match row.map(Row::encoded) {
+        |(key, row): PendingRow<'_>, visit: &mut ScanVisitor<'_>| match row.map(Row::encoded) {
             None => ControlFlow::Continue(()),
             Some(Ok(value)) => visit(key, &value),
             Some(Err(fault)) => {

@@ -3,18 +3,18 @@
 //! Invariant: encoding and then decoding a row gives an equal row, so the state machine gets the same result with
 //! either form.
 
-mod hot;
+mod hot_rows;
 
 use std::any::Any;
 use std::borrow::Cow;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use crate::value::{self, Stored};
+use crate::value::{self, StoredRow};
 use punctual_base::fault::Fault;
 use punctual_base::record;
 
-pub use hot::Hot;
+pub use hot_rows::HotRow;
 
 /// Maximum size of a row that stays decoded. A larger row is encoded at once, so that a size error is reported for the
 /// command that wrote the row.
@@ -22,22 +22,22 @@ const DECODED_BYTES_MAX: u16 = 16 << 10;
 
 /// The value of a row, encoded or decoded. Clones share the content.
 #[derive(Clone, Debug)]
-pub struct Row(Form);
+pub struct Row(RowContent);
 
 #[derive(Clone, Debug)]
-enum Form {
+enum RowContent {
     Encoded(Arc<[u8]>),
     /// The decoded row, and its estimated memory use in bytes.
-    Decoded(Arc<dyn Decoded>, u16),
+    Decoded(Arc<dyn DecodedRow>, u16),
 }
 
 /// The methods of a [`HotRow`] that are needed through a trait object.
-trait Decoded: Any + Debug + Send + Sync {
+trait DecodedRow: Any + Debug + Send + Sync {
     fn encode(&self) -> Result<Vec<u8>, Fault>;
     fn equals(&self, encoded: &[u8]) -> bool;
 }
 
-impl<T: Hot> Decoded for T {
+impl<T: HotRow> DecodedRow for T {
     fn encode(&self) -> Result<Vec<u8>, Fault> {
         value::encode(self)
     }
@@ -52,20 +52,20 @@ impl Row {
     ///
     /// # Errors
     /// As [`value::encode`].
-    pub fn hot<T: Hot>(row: Arc<T>) -> Result<Self, Fault> {
+    pub fn hot<T: HotRow>(row: Arc<T>) -> Result<Self, Fault> {
         match decoded_bytes(&*row) {
-            Some(bytes) => Ok(Self(Form::Decoded(row, bytes))),
+            Some(bytes) => Ok(Self(RowContent::Decoded(row, bytes))),
             None => value::encode(&*row).map(Self::from),
         }
     }
 
     /// Replaces this encoded row with its decoded form, `decoded`, if that is small enough.
-    pub(crate) fn with_decoded<T: Hot>(self, decoded: &Arc<T>) -> Self {
+    pub(crate) fn with_decoded<T: HotRow>(self, decoded: &Arc<T>) -> Self {
         // A row in an earlier format stays encoded, because encoding it again would give different bytes.
         let is_current =
-            matches!(&self.0, Form::Encoded(bytes) if bytes.first() == Some(&record::FORMAT));
+            matches!(&self.0, RowContent::Encoded(bytes) if bytes.first() == Some(&record::FORMAT));
         match decoded_bytes(&**decoded).filter(|_| is_current) {
-            Some(bytes) => Self(Form::Decoded(Arc::<T>::clone(decoded), bytes)),
+            Some(bytes) => Self(RowContent::Decoded(Arc::<T>::clone(decoded), bytes)),
             None => self,
         }
     }
@@ -76,8 +76,8 @@ impl Row {
     /// As [`value::encode`].
     pub fn encoded(&self) -> Result<Cow<'_, [u8]>, Fault> {
         match &self.0 {
-            Form::Encoded(bytes) => Ok(Cow::Borrowed(bytes)),
-            Form::Decoded(row, _) => row.encode().map(Cow::Owned),
+            RowContent::Encoded(bytes) => Ok(Cow::Borrowed(bytes)),
+            RowContent::Decoded(row, _) => row.encode().map(Cow::Owned),
         }
     }
 
@@ -85,8 +85,8 @@ impl Row {
     ///
     /// # Errors
     /// As [`value::decode`].
-    pub fn decode<T: Stored>(&self) -> Result<T, Fault> {
-        if let Form::Decoded(row, _) = &self.0
+    pub fn decode<T: StoredRow>(&self) -> Result<T, Fault> {
+        if let RowContent::Decoded(row, _) = &self.0
             && let Some(row) = (&**row as &dyn Any).downcast_ref::<T>()
         {
             return Ok(row.clone());
@@ -98,8 +98,8 @@ impl Row {
     ///
     /// # Errors
     /// As [`value::decode`].
-    pub fn share<T: Hot>(&self) -> Result<Arc<T>, Fault> {
-        if let Form::Decoded(row, _) = &self.0
+    pub fn share<T: HotRow>(&self) -> Result<Arc<T>, Fault> {
+        if let RowContent::Decoded(row, _) = &self.0
             && let Ok(row) = (Arc::clone(row) as Arc<dyn Any + Send + Sync>).downcast()
         {
             return Ok(row);
@@ -111,13 +111,13 @@ impl Row {
     #[must_use]
     pub fn memory(&self) -> usize {
         match &self.0 {
-            Form::Encoded(bytes) => bytes.len(),
-            Form::Decoded(_, bytes) => usize::from(*bytes),
+            RowContent::Encoded(bytes) => bytes.len(),
+            RowContent::Decoded(_, bytes) => usize::from(*bytes),
         }
     }
 
     pub(crate) const fn is_decoded(&self) -> bool {
-        matches!(self.0, Form::Decoded(..))
+        matches!(self.0, RowContent::Decoded(..))
     }
 
     pub(crate) fn to_vec(&self) -> Result<Vec<u8>, Fault> {
@@ -128,8 +128,8 @@ impl Row {
     /// exceed its memory estimate.
     pub(crate) fn into_checked_bytes(self) -> Result<Arc<[u8]>, Fault> {
         let (row, memory) = match self.0 {
-            Form::Encoded(bytes) => return Ok(bytes),
-            Form::Decoded(row, memory) => (row, usize::from(memory)),
+            RowContent::Encoded(bytes) => return Ok(bytes),
+            RowContent::Decoded(row, memory) => (row, usize::from(memory)),
         };
         let bytes = row.encode()?;
         if bytes.len() > memory || !row.equals(&bytes) {
@@ -142,7 +142,7 @@ impl Row {
 }
 
 /// Returns the memory use of `row` in bytes, or `None` if the row must not stay decoded.
-fn decoded_bytes<T: Hot>(row: &T) -> Option<u16> {
+fn decoded_bytes<T: HotRow>(row: &T) -> Option<u16> {
     let bytes = u16::try_from(size_of::<T>() + row.heap_bytes()?).ok()?;
     (bytes <= DECODED_BYTES_MAX).then_some(bytes)
 }
@@ -150,7 +150,7 @@ fn decoded_bytes<T: Hot>(row: &T) -> Option<u16> {
 impl From<Vec<u8>> for Row {
     fn from(bytes: Vec<u8>) -> Self {
         // The default needs no allocation, and all rows of the due index are empty.
-        Self(Form::Encoded(match bytes.is_empty() {
+        Self(RowContent::Encoded(match bytes.is_empty() {
             true => Arc::default(),
             false => bytes.into(),
         }))

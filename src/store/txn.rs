@@ -15,14 +15,16 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::inline_key::InlineKey;
-use super::{Direction, Family, Hot, KeyRange, PerFamily, Row, View, Visit, WriteBatch, overlay};
-use crate::value::Stored;
+use super::{
+    Direction, Family, HotRow, KeyRange, PerFamily, Row, ScanVisitor, View, WriteBatch, overlay,
+};
+use crate::value::StoredRow;
 use punctual_base::fault::Fault;
 
 /// Pending writes of one family.
-type Pending = BTreeMap<InlineKey, Write>;
+type PendingWrites = BTreeMap<InlineKey, PendingWrite>;
 
-struct Write {
+struct PendingWrite {
     /// `None` is a delete.
     value: Option<Row>,
     /// The base is known not to have the key.
@@ -32,31 +34,31 @@ struct Write {
 /// Values prefetched from the base, sorted by key without duplicates. `None` means that the key does not exist. A
 /// sorted vector is enough, because it is filled in bulk, read many times, and never iterated to produce replicated
 /// data.
-type Fetched = Vec<(InlineKey, Option<Row>)>;
+type PrefetchedRows = Vec<(InlineKey, Option<Row>)>;
 
 /// Uncommitted puts and deletes over a base [`View`].
 ///
 /// Dropping the transaction discards the writes. Reads may block on the disk, unless the key was prefetched.
 pub struct Txn<'a> {
-    base: Base<'a>,
-    pending: PerFamily<Pending>,
-    fetched: PerFamily<Fetched>,
+    base: BaseView<'a>,
+    pending: PerFamily<PendingWrites>,
+    fetched: PerFamily<PrefetchedRows>,
     unchanged: Vec<(Family, InlineKey, Row)>,
 }
 
 /// The view that a transaction reads for keys that it has not written.
-enum Base<'a> {
-    Lent(&'a dyn View),
-    Kept(Arc<dyn View>),
+enum BaseView<'a> {
+    Borrowed(&'a dyn View),
+    Shared(Arc<dyn View>),
 }
 
-impl<'a> Deref for Base<'a> {
+impl<'a> Deref for BaseView<'a> {
     type Target = dyn View + 'a;
 
     fn deref(&self) -> &Self::Target {
         match self {
-            Self::Lent(view) => *view,
-            Self::Kept(view) => view.as_ref(),
+            Self::Borrowed(view) => *view,
+            Self::Shared(view) => view.as_ref(),
         }
     }
 }
@@ -64,8 +66,8 @@ impl<'a> Deref for Base<'a> {
 impl Txn<'static> {
     /// Creates an empty transaction that shares ownership of `base`.
     #[must_use]
-    pub fn keeping(base: Arc<dyn View>) -> Self {
-        Self::over(Base::Kept(base))
+    pub fn with_shared_base(base: Arc<dyn View>) -> Self {
+        Self::over(BaseView::Shared(base))
     }
 }
 
@@ -73,10 +75,10 @@ impl<'a> Txn<'a> {
     /// Creates an empty transaction that borrows `base`.
     #[must_use]
     pub fn new(base: &'a dyn View) -> Self {
-        Self::over(Base::Lent(base))
+        Self::over(BaseView::Borrowed(base))
     }
 
-    fn over(base: Base<'a>) -> Self {
+    fn over(base: BaseView<'a>) -> Self {
         Self {
             base,
             pending: PerFamily::default(),
@@ -131,7 +133,7 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     /// As [`Txn::get`] and [`Row::decode`].
-    pub fn decode<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
+    pub fn decode<T: StoredRow>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         match self.known(family, key) {
             Some(known) => known.map(Row::decode),
             None => self.base.row(family, key)?.as_ref().map(Row::decode),
@@ -143,7 +145,11 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     /// As [`Txn::decode`].
-    pub fn share<T: Hot>(&mut self, family: Family, key: &[u8]) -> Result<Option<Arc<T>>, Fault> {
+    pub fn share<T: HotRow>(
+        &mut self,
+        family: Family,
+        key: &[u8],
+    ) -> Result<Option<Arc<T>>, Fault> {
         let Some(row) = self.row(family, key)? else {
             return Ok(None);
         };
@@ -192,7 +198,7 @@ impl<'a> Txn<'a> {
         match self.pending.get_mut(family).entry(key) {
             // Keep the earlier `is_new`: only the first write of a key shows whether the base has the key.
             Entry::Occupied(mut earlier) => earlier.get_mut().value = value,
-            Entry::Vacant(free) => _ = free.insert(Write { value, is_new }),
+            Entry::Vacant(free) => _ = free.insert(PendingWrite { value, is_new }),
         }
     }
 
@@ -259,7 +265,7 @@ impl View for Txn<'_> {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         if range.is_empty() {
             return Ok(());

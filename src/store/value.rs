@@ -9,7 +9,7 @@
 
 use punctual_base::fault::Fault;
 use punctual_base::record::{self, Format};
-pub use punctual_model::rows::Stored;
+pub use punctual_model::rows::StoredRow;
 
 /// Largest stored value, in bytes (a final execution with attempts, errors and result).
 pub const VALUE_MAX: usize = 2 * 1024 * 1024;
@@ -19,7 +19,7 @@ const HEADER_LEN: usize = 4;
 ///
 /// # Errors
 /// [`Fault::Invariant`] if the result exceeds [`VALUE_MAX`]. The limits on requests should prevent that.
-pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, Fault> {
+pub fn encode<T: StoredRow>(value: &T) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::with_capacity(512);
     out.push(record::FORMAT);
     out.extend_from_slice(&T::KIND.to_le_bytes());
@@ -40,7 +40,7 @@ pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, Fault> {
 ///
 /// # Errors
 /// [`Fault::UnknownFormat`] for a newer format or version; [`Fault::Corrupt`] for anything else.
-pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Fault> {
+pub fn decode<T: StoredRow>(bytes: &[u8]) -> Result<T, Fault> {
     let short = || {
         Fault::corrupt(format!(
             "a stored value is too short ({} bytes)",
@@ -91,13 +91,13 @@ mod tests {
         ready: u64,
     }
 
-    impl Stored for Row {
+    impl StoredRow for Row {
         const KIND: u16 = 6;
         const VERSION: u8 = 1;
     }
 
     #[test]
-    fn foreign_bytes_are_told_apart() {
+    fn unknown_formats_are_distinguished_from_corruption() {
         let row = Row { ready: 3 };
         let bytes = encode(&row).expect("encodes");
         assert_eq!(decode::<Row>(&bytes).expect("decodes"), row);

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 
 use crate::{
-    Checkpoint, Direction, Family, InlineKey, KeyRange, Row, Staging, StateStore, View, Visit,
-    WriteBatch, overlay,
+    Checkpoint, Direction, Family, InlineKey, KeyRange, Row, ScanVisitor, StagingArea, StateStore,
+    View, WriteBatch, overlay,
 };
-use buffer::Buffer;
+use buffer::RowBuffer;
 use punctual_base::fault::Fault;
 
 /// The smallest batch that may bypass the buffer.
@@ -29,17 +29,17 @@ const READ_AHEAD_KEYS: usize = 64;
 const READ_AHEAD_FLUSHES: u32 = 30;
 
 #[derive(Clone, Default)]
-struct Memory {
-    buffer: Buffer,
+struct CachedRows {
+    buffer: RowBuffer,
     /// Rows that were read ahead from the store. Rows in `buffer` take precedence.
-    ahead: Buffer,
+    ahead: RowBuffer,
     /// Flushes until `ahead` is emptied.
     ahead_flushes: u32,
     /// Incremented whenever the underlying store changes.
     version: u64,
 }
 
-impl Memory {
+impl CachedRows {
     /// `None` if the store must be read.
     fn get(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
@@ -51,7 +51,7 @@ impl Memory {
 /// A store with a write-back buffer. Dropping it loses the writes since the last flush, as a crash may.
 pub struct WriteBack<S> {
     store: Arc<S>,
-    memory: RwLock<Memory>,
+    memory: RwLock<CachedRows>,
     limit: usize,
     ahead_limit: usize,
 }
@@ -147,7 +147,7 @@ impl<S: StateStore> View for WriteBack<S> {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         // Scan a snapshot instead of holding the lock, because `visit` may use the store.
         self.snapshot().scan(family, range, direction, visit)
@@ -177,7 +177,7 @@ impl<S: StateStore> StateStore for WriteBack<S> {
         let mut memory = self.memory.write();
         memory.ahead_flushes = memory.ahead_flushes.saturating_sub(1);
         if memory.ahead_flushes == 0 {
-            memory.ahead = Buffer::default();
+            memory.ahead = RowBuffer::default();
         }
         drop(memory);
         self.store.flush()
@@ -210,18 +210,18 @@ impl<S: StateStore> StateStore for WriteBack<S> {
         self.store.checkpoint()
     }
 
-    fn stage(&self) -> Result<Box<dyn Staging>, Fault> {
+    fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
         self.store.stage()
     }
 
-    fn install(&self, staged: Box<dyn Staging>) -> Result<(), Fault> {
+    fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault> {
         let mut memory = self.memory.write();
         // Write the buffer first. A failed install may leave the old or the new content, and the buffered rows belong
         // only to the old content.
         self.store.write(memory.buffer.to_batch())?;
-        *memory = Memory {
+        *memory = CachedRows {
             version: memory.version + 1,
-            ..Memory::default()
+            ..CachedRows::default()
         };
         self.store.install(staged)
     }
@@ -232,7 +232,7 @@ impl<S: StateStore> StateStore for WriteBack<S> {
 }
 
 struct Snapshot {
-    memory: Memory,
+    memory: CachedRows,
     store: Arc<dyn View>,
 }
 
@@ -259,7 +259,7 @@ impl View for Snapshot {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         if range.is_empty() {
             return Ok(());

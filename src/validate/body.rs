@@ -10,9 +10,9 @@ use std::fmt;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::issues::{At, Issues, escape};
+use crate::field_errors::{FieldPath, ValidationErrors, escape};
 use crate::problem::{Code, Error};
-use crate::strict::{Notes, Strict};
+use crate::strict_json::{ParseErrors, StrictDeserializer};
 use punctual_wire::FieldError;
 
 /// Maximum size of a merge patch: enough for the largest payload and the rest of a schedule.
@@ -29,9 +29,9 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(Error::new(Code::MalformedJson, "a JSON body is required"));
     }
-    let notes = Notes::default();
+    let notes = ParseErrors::default();
     let mut reader = serde_json::Deserializer::from_slice(bytes);
-    let read = T::deserialize(Strict::new(&mut reader, &notes));
+    let read = T::deserialize(StrictDeserializer::new(&mut reader, &notes));
     let value = match read.and_then(|value| reader.end().map(|()| value)) {
         Ok(value) => value,
         Err(error) => {
@@ -97,15 +97,15 @@ fn without_position(text: &str) -> String {
     }
 }
 
-type Members<'a> = BTreeMap<String, &'a RawValue>;
+type JsonMembers<'a> = BTreeMap<String, &'a RawValue>;
 
 /// The members of a JSON object in their original order, including duplicate names.
 struct MemberList<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for MemberList<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct List;
-        impl<'de> Visitor<'de> for List {
+        struct MemberListVisitor;
+        impl<'de> Visitor<'de> for MemberListVisitor {
             type Value = Vec<(String, &'de RawValue)>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -120,7 +120,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for MemberList<'a> {
                 Ok(list)
             }
         }
-        deserializer.deserialize_map(List).map(Self)
+        deserializer.deserialize_map(MemberListVisitor).map(Self)
     }
 }
 
@@ -146,8 +146,8 @@ pub fn merge_patch(target: &[u8], patch: &[u8]) -> Result<Vec<u8>, Error> {
             detail: "a merge patch must be a JSON object with the fields to change".into(),
         }]));
     }
-    let mut issues = Issues::default();
-    refuse_twice(patch, &At::Root, DEPTH_MAX, &mut issues);
+    let mut issues = ValidationErrors::default();
+    reject_duplicates(patch, &FieldPath::Root, DEPTH_MAX, &mut issues);
     issues.finish()?;
     let mut out = String::with_capacity(target.get().len() + patch.get().len());
     merge(Some(target), patch, DEPTH_MAX, &mut out);
@@ -155,7 +155,12 @@ pub fn merge_patch(target: &[u8], patch: &[u8]) -> Result<Vec<u8>, Error> {
 }
 
 /// Reports duplicate member names, because merging would silently drop one of the values.
-fn refuse_twice(value: &RawValue, at: &At<'_>, depth: usize, issues: &mut Issues) {
+fn reject_duplicates(
+    value: &RawValue,
+    at: &FieldPath<'_>,
+    depth: usize,
+    issues: &mut ValidationErrors,
+) {
     if depth == 0 || !is_object(value) {
         return;
     }
@@ -163,7 +168,7 @@ fn refuse_twice(value: &RawValue, at: &At<'_>, depth: usize, issues: &mut Issues
     let mut names = BTreeSet::new();
     for (name, member) in list.map(|l| l.0).unwrap_or_default() {
         let place = at.key(&name);
-        refuse_twice(member, &place, depth - 1, issues);
+        reject_duplicates(member, &place, depth - 1, issues);
         if !names.insert(name.clone()) {
             issues.add(&place, "invalid", "appears twice; remove one");
         }
@@ -302,7 +307,7 @@ fn is_object(value: &RawValue) -> bool {
     value.get().starts_with('{')
 }
 
-fn members(value: &RawValue) -> Option<Members<'_>> {
+fn members(value: &RawValue) -> Option<JsonMembers<'_>> {
     is_object(value)
         .then(|| serde_json::from_str(value.get()).ok())
         .flatten()

@@ -20,9 +20,9 @@ pub fn is_out_of_time() -> bool {
 }
 
 /// Guard that clears [`DEADLINE`] when it is dropped, including after a panic.
-pub struct Computing;
+pub struct ComputeTimeGuard;
 
-impl Computing {
+impl ComputeTimeGuard {
     /// Whether this thread is computing for a request.
     pub fn is_active() -> bool {
         DEADLINE.with_borrow(Option::is_some)
@@ -35,7 +35,7 @@ impl Computing {
     }
 }
 
-impl Drop for Computing {
+impl Drop for ComputeTimeGuard {
     fn drop(&mut self) {
         DEADLINE.set(None);
     }

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::convert::{brake, policy, rule};
+use crate::convert::{circuit_breaker, policy, rule};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::batch;
-use punctual_model::brake::BrakeSpec;
+use punctual_model::circuit_breaker::BrakeSpec;
 use punctual_model::policy::{MisfirePolicy, OverlapPolicy, RetryPolicy};
 use punctual_model::schedule::ScheduleSpec;
 use punctual_model::tenant::TenantSpec;
@@ -20,7 +20,7 @@ use punctual_wire::limits::{self, Bound};
 use punctual_wire::{self as wire, Span};
 
 /// Default lifetime of a derived token.
-pub const MINTED_LIFE_MS: u64 = 12 * 3_600_000;
+pub const DERIVED_TOKEN_LIFE_MS: u64 = 12 * 3_600_000;
 /// Default time for which a token's old secret stays valid after a rotation.
 pub const OLD_SECRET_MS: u64 = 3_600_000;
 /// Default priority of an execution.
@@ -46,9 +46,9 @@ pub const BURST: u32 = 1;
 /// Occurrences that the overlap policy `buffer` keeps.
 pub(crate) const OVERLAP_BUFFER: u32 = 10;
 /// Default kind (handler name) of notification jobs.
-pub(crate) const NOTICE_KIND: &str = "notice";
+pub(crate) const NOTIFICATION_KIND: &str = "notice";
 /// Default minimum time between a schedule's notifications about the same event.
-pub(crate) const NOTICE_EVERY: Millis = Millis::minutes(5);
+pub(crate) const NOTIFICATION_INTERVAL: Millis = Millis::minutes(5);
 /// Default number of occurrences in a schedule preview.
 pub const OCCURRENCES: u32 = 10;
 /// Default number of delays in a retry preview.
@@ -69,26 +69,26 @@ pub const VOTER: bool = true;
 const TIME_ZONE: &str = "UTC";
 
 /// Returns the optional fields of each request type, with their default values.
-pub fn filled() -> Vec<(&'static str, Value)> {
+pub fn by_type() -> Vec<(&'static str, Value)> {
     let mut all = policies();
     all.extend(definitions());
-    all.extend(calls());
+    all.extend(requests());
     all
 }
 
 /// Every default by its name, for `GET /v1/limits`.
-pub fn served() -> BTreeMap<String, wire::Json> {
-    let mut all = filled();
+pub fn by_name() -> BTreeMap<String, wire::Json> {
+    let mut all = by_type();
     all.push((
         "RotateToken",
         json!({"keep_old": Span(Millis(OLD_SECRET_MS))}),
     ));
     all.push((
         "MintToken",
-        json!({"expires_in": Span(Millis(MINTED_LIFE_MS))}),
+        json!({"expires_in": Span(Millis(DERIVED_TOKEN_LIFE_MS))}),
     ));
     all.push(("OverlapPolicy", json!({"buffer": OVERLAP_BUFFER})));
-    all.push(("Notify", json!({"kind": NOTICE_KIND})));
+    all.push(("Notify", json!({"kind": NOTIFICATION_KIND})));
     all.push(("query", json!({"hold": Span(TENANT_HOLD)})));
     for (name, _, default) in PARAMS {
         all.push(("query", json!({*name: default})));
@@ -112,7 +112,10 @@ fn policies() -> Vec<(&'static str, Value)> {
         "dst_overlap": rule.dst_overlap, "jitter": rule.jitter,
     });
     vec![
-        ("Brake", json!(brake::spec_out(&BrakeSpec::default(), true))),
+        (
+            "Brake",
+            json!(circuit_breaker::spec_out(&BrakeSpec::default(), true)),
+        ),
         (
             "MisfirePolicy",
             json!(policy::misfire_out(&MisfirePolicy::default())),
@@ -145,7 +148,7 @@ fn definitions() -> Vec<(&'static str, Value)> {
     vec![
         (
             "Notify",
-            json!({"queue": queue.as_str(), "at_most_every": Span(NOTICE_EVERY)}),
+            json!({"queue": queue.as_str(), "at_most_every": Span(NOTIFICATION_INTERVAL)}),
         ),
         ("Queue", json!({"order": wire::QueueOrder::default()})),
         ("QueueRetention", retention),
@@ -169,7 +172,7 @@ fn definitions() -> Vec<(&'static str, Value)> {
     ]
 }
 
-fn calls() -> Vec<(&'static str, Value)> {
+fn requests() -> Vec<(&'static str, Value)> {
     let tenant = TenantId::default_tenant();
     let claim = json!({
         "max": CLAIM_LEASES, "max_bytes": CLAIM_BYTES, "wait_ms": CLAIM_WAIT_MS, "lease_ms": LEASE_MS,

@@ -4,7 +4,7 @@
 //! page publish this list.
 
 pub mod plans;
-mod refusals;
+mod rejections;
 
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
@@ -160,14 +160,14 @@ pub struct Error {
     /// Id of the execution that blocks the request.
     pub blocker: Option<String>,
     /// The limit that was reached.
-    pub limit: Option<LimitMet>,
+    pub limit: Option<ReachedLimit>,
     /// The HTTP methods that the resource supports, for `method_not_allowed`.
     pub allow: Option<String>,
 }
 
 /// Describes a limit that a request has reached.
 #[derive(Clone, Debug)]
-pub struct LimitMet {
+pub struct ReachedLimit {
     pub name: String,
     pub limit: u64,
     /// The current usage, or the size of the request.
@@ -323,7 +323,7 @@ impl From<MembershipError> for Error {
             MembershipError::NotLeader { .. } => Code::NoLeader,
             MembershipError::InProgress => Code::MembershipInProgress,
             MembershipError::Behind { .. } => Code::MemberBehind,
-            MembershipError::Refused(_) => Code::MembershipRefused,
+            MembershipError::Rejected(_) => Code::MembershipRefused,
             MembershipError::Unknown => Code::OutcomeUnknown,
             MembershipError::Stopped => Code::Stopping,
         };
@@ -332,7 +332,7 @@ impl From<MembershipError> for Error {
 }
 
 /// Creates the error for a response that cannot be serialised.
-pub fn unwritable(error: &serde_json::Error) -> Error {
+pub fn serialisation_error(error: &serde_json::Error) -> Error {
     let detail = format!("the response cannot be serialised: {error}");
     Error::new(Code::Internal, detail)
 }

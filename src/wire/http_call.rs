@@ -17,7 +17,7 @@ pub const LABEL: (&str, &str) = punctual_base::http_job::LABEL;
 pub const DELIVERY_ID_LABEL: &str = "punctual=delivery-id";
 
 /// Headers that only the worker may set. A name that ends in `-` is a prefix.
-const OWN_HEADERS: [&str; 8] = [
+const RESERVED_HEADERS: [&str; 8] = [
     "punctual-",
     "webhook-",
     "host",
@@ -32,7 +32,7 @@ const OWN_HEADERS: [&str; 8] = [
 #[must_use]
 pub fn is_own_header(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    OWN_HEADERS.iter().any(|own| match own.ends_with('-') {
+    RESERVED_HEADERS.iter().any(|own| match own.ends_with('-') {
         true => name.starts_with(own),
         false => name == *own,
     })

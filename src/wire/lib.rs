@@ -39,14 +39,15 @@
 
 mod audit;
 mod backup;
-mod batch;
 mod batches;
-mod brake;
 mod calendar;
 mod chain;
 mod channel;
+mod circuit_breaker;
 mod cluster;
 mod compat;
+#[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
+mod cron_interop;
 mod dead_letters;
 mod drift;
 mod execution;
@@ -56,8 +57,7 @@ mod forecast;
 mod governance;
 mod health;
 pub mod http_call;
-#[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
-mod in_process;
+mod keyed_submit;
 mod label_index;
 mod lease;
 pub mod limits;
@@ -86,10 +86,10 @@ mod worker;
 pub use audit::{AuditLink, LinkedRecord};
 pub use backup::BackupStatus;
 pub use batches::{Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host};
-pub use brake::{Brake, BrakeStatus};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
 pub use chain::{Chain, ChainedSchedule, ParentResult};
 pub use channel::{Channel, ChannelStatus, ChannelTest, ChannelType};
+pub use circuit_breaker::{Brake, BrakeStatus};
 pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
     LeaderClock, Member, TransferLeadership, Transferred,

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_published_bounds_are_those_of_the_contract() {
+    fn the_published_limits_match_the_api_contract() {
         let served = served(BTreeMap::new());
         let max = |name: &str| served.limits.iter().find(|l| l.name == name).map(|l| l.max);
         assert_eq!(max("payload_bytes"), Some(256 * 1024));

@@ -263,13 +263,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_instant_says_what_to_write() {
+    fn an_invalid_timestamp_error_names_the_format() {
         let err = serde_json::from_str::<Instant>("\"tomorrow\"").unwrap_err();
         assert!(err.to_string().contains("RFC 3339"), "{err}");
     }
 
     #[test]
-    fn an_instant_out_of_range_is_told_the_range_and_not_the_syntax() {
+    fn an_out_of_range_timestamp_error_names_the_range() {
         for text in [
             "9999-12-31T23:59:59Z",
             "1899-12-31T23:59:59Z",
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_span_is_text_and_a_number_is_refused_with_the_form() {
+    fn a_duration_must_be_text_and_the_error_shows_an_example() {
         let span: Span = serde_json::from_str("\"PT90M\"").unwrap();
         assert_eq!(serde_json::to_string(&span).unwrap(), "\"1h30m\"");
         let err = serde_json::from_str::<Span>("90").unwrap_err();

@@ -4,10 +4,10 @@
 //! types with the same names at the crate's root are frozen copies from earlier releases, and lack the newer fields.
 
 pub use crate::audit::AuditRecord;
-pub use crate::batch::{SubmitBatch, SubmitBatchResult, SubmitResult};
 pub use crate::dead_letters::DeadLetterResults;
 pub use crate::drift::{ControlSummary, ResourceHealth};
 pub use crate::execution::Execution;
+pub use crate::keyed_submit::{SubmitBatch, SubmitBatchResult, SubmitResult};
 pub use crate::lease::{
     Claim, ClaimResult, CompleteLeases, FailLeases, Lease, ReleaseLeases, ReportLeases,
 };

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::teams::Teams;
-use super::{Browser, PATIENCE};
+use super::tenants::TenantFixture;
+use super::{Browser, TIMEOUT};
 
 const WRITER: &[&str] = &["operator", "producer"];
 
@@ -19,7 +19,7 @@ impl Browser {
             if page.contains(text) {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "{path} lacks {text}: {page}");
+            assert!(began.elapsed() < TIMEOUT, "{path} lacks {text}: {page}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -35,7 +35,7 @@ impl Browser {
 }
 
 /// Claims one job as a worker on `host`, and reports it with `verb`. Returns the execution's id.
-fn work(teams: &Teams, token: &str, host: &str, verb: &str) -> String {
+fn work(teams: &TenantFixture, token: &str, host: &str, verb: &str) -> String {
     let claim = json!({"worker_id": "w", "wait_ms": 30_000, "labels": {"host": host}});
     let lease = &teams.api_as(token, "POST", "queues/pay/leases:claim", &claim)["leases"][0];
     let item = json!({"execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"]});
@@ -48,7 +48,7 @@ fn work(teams: &Teams, token: &str, host: &str, verb: &str) -> String {
     lease["execution_id"].as_str().expect("a lease").to_owned()
 }
 
-fn schedule(teams: &Teams, name: &str) -> Value {
+fn schedule(teams: &TenantFixture, name: &str) -> Value {
     teams.api(
         "GET",
         &format!("tenants/billing/schedules/{name}"),
@@ -58,7 +58,7 @@ fn schedule(teams: &Teams, name: &str) -> Value {
 
 #[test]
 fn a_chain_is_created_with_the_form_and_drawn_for_a_chosen_run() {
-    let teams = Teams::start();
+    let teams = TenantFixture::start();
     let team = teams.member("team", WRITER);
     let form = "/do/createSchedule?tenant=billing";
     let job = [("/queue", "pay"), ("/retry/max_attempts", "1")];
@@ -110,7 +110,7 @@ fn a_chain_is_created_with_the_form_and_drawn_for_a_chosen_run() {
 
 #[test]
 fn editing_and_restoring_switch_between_a_rule_and_parents() {
-    let teams = Teams::start();
+    let teams = TenantFixture::start();
     let team = teams.member("team", WRITER);
     let timed = json!({"rule": {"cron": "@yearly", "time_zone": "Europe/Berlin"}});
     teams.api("PUT", "tenants/billing/schedules/report", &timed);
@@ -149,7 +149,7 @@ fn editing_and_restoring_switch_between_a_rule_and_parents() {
 
 #[test]
 fn a_batch_shows_its_counts_and_is_retried_and_cancelled() {
-    let teams = Teams::start();
+    let teams = TenantFixture::start();
     let (team, viewer) = (
         teams.member("team", WRITER),
         teams.member("viewer", &["viewer"]),
@@ -211,7 +211,7 @@ fn a_batch_shows_its_counts_and_is_retried_and_cancelled() {
 
 #[test]
 fn a_run_on_every_host_is_a_grid_and_a_host_is_retired() {
-    let teams = Teams::start();
+    let teams = TenantFixture::start();
     let team = teams.member("team", WRITER);
     let claim = |host: &str| json!({"worker_id": "w", "wait_ms": 0, "labels": {"host": host}});
     let worker = teams.team_token("worker", &["worker"]);

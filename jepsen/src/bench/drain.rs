@@ -17,7 +17,7 @@ const RETRY_FOR: Duration = Duration::from_secs(60);
 
 /// How workers drain a queue.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct DrainOptions {
     /// Number of workers. Each has one claim in flight.
     pub workers: usize,
     /// Maximum number of leases per claim.
@@ -28,7 +28,7 @@ pub struct Shape {
 
 /// Statistics that the workers collect while draining a queue.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct DrainStats {
     /// Executions completed.
     pub completed: usize,
     /// Lateness of each first lease, in milliseconds, as reported by the server.
@@ -43,7 +43,7 @@ pub struct Seen {
 
 /// When the workers stop.
 #[derive(Clone, Debug)]
-pub(super) enum Goal {
+pub(super) enum StopCondition {
     /// After this many executions.
     Completed(usize),
     /// After `count` executions that were due `within` two RFC 3339 times. Others are completed, but not measured.
@@ -100,14 +100,14 @@ struct ReportResult {
     reason: Option<String>,
 }
 
-struct Shared {
+struct DrainState {
     api: Api,
     queue: String,
-    shape: Shape,
-    goal: Goal,
+    shape: DrainOptions,
+    goal: StopCondition,
     done: AtomicUsize,
     stop: AtomicBool,
-    seen: Mutex<(Seen, std::collections::BTreeSet<String>)>,
+    seen: Mutex<(DrainStats, std::collections::BTreeSet<String>)>,
 }
 
 /// Drains `queue` until `want` executions are completed. Returns the statistics and the elapsed time.
@@ -118,20 +118,20 @@ pub async fn drain(
     api: &Api,
     queue: &str,
     want: usize,
-    shape: Shape,
+    shape: DrainOptions,
     deadline: Duration,
-) -> Result<(Seen, Duration), String> {
-    drain_to(api, queue, Goal::Completed(want), shape, deadline).await
+) -> Result<(DrainStats, Duration), String> {
+    drain_to(api, queue, StopCondition::Completed(want), shape, deadline).await
 }
 
 pub(super) async fn drain_to(
     api: &Api,
     queue: &str,
-    goal: Goal,
-    shape: Shape,
+    goal: StopCondition,
+    shape: DrainOptions,
     deadline: Duration,
-) -> Result<(Seen, Duration), String> {
-    let shared = Arc::new(Shared {
+) -> Result<(DrainStats, Duration), String> {
+    let shared = Arc::new(DrainState {
         api: api.clone(),
         queue: queue.to_owned(),
         shape,
@@ -162,7 +162,7 @@ pub(super) async fn drain_to(
     Ok((seen, took))
 }
 
-async fn work(shared: Arc<Shared>, number: usize) -> Result<(), String> {
+async fn work(shared: Arc<DrainState>, number: usize) -> Result<(), String> {
     // Several queues may be drained at once, so include the queue to keep worker ids and request ids unique.
     let worker = format!("{}-{number}", shared.queue);
     let path = format!("/v1/queues/{}/leases:claim", shared.queue);
@@ -211,27 +211,27 @@ fn report_of(lease: Lease) -> Report {
     }
 }
 
-fn count_ok(shared: &Shared, response: &Response, sent: usize) -> Result<(), String> {
+fn count_ok(shared: &DrainState, response: &Response, sent: usize) -> Result<(), String> {
     let ok = response.reports.iter().filter(|r| r.status == "ok").count();
     if ok != sent {
         let reasons: Vec<_> = response.reports.iter().flat_map(|r| &r.reason).collect();
         return Err(format!("{ok} of {sent} reports accepted: {reasons:?}"));
     }
     let done = shared.done.fetch_add(ok, Ordering::Relaxed) + ok;
-    if matches!(shared.goal, Goal::Completed(count) if done >= count) {
+    if matches!(shared.goal, StopCondition::Completed(count) if done >= count) {
         shared.stop.store(true, Ordering::Relaxed);
     }
     Ok(())
 }
 
-async fn note(shared: &Shared, leases: &[Lease]) {
+async fn note(shared: &DrainState, leases: &[Lease]) {
     if leases.is_empty() {
         return;
     }
     let mut guard = shared.seen.lock().await;
     for lease in leases {
         let (due, late) = (&lease.due_at, lease.lateness_ms);
-        if matches!(&shared.goal, Goal::Due { within, .. } if !within.contains(due)) {
+        if matches!(&shared.goal, StopCondition::Due { within, .. } if !within.contains(due)) {
             continue;
         }
         let minute = due.chars().take(16).collect();
@@ -243,7 +243,7 @@ async fn note(shared: &Shared, leases: &[Lease]) {
         guard.0.lateness_ms.push(late);
         guard.0.by_minute.entry(minute).or_default().push(late);
     }
-    if matches!(shared.goal, Goal::Due { count, .. } if guard.1.len() >= count) {
+    if matches!(shared.goal, StopCondition::Due { count, .. } if guard.1.len() >= count) {
         shared.stop.store(true, Ordering::Relaxed);
     }
 }

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::bench::load::{check_batch, post, spread};
+use crate::api_requests::EXECUTIONS;
+use crate::bench::load::{check_batch, post, run_parallel};
 use crate::bench::report::percentiles;
 use crate::cluster::Cluster;
-use crate::observe::EXECUTIONS;
-use crate::wait::{self, WIDE};
+use crate::wait::{self, TIMEOUT};
 
 const INDEXED: &str = "/v1/tenants/default/indexed-labels";
 const RUNS_OF_A_CUSTOMER: usize = 100;
@@ -27,9 +27,9 @@ pub async fn search(cluster: &Cluster, count: usize) -> Result<(String, Value), 
         let labels = api.get(INDEXED).await.ok()?.success().ok()?;
         (labels["building"] == json!([])).then_some(())
     };
-    wait::until("the label index", WIDE, is_built).await?;
+    wait::until("the label index", TIMEOUT, is_built).await?;
     let loader = api.clone();
-    spread(count / BATCH, 2, move |batch| {
+    run_parallel(count / BATCH, 2, move |batch| {
         let api = loader.clone();
         async move {
             let item = |i: usize| json!({"kind": "bench", "labels": {"customer": (i % customers).to_string()}});

@@ -74,7 +74,7 @@ pub fn rfc3339(ms: u64) -> String {
 ///
 /// # Errors
 /// Returns the first error from `call`.
-pub async fn spread<F, Fut>(count: usize, in_flight: usize, call: F) -> Result<(), String>
+pub async fn run_parallel<F, Fut>(count: usize, in_flight: usize, call: F) -> Result<(), String>
 where
     F: Fn(usize) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<(), String>> + Send,
@@ -123,7 +123,7 @@ pub async fn submit_batches(
     const BATCH: usize = 500;
     let (api, queue) = (api.clone(), queue.to_owned());
     let due_ms = Arc::new(due_ms);
-    spread(count.div_ceil(BATCH), 8, move |batch| {
+    run_parallel(count.div_ceil(BATCH), 8, move |batch| {
         let (api, queue, due_ms) = (api.clone(), queue.clone(), Arc::clone(&due_ms));
         async move {
             let range = batch * BATCH..((batch + 1) * BATCH).min(count);

@@ -10,17 +10,17 @@
 //! 3. Payloads have 100 bytes.
 //! 4. Clients and servers share the machine, so server CPU time per execution is the more stable measurement.
 
-pub mod crowds;
-pub mod decades;
-pub mod disturbed;
+pub mod console_pages;
+pub mod data_growth;
+pub mod disruptions;
 pub mod drain;
-pub mod drills;
-pub mod flood;
+pub mod full_scale;
+pub mod high_concurrency;
+pub mod idle_schedules;
 pub mod labels;
 pub mod load;
-pub mod mission;
-pub mod pages;
+pub mod log_flood;
+pub mod maintenance;
 pub mod replan;
 pub mod report;
-pub mod resting;
 pub mod workloads;

@@ -26,7 +26,7 @@ const LEAD: Duration = Duration::from_secs(5);
 /// Fails if a request fails, or a schedule is not listed or does not move. Also fails if replanning takes over a
 /// minute, or more than doubles the lateness of other work.
 pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
-    let api = cluster.api()?.with_patience(wait::WIDE);
+    let api = cluster.api()?.with_timeout(wait::TIMEOUT);
     let now = wall_ms();
     let [holiday, day] = [3, 4].map(|days| {
         rfc3339(now + days * DAY_MS)
@@ -39,7 +39,7 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
     put_schedules(&api, "moved", count, move |_| rule.clone()).await?;
     // Run the steady load for as long as the replanning may take.
     let seconds = (count * 60 / 100_000).max(2);
-    let mut figures =
+    let mut metrics =
         json!({"lateness_quiet_ms": steady(cluster, 200, seconds).await?.1["lateness_ms"]});
     for (name, path, body, hour) in [
         (
@@ -69,15 +69,15 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
                 "{name}: {listed} of {count} were listed, and next comes {first}"
             ));
         }
-        not_doubled(&figures["lateness_quiet_ms"], &beside.1["lateness_ms"])?;
-        figures[name] = json!({"dry_run_ms": dry_run_ms, "replan_ms": replan_ms, "lateness_beside_ms": beside.1["lateness_ms"]});
+        not_doubled(&metrics["lateness_quiet_ms"], &beside.1["lateness_ms"])?;
+        metrics[name] = json!({"dry_run_ms": dry_run_ms, "replan_ms": replan_ms, "lateness_beside_ms": beside.1["lateness_ms"]});
     }
     let began = Instant::now();
     api.get(&format!("/v1/forecast?start={day}T00:00:00Z"))
         .await?
         .success()?;
-    figures["forecast_ms"] = json!(millis(began.elapsed()));
-    Ok((format!("{count} schedules replanned"), figures))
+    metrics["forecast_ms"] = json!(millis(began.elapsed()));
+    Ok((format!("{count} schedules replanned"), metrics))
 }
 
 /// Returns the status fields: nested under `status` for a calendar, and at the top level for time zone data.

@@ -8,7 +8,7 @@ use crate::procfs;
 
 /// The cluster size, version and settings of a benchmark run.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct BenchmarkSetup {
     /// Number of nodes in the cluster.
     pub nodes: usize,
     /// The version that the binary reports.
@@ -19,7 +19,7 @@ pub struct Setting {
 
 /// Formats one benchmark result as a line of JSON.
 #[must_use]
-pub fn line(setting: &Setting, workload: &str, figures: Value) -> String {
+pub fn line(setting: &BenchmarkSetup, workload: &str, metrics: Value) -> String {
     let mut out = Map::new();
     out.insert("workload".into(), json!(workload));
     out.insert("nodes".into(), json!(setting.nodes));
@@ -27,8 +27,8 @@ pub fn line(setting: &Setting, workload: &str, figures: Value) -> String {
     out.insert("settings".into(), json!(setting.config));
     out.insert("machine".into(), json!(procfs::machine()));
     out.insert("load_average".into(), json!(procfs::load_average()));
-    if let Value::Object(figures) = figures {
-        out.extend(figures);
+    if let Value::Object(metrics) = metrics {
+        out.extend(metrics);
     }
     Value::Object(out).to_string()
 }
@@ -49,8 +49,8 @@ pub fn percentiles(mut values: Vec<u64>) -> Value {
 #[must_use]
 pub fn regressions(recorded: &Value, runs: &[(String, Value)]) -> Vec<String> {
     let mut found = Vec::new();
-    for (workload, figures) in recorded.as_object().into_iter().flatten() {
-        for (name, then) in figures.as_object().into_iter().flatten() {
+    for (workload, metrics) in recorded.as_object().into_iter().flatten() {
+        for (name, then) in metrics.as_object().into_iter().flatten() {
             let same = runs.iter().filter(|(it, _)| it == workload);
             let best = same
                 .filter_map(|(_, now)| now[name].as_f64())
@@ -69,7 +69,10 @@ pub(super) fn millis(duration: Duration) -> u64 {
 
 /// `total` per item, rounded to a tenth.
 #[must_use]
-#[allow(clippy::cast_precision_loss, reason = "figures for people")]
+#[allow(
+    clippy::cast_precision_loss,
+    reason = "the measurements are only displayed"
+)]
 pub fn per_item(total: u64, items: u64) -> f64 {
     (total as f64 / items.max(1) as f64 * 10.0).round() / 10.0
 }

@@ -8,30 +8,32 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::bench::drain::{Shape, drain};
-use crate::bench::load::{check_batch, item, payload_of, post, spread, submit_batches, wall_ms};
+use crate::bench::drain::{DrainOptions, drain};
+use crate::bench::load::{
+    check_batch, item, payload_of, post, run_parallel, submit_batches, wall_ms,
+};
 use crate::bench::report::{per_item, percentiles};
 use crate::cluster::Cluster;
 use crate::http::Api;
 use crate::procfs;
 
 pub(super) const SCHEDULE_BATCH: usize = 500;
-pub(super) const BATCHED: Shape = Shape {
+pub(super) const BATCHED: DrainOptions = DrainOptions {
     workers: 16,
     max: 100,
     reports_inside: true,
 };
-pub(super) const SINGLE: Shape = Shape {
+pub(super) const SINGLE: DrainOptions = DrainOptions {
     workers: 16,
     max: 1,
     reports_inside: false,
 };
-const SINGLE_INSIDE: Shape = Shape {
+const SINGLE_INSIDE: DrainOptions = DrainOptions {
     reports_inside: true,
     ..SINGLE
 };
 
-pub(super) struct Meter<'a> {
+pub(super) struct UsageMeter<'a> {
     cluster: &'a Cluster,
     cpu_ms: u64,
     compaction_ms: u64,
@@ -39,7 +41,7 @@ pub(super) struct Meter<'a> {
     started: Instant,
 }
 
-impl<'a> Meter<'a> {
+impl<'a> UsageMeter<'a> {
     pub(super) fn start(cluster: &'a Cluster) -> Self {
         Self {
             cluster,
@@ -50,7 +52,7 @@ impl<'a> Meter<'a> {
         }
     }
 
-    pub(super) fn figures(&self, items: usize) -> Value {
+    pub(super) fn metrics(&self, items: usize) -> Value {
         let items = u64::try_from(items).unwrap_or(u64::MAX);
         let ms = u64::try_from(self.started.elapsed().as_millis())
             .unwrap_or(u64::MAX)
@@ -88,9 +90,9 @@ pub async fn create_and_drain(
 ) -> Result<Vec<(String, Value)>, String> {
     let api = cluster.api()?;
     let mut lines = Vec::new();
-    let meter = Meter::start(cluster);
+    let meter = UsageMeter::start(cluster);
     let caller = api.clone();
-    spread(count, 64, move |i| {
+    run_parallel(count, 64, move |i| {
         // Spread requests over all nodes, like a load balancer, so that the result does not depend on which node leads.
         let api = caller.clone().starting_at(i);
         async move {
@@ -103,11 +105,11 @@ pub async fn create_and_drain(
     .await?;
     lines.push((
         "W1 create, single calls, 64 in flight".into(),
-        meter.figures(count),
+        meter.metrics(count),
     ));
-    let meter = Meter::start(cluster);
+    let meter = UsageMeter::start(cluster);
     submit_batches(&api, "w1-batch", count, |_| None).await?;
-    lines.push(("W1 create, batches of 500".into(), meter.figures(count)));
+    lines.push(("W1 create, batches of 500".into(), meter.metrics(count)));
     submit_batches(&api, "w1-more", count, |_| None).await?;
     for (queue, shape, name) in [
         (
@@ -126,11 +128,11 @@ pub async fn create_and_drain(
             "100 a call, reports inside the next claim, 16 workers",
         ),
     ] {
-        let meter = Meter::start(cluster);
+        let meter = UsageMeter::start(cluster);
         drain(&api, queue, count, shape, Duration::from_secs(600)).await?;
         lines.push((
             format!("W2 claim and complete, {name}"),
-            meter.figures(count),
+            meter.metrics(count),
         ));
     }
     Ok(lines)
@@ -141,8 +143,8 @@ pub async fn create_and_drain(
 /// # Errors
 /// Fails if a request fails.
 pub async fn create_minimal(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
-    let (api, meter) = (cluster.api()?, Meter::start(cluster));
-    spread(count, 64, move |i| {
+    let (api, meter) = (cluster.api()?, UsageMeter::start(cluster));
+    run_parallel(count, 64, move |i| {
         let (api, body) = (api.clone(), item("w1", i, None));
         async move {
             let (path, prefer) = (
@@ -156,7 +158,7 @@ pub async fn create_minimal(cluster: &Cluster, count: usize) -> Result<(String, 
     .await?;
     Ok((
         "W1 create, single calls, minimal answers".into(),
-        meter.figures(count),
+        meter.metrics(count),
     ))
 }
 
@@ -183,7 +185,7 @@ pub async fn burst(
             500 - slack
         ));
     }
-    let meter = Meter::start(cluster);
+    let meter = UsageMeter::start(cluster);
     let (shape, how) = if singly {
         (SINGLE_INSIDE, ", 16 single slots")
     } else {
@@ -191,11 +193,11 @@ pub async fn burst(
     };
     let (seen, _) = drain(&api, &queue, count, shape, Duration::from_secs(600)).await?;
     let drained_ms = wall_ms().saturating_sub(due);
-    let mut figures = meter.figures(count);
-    figures["lateness_ms"] = percentiles(seen.lateness_ms);
-    figures["drain_ms"] = json!(drained_ms);
-    figures["repeated"] = json!(seen.repeated);
-    Ok((format!("W3 {count} due at one instant{how}"), figures))
+    let mut metrics = meter.metrics(count);
+    metrics["lateness_ms"] = percentiles(seen.lateness_ms);
+    metrics["drain_ms"] = json!(drained_ms);
+    metrics["repeated"] = json!(seen.repeated);
+    Ok((format!("W3 {count} due at one instant{how}"), metrics))
 }
 
 /// Benchmark W4: runs `per_second` executions per second for `seconds` seconds.
@@ -222,13 +224,13 @@ pub async fn steady(
         Some(first + offset)
     })
     .await?;
-    let meter = Meter::start(cluster);
+    let meter = UsageMeter::start(cluster);
     let deadline = Duration::from_secs(60 + u64::try_from(seconds).unwrap_or(0));
     let (seen, _) = drain(&api, "w4", count, SINGLE, deadline).await?;
-    let mut figures = meter.figures(count);
-    figures["lateness_ms"] = percentiles(seen.lateness_ms);
-    figures["repeated"] = json!(seen.repeated);
-    Ok((format!("W4 {per_second} a second for {seconds} s"), figures))
+    let mut metrics = meter.metrics(count);
+    metrics["lateness_ms"] = percentiles(seen.lateness_ms);
+    metrics["repeated"] = json!(seen.repeated);
+    Ok((format!("W4 {per_second} a second for {seconds} s"), metrics))
 }
 
 /// Benchmark W6: `count` schedules fire every minute for `minutes` minutes.
@@ -243,22 +245,22 @@ pub async fn every_minute(
     let api = cluster.api()?;
     let rule = |_| json!({"cron": "* * * * *", "time_zone": "UTC"});
     put_schedules(&api, "w6", count, rule).await?;
-    let meter = Meter::start(cluster);
+    let meter = UsageMeter::start(cluster);
     let want = count * minutes;
     let deadline = Duration::from_secs(120 + 60 * u64::try_from(minutes).unwrap_or(0));
     let (seen, _) = drain(&api, "w6", want, BATCHED, deadline).await?;
-    let mut figures = meter.figures(want);
+    let mut metrics = meter.metrics(want);
     let by_minute: serde_json::Map<String, Value> = seen
         .by_minute
         .into_iter()
         .map(|(minute, late)| (minute, percentiles(late)))
         .collect();
-    figures["lateness_ms_by_minute"] = Value::Object(by_minute);
-    figures["repeated"] = json!(seen.repeated);
+    metrics["lateness_ms_by_minute"] = Value::Object(by_minute);
+    metrics["repeated"] = json!(seen.repeated);
     delete_schedules(&api, "w6", count).await?;
     Ok((
         format!("W6 {count} every-minute schedules, {minutes} minutes"),
-        figures,
+        metrics,
     ))
 }
 
@@ -284,7 +286,7 @@ pub(super) async fn put_schedules_of(
     rule: impl Fn(usize) -> Value + Send + Sync + 'static,
 ) -> Result<(), String> {
     let (api, prefix, rule) = (api.clone(), prefix.to_owned(), Arc::new(rule));
-    spread(count.div_ceil(SCHEDULE_BATCH), 8, move |batch| {
+    run_parallel(count.div_ceil(SCHEDULE_BATCH), 8, move |batch| {
         let (api, prefix, rule) = (api.clone(), prefix.clone(), Arc::clone(&rule));
         let numbers = batch * SCHEDULE_BATCH..((batch + 1) * SCHEDULE_BATCH).min(count);
         async move { put_schedule_batch(&api, tenant, &prefix, numbers, rule.as_ref()).await }
@@ -315,7 +317,7 @@ pub(super) async fn put_schedule_batch(
 
 pub(super) async fn delete_schedules(api: &Api, prefix: &str, count: usize) -> Result<(), String> {
     let (api, prefix) = (api.clone(), prefix.to_owned());
-    spread(count, 32, move |i| {
+    run_parallel(count, 32, move |i| {
         let (api, path) = (
             api.clone(),
             format!("/v1/tenants/default/schedules/{prefix}-{i:08}"),

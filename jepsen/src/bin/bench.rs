@@ -10,9 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
-use jepsen::bench::mission::{self, Population};
-use jepsen::bench::report::{Setting, line, regressions};
-use jepsen::bench::{crowds, decades, disturbed, drills, labels, pages, resting, workloads};
+use jepsen::bench::full_scale::{self, ScheduleSet};
+use jepsen::bench::report::{BenchmarkSetup, line, regressions};
+use jepsen::bench::{
+    console_pages, data_growth, disruptions, high_concurrency, idle_schedules, labels, maintenance,
+    workloads,
+};
 use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
@@ -53,10 +56,10 @@ struct Options {
     /// More configuration for the nodes, as TOML; not for w8 to w10.
     #[arg(long, default_value = "")]
     settings: String,
-    /// Where w15 draws its figures, as SVG.
+    /// The SVG file for the chart of w15.
     #[arg(long)]
     plot: Option<PathBuf>,
-    /// Fail if a figure in this file is exceeded 1.5 times, in each of five tries.
+    /// Fail if a measurement in this file is exceeded 1.5 times, in each of five tries.
     #[arg(long)]
     check: Option<PathBuf>,
 }
@@ -116,7 +119,7 @@ async fn check(options: &Options, file: &Path) -> Result<(), String> {
 }
 
 async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
-    let setting = Setting {
+    let setting = BenchmarkSetup {
         nodes: options.nodes,
         version: version(),
         config: format!(
@@ -128,9 +131,9 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
     };
     let mut all = Vec::new();
     for workload in &options.only {
-        let print = |(name, figures): (String, Value)| {
-            println!("{}", line(&setting, &name, figures.clone()));
-            all.push((name, figures));
+        let print = |(name, metrics): (String, Value)| {
+            println!("{}", line(&setting, &name, metrics.clone()));
+            all.push((name, metrics));
         };
         match workload.as_str() {
             "mission" => measure_mission(options, print).await?,
@@ -139,8 +142,8 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
     }
     if let Some(file) = &options.plot {
         let points = all.iter().filter(|(name, _)| name.starts_with("W15"));
-        let points: Vec<_> = points.map(|(_, figures)| figures.clone()).collect();
-        decades::plot(&points, file).map_err(|e| format!("{}: {e}", file.display()))?;
+        let points: Vec<_> = points.map(|(_, metrics)| metrics.clone()).collect();
+        data_growth::plot(&points, file).map_err(|e| format!("{}: {e}", file.display()))?;
     }
     Ok(all)
 }
@@ -173,7 +176,7 @@ async fn measure(
         "w4" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
         "w5" => {
             for count in sizes(options.resting.unwrap_or(500_000), 5_000_000) {
-                print(resting::resting(&mut fresh().await?, count).await?);
+                print(idle_schedules::run(&mut fresh().await?, count).await?);
             }
         }
         "w6" => {
@@ -183,35 +186,37 @@ async fn measure(
         }
         "w7" => {
             for vanishes in [false, true] {
-                print(drills::failover(50 / scale, vanishes, &settings).await?);
+                print(maintenance::failover(50 / scale, vanishes, &settings).await?);
             }
         }
         "replan" => print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?),
-        "w8" => print(drills::rolling_restart(10 / scale).await?),
-        "w9" => print(drills::snapshot(5_000_000_000 / scale as u64).await?),
-        "w10" => print(drills::cancel(1_000_000 / scale).await?),
-        "replay" => print(drills::replay(1_000_000 / scale).await?),
-        "w11" => print(pages::pages(&fresh().await?, 1_000_000 / scale).await?),
+        "w8" => print(maintenance::rolling_restart(10 / scale).await?),
+        "w9" => print(maintenance::snapshot(5_000_000_000 / scale as u64).await?),
+        "w10" => print(maintenance::cancel(1_000_000 / scale).await?),
+        "replay" => print(maintenance::replay(1_000_000 / scale).await?),
+        "w11" => print(console_pages::pages(&fresh().await?, 1_000_000 / scale).await?),
         "w12" => {
             for count in [1_000, 200] {
-                print(crowds::every_second(&fresh().await?, count, 30 / scale).await?);
+                print(high_concurrency::every_second(&fresh().await?, count, 30 / scale).await?);
             }
         }
         "w13" => {
             for one_is_hot in [false, true] {
-                print(crowds::tenants(&fresh().await?, 500_000 / scale, one_is_hot).await?);
+                print(
+                    high_concurrency::tenants(&fresh().await?, 500_000 / scale, one_is_hot).await?,
+                );
             }
         }
-        "hot" => print(crowds::hot_schedules(&fresh().await?, 100_000 / scale).await?),
-        "logs" => print(jepsen::bench::flood::flood(&fresh().await?, 60 / scale).await?),
+        "hot" => print(high_concurrency::hot_schedules(&fresh().await?, 100_000 / scale).await?),
+        "logs" => print(jepsen::bench::log_flood::flood(&fresh().await?, 60 / scale).await?),
         "labels" => print(labels::search(&fresh().await?, 10_000_000 / scale).await?),
-        "w14" => print(crowds::renewals(&fresh().await?, 10_000 / scale).await?),
+        "w14" => print(high_concurrency::renewals(&fresh().await?, 10_000 / scale).await?),
         "w15" => {
-            let lines = decades::beside(options.nodes, &settings, scale).await?;
+            let lines = data_growth::costs_by_size(options.nodes, &settings, scale).await?;
             lines.into_iter().for_each(print);
         }
-        "w16" => print(disturbed::windows(1_000_000 / scale, &settings).await?),
-        "w17" => print(disturbed::full_load(60 / scale, &settings).await?),
+        "w16" => print(disruptions::windows(1_000_000 / scale, &settings).await?),
+        "w17" => print(disruptions::full_load(60 / scale, &settings).await?),
         other => return Err(format!("no workload {other:?}; --help lists them")),
     }
     Ok(())
@@ -224,12 +229,13 @@ async fn measure_mission(
     let (scale, is_single) = (options.scale(), options.nodes == 1);
     let usual = if is_single { 50_000_000 } else { 5_000_000 };
     let schedules = options.resting.unwrap_or(usual / scale);
-    let population = Population::new(schedules, options.burst / scale, options.minutes)?;
+    let population = ScheduleSet::new(schedules, options.burst / scale, options.minutes)?;
     let mut cluster = Cluster::start(options.nodes, &options.settings).await?;
-    let (name, figures) = mission::run(&mut cluster, population, options.keep.as_deref()).await?;
-    print((name, figures.clone()));
+    let (name, metrics) =
+        full_scale::run(&mut cluster, population, options.keep.as_deref()).await?;
+    print((name, metrics.clone()));
     if is_single {
-        mission::check(&figures)?;
+        full_scale::check(&metrics)?;
     }
     Ok(())
 }

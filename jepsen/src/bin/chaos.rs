@@ -20,21 +20,21 @@ use jepsen::chaos::{network, run, soak};
 /// Exit code: 0 valid, 1 invalid, 2 unknown. More in docs/guides/chaos-testing.md.
 #[derive(Debug, Parser)]
 #[command(bin_name = "scripts/chaos", args_conflicts_with_subcommands = true)]
-struct Words {
+struct ChaosArgs {
     #[command(subcommand)]
-    task: Option<Task>,
+    task: Option<ChaosCommand>,
     #[command(flatten)]
     run: run::Options,
 }
 
 #[derive(Debug, Subcommand)]
-enum Task {
+enum ChaosCommand {
     /// Check the history of an earlier run again, and write its report anew
     Check { dir: PathBuf },
     /// Six runs of 60 s side by side, as in scripts/test
     Ci,
     /// Many runs, recorded in a ledger
-    Soak(soak::Soak),
+    Soak(soak::SoakOptions),
     /// Print the totals of a ledger
     Ledger {
         #[arg(default_value = "jepsen/ledger.jsonl")]
@@ -44,12 +44,12 @@ enum Task {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let Words { task, run } = Words::parse();
+    let ChaosArgs { task, run } = ChaosArgs::parse();
     let judged = match task {
-        Some(Task::Check { dir }) => run::judge(&dir),
-        Some(Task::Ci) => soak::ci().await,
-        Some(Task::Soak(options)) => soak::soak(&options).await,
-        Some(Task::Ledger { file }) => soak::ledger(&file),
+        Some(ChaosCommand::Check { dir }) => run::check_run(&dir),
+        Some(ChaosCommand::Ci) => soak::ci().await,
+        Some(ChaosCommand::Soak(options)) => soak::soak(&options).await,
+        Some(ChaosCommand::Ledger { file }) => soak::ledger(&file),
         None => {
             // Do not isolate the network if the user gave servers or commands, because those need the machine's
             // network.

@@ -20,7 +20,7 @@ use clap::Parser;
 use jepsen::bench::load::{rfc3339, wall_ms};
 use jepsen::cluster::{Cluster, binary, command};
 use jepsen::http::Api;
-use jepsen::wait::WIDE;
+use jepsen::wait::TIMEOUT;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -68,7 +68,7 @@ async fn run(options: &Options) -> Result<(), String> {
     import(&urls, options)?;
     let imported_ms = wall_ms();
     let workers = Workers::start(&urls)?;
-    let mut show = Show::default();
+    let mut show = FinishedRuns::default();
     live(&mut cluster, &api, options, &mut show).await?;
     title("Waiting for what is still open");
     let until_ms = wall_ms();
@@ -76,7 +76,7 @@ async fn run(options: &Options) -> Result<(), String> {
     settle(&api, &expected, &mut show).await?;
     drop(workers);
     table(&show);
-    verdict(&expected, &show, (imported_ms, until_ms))?;
+    verdict(&expected, &show, imported_ms, until_ms)?;
     title("Try it yourself");
     println!("  {} serve --dev", binary().display());
     println!("  then open http://127.0.0.1:7070 for the console, or follow README.md");
@@ -138,17 +138,20 @@ impl Drop for Workers {
 
 /// Final executions seen so far, by id.
 #[derive(Default)]
-struct Show {
+struct FinishedRuns {
     done: BTreeMap<String, Value>,
 }
 
-impl Show {
+impl FinishedRuns {
     /// Prints the executions that have finished since the last call.
-    async fn look(&mut self, api: &Api) -> Result<(), String> {
+    async fn print_new(&mut self, api: &Api) -> Result<(), String> {
         let mut cursor = String::new();
         loop {
             let path = format!("/v1/tenants/default/executions?queue=cron&page_size=500{cursor}");
-            let answer = api.retry(Method::GET, &path, None, WIDE).await?.success()?;
+            let answer = api
+                .retry(Method::GET, &path, None, TIMEOUT)
+                .await?
+                .success()?;
             for item in answer["items"].as_array().into_iter().flatten() {
                 self.note(api, item).await?;
             }
@@ -169,7 +172,10 @@ impl Show {
             return Ok(());
         }
         let path = format!("/v1/tenants/default/executions/{id}");
-        let full = api.retry(Method::GET, &path, None, WIDE).await?.success()?;
+        let full = api
+            .retry(Method::GET, &path, None, TIMEOUT)
+            .await?
+            .success()?;
         println!(
             "  {}  {:<52} {:<13} late {:>5} ms",
             full["nominal_at"].as_str().unwrap_or("by hand"),
@@ -187,7 +193,7 @@ async fn live(
     cluster: &mut Cluster,
     api: &Api,
     options: &Options,
-    show: &mut Show,
+    show: &mut FinishedRuns,
 ) -> Result<(), String> {
     title("Live: what fires");
     let started = Instant::now();
@@ -197,16 +203,16 @@ async fn live(
     let mut killed: Option<(usize, Instant)> = None;
     let mut back = false;
     while started.elapsed() < end {
-        show.look(api).await?;
+        show.print_new(api).await?;
         if killed.is_none() && started.elapsed() >= kill_at {
-            let leader = cluster.leader(WIDE).await?;
+            let leader = cluster.leader(TIMEOUT).await?;
             cluster.kill(leader);
             killed = Some((leader, Instant::now()));
             println!(
                 "\x1b[31m  ** node {} led; it is dead now (SIGKILL)\x1b[0m",
                 leader + 1
             );
-            let next = cluster.leader(WIDE).await?;
+            let next = cluster.leader(TIMEOUT).await?;
             let took = killed.map(|(_, at)| at.elapsed()).unwrap_or_default();
             println!(
                 "\x1b[32m  ** node {} leads after {} ms\x1b[0m",
@@ -217,7 +223,7 @@ async fn live(
         let rested = |at: &Instant| at.elapsed() > Duration::from_secs(20);
         if let Some((node, _)) = killed.filter(|(_, at)| !back && rested(at)) {
             cluster.spawn(node)?;
-            let took = cluster.ready(WIDE).await?;
+            let took = cluster.ready(TIMEOUT).await?;
             println!(
                 "  ** node {} is back and ready after {} ms",
                 node + 1,
@@ -240,12 +246,15 @@ async fn expected(
 ) -> Result<BTreeSet<(String, String)>, String> {
     let mut found = BTreeSet::new();
     let path = "/v1/tenants/default/schedules?page_size=500&view=full";
-    let schedules = api.retry(Method::GET, path, None, WIDE).await?.success()?;
+    let schedules = api
+        .retry(Method::GET, path, None, TIMEOUT)
+        .await?
+        .success()?;
     for schedule in schedules["items"].as_array().into_iter().flatten() {
         let id = schedule["schedule_id"].as_str().unwrap_or_default();
         let body = json!({"rule": schedule["rule"], "after": rfc3339(from_ms), "count": 20});
         let answer = api
-            .retry(Method::POST, "/v1/schedules:preview", Some(&body), WIDE)
+            .retry(Method::POST, "/v1/schedules:preview", Some(&body), TIMEOUT)
             .await?;
         for one in answer.success()?["occurrences"]
             .as_array()
@@ -264,11 +273,11 @@ async fn expected(
 async fn settle(
     api: &Api,
     expected: &BTreeSet<(String, String)>,
-    show: &mut Show,
+    show: &mut FinishedRuns,
 ) -> Result<(), String> {
     let started = Instant::now();
     while started.elapsed() < Duration::from_secs(60) {
-        show.look(api).await?;
+        show.print_new(api).await?;
         let ran = ran(show);
         if expected.iter().all(|pair| ran.contains_key(pair)) {
             return Ok(());
@@ -279,7 +288,7 @@ async fn settle(
 }
 
 /// Final executions by occurrence.
-fn ran(show: &Show) -> BTreeMap<(String, String), Vec<&Value>> {
+fn ran(show: &FinishedRuns) -> BTreeMap<(String, String), Vec<&Value>> {
     let mut found: BTreeMap<_, Vec<&Value>> = BTreeMap::new();
     for one in show.done.values() {
         let (Some(schedule), Some(nominal)) =
@@ -295,7 +304,7 @@ fn ran(show: &Show) -> BTreeMap<(String, String), Vec<&Value>> {
     found
 }
 
-fn table(show: &Show) {
+fn table(show: &FinishedRuns) {
     title("Executions");
     println!(
         "{:<25} {:<52} {:>8} {:>7} {:>6} {:>14}  state",
@@ -324,8 +333,9 @@ fn table(show: &Show) {
 
 fn verdict(
     expected: &BTreeSet<(String, String)>,
-    show: &Show,
-    (from_ms, to_ms): (u64, u64),
+    show: &FinishedRuns,
+    from_ms: u64,
+    to_ms: u64,
 ) -> Result<(), String> {
     let ran = ran(show);
     let missing: Vec<_> = expected

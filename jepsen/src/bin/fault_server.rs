@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 
 use clap::Parser;
-use jepsen::fault_server::{FaultServer, Faults};
+use jepsen::fault_server::{FaultConfig, FaultServer};
 
 /// Serves the HTTP contract of docs/reference/providers.md from memory until Ctrl-C. Fails if its callers broke the contract.
 #[derive(Parser)]
@@ -28,10 +28,10 @@ async fn main() -> Result<(), String> {
     } = Arguments::parse();
     let server = FaultServer::start(
         port,
-        Faults {
+        FaultConfig {
             seed,
             percent,
-            ..Faults::default()
+            ..FaultConfig::default()
         },
     )
     .await?;

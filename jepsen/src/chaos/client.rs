@@ -12,10 +12,10 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::dice::Dice;
-use super::history::{Call, Outcome};
-use super::run::Run;
-use super::{Fallible, Fields, insist, rest, signed};
+use super::history::{HistoryOp, Outcome};
+use super::run::ChaosRun;
+use super::seeded_rng::SeededRng;
+use super::{ChaosResult, JsonFields, signed, sleep_ms, wait_for};
 use crate::http::Api;
 
 /// The response fields that are recorded. Keeping all fields would make a history ten times as large.
@@ -93,7 +93,7 @@ impl Request {
     }
 
     /// Reads all pages of a list, switching to the next node for each page.
-    pub(super) fn roam(path: impl Into<String>) -> Self {
+    pub(super) fn list_across_nodes(path: impl Into<String>) -> Self {
         Self {
             pages: Some(true),
             ..Self::get(path)
@@ -109,7 +109,7 @@ impl Request {
 /// A request's outcome, response body and error code.
 type Reply = (Outcome, Value, String);
 
-pub(super) struct Servers {
+pub(super) struct ClusterApi {
     pub(super) urls: Vec<String>,
     http: Api,
     turn: Cell<usize>,
@@ -117,16 +117,16 @@ pub(super) struct Servers {
     pub(super) timeout: Cell<Duration>,
 }
 
-impl Servers {
-    pub(super) const CALM: Duration = Duration::from_secs(20);
+impl ClusterApi {
+    pub(super) const NORMAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-    pub(super) fn new(urls: Vec<String>, token: Option<String>) -> Fallible<Self> {
+    pub(super) fn new(urls: Vec<String>, token: Option<String>) -> ChaosResult<Self> {
         let http = Api::new(urls.clone())?.with_token(token);
         Ok(Self {
             urls,
             http,
             turn: Cell::new(0),
-            timeout: Cell::new(Self::CALM),
+            timeout: Cell::new(Self::NORMAL_TIMEOUT),
         })
     }
 
@@ -149,7 +149,8 @@ impl Servers {
         let response = self
             .http
             .send(
-                (request.method.clone(), url),
+                request.method.clone(),
+                url,
                 body,
                 header.as_slice(),
                 self.timeout.get(),
@@ -200,7 +201,7 @@ impl Servers {
         }
     }
 
-    pub(super) async fn at(&self, node: usize, request: &Request) -> Fallible<Value> {
+    pub(super) async fn at(&self, node: usize, request: &Request) -> ChaosResult<Value> {
         match self.send(node, request).await {
             (Outcome::Ok, answer, _) => Ok(answer),
             (_, answer, error) => {
@@ -211,7 +212,7 @@ impl Servers {
     }
 
     /// Sends the request to the node that responded last. After an error, later requests go to the next node.
-    pub(super) async fn any(&self, request: &Request) -> Fallible<Value> {
+    pub(super) async fn any(&self, request: &Request) -> ChaosResult<Value> {
         let node = self.turn.get();
         self.at(node, request)
             .await
@@ -219,22 +220,22 @@ impl Servers {
     }
 
     /// Retries the request until it succeeds or the wait times out. The request must be safe to repeat.
-    pub(super) async fn surely(&self, request: &Request) -> Fallible<Value> {
-        insist("an answer", async || self.any(request).await).await
+    pub(super) async fn retry(&self, request: &Request) -> ChaosResult<Value> {
+        wait_for("an answer", async || self.any(request).await).await
     }
 }
 
 pub(super) struct Client<'a> {
-    run: &'a Run,
+    run: &'a ChaosRun,
     workload: &'a str,
     process: i64,
-    route: Dice,
+    route: SeededRng,
     node: usize,
 }
 
 impl<'a> Client<'a> {
-    pub(super) fn new(run: &'a Run, workload: &'a str, name: &str) -> Self {
-        let mut route = Dice::new(run.options.seed, &format!("route of {name}"));
+    pub(super) fn new(run: &'a ChaosRun, workload: &'a str, name: &str) -> Self {
+        let mut route = SeededRng::new(run.options.seed, &format!("route of {name}"));
         let node = route.below(run.servers.urls.len());
         Self {
             run,
@@ -245,11 +246,11 @@ impl<'a> Client<'a> {
         }
     }
 
-    pub(super) async fn call(&mut self, f: &str, value: Value, request: &Request) -> Call {
-        let mut call = Call::new(self.process, self.workload, f, value);
+    pub(super) async fn call(&mut self, f: &str, value: Value, request: &Request) -> HistoryOp {
+        let mut call = HistoryOp::new(self.process, self.workload, f, value);
         call.node = Some(signed(self.node + 1));
         let mut call = self.run.history.begin(call);
-        (call.outcome, call.answer, call.error) = self.run.servers.send(self.node, request).await;
+        (call.outcome, call.response, call.error) = self.run.servers.send(self.node, request).await;
         let call = self.run.history.end(call);
         if call.outcome == Outcome::Info {
             self.process = self.run.next_process();
@@ -262,14 +263,19 @@ impl<'a> Client<'a> {
     }
 
     /// Retries a request until it succeeds or the run is over. The request must be safe to repeat.
-    pub(super) async fn repeat(&mut self, f: &str, mut value: Value, request: &Request) -> Call {
+    pub(super) async fn repeat(
+        &mut self,
+        f: &str,
+        mut value: Value,
+        request: &Request,
+    ) -> HistoryOp {
         loop {
             let call = self.call(f, value.clone(), request).await;
             if call.is_ok() || self.run.is_over() {
                 return call;
             }
             value["again"] = true.into();
-            rest(300).await;
+            sleep_ms(300).await;
         }
     }
 }

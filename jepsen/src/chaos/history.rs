@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{Fallible, Fields, signed};
+use super::{ChaosResult, JsonFields, signed};
 
 /// One millisecond in nanoseconds, the history's unit of time.
 pub(super) const MS: i64 = 1_000_000;
@@ -40,7 +40,7 @@ impl Outcome {
 
 /// One operation in the history: a client request, a fault, or an observation by the harness.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Call {
+pub(super) struct HistoryOp {
     /// The index of the history line that began the operation.
     pub(super) index: i64,
     /// Who performed the operation: a client's number, `nemesis` (the fault injector) or `harness`.
@@ -52,11 +52,11 @@ pub(super) struct Call {
     pub(super) start: i64,
     pub(super) end: i64,
     pub(super) outcome: Outcome,
-    pub(super) answer: Value,
+    pub(super) response: Value,
     pub(super) error: String,
 }
 
-impl Call {
+impl HistoryOp {
     pub(super) fn new(process: impl Into<Value>, workload: &str, f: &str, value: Value) -> Self {
         Self {
             process: process.into(),
@@ -77,7 +77,7 @@ impl Call {
 
     /// The result of a worker's report or renewal, taken from the response.
     pub(super) fn result(&self) -> &Value {
-        &self.answer["results"][0]
+        &self.response["results"][0]
     }
 
     fn line(&self, kind: &str, time: i64) -> Value {
@@ -97,7 +97,7 @@ impl Call {
             start: line.int("time"),
             end: line.int("time"),
             outcome: outcome.unwrap_or_default(),
-            answer: line["answer"].clone(),
+            response: line["answer"].clone(),
             error: line.text("error").to_owned(),
             ..Self::new(process, line.text("workload"), line.text("f"), value)
         }
@@ -109,13 +109,13 @@ pub(super) struct History {
     file: File,
     begun: Instant,
     lines: Cell<i64>,
-    ended: RefCell<Vec<Call>>,
+    ended: RefCell<Vec<HistoryOp>>,
     /// Whether any line could not be written.
-    pub(super) is_torn: Cell<bool>,
+    pub(super) write_failed: Cell<bool>,
 }
 
 impl History {
-    pub(super) fn create(dir: &Path) -> Fallible<Self> {
+    pub(super) fn create(dir: &Path) -> ChaosResult<Self> {
         fs::create_dir(dir.join("truth"))?;
         Ok(Self {
             dir: dir.to_owned(),
@@ -123,7 +123,7 @@ impl History {
             begun: Instant::now(),
             lines: Cell::new(0),
             ended: RefCell::default(),
-            is_torn: Cell::new(false),
+            write_failed: Cell::new(false),
         })
     }
 
@@ -135,22 +135,22 @@ impl History {
         let index = self.lines.replace(self.lines.get() + 1);
         line["index"] = index.into();
         if file.write_all(format!("{line}\n").as_bytes()).is_err() {
-            self.is_torn.set(true);
+            self.write_failed.set(true);
         }
         index
     }
 
-    pub(super) fn begin(&self, mut call: Call) -> Call {
+    pub(super) fn begin(&self, mut call: HistoryOp) -> HistoryOp {
         call.start = self.now();
         call.index = self.write(&self.file, call.line("invoke", call.start));
         call
     }
 
-    pub(super) fn end(&self, mut call: Call) -> Call {
+    pub(super) fn end(&self, mut call: HistoryOp) -> HistoryOp {
         call.end = self.now();
         let mut line = call.line(call.outcome.name(), call.end);
         line["invoke"] = call.index.into();
-        line["answer"] = call.answer.clone();
+        line["answer"] = call.response.clone();
         if !call.error.is_empty() {
             line["error"] = call.error.as_str().into();
         }
@@ -161,41 +161,41 @@ impl History {
 
     /// Records an observation by the harness as a single line.
     pub(super) fn note(&self, workload: &str, f: &str, value: Value) {
-        self.note_in(&self.file, Call::new("harness", workload, f, value));
+        self.note_in(&self.file, HistoryOp::new("harness", workload, f, value));
     }
 
     /// Records an observation in the separate file of `witness`, such as a worker or the fenced resource.
-    pub(super) fn testify(&self, witness: &str, workload: &str, f: &str, value: Value) {
+    pub(super) fn note_from(&self, witness: &str, workload: &str, f: &str, value: Value) {
         let path = self.dir.join(format!("truth/{witness}.jsonl"));
         match File::options().create(true).append(true).open(path) {
-            Ok(file) => self.note_in(&file, Call::new(witness, workload, f, value)),
-            Err(_) => self.is_torn.set(true),
+            Ok(file) => self.note_in(&file, HistoryOp::new(witness, workload, f, value)),
+            Err(_) => self.write_failed.set(true),
         }
     }
 
-    fn note_in(&self, file: &File, mut call: Call) {
+    fn note_in(&self, file: &File, mut call: HistoryOp) {
         call.outcome = Outcome::Ok;
         self.write(file, call.line("ok", self.now()));
         self.ended.borrow_mut().push(call);
     }
 
-    pub(super) fn so_far(&self) -> Ref<'_, Vec<Call>> {
+    pub(super) fn so_far(&self) -> Ref<'_, Vec<HistoryOp>> {
         self.ended.borrow()
     }
 }
 
 /// Loads the history, including the workers' and other observers' files, in the order in which the operations began.
-pub(super) fn load(dir: &Path) -> Fallible<Vec<Call>> {
+pub(super) fn load(dir: &Path) -> ChaosResult<Vec<HistoryOp>> {
     let mut files = vec![dir.join("history.jsonl")];
     let truth = fs::read_dir(dir.join("truth"));
     for entry in truth.map_err(|e| format!("{} holds no run: {e}", dir.display()))? {
         files.push(entry?.path());
     }
-    let mut calls: BTreeMap<i64, Call> = BTreeMap::new();
+    let mut calls: BTreeMap<i64, HistoryOp> = BTreeMap::new();
     for file in files {
         for line in fs::read_to_string(file)?.lines() {
             let line: Value = serde_json::from_str(line)?;
-            let mut call = Call::of_line(&line);
+            let mut call = HistoryOp::of_line(&line);
             if let Some(index) = line["invoke"].as_i64() {
                 let first = calls.get(&index).ok_or("a call ends that never began")?;
                 (call.index, call.start) = (index, first.start);

@@ -15,14 +15,14 @@
 
 pub mod check;
 mod client;
-pub mod dice;
-mod edn;
+mod edn_export;
 mod history;
 pub mod nemesis;
 pub mod network;
 mod nodes;
 mod report;
 pub mod run;
+pub mod seeded_rng;
 pub mod soak;
 pub mod workloads;
 
@@ -36,39 +36,39 @@ use tokio::process::Command;
 use tokio::time::Instant;
 
 /// A result with a boxed error. The harness only displays errors, and never inspects them.
-pub type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
+pub type ChaosResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// Time after which a cluster without faults counts as stuck, even on a slow machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-async fn rest(ms: i64) {
+async fn sleep_ms(ms: i64) {
     tokio::time::sleep(Duration::from_millis(ms.try_into().unwrap_or(0))).await;
 }
 
 /// Retries `step` until it succeeds. After [`WAIT_TIMEOUT`], returns an error that includes `what` and the last
 /// failure.
-async fn insist<T>(what: &str, mut step: impl AsyncFnMut() -> Fallible<T>) -> Fallible<T> {
-    let end = Instant::now() + PATIENCE;
+async fn wait_for<T>(what: &str, mut step: impl AsyncFnMut() -> ChaosResult<T>) -> ChaosResult<T> {
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         match step().await {
             Ok(value) => return Ok(value),
             Err(last) if Instant::now() > end => {
-                return Err(format!("not within {PATIENCE:?}: {what}: {last}").into());
+                return Err(format!("not within {WAIT_TIMEOUT:?}: {what}: {last}").into());
             }
-            Err(_) => rest(300).await,
+            Err(_) => sleep_ms(300).await,
         }
     }
 }
 
-fn require(holds: bool, otherwise: &str) -> Fallible {
+fn require(holds: bool, otherwise: &str) -> ChaosResult {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
 /// Runs a program that must succeed, and returns its standard output.
-async fn execute(command: &mut Command) -> Fallible<String> {
+async fn execute(command: &mut Command) -> ChaosResult<String> {
     let name = command.as_std().get_program().display().to_string();
     let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    let ended = tokio::time::timeout(PATIENCE, running).await?;
+    let ended = tokio::time::timeout(WAIT_TIMEOUT, running).await?;
     let ended = ended.map_err(|e| format!("{name}: {e}"))?;
     let out = String::from_utf8_lossy(&ended.stdout).into_owned();
     let errors = String::from_utf8_lossy(&ended.stderr);
@@ -77,12 +77,12 @@ async fn execute(command: &mut Command) -> Fallible<String> {
     Ok(out)
 }
 
-async fn shell(script: &str) -> Fallible<String> {
+async fn shell(script: &str) -> ChaosResult<String> {
     execute(Command::new("sh").args(["-ec", script])).await
 }
 
 /// Compiles a C helper. Some faults need system calls that are not available in safe Rust.
-async fn compile(source: &str, to: &Path, flags: &[&str]) -> Fallible {
+async fn compile(source: &str, to: &Path, flags: &[&str]) -> ChaosResult {
     let file = to.with_extension("c");
     fs::write(&file, source)?;
     execute(Command::new("cc").arg(file).args(flags).arg("-o").arg(to)).await?;
@@ -90,13 +90,13 @@ async fn compile(source: &str, to: &Path, flags: &[&str]) -> Fallible {
 }
 
 /// Reads fields of a JSON object. A missing field reads as zero or empty.
-trait Fields {
+trait JsonFields {
     fn int(&self, name: &str) -> i64;
     fn text(&self, name: &str) -> &str;
     fn list(&self, name: &str) -> &[Value];
 }
 
-impl Fields for Value {
+impl JsonFields for Value {
     fn int(&self, name: &str) -> i64 {
         self[name].as_i64().unwrap_or(0)
     }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::{Fallible, compile, require, rest, shell};
-use crate::links::Links;
+use super::{ChaosResult, compile, require, shell, sleep_ms};
+use crate::peer_proxies::PeerProxies;
 
 const ROUTER: &str = "ip link set lo up; cd /proc/sys/net/ipv4; echo 1 >ip_forward
     echo 0 >conf/all/rp_filter; echo 0 >conf/default/rp_filter";
@@ -45,7 +45,7 @@ pub fn isolate() {
 }
 
 /// A one-way link, as the indexes of the sending and receiving nodes.
-pub(super) type Way = (usize, usize);
+pub(super) type DirectedLink = (usize, usize);
 
 pub(super) enum Network {
     Namespaces {
@@ -53,13 +53,13 @@ pub(super) enum Network {
         detour: PathBuf,
     },
     Proxy {
-        links: Links,
+        links: PeerProxies,
         ids: RefCell<Vec<u64>>,
     },
 }
 
 /// Starts a helper program, and waits for the byte that it prints when ready. The program exits when its stdin closes.
-async fn attend(command: &mut Command) -> Fallible<Child> {
+async fn spawn_helper(command: &mut Command) -> ChaosResult<Child> {
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = piped.process_group(0).kill_on_drop(true).spawn()?;
     child.stdout.as_mut().ok_or("no output")?.read_u8().await?;
@@ -67,10 +67,14 @@ async fn attend(command: &mut Command) -> Fallible<Child> {
 }
 
 impl Network {
-    pub(super) async fn lay(size: usize, is_isolated: bool, scratch: &Path) -> Fallible<Self> {
+    pub(super) async fn create(
+        size: usize,
+        is_isolated: bool,
+        scratch: &Path,
+    ) -> ChaosResult<Self> {
         if !is_isolated {
             return Ok(Self::Proxy {
-                links: Links::default(),
+                links: PeerProxies::default(),
                 ids: RefCell::new(vec![0; size]),
             });
         }
@@ -82,7 +86,8 @@ impl Network {
         let mut holders = Vec::new();
         for n in 1..=size {
             let holder =
-                attend(Command::new("unshare").args(["--net", "sh", "-c", "echo; read _"])).await?;
+                spawn_helper(Command::new("unshare").args(["--net", "sh", "-c", "echo; read _"]))
+                    .await?;
             let pid = holder.id().ok_or("no namespace")?;
             shell(&format!(
                 "printf '%s\\n' 'link add name node{n} up type veth peer name eth0 netns {pid}' \
@@ -110,12 +115,17 @@ impl Network {
 
     /// Registers that `node` now has the id `id` and listens at `listens`. Returns the address that its peers should
     /// use.
-    pub(super) async fn connect(&self, node: usize, id: u64, listens: String) -> Fallible<String> {
+    pub(super) async fn connect(
+        &self,
+        node: usize,
+        id: u64,
+        listens: String,
+    ) -> ChaosResult<String> {
         let Self::Proxy { links, ids } = self else {
             return Ok(listens);
         };
         ids.borrow_mut()[node] = id;
-        Ok(links.before(id, listens.parse()?).await?.to_string())
+        Ok(links.start_proxy(id, listens.parse()?).await?.to_string())
     }
 
     /// Returns a command that runs `env` in the network namespace of `node`.
@@ -133,9 +143,9 @@ impl Network {
         command
     }
 
-    async fn divert(&self, ways: &[Way], action: &str, ms: i64) -> Fallible {
+    async fn divert(&self, ways: &[DirectedLink], action: &str, ms: i64) -> ChaosResult {
         let script = |verb: &str| {
-            let rule = |(a, b): &Way| {
+            let rule = |(a, b): &DirectedLink| {
                 format!(
                     "rule {verb} pref 7 iif node{} to {} {action}",
                     a + 1,
@@ -148,19 +158,19 @@ impl Network {
             )
         };
         shell(&script("add")).await?;
-        rest(ms).await;
+        sleep_ms(ms).await;
         shell(&script("del")).await.map(drop)
     }
 
     /// Silently blocks all traffic on the given links for `ms` milliseconds.
-    pub(super) async fn cut(&self, ways: &[Way], ms: i64) -> Fallible {
+    pub(super) async fn cut(&self, ways: &[DirectedLink], ms: i64) -> ChaosResult {
         let Self::Proxy { links, ids } = self else {
             return self.divert(ways, "blackhole", ms).await;
         };
         for (from, to) in ways {
-            links.cut_way(ids.borrow()[*from], ids.borrow()[*to]);
+            links.cut_one_way(ids.borrow()[*from], ids.borrow()[*to]);
         }
-        rest(ms).await;
+        sleep_ms(ms).await;
         links.heal();
         Ok(())
     }
@@ -169,11 +179,11 @@ impl Network {
     /// or `None` if this environment does not support the fault.
     pub(super) async fn degrade(
         &self,
-        ways: &[Way],
+        ways: &[DirectedLink],
         delay_ms: u64,
         loss_percent: u64,
         ms: i64,
-    ) -> Fallible<Option<bool>> {
+    ) -> ChaosResult<Option<bool>> {
         match self {
             Self::Proxy { .. } if loss_percent > 0 => Ok(None),
             Self::Proxy { links, ids } => {
@@ -184,7 +194,7 @@ impl Network {
                         Duration::from_millis(delay_ms),
                     );
                 }
-                rest(ms).await;
+                sleep_ms(ms).await;
                 links.heal();
                 Ok(Some(true))
             }
@@ -193,7 +203,7 @@ impl Network {
                     compile(include_str!("detour.c"), detour, &[]).await?;
                 }
                 let words = [delay_ms, loss_percent].map(|n| n.to_string());
-                let Ok(mut device) = attend(Command::new(detour).args(words)).await else {
+                let Ok(mut device) = spawn_helper(Command::new(detour).args(words)).await else {
                     return Ok(None);
                 };
                 shell("ip link set detour up; ip route add default dev detour table 7").await?;
@@ -205,7 +215,7 @@ impl Network {
         }
     }
 
-    pub(super) async fn remove(self) -> Fallible {
+    pub(super) async fn remove(self) -> ChaosResult {
         if let Self::Namespaces { holders, .. } = self {
             for mut holder in holders {
                 holder.kill().await?;

@@ -18,7 +18,7 @@ use tokio::process::Command;
 use super::history::History;
 use super::network::Network;
 use super::run::Options;
-use super::{Fallible, PATIENCE, compile, execute, require};
+use super::{ChaosResult, WAIT_TIMEOUT, compile, execute, require};
 use crate::cluster::{TOKEN, binary};
 use crate::process::NodeProcess;
 
@@ -34,7 +34,7 @@ const SLOW_RAFT: &str =
 /// A field in the control file through which `machine.c` injects clock and disk faults. The order must match
 /// `machine.c`.
 #[derive(Clone, Copy)]
-pub(super) enum Dial {
+pub(super) enum FaultSetting {
     LeapMs,
     JumpMs,
     DriftPercent,
@@ -51,33 +51,34 @@ pub(super) struct Node {
     pub(super) data: PathBuf,
     pub(super) machine: PathBuf,
     /// Whether an injected fault may legitimately make this process exit.
-    pub(super) is_excused: Cell<bool>,
+    pub(super) may_exit: Cell<bool>,
     /// The `--rehearse-upgrade` value for the node's next start: `before` or `after`.
     pub(super) version: Cell<Option<&'static str>>,
     pub(super) process: NodeProcess,
-    dials: File,
+    control_file: File,
 }
 
 impl Node {
     /// Sends the signal, and waits for the process to exit.
-    pub(super) async fn stop(&self, signal: Signal) -> Fallible {
+    pub(super) async fn stop(&self, signal: Signal) -> ChaosResult {
         if self.process.pid().is_some() {
             self.process.signal(signal)?;
-            let exited = self.process.wait(PATIENCE).await;
+            let exited = self.process.wait(WAIT_TIMEOUT).await;
             exited.map_err(|_| format!("{} does not end after {signal}", self.url))?;
         }
         Ok(())
     }
 
-    pub(super) fn turn(&self, dial: Dial, to: i64) -> Fallible {
+    pub(super) fn set(&self, dial: FaultSetting, to: i64) -> ChaosResult {
         Ok(self
-            .dials
+            .control_file
             .write_all_at(&to.to_ne_bytes(), dial as u64 * 8)?)
     }
 
-    pub(super) fn read(&self, dial: Dial) -> Fallible<i64> {
+    pub(super) fn read(&self, dial: FaultSetting) -> ChaosResult<i64> {
         let mut bytes = [0; 8];
-        self.dials.read_exact_at(&mut bytes, dial as u64 * 8)?;
+        self.control_file
+            .read_exact_at(&mut bytes, dial as u64 * 8)?;
         Ok(i64::from_ne_bytes(bytes))
     }
 
@@ -95,7 +96,7 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Prepares the nodes without starting them. Their configuration files and logs go into `dir`.
-    pub(super) async fn prepare(options: &Options, dir: &Path) -> Fallible<Self> {
+    pub(super) async fn prepare(options: &Options, dir: &Path) -> ChaosResult<Self> {
         let scratch = tempfile::Builder::new()
             .prefix("punctual-chaos-")
             .tempdir()?;
@@ -107,7 +108,7 @@ impl Nodes {
         )
         .await?;
         fs::write(at.join("token"), TOKEN)?;
-        let network = Network::lay(options.nodes.into(), options.isolated, at).await?;
+        let network = Network::create(options.nodes.into(), options.isolated, at).await?;
         let (mut all, mut peers) = (Vec::new(), String::new());
         for (place, id) in (1..=u64::from(options.nodes)).enumerate() {
             let (machine, host) = (at.join(format!("machine-{id}")), network.host(place));
@@ -122,13 +123,13 @@ impl Nodes {
                 url,
                 data: at.join(format!("data-{id}")),
                 machine,
-                is_excused: Cell::new(false),
+                may_exit: Cell::new(false),
                 version: Cell::new(None),
                 process: NodeProcess::new(
                     dir.join(format!("node-{id}.toml")),
                     dir.join(format!("node-{id}.log")),
                 ),
-                dials,
+                control_file: dials,
             });
         }
         let settings = format!(
@@ -146,7 +147,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    fn configure(&self, place: usize, peers: &str) -> Fallible {
+    fn configure(&self, place: usize, peers: &str) -> ChaosResult {
         let (node, host) = (&self.all[place], self.network.host(place));
         let text = format!(
             "node_id = {}\ndata_dir = {:?}\nlisten = \"{host}:17070\"\npeer_listen = \"{host}:17170\"\njoin = {}\n{}{peers}",
@@ -159,7 +160,7 @@ impl Nodes {
     }
 
     /// Starts the node, unless it is already running.
-    pub(super) fn start(&self, place: usize) -> Fallible {
+    pub(super) fn start(&self, place: usize) -> ChaosResult {
         let node = &self.all[place];
         if node.process.pid().is_some() {
             return Ok(());
@@ -175,13 +176,13 @@ impl Nodes {
         let upgrade = node.version.get().map(|side| ["--rehearse-upgrade", side]);
         node.process
             .start(command, upgrade.as_slice().as_flattened())?;
-        node.is_excused.set(false);
+        node.may_exit.set(false);
         Ok(())
     }
 
     /// Replaces the node at index `place` with an empty node that has a new id. Returns the request body that adds it
     /// to the cluster.
-    pub(super) async fn renew(&self, place: usize) -> Fallible<Value> {
+    pub(super) async fn replace(&self, place: usize) -> ChaosResult<Value> {
         let node = &self.all[place];
         node.stop(Signal::SIGKILL).await?;
         fs::remove_dir_all(&node.data)?;
@@ -200,7 +201,7 @@ impl Nodes {
         for (place, node) in self.all.iter().enumerate() {
             if let Some(status) = node.process.try_wait() {
                 let exit = json!({
-                    "node": place + 1, "code": status.code(), "excused": node.is_excused.get(),
+                    "node": place + 1, "code": status.code(), "excused": node.may_exit.get(),
                     "said": node.process.log().lines().last(),
                 });
                 history.note("", "exit", exit);
@@ -209,7 +210,7 @@ impl Nodes {
     }
 
     /// Stops all nodes, and has `store verify` compare each one's rows with those of the next.
-    pub(super) async fn verify(&self, history: &History) -> Fallible {
+    pub(super) async fn verify(&self, history: &History) -> ChaosResult {
         futures::future::try_join_all(self.all.iter().map(|n| n.stop(Signal::SIGTERM))).await?;
         for (place, node) in self.all.iter().enumerate() {
             let mut command = Command::new(binary());
@@ -235,7 +236,7 @@ impl Nodes {
     }
 
     /// Ends processes and namespaces, and removes the data.
-    pub(super) async fn remove(self) -> Fallible {
+    pub(super) async fn remove(self) -> ChaosResult {
         for node in &self.all {
             node.stop(Signal::SIGKILL).await?;
         }

@@ -15,12 +15,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::check::{self, Verdict};
-use super::client::{Request, Servers};
+use super::client::{ClusterApi, Request};
 use super::history::{self, History, MS};
 use super::nemesis::{self, Nemesis, name};
 use super::nodes::{CLOCK_LEAP_MS, Nodes};
-use super::workloads::{Stage, Workload};
-use super::{Fallible, Fields, edn, execute, insist, report, require, rest, soak};
+use super::workloads::{Workload, WorkloadRunner};
+use super::{
+    ChaosResult, JsonFields, edn_export, execute, report, require, sleep_ms, soak, wait_for,
+};
 use crate::cluster::{TOKEN, binary};
 
 /// Parses a duration into seconds. The text is a number with an optional suffix `s`, `m` or `h`.
@@ -153,23 +155,23 @@ pub(super) enum Phase {
     Over,
 }
 
-pub(super) struct Run {
+pub(super) struct ChaosRun {
     pub(super) options: Options,
     pub(super) history: History,
-    pub(super) servers: Servers,
+    pub(super) servers: ClusterApi,
     /// The nodes that this run started, or `None` if `--servers` names an existing cluster.
     pub(super) nodes: Option<Nodes>,
     /// The index of the node that was last seen as leader.
     pub(super) leader: Cell<usize>,
     /// Number of leases that workers have mishandled during the current `workers` fault, or `None` outside that fault.
-    pub(super) mischief: Cell<Option<u32>>,
+    pub(super) mishandled: Cell<Option<u32>>,
     /// The wall clock at time 0 of the history.
     pub(super) epoch_ms: i64,
     phase: watch::Sender<Phase>,
     processes: Cell<i64>,
 }
 
-impl Run {
+impl ChaosRun {
     pub(super) fn phase(&self) -> Phase {
         *self.phase.borrow()
     }
@@ -191,8 +193,8 @@ impl Run {
             .is_ok();
     }
 
-    pub(super) async fn rest_during(&self, phase: Phase, ms: i64) {
-        tokio::select! { () = rest(ms) => {}, () = self.end_of(phase) => {} }
+    pub(super) async fn sleep_during(&self, phase: Phase, ms: i64) {
+        tokio::select! { () = sleep_ms(ms) => {}, () = self.end_of(phase) => {} }
     }
 
     pub(super) fn next_process(&self) -> i64 {
@@ -208,7 +210,7 @@ impl Run {
         eprintln!("{:>4} s  {what}", self.history.now() / MS / 1000);
     }
 
-    pub(super) fn trouble(&self, result: Fallible) {
+    pub(super) fn record_error(&self, result: ChaosResult) {
         if let Err(error) = result {
             self.history
                 .note("", "trouble", json!({"problem": error.to_string()}));
@@ -217,7 +219,7 @@ impl Run {
     }
 
     /// Starts the nodes that are down, and waits until each has served a linearizable read.
-    pub(super) async fn settle(&self) -> Fallible {
+    pub(super) async fn settle(&self) -> ChaosResult {
         let serves = async |place| {
             if let Some(nodes) = &self.nodes {
                 (0..nodes.all.len()).try_for_each(|place| nodes.start(place))?;
@@ -227,7 +229,7 @@ impl Run {
                 .await
         };
         for place in 0..self.servers.urls.len() {
-            insist("a node that serves", async || serves(place).await).await?;
+            wait_for("a node that serves", async || serves(place).await).await?;
         }
         Ok(())
     }
@@ -247,7 +249,7 @@ impl Run {
                 self.history.note("", "view", view);
             }
             let before = self.history.now();
-            self.rest_during(Phase::Draining, 1000).await;
+            self.sleep_during(Phase::Draining, 1000).await;
             let late_ms = (self.history.now() - before) / MS - 1000;
             if place == 0 && late_ms > 100 {
                 self.history
@@ -256,31 +258,31 @@ impl Run {
         }
     }
 
-    async fn faults(&self) -> Fallible {
+    async fn faults(&self) -> ChaosResult {
         let (mut interrupt, mut terminate) = (
             signal(SignalKind::interrupt())?,
             signal(SignalKind::terminate())?,
         );
         let timer = async {
             tokio::select! {
-                () = self.rest_during(Phase::Faults, self.options.time * 1000) => {}
+                () = self.sleep_during(Phase::Faults, self.options.time * 1000) => {}
                 _ = interrupt.recv() => self.say("interrupted: healing first"),
                 _ = terminate.recv() => self.say("interrupted: healing first"),
             }
             self.enter(Phase::Healing);
         };
-        let lane = async |is_network| {
-            self.trouble(nemesis::lane(self, is_network, self.options.implied()).await)
+        let priority = async |is_network| {
+            self.record_error(nemesis::fault_loop(self, is_network, self.options.implied()).await)
         };
         let since = self.history.now();
         self.servers.timeout.set(Duration::from_secs(4));
-        tokio::join!(timer, lane(false), lane(true));
-        self.servers.timeout.set(Servers::CALM);
+        tokio::join!(timer, priority(false), priority(true));
+        self.servers.timeout.set(ClusterApi::NORMAL_TIMEOUT);
         self.history.note("", "healed", json!({"since": since}));
         Ok(())
     }
 
-    async fn recover(&self, stages: &[Stage<'_>]) -> Fallible {
+    async fn recover(&self, stages: &[WorkloadRunner<'_>]) -> ChaosResult {
         self.say("healed; draining");
         self.settle().await?;
         self.history.note("", "serving", json!({}));
@@ -289,33 +291,36 @@ impl Run {
                 .iter()
                 .all(|s| s.workload.missing(self.history.so_far().iter()).is_empty())
         };
-        let _judged_as_vacuous = insist("", async || require(is_shown(), "")).await;
+        let _judged_as_vacuous = wait_for("", async || require(is_shown(), "")).await;
         self.enter(Phase::Draining);
-        try_join_all(stages.iter().map(Stage::finish)).await?;
+        try_join_all(stages.iter().map(WorkloadRunner::finish)).await?;
         Ok(())
     }
 
-    async fn conduct(&self, stages: &[Stage<'_>]) -> Fallible {
+    async fn run_workloads(&self, stages: &[WorkloadRunner<'_>]) -> ChaosResult {
         self.settle().await?;
-        try_join_all(stages.iter().map(Stage::prepare)).await?;
+        try_join_all(stages.iter().map(WorkloadRunner::prepare)).await?;
         let direct = async {
-            self.trouble(self.faults().await);
+            self.record_error(self.faults().await);
             let problem = self.recover(stages).await.err().map(|e| e.to_string());
             self.history
                 .note("", "recovery", json!({"problem": problem}));
             self.enter(Phase::Over);
         };
-        tokio::join!(direct, join_all(stages.iter().map(Stage::play)));
+        tokio::join!(
+            direct,
+            join_all(stages.iter().map(WorkloadRunner::run_clients))
+        );
         Ok(())
     }
 
     async fn perform(&self) {
         let workloads = self.options.workloads().into_iter();
         let stages: Vec<_> = workloads
-            .map(|workload| Stage::new(self, workload))
+            .map(|workload| WorkloadRunner::new(self, workload))
             .collect();
         let conduct = async {
-            self.trouble(self.conduct(&stages).await);
+            self.record_error(self.run_workloads(&stages).await);
             self.enter(Phase::Over);
         };
         tokio::join!(
@@ -323,9 +328,9 @@ impl Run {
             join_all((0..self.servers.urls.len()).map(|place| self.observe(place)))
         );
         match &self.nodes {
-            Some(nodes) => self.trouble(nodes.verify(&self.history).await),
-            None => self.trouble(
-                try_join_all(stages.iter().map(Stage::remove))
+            Some(nodes) => self.record_error(nodes.verify(&self.history).await),
+            None => self.record_error(
+                try_join_all(stages.iter().map(WorkloadRunner::remove))
                     .await
                     .map(drop),
             ),
@@ -339,7 +344,7 @@ pub(super) fn fresh_dir() -> PathBuf {
     PathBuf::from(format!("target/chaos/{now}-{}", std::process::id()))
 }
 
-async fn cluster(options: &Options, dir: &Path) -> Fallible<(Servers, Option<Nodes>)> {
+async fn cluster(options: &Options, dir: &Path) -> ChaosResult<(ClusterApi, Option<Nodes>)> {
     let nemeses = options.nemeses();
     if options.servers.is_empty() {
         let found = execute(Command::new(binary()).arg("--version")).await;
@@ -350,7 +355,7 @@ async fn cluster(options: &Options, dir: &Path) -> Fallible<(Servers, Option<Nod
                 .set(nemeses.contains(&Nemesis::Upgrade).then_some("before"));
         }
         let urls = nodes.all.iter().map(|node| node.url.clone()).collect();
-        return Ok((Servers::new(urls, Some(TOKEN.to_owned()))?, Some(nodes)));
+        return Ok((ClusterApi::new(urls, Some(TOKEN.to_owned()))?, Some(nodes)));
     }
     if let Some(nemesis) = nemeses.iter().find(|nemesis| nemesis.needs_machines()) {
         let fix = "with --servers use transfer, workers, or --break and --heal";
@@ -365,7 +370,7 @@ async fn cluster(options: &Options, dir: &Path) -> Fallible<(Servers, Option<Nod
         .servers
         .iter()
         .map(|url| url.trim_end_matches('/').to_owned());
-    let servers = Servers::new(urls.collect(), token)?;
+    let servers = ClusterApi::new(urls.collect(), token)?;
     for place in 0..servers.urls.len() {
         servers.at(place, &Request::get("/v1/cluster")).await?;
     }
@@ -376,7 +381,7 @@ async fn cluster(options: &Options, dir: &Path) -> Fallible<(Servers, Option<Nod
 ///
 /// # Errors
 /// Fails if the run cannot start, or its files cannot be written.
-pub async fn run(options: Options) -> Fallible<(Verdict, String)> {
+pub async fn run(options: Options) -> ChaosResult<(Verdict, String)> {
     let dir = options.out.clone().unwrap_or_else(fresh_dir);
     fs::create_dir_all(&dir)?;
     require(
@@ -407,14 +412,14 @@ pub async fn run(options: Options) -> Fallible<(Verdict, String)> {
         "command": options.replay(), "workloads": names(&options.workloads()), "nodes": servers.urls.len(),
         "network": network, "epoch_ms": epoch_ms, "skew_ms": skew_ms, "timing": options.timing,
     });
-    let mut run = Run {
+    let mut run = ChaosRun {
         options,
         history,
         servers,
         nodes,
         epoch_ms,
         leader: Cell::new(0),
-        mischief: Cell::new(None),
+        mishandled: Cell::new(None),
         phase: watch::channel(Phase::Faults).0,
         processes: Cell::new(0),
     };
@@ -426,7 +431,7 @@ pub async fn run(options: Options) -> Fallible<(Verdict, String)> {
     run.history.note("", "setting", setting);
     Box::pin(run.perform()).await;
     if let Some(nodes) = run.nodes.take() {
-        run.trouble(
+        run.record_error(
             nodes
                 .remove()
                 .await
@@ -434,23 +439,23 @@ pub async fn run(options: Options) -> Fallible<(Verdict, String)> {
         );
     }
     require(
-        !run.history.is_torn.get(),
+        !run.history.write_failed.get(),
         "the history could not be written",
     )?;
     run.history.note("", "end", json!({}));
-    judge(&dir)
+    check_run(&dir)
 }
 
 /// Checks the history in `dir`, and writes report, summary and EDN beside it.
 ///
 /// # Errors
 /// When files cannot be read or written.
-pub fn judge(dir: &Path) -> Fallible<(Verdict, String)> {
+pub fn check_run(dir: &Path) -> ChaosResult<(Verdict, String)> {
     let calls = history::load(dir)?;
-    let facts = check::Facts::of(&calls, None);
+    let facts = check::HistoryView::of(&calls, None);
     let rows = check::all(&calls);
     let summary = soak::summary(&facts, &rows);
-    edn::export(&calls, dir)?;
+    edn_export::export(&calls, dir)?;
     fs::write(dir.join("summary.json"), format!("{summary}\n"))?;
     let page = std::path::absolute(dir.join("report.html"))?;
     fs::write(&page, report::page(&calls, &rows, &summary))?;

@@ -12,13 +12,13 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::check::{self, Facts, Row, Verdict, grouped};
-use super::dice::Dice;
+use super::check::{self, CheckResult, HistoryView, Verdict, grouped};
 use super::history::MS;
 use super::nemesis::Nemesis;
 use super::run::{fresh_dir, names, seconds};
+use super::seeded_rng::SeededRng;
 use super::workloads::Workload;
-use super::{Fallible, Fields, require};
+use super::{ChaosResult, JsonFields, require};
 
 /// The arguments of the CI runs. They cover every fault except `command`, and every workload except `plans` and
 /// `moves`, which need more CPU than six parallel runs leave.
@@ -44,7 +44,7 @@ pub(super) const COUNTS: [(&str, &str); 8] = [
 ];
 
 #[derive(Debug, Args)]
-pub struct Soak {
+pub struct SoakOptions {
     /// How many runs
     #[arg(long, default_value_t = 60)]
     runs: u64,
@@ -68,7 +68,7 @@ pub struct Soak {
     build: Option<String>,
 }
 
-pub(super) fn summary(facts: &Facts, rows: &[Row]) -> Value {
+pub(super) fn summary(facts: &HistoryView, rows: &[CheckResult]) -> Value {
     let installed = grouped(facts.faults().filter(|fault| fault.is_ok()), |fault| {
         fault.f.as_str()
     });
@@ -138,7 +138,7 @@ fn totals(summaries: &[Value]) -> (Verdict, String) {
 ///
 /// # Errors
 /// Fails if the file cannot be read.
-pub fn ledger(path: &Path) -> Fallible<(Verdict, String)> {
+pub fn ledger(path: &Path) -> ChaosResult<(Verdict, String)> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
     Ok(totals(
         &text
@@ -150,7 +150,7 @@ pub fn ledger(path: &Path) -> Fallible<(Verdict, String)> {
 
 /// Performs one chaos run in a child process, and returns its summary.
 #[allow(clippy::print_stderr, reason = "progress for whoever watches")]
-async fn launch(words: String, dir: PathBuf) -> Fallible<Value> {
+async fn launch(words: String, dir: PathBuf) -> ChaosResult<Value> {
     let mut command = Command::new(std::env::current_exe()?);
     let ended = command
         .args(words.split(' '))
@@ -180,7 +180,7 @@ async fn launch(words: String, dir: PathBuf) -> Fallible<Value> {
 ///
 /// # Errors
 /// Fails if a run cannot be started.
-pub async fn ci() -> Fallible<(Verdict, String)> {
+pub async fn ci() -> ChaosResult<(Verdict, String)> {
     let dir = fresh_dir();
     let runs = CI
         .iter()
@@ -191,8 +191,8 @@ pub async fn ci() -> Fallible<(Verdict, String)> {
 
 /// Generates the arguments of a soak run. It picks only a few kinds of fault, so that each pair overlaps more often.
 /// The first workload rotates with the seed.
-fn drawn(seed: u64, mut others: Vec<Workload>) -> String {
-    let mut dice = Dice::new(seed, "soak");
+fn random_arguments(seed: u64, mut others: Vec<Workload>) -> String {
+    let mut dice = SeededRng::new(seed, "soak");
     let mut workloads = vec![others.remove(usize::try_from(seed).unwrap_or(0) % others.len())];
     others.retain(|workload| workload.nemesis().is_none());
     // `misfire` must run alone, because outages move the clocks forward only then.
@@ -217,11 +217,11 @@ fn drawn(seed: u64, mut others: Vec<Workload>) -> String {
 ///
 /// # Errors
 /// Fails if a run cannot be started, or the file cannot be written.
-pub async fn soak(options: &Soak) -> Fallible<(Verdict, String)> {
+pub async fn soak(options: &SoakOptions) -> ChaosResult<(Verdict, String)> {
     let mut workloads = Workload::each();
     workloads.retain(|workload| !options.without.contains(workload));
     require(!workloads.is_empty(), "--without leaves no workload")?;
-    let mut ledger = File::options()
+    let mut occurrences = File::options()
         .create(true)
         .append(true)
         .open(&options.ledger)
@@ -229,7 +229,11 @@ pub async fn soak(options: &Soak) -> Fallible<(Verdict, String)> {
     let (dir, mut summaries) = (fresh_dir(), Vec::new());
     let one = |seed| {
         launch(
-            format!("{} --time {}", drawn(seed, workloads.clone()), options.time),
+            format!(
+                "{} --time {}",
+                random_arguments(seed, workloads.clone()),
+                options.time
+            ),
             dir.join(format!("{seed}")),
         )
     };
@@ -238,7 +242,7 @@ pub async fn soak(options: &Soak) -> Fallible<(Verdict, String)> {
     while let Some(summary) = runs.next().await {
         let mut summary = summary?;
         summary["build"] = json!(options.build);
-        ledger.write_all(format!("{summary}\n").as_bytes())?;
+        occurrences.write_all(format!("{summary}\n").as_bytes())?;
         summaries.push(summary);
     }
     let (verdict, text) = totals(&summaries);
@@ -256,7 +260,9 @@ mod tests {
             names(&Workload::each()),
             names(&Nemesis::ordinary())
         );
-        let soak: Vec<_> = (1..=60).map(|seed| drawn(seed, Workload::each())).collect();
+        let soak: Vec<_> = (1..=60)
+            .map(|seed| random_arguments(seed, Workload::each()))
+            .collect();
         let guide = fs::read_to_string(concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../docs/guides/chaos-testing.md"

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures::future::{join, join_all, join3};
+use jepsen::api_requests::EXECUTIONS;
 use jepsen::cluster::Cluster;
 use jepsen::http::Api;
-use jepsen::observe::EXECUTIONS;
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 
 use super::{BATCHES, claim, get, kill_leader, list, post, post_once, report, text};
@@ -38,7 +38,9 @@ async fn add(api: &Api, batch: &str, ids: &[String], by: Option<&str>) {
         assert_eq!(rejected, None);
         items.iter().all(|item| status(item) < 300).then_some(())
     };
-    wait::until("members", WIDE, accepted).await.expect("added");
+    wait::until("members", TIMEOUT, accepted)
+        .await
+        .expect("added");
 }
 
 async fn fill(api: &Api, batch: &str) {

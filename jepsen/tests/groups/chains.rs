@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 
+use jepsen::api_requests::{EXECUTIONS, SCHEDULES, put_schedule, stop_and_verify};
 use jepsen::cluster::{Cluster, command};
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, SCHEDULES, put_schedule, stop_and_verify};
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use jiff::Timestamp;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ fn parents(schedule: &str) -> &'static [&'static str] {
 }
 
 /// The only worker for the four chained schedules. It records each run's result.
-struct Diamond {
+struct ChainWorker {
     api: Api,
     start: Timestamp,
     /// The execution that succeeded, by day and schedule.
@@ -41,7 +41,7 @@ struct Diamond {
     failed: BTreeMap<u64, String>,
 }
 
-impl Diamond {
+impl ChainWorker {
     /// Creates the schedules. The first run is due a day from now, rounded down to the minute.
     async fn create(api: Api) -> Self {
         // By default, the occurrence history keeps a success for only three days.
@@ -101,8 +101,8 @@ impl Diamond {
 
     /// Replays `left` once `bottom` has been skipped because of it.
     async fn replay(&self, day: u64) {
-        let is_skipped = || async { self.ledger("bottom").await.remove(&day) };
-        let (outcomes, _) = wait::until("a skip", WIDE, is_skipped)
+        let is_skipped = || async { self.outcomes("bottom").await.remove(&day) };
+        let (outcomes, _) = wait::until("a skip", TIMEOUT, is_skipped)
             .await
             .expect("a skip");
         assert_eq!(outcomes, ["parent_failed"]);
@@ -113,7 +113,7 @@ impl Diamond {
     /// Runs the next job. `goal` names what the test is waiting for.
     async fn run_next(&mut self, goal: &str) {
         let next = || async { claim(&self.api, 1).await.pop() };
-        let (lease, _) = wait::until(goal, WIDE, next).await.expect("a job");
+        let (lease, _) = wait::until(goal, TIMEOUT, next).await.expect("a job");
         let (day, schedule) = (self.day(&lease), text(&lease["schedule_id"]).to_owned());
         let id = text(&lease["execution_id"]).to_owned();
         let given = lease["parents"].as_array().cloned().unwrap_or_default();
@@ -135,7 +135,7 @@ impl Diamond {
     }
 
     /// The outcomes of each day, without replays.
-    async fn ledger(&self, schedule: &str) -> BTreeMap<u64, Vec<String>> {
+    async fn outcomes(&self, schedule: &str) -> BTreeMap<u64, Vec<String>> {
         let path = format!("{SCHEDULES}/{schedule}/occurrences?page_size=100");
         let mut days: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for row in list(&self.api, &path).await {
@@ -160,7 +160,7 @@ impl Diamond {
                 (day, vec![outcome.to_owned()])
             });
             assert_eq!(
-                self.ledger(schedule).await,
+                self.outcomes(schedule).await,
                 expected.collect(),
                 "{schedule}"
             );
@@ -178,7 +178,7 @@ async fn a_diamond_runs_once_a_day_for_a_month_on_the_manual_clock() {
     };
     let mut cluster = Cluster::start(1, "").await.expect("a node");
     restart(&mut cluster);
-    let mut diamond = Diamond::create(cluster.api().expect("a client").anonymous()).await;
+    let mut diamond = ChainWorker::create(cluster.api().expect("a client").anonymous()).await;
     for day in 1..=DAYS {
         post(&diamond.api, "/v1/dev/clock:advance", &json!({"by": "1d"})).await;
         if day % 4 == 2 {
@@ -211,17 +211,17 @@ async fn a_diamond_runs_once_a_day_for_a_month_while_leaders_are_killed() {
     cluster.compile_preload("clocks").await.expect("a library");
     let ahead = File::create(cluster.dir().join("ahead")).expect("a file");
     (0..3).for_each(|node| restart(&mut cluster, node));
-    cluster.ready(WIDE).await.expect("a leader");
-    let mut diamond = Diamond::create(cluster.api().expect("a client")).await;
+    cluster.ready(TIMEOUT).await.expect("a leader");
+    let mut diamond = ChainWorker::create(cluster.api().expect("a client")).await;
     // Advance several days at a time, so that several runs of the chain are in progress when the leader dies.
     for day in (1..=DAYS).step_by(5) {
         ahead.set_len(day * DAY_SECONDS).expect("a later time");
         let schedule = if day % 2 == 0 { "top" } else { "right" };
         diamond.work_until(day, schedule).await;
-        let leader = cluster.leader(WIDE).await.expect("a leader");
+        let leader = cluster.leader(TIMEOUT).await.expect("a leader");
         restart(&mut cluster, leader);
         diamond.finish(day).await;
-        cluster.ready(WIDE).await.expect("three nodes");
+        cluster.ready(TIMEOUT).await.expect("three nodes");
     }
     diamond.check().await;
     stop_and_verify(&mut cluster, &[0, 1, 2])

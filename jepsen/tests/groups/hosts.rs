@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Stdio};
 
+use jepsen::api_requests::{EXECUTIONS, SCHEDULES, put_schedule, stop_and_verify};
 use jepsen::cluster::{Cluster, command};
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, SCHEDULES, put_schedule, stop_and_verify};
-use jepsen::wait::{self, WIDE};
+use jepsen::wait::{self, TIMEOUT};
 use serde_json::json;
 
 use super::{BATCHES, get, kill_leader, list, post_once, text};
@@ -51,7 +51,9 @@ impl Drop for Worker {
 async fn wait_for_items(api: &Api, path: &str, count: usize) {
     let is_complete = || async { (list(api, path).await.len() >= count).then_some(()) };
     let what = format!("{count} items at {path}");
-    wait::until(&what, WIDE, is_complete).await.expect("items");
+    wait::until(&what, TIMEOUT, is_complete)
+        .await
+        .expect("items");
 }
 
 /// Starts a run, and waits until it has listed its hosts. Returns its id.
@@ -65,7 +67,7 @@ async fn start_run(api: &Api, hosts: usize) -> String {
         own.filter(|batch| batch["counts"]["total"] == hosts)
             .map(drop)
     };
-    wait::until("hosts", WIDE, is_listed)
+    wait::until("hosts", TIMEOUT, is_listed)
         .await
         .expect("a batch");
     id.to_owned()

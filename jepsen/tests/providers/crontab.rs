@@ -7,8 +7,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::moves::{Ledger, native};
-use super::rig::{Process, Rig, SECOND, SHORT_LEASE, job, provider, until, with};
+use super::fixture::{Process, ProviderFixture, SECOND, SHORT_LEASE, job, provider, until, with};
+use super::moves::{RunTracker, native};
 
 const CRON: &str = "* * * * *";
 
@@ -41,16 +41,17 @@ async fn what_the_daemon_silently_ignores_is_drift_and_runs_again_after_a_repair
     let home = tempfile::tempdir().unwrap();
     let (dir, files) = (home.path(), home.path().join("cron.d"));
     fs::create_dir(&files).unwrap();
-    let rig = Rig::start(
+    let fixture = ProviderFixture::start(
         &config(&files),
         &[provider("host", "crontab", json!({"scan_every": "2s"}))],
     )
     .await;
     let names = ["sound", "dotted", "unended", "writable"];
     let spec = |name| json!({"cron": CRON, "user": "root", "command": noting(dir, "$NAME"), "env": {"NAME": name}});
-    rig.apply(&names.map(|name| with(job("host", name, spec(name)), json!({"drift": "approval"}))))
+    fixture
+        .apply(&names.map(|name| with(job("host", name, spec(name)), json!({"drift": "approval"}))))
         .await;
-    rig.settled().await;
+    fixture.settled().await;
     fs::rename(files.join("dotted"), files.join("dotted.old")).unwrap();
     fs::write(
         files.join("unended"),
@@ -66,10 +67,10 @@ async fn what_the_daemon_silently_ignores_is_drift_and_runs_again_after_a_repair
     tokio::time::sleep(SECOND * 3).await;
     assert_eq!(ran().await, [true, false, false, false]);
     for name in &names[1..] {
-        rig.shows(name, "/drift/kind", "ineffective").await;
-        rig.steer(name, "repair").await;
+        fixture.shows(name, "/drift/kind", "ineffective").await;
+        fixture.steer(name, "repair").await;
     }
-    rig.settled().await;
+    fixture.settled().await;
     until("all run", [true; 4], ran).await;
 }
 
@@ -85,34 +86,35 @@ async fn a_line_is_adopted_and_moved_here_and_its_neighbour_runs_on() {
         ["moved", "kept"].map(|name| format!("{CRON} root {}\n", noting(dir, name)));
     fs::write(files.join("old"), moved + &kept).unwrap();
     fs::set_permissions(files.join("old"), Permissions::from_mode(0o644)).unwrap();
-    let rig = Rig::start(
+    let fixture = ProviderFixture::start(
         &config(&files),
         &[provider("host", "crontab", json!({"soak": "70s"}))],
     )
     .await;
-    let ledger = Ledger::new(&rig, 60, || runs(dir, "moved"));
+    let occurrences = RunTracker::new(&fixture, 60, || runs(dir, "moved"));
     until("a scan", 2, async || {
-        rig.provider().await["unmanaged"].take()
+        fixture.provider().await["unmanaged"].take()
     })
     .await;
-    let unmanaged = rig.items("/v1/providers/host/unmanaged?").await;
+    let unmanaged = fixture.items("/v1/providers/host/unmanaged?").await;
     let found = unmanaged
         .iter()
         .find(|job| job["spec"].to_string().contains("/moved"))
         .unwrap();
-    rig.apply_with(
-        &[with(
-            job("host", "tick", found["spec"].clone()),
-            json!({"external_name": found["name"]}),
-        )],
-        json!({"adopt": true}),
-    )
-    .await;
-    rig.settled().await;
-    ledger.goes_on(&rig, false).await;
-    rig.apply(&[native(CRON)]).await;
-    rig.settled().await;
-    ledger.goes_on(&rig, true).await;
+    fixture
+        .apply_with(
+            &[with(
+                job("host", "tick", found["spec"].clone()),
+                json!({"external_name": found["name"]}),
+            )],
+            json!({"adopt": true}),
+        )
+        .await;
+    fixture.settled().await;
+    occurrences.check_next_run(&fixture, false).await;
+    fixture.apply(&[native(CRON)]).await;
+    fixture.settled().await;
+    occurrences.check_next_run(&fixture, true).await;
     assert_eq!(fs::read_to_string(files.join("old")).unwrap(), kept);
     assert!(runs(dir, "kept").len() > runs(dir, "moved").len());
 }
@@ -131,30 +133,31 @@ async fn an_agent_that_dies_before_its_rename_leaves_the_old_file() {
         )
     };
     let text = |name| fs::read_to_string(files.path().join(name)).unwrap();
-    let mut rig = Rig::start(
+    let mut fixture = ProviderFixture::start(
         &(config(files.path()) + SHORT_LEASE),
         &[provider("host", "crontab", Value::Null), version("first")],
     )
     .await;
-    rig.settled().await;
+    fixture.settled().await;
     let old = text("a");
-    fs::write(rig.cluster.dir().join("shim.c"), SHIM).unwrap();
+    fs::write(fixture.cluster.dir().join("shim.c"), SHIM).unwrap();
     assert!(
         Command::new("cc")
             .args(["-shared", "-fPIC", "-o", "shim.so", "shim.c"])
-            .current_dir(rig.cluster.dir())
+            .current_dir(fixture.cluster.dir())
             .status()
             .unwrap()
             .success()
     );
-    rig.run_worker(
-        rig.punctual("provider run --config providers.toml")
+    fixture.run_worker(
+        fixture
+            .punctual("provider run --config providers.toml")
             .env("LD_PRELOAD", "./shim.so"),
     );
-    rig.apply(&[version("second")]).await;
-    rig.shows("a", "/sync", "unknown").await;
+    fixture.apply(&[version("second")]).await;
+    fixture.shows("a", "/sync", "unknown").await;
     assert!(text("a") == old && text(".punctual/.new").contains("second"));
-    rig.start_worker();
-    rig.settled().await;
+    fixture.start_worker();
+    fixture.settled().await;
     assert!(text("a").contains("second"));
 }

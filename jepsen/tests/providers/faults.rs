@@ -3,38 +3,38 @@
 
 use std::collections::BTreeSet;
 
-use jepsen::fault_server::{Fault, FaultServer, Faults, Outage, Phase};
+use jepsen::fault_server::{Fault, FaultConfig, FaultServer, Outage, RequestPhase};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::rig::{
-    Rig, SECOND, SHORT_LEASE, caught, http, job, jobs, policy, provider, size, until,
+use super::fixture::{
+    ProviderFixture, SECOND, SHORT_LEASE, caught, http, job, jobs, policy, provider, size, until,
 };
 
-pub(super) async fn start(config: &str, more: Value) -> (FaultServer, Rig) {
-    let server = FaultServer::start(0, Faults::default()).await.unwrap();
-    let rig = Rig::start(
+pub(super) async fn start(config: &str, more: Value) -> (FaultServer, ProviderFixture) {
+    let server = FaultServer::start(0, FaultConfig::default()).await.unwrap();
+    let fixture = ProviderFixture::start(
         &(http("web", &server) + config),
         &[provider("web", "http", more)],
     )
     .await;
-    (server, rig)
+    (server, fixture)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn five_versions_arrive_in_order_although_three_writes_in_ten_go_wrong() {
     let (count, unit) = size((12, SECOND / 8), (200, SECOND));
-    let (server, rig) = start("slots = 32", json!({"max_in_flight": size(8, 32), "send_deadline": size("2s", "4s"), "settle": size("400ms", "4s"), "scan_every": "30s"})).await;
-    server.set(Faults {
+    let (server, fixture) = start("slots = 32", json!({"max_in_flight": size(8, 32), "send_deadline": size("2s", "4s"), "settle": size("400ms", "4s"), "scan_every": "30s"})).await;
+    server.set(FaultConfig {
         seed: 15,
         percent: 30,
         unit,
-        ..Faults::default()
+        ..FaultConfig::default()
     });
     let began = Instant::now();
     for version in 1..=5 {
-        rig.apply(&jobs("web", count, version)).await;
+        fixture.apply(&jobs("web", count, version)).await;
         // Apply the next version while some of this version's writes are still unresolved.
         until("most have it", true, async || {
             server
@@ -46,7 +46,7 @@ async fn five_versions_arrive_in_order_although_three_writes_in_ten_go_wrong() {
         })
         .await;
     }
-    rig.settled().await;
+    fixture.settled().await;
     let (took, writes) = (began.elapsed(), server.writes());
     // Wait for the slowest delayed write to take effect.
     sleep(unit * 20).await;
@@ -68,53 +68,60 @@ async fn five_versions_arrive_in_order_although_three_writes_in_ten_go_wrong() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/acceptance providers"]
 async fn a_crash_is_clean_before_the_sending_mark_and_unknown_after_it() {
-    let (server, mut rig) = start(SHORT_LEASE, Value::Null).await;
+    let (server, mut fixture) = start(SHORT_LEASE, Value::Null).await;
     let cases: [(_, &[_], _); 4] = [
-        ("leased", &[Phase::Read], "step.verified leased"),
-        ("sending", &[Phase::BeforeCommit], "step.unapplied sending"),
+        ("leased", &[RequestPhase::Read], "step.verified leased"),
+        (
+            "sending",
+            &[RequestPhase::BeforeCommit],
+            "step.unapplied sending",
+        ),
         (
             "sent",
-            &[Phase::AfterCommit],
+            &[RequestPhase::AfterCommit],
             "step.verified sent: answer lost",
         ),
         (
             "answered",
-            &[Phase::AfterCommit, Phase::Read],
+            &[RequestPhase::AfterCommit, RequestPhase::Read],
             "step.verified answered: answer lost",
         ),
     ];
     let mut held = Vec::new();
     for (name, phases, _) in cases {
         let trap = server.trap(phases[0]);
-        rig.apply(&[job("web", name, json!({"v": 1}))]).await;
+        fixture.apply(&[job("web", name, json!({"v": 1}))]).await;
         held.push(caught(trap).await);
         for phase in &phases[1..] {
             let trap = server.trap(*phase);
             held.pop();
             held.push(caught(trap).await);
         }
-        rig.worker = None;
+        fixture.worker = None;
         assert_eq!(
-            rig.health(name).await["operation"]["may_have_applied"],
+            fixture.health(name).await["operation"]["may_have_applied"],
             name != "leased"
         );
         if name != "leased" {
-            rig.shows(name, "/sync", "unknown").await;
+            fixture.shows(name, "/sync", "unknown").await;
         }
-        rig.start_worker();
-        rig.settled().await;
+        fixture.start_worker();
+        fixture.settled().await;
     }
     for (.., evidence) in cases {
-        assert!(rig.evidence(evidence).await > 0, "{evidence}");
+        assert!(fixture.evidence(evidence).await > 0, "{evidence}");
     }
     assert_eq!((server.jobs().len(), server.writes().len()), (4, 4));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_wakes_up_late_does_not_overwrite_the_newer_version() {
-    let (server, mut rig) = start(SHORT_LEASE, Value::Null).await;
-    for (phase, versions, fenced) in [(Phase::Read, [2, 3], 0), (Phase::BeforeCommit, [4, 5], 1)] {
-        let late = rig
+    let (server, mut fixture) = start(SHORT_LEASE, Value::Null).await;
+    for (phase, versions, fenced) in [
+        (RequestPhase::Read, [2, 3], 0),
+        (RequestPhase::BeforeCommit, [4, 5], 1),
+    ] {
+        let late = fixture
             .overtake(
                 server.trap(phase),
                 versions.map(|v| job("web", "late", json!({"v": v}))),
@@ -130,40 +137,40 @@ async fn a_worker_that_wakes_up_late_does_not_overwrite_the_newer_version() {
             (&server.jobs()["late"]["spec"]["v"], server.superseded()),
             (&json!(versions[1]), fenced)
         );
-        rig.settled().await;
+        fixture.settled().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/acceptance providers"]
-async fn a_scan_that_is_not_whole_makes_nothing_missing() {
-    let (server, rig) = start("", json!({"scan_every": "2s", "settle": "0s"})).await;
-    rig.apply(&jobs("web", 20, 1)).await;
-    rig.settled().await;
+async fn an_incomplete_scan_marks_no_job_as_missing() {
+    let (server, fixture) = start("", json!({"scan_every": "2s", "settle": "0s"})).await;
+    fixture.apply(&jobs("web", 20, 1)).await;
+    fixture.settled().await;
     for (outage, said) in [
         (Outage::SecondPageFails, "HTTP 500"),
         (Outage::Lists(0), "0 of 20"),
         (Outage::Lists(40), "8 of 20"),
     ] {
-        server.set(Faults {
+        server.set(FaultConfig {
             outage: Some(outage),
-            ..Faults::default()
+            ..FaultConfig::default()
         });
         until(said, true, async || {
-            rig.provider().await["scan_error"]
+            fixture.provider().await["scan_error"]
                 .to_string()
                 .contains(said)
         })
         .await;
-        assert_eq!(rig.provider().await["stale"], true);
+        assert_eq!(fixture.provider().await["stale"], true);
         // Jobs missing from an incomplete list are read individually, and found to exist.
         let is_short = said.ends_with("of 20");
         let state = if is_short { "in_sync" } else { "stale" };
-        rig.shows("web9", "/sync", state).await;
+        fixture.shows("web9", "/sync", state).await;
     }
-    server.set(Faults::default());
-    rig.settled().await;
-    let records = rig.items("/v1/audit?object=resource").await;
+    server.set(FaultConfig::default());
+    fixture.settled().await;
+    let records = fixture.items("/v1/audit?object=resource").await;
     assert!(
         records
             .iter()
@@ -173,28 +180,30 @@ async fn a_scan_that_is_not_whole_makes_nothing_missing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_that_comes_after_the_plan_stops_its_step() {
-    let (server, rig) = start("", Value::Null).await;
-    let trap = server.trap(Phase::Read);
-    rig.apply(&jobs("web", 1, 1)).await;
+    let (server, fixture) = start("", Value::Null).await;
+    let trap = server.trap(RequestPhase::Read);
+    fixture.apply(&jobs("web", 1, 1)).await;
     let held = caught(trap).await;
     let strict =
         |status| policy(json!({"status": status, "rules": {"allowed_providers": ["native"]}}));
-    rig.apply(&[strict("active")]).await;
+    fixture.apply(&[strict("active")]).await;
     drop(held);
-    rig.shows("web0", "/operation/blocked", "policy_recheck")
+    fixture
+        .shows("web0", "/operation/blocked", "policy_recheck")
         .await;
     assert_eq!(
         (
             server.writes().len(),
-            rig.evidence("denied by policy rules version 1, rule allowed_providers")
+            fixture
+                .evidence("denied by policy rules version 1, rule allowed_providers")
                 .await
         ),
         (0, 1)
     );
-    rig.apply(&[strict("shadow")]).await;
-    rig.settled().await;
+    fixture.apply(&[strict("shadow")]).await;
+    fixture.settled().await;
     assert_eq!(
-        (server.jobs().len(), rig.evidence("step.evaluate").await),
+        (server.jobs().len(), fixture.evidence("step.evaluate").await),
         (1, 2)
     );
 }
@@ -202,7 +211,7 @@ async fn a_policy_that_comes_after_the_plan_stops_its_step() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/acceptance providers"]
 async fn a_rollback_outlasts_repairs_and_takes_a_held_deletion_back() {
-    let (server, rig) = start("", json!({"scan_every": "2s"})).await;
+    let (server, fixture) = start("", json!({"scan_every": "2s"})).await;
     let holds = async |version: usize, enabled: bool| {
         let seen = async || {
             server
@@ -213,21 +222,22 @@ async fn a_rollback_outlasts_repairs_and_takes_a_held_deletion_back() {
         until("the job", Some(json!([version, enabled])), seen).await;
     };
     let roll_back = async |what| {
-        rig.decide("apply", &rig.post("/v1/plans:rollback", what).await)
+        fixture
+            .decide("apply", &fixture.post("/v1/plans:rollback", what).await)
             .await
     };
     for version in [1, 2] {
-        rig.apply(&jobs("web", 1, version)).await;
+        fixture.apply(&jobs("web", 1, version)).await;
         holds(version, true).await;
     }
     roll_back(json!({"resource": "Schedule/default/web0"})).await;
     for _ in 0..4 {
         holds(1, true).await;
-        rig.settled().await;
+        fixture.settled().await;
         server.tamper(|job| job["spec"]["v"] = 2.into());
     }
-    rig.shows("web0", "/quarantine", "flapping").await;
-    let again = rig
+    fixture.shows("web0", "/quarantine", "flapping").await;
+    let again = fixture
         .api
         .post(
             "/v1/plans",
@@ -235,15 +245,15 @@ async fn a_rollback_outlasts_repairs_and_takes_a_held_deletion_back() {
         )
         .await;
     assert!(again.unwrap().success().unwrap_err().contains("pinned"));
-    rig.apply(&jobs("web", 1, 3)).await;
+    fixture.apply(&jobs("web", 1, 3)).await;
     holds(3, true).await;
-    let prune = rig
+    let prune = fixture
         .plan(
             &[provider("web", "http", json!({"scan_every": "2s"}))],
             json!({"prune": true}),
         )
         .await;
-    rig.decide("apply", &prune).await;
+    fixture.decide("apply", &prune).await;
     holds(3, false).await;
     roll_back(json!({"plan": prune["plan_hash"]})).await;
     holds(3, true).await;

@@ -6,28 +6,28 @@ use std::os::unix::fs::PermissionsExt as _;
 use serde_json::{Value, json};
 
 use super::crontab::config;
+use super::fixture::{ProviderFixture, job, provider, until, with};
 use super::postgres::Postgres;
-use super::rig::{Rig, job, provider, until, with};
 
 const YEARLY: &str = "0 0 1 1 *";
 
 /// Runs a command, checks its exit code, and returns what it printed.
-fn run(rig: &Rig, words: &str, code: i32) -> String {
-    let ended = rig.punctual(&format!("--timeout 60s {words}")).output();
+fn run(fixture: &ProviderFixture, words: &str, code: i32) -> String {
+    let ended = fixture.punctual(&format!("--timeout 60s {words}")).output();
     let ended = ended.unwrap();
     let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
     assert_eq!(ended.status.code(), Some(code), "{words}\n{said}");
     said
 }
 
-fn says(rig: &Rig, words: &str, code: i32, text: &str) {
-    let said = run(rig, words, code);
+fn says(fixture: &ProviderFixture, words: &str, code: i32, text: &str) {
+    let said = run(fixture, words, code);
     assert!(said.contains(text), "{words}: no {text:?} in\n{said}");
 }
 
-fn write(rig: &Rig, manifests: &[Value]) {
+fn write(fixture: &ProviderFixture, manifests: &[Value]) {
     fs::write(
-        rig.cluster.dir().join("jobs.json"),
+        fixture.cluster.dir().join("jobs.json"),
         json!(manifests).to_string(),
     )
     .unwrap();
@@ -50,40 +50,46 @@ async fn diff_and_apply_report_what_is_wrong_at_a_crontab_provider() {
     let home = tempfile::tempdir().unwrap();
     let files = home.path();
     let config = config(files) + "flavour = 'debian'\n";
-    let rig = Rig::start(&config, &[provider("host", "crontab", Value::Null)]).await;
+    let fixture =
+        ProviderFixture::start(&config, &[provider("host", "crontab", Value::Null)]).await;
     let guarded = with(line("guarded", "root"), json!({"drift": "quarantine"}));
     write(
-        &rig,
+        &fixture,
         &[
             line("a", "root"),
             guarded.clone(),
             line("bad", "no-such-user"),
         ],
     );
-    let preview = run(&rig, DIFF, 2);
+    let preview = run(&fixture, DIFF, 2);
     assert!(
         !preview.contains("approved") && !preview.contains("\nplan "),
         "{preview}"
     );
-    says(&rig, APPLY, 1, "partial: the changes are saved, but 1 of 3");
-    says(&rig, "plans list", 0, "partial");
-    says(&rig, DIFF, 2, "! Schedule/default/bad is failed");
-    write(&rig, &[line("a", "root"), guarded, line("bad", "root")]);
-    says(&rig, APPLY, 0, "succeeded: all changes are applied");
+    says(
+        &fixture,
+        APPLY,
+        1,
+        "partial: the changes are saved, but 1 of 3",
+    );
+    says(&fixture, "plans list", 0, "partial");
+    says(&fixture, DIFF, 2, "! Schedule/default/bad is failed");
+    write(&fixture, &[line("a", "root"), guarded, line("bad", "root")]);
+    says(&fixture, APPLY, 0, "succeeded: all changes are applied");
 
     fs::remove_file(files.join("a")).unwrap();
-    rig.shows("a", "/health", "missing").await;
-    says(&rig, DIFF, 2, "+ Schedule/default/a (recreate");
-    run(&rig, APPLY, 0);
+    fixture.shows("a", "/health", "missing").await;
+    says(&fixture, DIFF, 2, "+ Schedule/default/a (recreate");
+    run(&fixture, APPLY, 0);
     assert!(files.join("a").exists());
 
     let edited = fs::read_to_string(files.join("guarded")).unwrap();
     let edited = edited.replace("echo guarded", "echo hotfix");
     fs::write(files.join("guarded"), &edited).unwrap();
-    rig.shows("guarded", "/health", "quarantined").await;
+    fixture.shows("guarded", "/health", "quarantined").await;
     for (words, code) in [(DIFF, 2), (APPLY, 1)] {
         says(
-            &rig,
+            &fixture,
             words,
             code,
             "! Schedule/default/guarded is quarantined",
@@ -91,7 +97,7 @@ async fn diff_and_apply_report_what_is_wrong_at_a_crontab_provider() {
     }
     assert_eq!(fs::read_to_string(files.join("guarded")).unwrap(), edited);
     says(
-        &rig,
+        &fixture,
         &format!("{DIFF} --prune"),
         2,
         "Provider/host cannot be deleted yet, because it still has schedules",
@@ -100,8 +106,8 @@ async fn diff_and_apply_report_what_is_wrong_at_a_crontab_provider() {
     let old = files.join("old");
     fs::write(&old, "@reboot root start\n@daily root clean\n").unwrap();
     fs::set_permissions(&old, fs::Permissions::from_mode(0o644)).unwrap();
-    says(&rig, "export found --provider host", 0, "was skipped");
-    says(&rig, "diff found -c found --adopt", 2, "1 to adopt");
+    says(&fixture, "export found --provider host", 0, "was skipped");
+    says(&fixture, "diff found -c found --adopt", 2, "1 to adopt");
 }
 
 /// The runs are written into pg_cron's history, so that the test does not wait for real minutes.
@@ -111,14 +117,14 @@ async fn a_failed_run_in_pg_cron_makes_its_job_unhealthy_until_one_succeeds() {
         return;
     };
     let manifest = provider("pg", "pg_cron", json!({"scan_every": "2s"}));
-    let rig = Rig::start(&postgres.config(""), &[manifest]).await;
-    let level = async || rig.get("/v1/cluster").await["feature_level"].as_u64() >= Some(3);
+    let fixture = ProviderFixture::start(&postgres.config(""), &[manifest]).await;
+    let level = async || fixture.get("/v1/cluster").await["feature_level"].as_u64() >= Some(3);
     until("the feature level of run history", true, level).await;
     write(
-        &rig,
+        &fixture,
         &[job("pg", "a", json!({"cron": YEARLY, "sql": "select 1/0"}))],
     );
-    run(&rig, "apply jobs.json -c c", 0);
+    run(&fixture, "apply jobs.json -c c", 0);
     let record = |status: &str| {
         postgres.sql(&format!(
             "insert into cron.job_run_details (jobid, username, status, return_message, start_time, end_time)
@@ -126,8 +132,8 @@ async fn a_failed_run_in_pg_cron_makes_its_job_unhealthy_until_one_succeeds() {
         ))
     };
     record("failed");
-    rig.shows("a", "/health", "failing").await;
-    says(&rig, "drift list", 0, "division by zero");
+    fixture.shows("a", "/health", "failing").await;
+    says(&fixture, "drift list", 0, "division by zero");
     record("succeeded");
-    rig.shows("a", "/health", "in_sync").await;
+    fixture.shows("a", "/health", "in_sync").await;
 }

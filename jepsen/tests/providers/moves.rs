@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jepsen::fault_server::{Caught, Phase};
+use jepsen::fault_server::{BlockedRequest, RequestPhase};
 use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -10,19 +10,19 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::faults::start;
+use super::fixture::{Process, ProviderFixture, SECOND, SHORT_LEASE, job, provider, until};
 use super::postgres::Postgres;
-use super::rig::{Process, Rig, SECOND, SHORT_LEASE, job, provider, until};
 
 /// Collects the runs of the schedule `tick` from Punctual and from the provider, as due times in Unix seconds.
-pub(super) struct Ledger<F> {
+pub(super) struct RunTracker<F> {
     period: i64,
     theirs: F,
     _worker: Process,
 }
 
-impl<F: Fn() -> Vec<i64>> Ledger<F> {
-    pub(super) fn new(rig: &Rig, period: i64, theirs: F) -> Self {
-        let worker = rig
+impl<F: Fn() -> Vec<i64>> RunTracker<F> {
+    pub(super) fn new(fixture: &ProviderFixture, period: i64, theirs: F) -> Self {
+        let worker = fixture
             .punctual("worker --queue default --quiet --shell --")
             .arg("echo $PUNCTUAL_NOMINAL_AT >> runs")
             .spawn();
@@ -35,10 +35,11 @@ impl<F: Fn() -> Vec<i64>> Ledger<F> {
 
     /// Waits for the next run, in Punctual if `is_here` and otherwise at the provider. Checks that each earlier due
     /// time ran exactly once.
-    pub(super) async fn goes_on(&self, rig: &Rig, is_here: bool) {
+    pub(super) async fn check_next_run(&self, fixture: &ProviderFixture, is_here: bool) {
         let ours = || {
             Vec::from_iter(
-                rig.file("runs")
+                fixture
+                    .file("runs")
                     .lines()
                     .map(|line| line.parse::<Timestamp>().unwrap().as_second()),
             )
@@ -73,24 +74,24 @@ impl<F: Fn() -> Vec<i64>> Ledger<F> {
     /// down past a due time. `trap` blocks the read that begins every attempt.
     async fn crash_through(
         &self,
-        rig: &mut Rig,
+        fixture: &mut ProviderFixture,
         target: Value,
         undoes: bool,
-        trap: impl Fn() -> oneshot::Receiver<Caught>,
+        trap: impl Fn() -> oneshot::Receiver<BlockedRequest>,
     ) {
         let (mut next, mut crashed) = (trap(), BTreeSet::new());
-        rig.apply_with(&[target], json!({"unpin": true})).await;
+        fixture.apply_with(&[target], json!({"unpin": true})).await;
         loop {
             let _held = tokio::select! {
                 held = next => held,
-                _ = rig.settled() => break,
+                _ = fixture.settled() => break,
             };
             next = trap();
-            let operation = rig.health("tick").await["operation"].take();
+            let operation = fixture.health("tick").await["operation"].take();
             let step = &operation["steps"]
                 [usize::try_from(operation["step"].as_u64().unwrap()).unwrap() - 1];
             if crashed.insert(format!("{} {step}", operation["purpose"])) {
-                rig.worker = None;
+                fixture.worker = None;
                 if step == "enable_target" {
                     sleep(
                         SECOND
@@ -101,9 +102,9 @@ impl<F: Fn() -> Vec<i64>> Ledger<F> {
                     )
                     .await;
                 } else if step == "soak" && undoes {
-                    rig.steer("tick", "undo").await;
+                    fixture.steer("tick", "undo").await;
                 }
-                rig.start_worker();
+                fixture.start_worker();
             }
         }
         assert_eq!(crashed.len(), if undoes { 8 } else { 6 }, "{crashed:?}");
@@ -116,32 +117,36 @@ pub(super) fn native(cron: &str) -> Value {
 
 async fn over_http(crashes: bool) {
     const CRON: &str = "*/1 * * * * *";
-    let (server, mut rig) = start(
+    let (server, mut fixture) = start(
         if crashes { SHORT_LEASE } else { "" },
         json!({"soak": "0s"}),
     )
     .await;
-    let ledger = Ledger::new(&rig, 1, || {
+    let occurrences = RunTracker::new(&fixture, 1, || {
         server.runs().iter().map(|(_, due)| due / 1_000).collect()
     });
     let there = job("web", "tick", json!({"cron": CRON}));
-    rig.apply(std::slice::from_ref(&there)).await;
-    rig.settled().await;
-    ledger.goes_on(&rig, false).await;
+    fixture.apply(std::slice::from_ref(&there)).await;
+    fixture.settled().await;
+    occurrences.check_next_run(&fixture, false).await;
     for (target, is_here) in [(native(CRON), true), (there, false)] {
         if crashes {
-            ledger
-                .crash_through(&mut rig, target.clone(), true, || server.trap(Phase::Read))
+            occurrences
+                .crash_through(&mut fixture, target.clone(), true, || {
+                    server.trap(RequestPhase::Read)
+                })
                 .await;
-            ledger.goes_on(&rig, !is_here).await;
-            ledger
-                .crash_through(&mut rig, target, false, || server.trap(Phase::Read))
+            occurrences.check_next_run(&fixture, !is_here).await;
+            occurrences
+                .crash_through(&mut fixture, target, false, || {
+                    server.trap(RequestPhase::Read)
+                })
                 .await;
         } else {
-            rig.apply(&[target]).await;
-            rig.settled().await;
+            fixture.apply(&[target]).await;
+            fixture.settled().await;
         }
-        ledger.goes_on(&rig, is_here).await;
+        occurrences.check_next_run(&fixture, is_here).await;
         assert_eq!(server.jobs().is_empty(), is_here);
     }
 }
@@ -164,13 +169,13 @@ async fn a_move_from_pg_cron_survives_lost_commits_crashes_and_an_undo() {
     let Some(postgres) = Postgres::start().await else {
         return;
     };
-    let mut rig = Rig::start(
+    let mut fixture = ProviderFixture::start(
         &(postgres.config("") + SHORT_LEASE),
         &[provider("pg", "pg_cron", Value::Null)],
     )
     .await;
     postgres.sql("create table runs (due bigint); grant insert on runs to punctual");
-    let ledger = Ledger::new(&rig, 60, || {
+    let occurrences = RunTracker::new(&fixture, 60, || {
         postgres
             .sql("table runs")
             .lines()
@@ -178,18 +183,19 @@ async fn a_move_from_pg_cron_survives_lost_commits_crashes_and_an_undo() {
             .collect()
     });
     let sql = "insert into public.runs select extract(epoch from date_trunc('minute', now()))";
-    rig.apply(&[job("pg", "tick", json!({"cron": CRON, "sql": sql}))])
+    fixture
+        .apply(&[job("pg", "tick", json!({"cron": CRON, "sql": sql}))])
         .await;
-    rig.settled().await;
-    ledger.goes_on(&rig, false).await;
+    fixture.settled().await;
+    occurrences.check_next_run(&fixture, false).await;
     for undoes in [true, false] {
         postgres.lose_commits(3);
-        ledger
-            .crash_through(&mut rig, native(CRON), undoes, || {
+        occurrences
+            .crash_through(&mut fixture, native(CRON), undoes, || {
                 postgres.trap("with scheduled")
             })
             .await;
-        ledger.goes_on(&rig, !undoes).await;
+        occurrences.check_next_run(&fixture, !undoes).await;
         assert_eq!(
             (
                 postgres.commits_to_lose(),

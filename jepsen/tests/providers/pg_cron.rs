@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::fixture::{ProviderFixture, SECOND, job, policy, provider, size, until, with, within};
 use super::postgres::Postgres;
-use super::rig::{Rig, SECOND, job, policy, provider, size, until, with, within};
 
 const YEARLY: &str = "0 0 1 1 *";
 /// A query that counts the jobs that match [`named`], and all jobs.
@@ -27,15 +27,16 @@ fn named(name: &str, cron: &str) -> Value {
     )
 }
 
-async fn start(more: Value) -> Option<(Postgres, Rig)> {
+async fn start(more: Value) -> Option<(Postgres, ProviderFixture)> {
     let postgres = Postgres::start().await?;
-    let rig = Rig::start(&postgres.config(""), &[provider("pg", "pg_cron", more)]).await;
-    Some((postgres, rig))
+    let fixture =
+        ProviderFixture::start(&postgres.config(""), &[provider("pg", "pg_cron", more)]).await;
+    Some((postgres, fixture))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_commits_leave_no_duplicate_lose_nothing_and_need_nobody() {
-    let Some((postgres, rig)) = start(json!({"max_in_flight": 8})).await else {
+    let Some((postgres, fixture)) = start(json!({"max_in_flight": 8})).await else {
         return;
     };
     let count = size(8, 100);
@@ -45,11 +46,12 @@ async fn lost_commits_leave_no_duplicate_lose_nothing_and_need_nobody() {
          create trigger note after insert or update on cron.job for each row execute function note()",
     );
     postgres.lose_commits(count);
-    rig.apply(&Vec::from_iter(
-        (0..count).map(|i| named(&format!("j{i}"), YEARLY)),
-    ))
-    .await;
-    let took = rig.settled().await;
+    fixture
+        .apply(&Vec::from_iter(
+            (0..count).map(|i| named(&format!("j{i}"), YEARLY)),
+        ))
+        .await;
+    let took = fixture.settled().await;
     assert_eq!(
         (postgres.commits_to_lose(), postgres.sql(COUNTS)),
         (0, format!("{count}|{count}"))
@@ -59,10 +61,10 @@ async fn lost_commits_leave_no_duplicate_lose_nothing_and_need_nobody() {
         count.to_string(),
         "each is written once"
     );
-    assert_eq!(rig.evidence("step.verified").await, count);
+    assert_eq!(fixture.evidence("step.verified").await, count);
     let (found, repeated) = (
-        rig.evidence("answer lost, effect observed").await,
-        rig.evidence("step.unapplied").await,
+        fixture.evidence("answer lost, effect observed").await,
+        fixture.evidence("step.unapplied").await,
     );
     eprintln!("{count} lost COMMITs in {took:.1?}: {found} found applied, {repeated} sent again");
     assert!(found > 0 && repeated >= count / 2);
@@ -71,10 +73,10 @@ async fn lost_commits_leave_no_duplicate_lose_nothing_and_need_nobody() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/acceptance providers"]
 async fn a_late_transaction_is_stopped_by_the_fence() {
-    let Some((postgres, mut rig)) = start(Value::Null).await else {
+    let Some((postgres, mut fixture)) = start(Value::Null).await else {
         return;
     };
-    let _late = rig
+    let _late = fixture
         .overtake(
             postgres.trap("begin;"),
             [named("late", "2 0 1 1 *"), named("late", "3 0 1 1 *")],
@@ -90,14 +92,14 @@ async fn a_late_transaction_is_stopped_by_the_fence() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_by_sql_are_found_by_scans_and_treated_by_their_risk() {
-    let Some((postgres, rig)) = start(json!({"scan_every": "2s"})).await else {
+    let Some((postgres, fixture)) = start(json!({"scan_every": "2s"})).await else {
         return;
     };
     let mut all = ["prod", "edited", "disabled", "deleted", "twin", "elsewhere"]
         .map(|name| named(name, YEARLY));
     all[0]["class"] = "prod".into();
-    rig.apply(&all).await;
-    rig.settled().await;
+    fixture.apply(&all).await;
+    fixture.settled().await;
     let began = Instant::now();
     postgres.sql(BY_HAND);
     for (name, kind) in [
@@ -105,35 +107,35 @@ async fn changes_by_sql_are_found_by_scans_and_treated_by_their_risk() {
         ("deleted", "missing"),
         ("twin", "duplicate"),
     ] {
-        rig.shows(name, "/drift/kind", kind).await;
-        assert_eq!(rig.health(name).await["drift"]["class"], "approval");
+        fixture.shows(name, "/drift/kind", kind).await;
+        assert_eq!(fixture.health(name).await["drift"]["class"], "approval");
     }
     within("drift is classed", began.elapsed(), 2 * 2 * SECOND);
     for name in ["edited", "disabled", "elsewhere"] {
-        rig.shows(name, "/operation/purpose", "repair").await;
-        rig.shows(name, "/sync", "in_sync").await;
+        fixture.shows(name, "/operation/purpose", "repair").await;
+        fixture.shows(name, "/sync", "in_sync").await;
     }
     assert_eq!(
         postgres.sql(&format!("{COUNTS} where database = 'postgres'")),
         "4|8"
     );
     let age = async || {
-        rig.get("/v1/drift:summary").await["drift_age_ms"]
+        fixture.get("/v1/drift:summary").await["drift_age_ms"]
             .as_u64()
             .unwrap()
     };
     let first = age().await;
     until("drift grows older", true, async || age().await > first).await;
-    let is_shown = async || rig.metric("punctual_drift_age_seconds").await > 0.0;
+    let is_shown = async || fixture.metric("punctual_drift_age_seconds").await > 0.0;
     until("the metric of its age", true, is_shown).await;
 
-    rig.steer("deleted", "repair").await;
+    fixture.steer("deleted", "repair").await;
     postgres.sql("select cron.unschedule('twin')");
     until("unmanaged jobs", 2, async || {
-        rig.provider().await["unmanaged"].take()
+        fixture.provider().await["unmanaged"].take()
     })
     .await;
-    let unmanaged = rig.items("/v1/providers/pg/unmanaged?").await;
+    let unmanaged = fixture.items("/v1/providers/pg/unmanaged?").await;
     let adopted = |(i, found): (usize, &Value)| {
         with(
             job("pg", &format!("old{i}"), found["spec"].clone()),
@@ -147,8 +149,8 @@ async fn changes_by_sql_are_found_by_scans_and_treated_by_their_risk() {
             .map(adopted)
             .chain([all[0].clone()]),
     );
-    rig.apply_with(&manifests, json!({"adopt": true})).await;
-    rig.settled().await;
+    fixture.apply_with(&manifests, json!({"adopt": true})).await;
+    fixture.settled().await;
     assert_eq!(
         postgres.sql(&format!("{COUNTS} join punctual.jobs on name = jobname")),
         "6|8"
@@ -159,11 +161,12 @@ async fn changes_by_sql_are_found_by_scans_and_treated_by_their_risk() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/acceptance providers"]
 async fn three_hundred_are_approved_applied_within_the_quota_and_fire() {
-    let Some((postgres, rig)) = start(json!({"rate": {"count": 5, "per": "1s", "burst": 1}, "send_deadline": "10s", "scan_every": "10s"})).await else { return };
-    rig.apply(&[policy(
-        json!({"rules": {"approvers": {"allow_author": true}}}),
-    )])
-    .await;
+    let Some((postgres, fixture)) = start(json!({"rate": {"count": 5, "per": "1s", "burst": 1}, "send_deadline": "10s", "scan_every": "10s"})).await else { return };
+    fixture
+        .apply(&[policy(
+            json!({"rules": {"approvers": {"allow_author": true}}}),
+        )])
+        .await;
     let own = |i| json!({"kind": "Schedule", "name": format!("default/own{i}"), "spec": {"rule": {"cron": "* * * * *"}}});
     let all = Vec::from_iter(
         (0..200)
@@ -171,14 +174,14 @@ async fn three_hundred_are_approved_applied_within_the_quota_and_fire() {
             .chain((0..100).map(own)),
     );
     let began = Instant::now();
-    let plan = rig.plan(&all, Value::Null).await;
+    let plan = fixture.plan(&all, Value::Null).await;
     let planned = began.elapsed();
     assert_eq!(plan["status"], "awaiting_approval");
-    rig.decide("approve", &plan).await;
-    rig.decide("apply", &plan).await;
-    let applied = rig.settled().await;
+    fixture.decide("approve", &plan).await;
+    fixture.decide("apply", &plan).await;
+    let applied = fixture.settled().await;
     assert_eq!(postgres.sql(COUNTS), "200|200");
-    assert_eq!(rig.plan(&all, Value::Null).await["change_count"], 0);
+    assert_eq!(fixture.plan(&all, Value::Null).await["change_count"], 0);
     let most = postgres.sql("select max(n) from (select count(*) over (order by changed_at range '10 s' preceding) n from punctual.jobs) x");
     eprintln!(
         "300 planned in {planned:.2?}; in sync after {applied:.1?}; at most {most} writes in 10 s at 5 a second"
@@ -187,7 +190,7 @@ async fn three_hundred_are_approved_applied_within_the_quota_and_fire() {
     assert!(most.parse::<u32>().unwrap() <= 51 + 4);
     let twice = "select count(*) from (select from cron.job_run_details where status = 'succeeded' group by jobid having count(*) > 1) x";
     until("each has run twice", "200", async || postgres.sql(twice)).await;
-    let fired = rig
+    let fired = fixture
         .items("/v1/tenants/default/executions?state=ready")
         .await;
     assert!((0..100).all(|i| {
@@ -203,7 +206,7 @@ async fn three_hundred_are_approved_applied_within_the_quota_and_fire() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/acceptance providers"]
 async fn a_running_job_is_not_cancelled_when_it_is_disabled() {
-    let Some((postgres, rig)) = start(Value::Null).await else {
+    let Some((postgres, fixture)) = start(Value::Null).await else {
         return;
     };
     let slow = job(
@@ -211,11 +214,13 @@ async fn a_running_job_is_not_cancelled_when_it_is_disabled() {
         "slow",
         json!({"cron": "* * * * *", "sql": "select pg_sleep(15)"}),
     );
-    rig.apply(std::slice::from_ref(&slow)).await;
+    fixture.apply(std::slice::from_ref(&slow)).await;
     let status =
         async || postgres.sql("select status from cron.job_run_details order by runid limit 1");
     until("it runs", "running", status).await;
-    rig.apply(&[with(slow, json!({"disabled": true}))]).await;
-    rig.settled().await;
+    fixture
+        .apply(&[with(slow, json!({"disabled": true}))])
+        .await;
+    fixture.settled().await;
     assert_eq!([status().await, postgres.sql(COUNTS)], ["succeeded", "0|0"]);
 }

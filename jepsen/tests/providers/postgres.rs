@@ -4,16 +4,16 @@ use std::collections::VecDeque;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use jepsen::fault_server::Caught;
+use jepsen::fault_server::BlockedRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::rig::Process;
+use super::fixture::Process;
 
 #[derive(Clone, Copy)]
-struct Cut {
+struct CommitFault {
     /// Whether the COMMIT reaches the server. The client gets no response either way.
     arrives: bool,
     /// Whether the connection hangs instead of closing.
@@ -21,9 +21,9 @@ struct Cut {
 }
 
 #[derive(Default)]
-struct Plot {
-    cuts: VecDeque<Cut>,
-    trap: Option<(&'static str, oneshot::Sender<Caught>)>,
+struct ProxyFaults {
+    cuts: VecDeque<CommitFault>,
+    trap: Option<(&'static str, oneshot::Sender<BlockedRequest>)>,
 }
 
 pub(super) struct Postgres {
@@ -32,10 +32,14 @@ pub(super) struct Postgres {
     pub dir: tempfile::TempDir,
     port: jepsen::port::Port,
     proxy_port: u16,
-    plot: Arc<Mutex<Plot>>,
+    faults: Arc<Mutex<ProxyFaults>>,
 }
 
-async fn relay(mut client: TcpStream, port: u16, plot: Arc<Mutex<Plot>>) -> std::io::Result<()> {
+async fn relay(
+    mut client: TcpStream,
+    port: u16,
+    plot: Arc<Mutex<ProxyFaults>>,
+) -> std::io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -105,7 +109,7 @@ impl Postgres {
             dir,
             port: reserved,
             proxy_port,
-            plot,
+            faults: plot,
         })
     }
 
@@ -142,24 +146,24 @@ impl Postgres {
     /// Makes the next `count` COMMITs fail. They cycle through four cases: after or before reaching the server, with a
     /// closed or a hung connection.
     pub(super) fn lose_commits(&self, count: usize) {
-        self.plot
+        self.faults
             .lock()
             .unwrap()
             .cuts
-            .extend((0..count).map(|i| Cut {
+            .extend((0..count).map(|i| CommitFault {
                 arrives: i % 2 == 0,
                 hangs: i % 4 >= 2,
             }));
     }
 
     pub(super) fn commits_to_lose(&self) -> usize {
-        self.plot.lock().unwrap().cuts.len()
+        self.faults.lock().unwrap().cuts.len()
     }
 
     /// Blocks the next statement that contains `words`.
-    pub(super) fn trap(&self, words: &'static str) -> oneshot::Receiver<Caught> {
+    pub(super) fn trap(&self, words: &'static str) -> oneshot::Receiver<BlockedRequest> {
         let (sender, caught) = oneshot::channel();
-        self.plot.lock().unwrap().trap = Some((words, sender));
+        self.faults.lock().unwrap().trap = Some((words, sender));
         caught
     }
 }

@@ -11,20 +11,23 @@ use punctual_raft::{Consensus, MembershipError, RaftNode};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::faults::{Event, Planned, Target};
+use super::faults::{FaultEvent, FaultTarget, PlannedFault};
 use super::network::LinkQuality;
 use super::runtime::{SimRuntime, pause, resume};
 use super::world::{World, address};
 
 /// Injects each of the `planned` faults at its planned time.
-pub async fn drive(world: &World, planned: Vec<Planned>) {
+pub async fn drive(world: &World, planned: Vec<PlannedFault>) {
     let start = Instant::now();
-    for Planned { at_ms, event } in planned {
+    for PlannedFault { at_ms, event } in planned {
         sleep_until(start + Duration::from_millis(at_ms)).await;
         let counters = world.counters();
-        if carry_out(world, event) {
+        if inject(world, event) {
             counters.add("faults", 1);
-            super::ills::intrude(world, &mut world.rng("intruder", counters.get("faults")));
+            super::fault_scenarios::send_forged_request(
+                world,
+                &mut world.rng("intruder", counters.get("faults")),
+            );
             counters.add(&format!("fault_{}", event.name()), 1);
         } else {
             counters.add("faults_without_target", 1);
@@ -32,11 +35,11 @@ pub async fn drive(world: &World, planned: Vec<Planned>) {
     }
 }
 
-fn resolve(world: &World, target: Target) -> Option<u64> {
+fn resolve(world: &World, target: FaultTarget) -> Option<u64> {
     let running = world.running();
     match target {
-        Target::Leader => world.leader().or_else(|| running.first().copied()),
-        Target::Nth(n) => {
+        FaultTarget::Leader => world.leader().or_else(|| running.first().copied()),
+        FaultTarget::Nth(n) => {
             let len = u64::try_from(running.len()).ok().filter(|len| *len > 0)?;
             running.get(usize::try_from(n % len).ok()?).copied()
         }
@@ -73,22 +76,22 @@ fn cut(world: &World, node: u64, outward: bool, inward: bool, cut: bool) {
 }
 
 /// Injects the fault `event`. Returns `false` if there is no suitable target node.
-fn carry_out(world: &World, event: Event) -> bool {
+fn inject(world: &World, event: FaultEvent) -> bool {
     world.trace().event(event.name(), 0, &[]);
     match event {
-        Event::CrashAll { down_ms } => {
+        FaultEvent::CrashAll { down_ms } => {
             for node in world.running() {
                 world.crash(node);
                 restart_after(world, node, down_ms + node);
             }
             true
         }
-        Event::Split { mask, for_ms } => {
+        FaultEvent::Split { mask, for_ms } => {
             split(world, mask, true);
             after(world, for_ms, move |world| split(&world, mask, false));
             true
         }
-        Event::Transfer => {
+        FaultEvent::Transfer => {
             let Some(raft) = world.leader().and_then(|id| world.raft(id)) else {
                 return false;
             };
@@ -97,35 +100,35 @@ fn carry_out(world: &World, event: Event) -> bool {
             });
             true
         }
-        Event::Replace { target } => replace(world, target),
-        Event::Crash { target, .. }
-        | Event::Isolate { target, .. }
-        | Event::OneWay { target, .. }
-        | Event::SlowLinks { target, .. }
-        | Event::SlowDisk { target, .. }
-        | Event::DiskError { target }
-        | Event::ClockJump { target, .. }
-        | Event::ClockDrift { target, .. }
-        | Event::Snapshot { target }
-        | Event::LongOutage { target, .. }
-        | Event::Pause { target, .. } => {
+        FaultEvent::Replace { target } => replace(world, target),
+        FaultEvent::Crash { target, .. }
+        | FaultEvent::Isolate { target, .. }
+        | FaultEvent::OneWay { target, .. }
+        | FaultEvent::SlowLinks { target, .. }
+        | FaultEvent::SlowDisk { target, .. }
+        | FaultEvent::DiskError { target }
+        | FaultEvent::ClockJump { target, .. }
+        | FaultEvent::ClockDrift { target, .. }
+        | FaultEvent::Snapshot { target }
+        | FaultEvent::LongOutage { target, .. }
+        | FaultEvent::Pause { target, .. } => {
             let Some(node) = resolve(world, target) else {
                 return false;
             };
-            hit(world, node, event);
+            inject_on_node(world, node, event);
             true
         }
-        Event::FastReturn { slow_ms, down_ms } => fast_return(world, slow_ms, down_ms),
+        FaultEvent::FastReturn { slow_ms, down_ms } => fast_return(world, slow_ms, down_ms),
     }
 }
 
-fn hit(world: &World, node: u64, event: Event) {
+fn inject_on_node(world: &World, node: u64, event: FaultEvent) {
     match event {
-        Event::Crash { down_ms, .. } => {
+        FaultEvent::Crash { down_ms, .. } => {
             world.crash(node);
             restart_after(world, node, down_ms);
         }
-        Event::LongOutage { down_ms, .. } => {
+        FaultEvent::LongOutage { down_ms, .. } => {
             world.crash(node);
             // The remaining nodes take a snapshot, so that the log entries that this node needs are purged before it
             // restarts.
@@ -136,11 +139,11 @@ fn hit(world: &World, node: u64, event: Event) {
             });
             restart_after(world, node, down_ms);
         }
-        Event::Isolate { for_ms, .. } => {
+        FaultEvent::Isolate { for_ms, .. } => {
             cut(world, node, true, true, true);
             after(world, for_ms, move |w| cut(&w, node, true, true, false));
         }
-        Event::OneWay {
+        FaultEvent::OneWay {
             outward, for_ms, ..
         } => {
             cut(world, node, outward, !outward, true);
@@ -148,46 +151,48 @@ fn hit(world: &World, node: u64, event: Event) {
                 cut(&w, node, outward, !outward, false);
             });
         }
-        Event::SlowLinks {
+        FaultEvent::SlowLinks {
             delay_ms, for_ms, ..
         } => {
             slow_links(world, node, delay_ms);
             after(world, for_ms, |w| w.inner.network.heal());
         }
-        Event::SlowDisk {
+        FaultEvent::SlowDisk {
             sync_ms, for_ms, ..
         } => {
-            with_slot(world, node, |slot| slot.disk.slow(sync_ms));
+            with_node(world, node, |slot| slot.disk.slow(sync_ms));
             after(world, for_ms, move |w| {
-                with_slot(&w, node, |slot| slot.disk.heal());
+                with_node(&w, node, |slot| slot.disk.heal());
             });
         }
-        Event::DiskError { .. } => with_slot(world, node, |slot| {
+        FaultEvent::DiskError { .. } => with_node(world, node, |slot| {
             slot.may_stop = true;
             slot.disk.fail_next();
         }),
-        Event::ClockJump { by_ms, .. } => with_slot(world, node, |slot| slot.clock.jump(by_ms)),
-        Event::ClockDrift { ppm, .. } => with_slot(world, node, |slot| slot.clock.drift(ppm)),
-        Event::Snapshot { .. } => {
+        FaultEvent::ClockJump { by_ms, .. } => {
+            with_node(world, node, |slot| slot.clock.jump(by_ms))
+        }
+        FaultEvent::ClockDrift { ppm, .. } => with_node(world, node, |slot| slot.clock.drift(ppm)),
+        FaultEvent::Snapshot { .. } => {
             if let Some(raft) = world.raft(node) {
                 world.spawn(async move { raft.trigger_snapshot().await });
             }
         }
-        Event::Pause { for_ms, .. } => {
+        FaultEvent::Pause { for_ms, .. } => {
             if let Some(scope) = world.scope_of(node) {
                 pause(scope);
                 after(world, for_ms, move |_| resume(scope));
             }
         }
-        Event::FastReturn { .. }
-        | Event::CrashAll { .. }
-        | Event::Split { .. }
-        | Event::Transfer
-        | Event::Replace { .. } => {}
+        FaultEvent::FastReturn { .. }
+        | FaultEvent::CrashAll { .. }
+        | FaultEvent::Split { .. }
+        | FaultEvent::Transfer
+        | FaultEvent::Replace { .. } => {}
     }
 }
 
-pub(super) fn with_slot(world: &World, node: u64, f: impl FnOnce(&mut super::world::Slot)) {
+pub(super) fn with_node(world: &World, node: u64, f: impl FnOnce(&mut super::world::SimNode)) {
     if let Some(slot) = world.inner.nodes.lock().get_mut(&node) {
         f(slot);
     }
@@ -223,12 +228,12 @@ fn fast_return(world: &World, slow_ms: u64, down_ms: u64) -> bool {
     let Some(leader) = world.leader() else {
         return false;
     };
-    with_slot(world, leader, |slot| slot.disk.slow(slow_ms * 2));
+    with_node(world, leader, |slot| slot.disk.slow(slow_ms * 2));
     let world = world.clone();
     world.clone().spawn(async move {
         sleep(Duration::from_millis(slow_ms)).await;
         let led = world.leader() == Some(leader);
-        with_slot(&world, leader, |slot| slot.disk.heal());
+        with_node(&world, leader, |slot| slot.disk.heal());
         if !world.crash(leader) {
             return;
         }
@@ -243,7 +248,7 @@ fn fast_return(world: &World, slow_ms: u64, down_ms: u64) -> bool {
 }
 
 /// Destroys a follower's disk, removes it, and lets an empty node join under a new id.
-fn replace(world: &World, target: Target) -> bool {
+fn replace(world: &World, target: FaultTarget) -> bool {
     let Some(node) = resolve(world, target).filter(|node| world.leader() != Some(*node)) else {
         return false;
     };
@@ -275,42 +280,42 @@ fn replace(world: &World, target: Target) -> bool {
 
 /// A membership change that the harness requests.
 #[derive(Clone, Copy)]
-enum Wish {
-    Gone(u64),
-    Voting(u64),
+enum MembershipChange {
+    Remove(u64),
+    AddVoter(u64),
 }
 
-impl Wish {
+impl MembershipChange {
     async fn ask(self, raft: RaftNode<SimRuntime>) -> Result<(), MembershipError> {
         match self {
-            Self::Gone(node) => raft.remove(node).await,
-            Self::Voting(node) => {
+            Self::Remove(node) => raft.remove(node).await,
+            Self::AddVoter(node) => {
                 raft.add_learner(node, address(node)).await?;
                 raft.promote(node).await
             }
         }
     }
 
-    fn came_true(self, raft: &RaftNode<SimRuntime>) -> bool {
+    fn is_applied(self, raft: &RaftNode<SimRuntime>) -> bool {
         let members = raft.status().members;
         !members.joint
             && match self {
-                Self::Gone(node) => {
+                Self::Remove(node) => {
                     !members.voters.contains_key(&node) && !members.learners.contains_key(&node)
                 }
-                Self::Voting(node) => members.voters.contains_key(&node),
+                Self::AddVoter(node) => members.voters.contains_key(&node),
             }
     }
 }
 
 /// Retries the membership change on the current leader until it takes effect. Returns `false` after 20 seconds.
-async fn persist(world: &World, wish: Wish) -> bool {
+async fn change_membership(world: &World, wish: MembershipChange) -> bool {
     let give_up = Instant::now() + Duration::from_secs(20);
     while Instant::now() < give_up {
         if let Some(raft) = world.leader().and_then(|id| world.raft(id)) {
             let asking = wish.ask(raft.clone());
             let asked = tokio::time::timeout(Duration::from_secs(3), asking).await;
-            if matches!(asked, Ok(Ok(()))) && wish.came_true(&raft) {
+            if matches!(asked, Ok(Ok(()))) && wish.is_applied(&raft) {
                 return true;
             }
         }
@@ -321,11 +326,11 @@ async fn persist(world: &World, wish: Wish) -> bool {
 }
 
 pub(super) async fn remove(world: &World, node: u64) -> bool {
-    persist(world, Wish::Gone(node)).await
+    change_membership(world, MembershipChange::Remove(node)).await
 }
 
 async fn join(world: &World, fresh: u64) -> bool {
-    world.add_slot(fresh);
+    world.add_node(fresh);
     world.start(fresh).await;
-    persist(world, Wish::Voting(fresh)).await
+    change_membership(world, MembershipChange::AddVoter(fresh)).await
 }

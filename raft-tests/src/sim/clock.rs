@@ -54,7 +54,7 @@ impl SimClock {
 
     /// The simulated time without this clock's offset and drift. Only the harness can read it.
     #[must_use]
-    pub fn truth(&self) -> Timestamp {
+    pub fn true_time(&self) -> Timestamp {
         Timestamp::from_millis(WALL_START_MS.saturating_add(self.elapsed_ms()))
     }
 }

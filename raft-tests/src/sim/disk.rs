@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use punctual_base::fault::Fault;
-use punctual_store::log::Synced;
+use punctual_store::log::SyncCallback;
 use punctual_store::log::mem::{MemDisk, SyncDevice};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::runtime::{Scope, spawn_in};
+use super::runtime::{TaskScope, spawn_in};
 
-struct Inner {
+struct DiskState {
     rng: SmallRng,
     /// Shortest and longest sync, in microseconds.
     sync_us: (u64, u64),
@@ -30,7 +30,7 @@ struct Inner {
 pub struct SimDisk {
     /// The stored contents of the Raft log.
     pub log: MemDisk,
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<DiskState>>,
 }
 
 impl SimDisk {
@@ -39,7 +39,7 @@ impl SimDisk {
     pub fn new(rng: SmallRng, sync_us: (u64, u64)) -> Self {
         Self {
             log: MemDisk::new(),
-            inner: Arc::new(Mutex::new(Inner {
+            inner: Arc::new(Mutex::new(DiskState {
                 rng,
                 sync_us,
                 usual_us: sync_us,
@@ -86,21 +86,21 @@ impl SimDisk {
 
     /// Returns the sync device for the node process identified by `scope`.
     #[must_use]
-    pub fn device(&self, scope: Scope) -> Arc<dyn SyncDevice> {
-        Arc::new(Device {
+    pub fn device(&self, scope: TaskScope) -> Arc<dyn SyncDevice> {
+        Arc::new(SimSyncDevice {
             disk: self.clone(),
             scope,
         })
     }
 }
 
-struct Device {
+struct SimSyncDevice {
     disk: SimDisk,
-    scope: Scope,
+    scope: TaskScope,
 }
 
-impl SyncDevice for Device {
-    fn sync(&self, _bytes: u64, done: Synced) {
+impl SyncDevice for SimSyncDevice {
+    fn sync(&self, _bytes: u64, done: SyncCallback) {
         let (wait, fails) = {
             let mut inner = self.disk.inner.lock();
             inner.syncs += 1;

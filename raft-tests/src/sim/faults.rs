@@ -12,7 +12,7 @@ use super::seed::Seed;
 
 /// Selects the node that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum FaultTarget {
     /// The current leader, or any node if there is no leader.
     Leader,
     /// The n-th running node, modulo the number of running nodes.
@@ -21,18 +21,18 @@ pub enum Target {
 
 /// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum FaultEvent {
     /// Power loss, and a restart after `down_ms`.
-    Crash { target: Target, down_ms: u64 },
+    Crash { target: FaultTarget, down_ms: u64 },
     /// The leader's disk slows down. The leader then loses power, and restarts well before an election begins.
     FastReturn { slow_ms: u64, down_ms: u64 },
     /// Every node loses power at once.
     CrashAll { down_ms: u64 },
     /// The node can neither send nor receive messages.
-    Isolate { target: Target, for_ms: u64 },
+    Isolate { target: FaultTarget, for_ms: u64 },
     /// The node's outgoing messages are dropped if `outward` is set, otherwise its incoming messages.
     OneWay {
-        target: Target,
+        target: FaultTarget,
         outward: bool,
         for_ms: u64,
     },
@@ -40,35 +40,35 @@ pub enum Event {
     Split { mask: u64, for_ms: u64 },
     /// All of a node's links become slow.
     SlowLinks {
-        target: Target,
+        target: FaultTarget,
         delay_ms: u64,
         for_ms: u64,
     },
     /// Syncs become slow.
     SlowDisk {
-        target: Target,
+        target: FaultTarget,
         sync_ms: u64,
         for_ms: u64,
     },
     /// A sync fails; the node stops by itself and is restarted.
-    DiskError { target: Target },
+    DiskError { target: FaultTarget },
     /// The wall clock jumps.
-    ClockJump { target: Target, by_ms: i64 },
+    ClockJump { target: FaultTarget, by_ms: i64 },
     /// The wall clock runs too fast or too slow from now on.
-    ClockDrift { target: Target, ppm: i64 },
+    ClockDrift { target: FaultTarget, ppm: i64 },
     /// A snapshot is built and the log purged as far as allowed.
-    Snapshot { target: Target },
+    Snapshot { target: FaultTarget },
     /// The node is down for so long that it needs a snapshot to catch up.
-    LongOutage { target: Target, down_ms: u64 },
+    LongOutage { target: FaultTarget, down_ms: u64 },
     /// The leader transfers leadership to another node.
     Transfer,
     /// A follower loses its disk, is removed, and an empty node joins under a new id.
-    Replace { target: Target },
+    Replace { target: FaultTarget },
     /// The node's process is suspended, which delays its messages and timers.
-    Pause { target: Target, for_ms: u64 },
+    Pause { target: FaultTarget, for_ms: u64 },
 }
 
-impl Event {
+impl FaultEvent {
     /// The fault's name in counters and traces.
     #[must_use]
     pub fn name(&self) -> &'static str {
@@ -95,87 +95,87 @@ impl Event {
 
 /// An event and its virtual time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     /// Milliseconds since the start.
     pub at_ms: u64,
-    pub event: Event,
+    pub event: FaultEvent,
 }
 
-fn target(rng: &mut SmallRng) -> Target {
+fn target(rng: &mut SmallRng) -> FaultTarget {
     if rng.random_range(0..3) == 0 {
-        Target::Leader
+        FaultTarget::Leader
     } else {
-        Target::Nth(rng.random_range(0..8))
+        FaultTarget::Nth(rng.random_range(0..8))
     }
 }
 
-fn event(rng: &mut SmallRng, options: &Options) -> Event {
+fn event(rng: &mut SmallRng, options: &Options) -> FaultEvent {
     let lease = options.raft.election_max_ms;
     let short = options.raft.election_min_ms;
     let for_ms = rng.random_range(lease / 2..lease * 4);
     match rng.random_range(0..100) {
-        0..=17 => Event::Crash {
+        0..=17 => FaultEvent::Crash {
             target: target(rng),
             down_ms: rng.random_range(1..lease * 4),
         },
         18..=32 => fast_return(rng, short),
-        33..=35 => Event::CrashAll {
+        33..=35 => FaultEvent::CrashAll {
             down_ms: rng.random_range(1..lease * 2),
         },
-        36..=44 => Event::Isolate {
+        36..=44 => FaultEvent::Isolate {
             target: target(rng),
             for_ms,
         },
-        45..=53 => Event::OneWay {
+        45..=53 => FaultEvent::OneWay {
             target: target(rng),
             outward: rng.random(),
             for_ms,
         },
-        54..=58 => Event::Split {
+        54..=58 => FaultEvent::Split {
             mask: rng.random(),
             for_ms,
         },
-        59..=64 => Event::SlowLinks {
+        59..=64 => FaultEvent::SlowLinks {
             target: target(rng),
             delay_ms: rng.random_range(5..lease),
             for_ms,
         },
-        65..=70 => Event::SlowDisk {
+        65..=70 => FaultEvent::SlowDisk {
             target: target(rng),
             sync_ms: rng.random_range(5..lease),
             for_ms,
         },
-        71..=73 => Event::DiskError {
+        71..=73 => FaultEvent::DiskError {
             target: target(rng),
         },
-        74..=79 => Event::ClockJump {
+        74..=79 => FaultEvent::ClockJump {
             target: target(rng),
             by_ms: rng.random_range(-3_600_000..3_600_000),
         },
-        80..=82 => Event::ClockDrift {
+        80..=82 => FaultEvent::ClockDrift {
             target: target(rng),
             ppm: rng.random_range(-100_000..100_000),
         },
-        83..=87 => Event::Snapshot {
+        83..=87 => FaultEvent::Snapshot {
             target: target(rng),
         },
-        88..=91 => Event::LongOutage {
+        88..=91 => FaultEvent::LongOutage {
             target: target(rng),
             down_ms: rng.random_range(4_000..9_000),
         },
-        92..=94 => Event::Transfer,
-        95..=96 => Event::Replace {
+        92..=94 => FaultEvent::Transfer,
+        95..=96 => FaultEvent::Replace {
             target: target(rng),
         },
-        _ => Event::Pause {
+        _ => FaultEvent::Pause {
             target: target(rng),
             for_ms,
         },
     }
 }
 
-fn fast_return(rng: &mut SmallRng, short: u64) -> Event {
-    Event::FastReturn {
+fn fast_return(rng: &mut SmallRng, short: u64) -> FaultEvent {
+    FaultEvent::FastReturn {
         slow_ms: rng.random_range(20..short / 2),
         down_ms: rng.random_range(1..short / 3),
     }
@@ -183,7 +183,7 @@ fn fast_return(rng: &mut SmallRng, short: u64) -> Event {
 
 /// Generates the list of faults for `seed`.
 #[must_use]
-pub fn plan(seed: Seed, options: &Options) -> Vec<Planned> {
+pub fn plan(seed: Seed, options: &Options) -> Vec<PlannedFault> {
     let rng = &mut seed.stream("faults", 0);
     let mut planned = Vec::new();
     let mut at_ms = rng.random_range(500..2_000);
@@ -193,7 +193,7 @@ pub fn plan(seed: Seed, options: &Options) -> Vec<Planned> {
         } else {
             event(rng, options)
         };
-        planned.push(Planned { at_ms, event });
+        planned.push(PlannedFault { at_ms, event });
         let pause = options.fault_pause_ms;
         at_ms += rng.random_range(pause / 3..pause * 2);
     }

@@ -10,27 +10,27 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use punctual_base::fault::Fault;
 use punctual_base::rt::Runtime;
-use punctual_raft::net::{PeerSecrets, Presence, Standing};
-use punctual_state::machine::Machine;
+use punctual_raft::net::{LocalPeer, MembershipView, PeerSecrets};
+use punctual_state::state_machine::ReplicatedStateMachine;
 
 use super::NodeContext;
-use super::runtime::Scope;
+use super::runtime::TaskScope;
 
 /// The identity that a node presents in handshakes, and its open connections. It is recreated at each restart.
-pub struct Door {
-    pub(super) scope: Scope,
-    pub(super) presence: Presence,
+pub struct HandshakeEndpoint {
+    pub(super) scope: TaskScope,
+    pub(super) presence: LocalPeer,
     rt: Arc<dyn Runtime>,
     /// The peer processes that accepted a handshake from this node, each with the node id that was dialled.
-    connections: Mutex<BTreeSet<(Scope, u64)>>,
+    connections: Mutex<BTreeSet<(TaskScope, u64)>>,
 }
 
 pub(super) fn secret(number: u64) -> PeerSecrets {
     PeerSecrets::read(&format!("{number:032}")).expect("long enough")
 }
 
-impl Door {
-    pub(super) fn new(node: &NodeContext, machine: Arc<dyn Machine>) -> Arc<Self> {
+impl HandshakeEndpoint {
+    pub(super) fn new(node: &NodeContext, machine: Arc<dyn ReplicatedStateMachine>) -> Arc<Self> {
         let (id, world) = (node.scope.node, &node.world.inner);
         let mut founders: BTreeSet<u64> = world.founders.keys().copied().collect();
         if !founders.contains(&id) {
@@ -40,18 +40,18 @@ impl Door {
             Arc::clone(&world.workload),
             node.world.stop_hook(node.scope),
         );
-        let presence = Presence {
+        let presence = LocalPeer {
             id,
             cluster: "sim".into(),
-            births: Arc::clone(&world.nodes.lock()[&id].births),
+            directory_ids: Arc::clone(&world.nodes.lock()[&id].directory_ids),
             secrets: secret(0),
             tls: None,
-            standing: Arc::new(move || Standing {
+            membership: Arc::new(move || MembershipView {
                 cluster_id: workload.cluster_id(id),
-                ..Standing::of(&machine.applied(), &founders)
+                ..MembershipView::of(&machine.applied(), &founders)
             }),
-            refusals: Arc::default(),
-            on_refused: Arc::new(move |why, _| stop(&Fault::Lost(format!("refused as {why:?}")))),
+            rejections: Arc::default(),
+            on_rejected: Arc::new(move |why, _| stop(&Fault::Lost(format!("refused as {why:?}")))),
         };
         Arc::new(Self {
             scope: node.scope,
@@ -62,17 +62,17 @@ impl Door {
     }
 
     /// Runs a handshake from `caller` to this node. Returns whether the caller accepts it, and whether this node does.
-    pub(super) fn shake(&self, caller: &Presence, to: u64) -> (bool, bool) {
-        let visit = caller.visit(&self.presence, to, self.rt.as_ref());
+    pub(super) fn handshake(&self, caller: &LocalPeer, to: u64) -> (bool, bool) {
+        let visit = caller.handshake_in_memory(&self.presence, to, self.rt.as_ref());
         let mut visit = pin!(tokio::task::unconstrained(visit));
         let done = (0..100).find_map(|_| visit.as_mut().now_or_never());
         done.expect("a handshake waits for nothing but its other side")
     }
 
     /// Connects to `host`, addressed as node `to`, unless already connected. Returns `false` if the handshake fails.
-    pub(super) fn reaches(&self, host: &Self, to: u64) -> bool {
+    pub(super) fn connect(&self, host: &Self, to: u64) -> bool {
         let mut open = self.connections.lock();
         open.contains(&(host.scope, to))
-            || (host.shake(&self.presence, to) == (true, true) && open.insert((host.scope, to)))
+            || (host.handshake(&self.presence, to) == (true, true) && open.insert((host.scope, to)))
     }
 }

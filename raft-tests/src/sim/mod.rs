@@ -10,20 +10,20 @@
 
 pub mod chaos;
 pub mod clock;
+pub mod counters;
 pub mod disk;
+pub mod fault_scenarios;
 pub mod faults;
 pub mod handshakes;
-pub mod ills;
-pub mod ledger;
 pub mod network;
-pub mod observe;
 pub mod options;
 pub mod run;
 pub mod runtime;
+pub mod safety_checks;
 pub mod seed;
-pub mod short;
+pub mod short_runs;
 pub mod trace;
-pub mod watch;
+pub mod watch_channel;
 pub mod world;
 
 pub use options::Options;

@@ -12,14 +12,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use punctual_raft::{ANYBODY, Changes, Lane, NodeAddress, PeerError, PeerHandler, PeerTransport};
+use punctual_raft::{
+    ANY_NODE, ConnectionKind, NodeAddress, PeerError, PeerHandler, PeerTransport, RevisionCounter,
+};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::handshakes::Door;
-use super::runtime::{Scope, spawn_in};
+use super::handshakes::HandshakeEndpoint;
+use super::runtime::{TaskScope, spawn_in};
 use super::trace::Trace;
 
 /// How one direction of a link behaves.
@@ -33,45 +35,45 @@ pub struct LinkQuality {
     pub loss_permille: u32,
 }
 
-/// Whether the network reports to peers that a node's process has exited ([`PeerTransport::ended`]).
+/// Whether the network reports to peers that a node's process has exited ([`PeerTransport::wait_for_exit`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ends {
+pub enum ExitReporting {
     /// Exits are not reported, as when a whole machine fails.
-    Untold,
+    Silent,
     /// Exits are reported.
-    Told,
+    Accurate,
     /// Exits are reported, and running processes are sometimes falsely reported as exited.
-    Forged,
+    FalsePositives,
 }
 
-struct Inner {
+struct NetworkState {
     rng: SmallRng,
-    ends: Ends,
+    ends: ExitReporting,
     usual: LinkQuality,
     links: BTreeMap<(u64, u64), LinkQuality>,
-    handlers: BTreeMap<u64, (Arc<Door>, Arc<dyn PeerHandler>)>,
-    last_arrival: BTreeMap<(u64, u64, Lane), Instant>,
+    handlers: BTreeMap<u64, (Arc<HandshakeEndpoint>, Arc<dyn PeerHandler>)>,
+    last_arrival: BTreeMap<(u64, u64, ConnectionKind), Instant>,
     sent: u64,
     lost: u64,
-    ends_told: u64,
+    exits_reported: u64,
 }
 
 /// The simulated network, with the links between all nodes.
 #[derive(Clone)]
 pub struct SimNetwork {
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<NetworkState>>,
     /// Incremented whenever a node stops listening.
-    closed: Changes,
+    closed: RevisionCounter,
     trace: Trace,
 }
 
 impl SimNetwork {
     /// A network whose links all have quality `usual`.
     #[must_use]
-    pub fn new(rng: SmallRng, usual: LinkQuality, ends: Ends, trace: Trace) -> Self {
+    pub fn new(rng: SmallRng, usual: LinkQuality, ends: ExitReporting, trace: Trace) -> Self {
         Self {
-            closed: Changes::default(),
-            inner: Arc::new(Mutex::new(Inner {
+            closed: RevisionCounter::default(),
+            inner: Arc::new(Mutex::new(NetworkState {
                 rng,
                 ends,
                 usual,
@@ -80,7 +82,7 @@ impl SimNetwork {
                 last_arrival: BTreeMap::new(),
                 sent: 0,
                 lost: 0,
-                ends_told: 0,
+                exits_reported: 0,
             })),
             trace,
         }
@@ -106,15 +108,15 @@ impl SimNetwork {
     /// Restores every link, and turns off message loss and false exit reports.
     pub fn heal_for_good(&self) {
         let mut inner = self.inner.lock();
-        if inner.ends == Ends::Forged {
-            inner.ends = Ends::Told;
+        if inner.ends == ExitReporting::FalsePositives {
+            inner.ends = ExitReporting::Accurate;
         }
         inner.links.clear();
         inner.usual.loss_permille = 0;
     }
 
     /// Registers the handler for a node's incoming requests.
-    pub fn listen(&self, door: Arc<Door>, handler: Arc<dyn PeerHandler>) {
+    pub fn listen(&self, door: Arc<HandshakeEndpoint>, handler: Arc<dyn PeerHandler>) {
         self.inner
             .lock()
             .handlers
@@ -135,21 +137,21 @@ impl SimNetwork {
         [
             ("messages", inner.sent),
             ("messages_lost", inner.lost),
-            ("ends_told", inner.ends_told),
+            ("ends_told", inner.exits_reported),
         ]
     }
 
     /// Returns the transport through which a node sends requests until its next crash.
     #[must_use]
-    pub fn transport(&self, door: Arc<Door>) -> Arc<dyn PeerTransport> {
-        Arc::new(Endpoint {
+    pub fn transport(&self, door: Arc<HandshakeEndpoint>) -> Arc<dyn PeerTransport> {
+        Arc::new(SimTransport {
             network: self.clone(),
             door,
         })
     }
 
     /// When a message sent now arrives; `None` if it never does.
-    fn arrival(&self, from: u64, to: u64, lane: Lane) -> Option<Instant> {
+    fn arrival(&self, from: u64, to: u64, priority: ConnectionKind) -> Option<Instant> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         inner.sent += 1;
@@ -162,9 +164,9 @@ impl SimNetwork {
             return None;
         }
         let now = Instant::now();
-        let before = inner.last_arrival.get(&(from, to, lane)).copied();
+        let before = inner.last_arrival.get(&(from, to, priority)).copied();
         let at = (now + delay).max(before.unwrap_or(now));
-        inner.last_arrival.insert((from, to, lane), at);
+        inner.last_arrival.insert((from, to, priority), at);
         Some(at)
     }
 
@@ -173,71 +175,74 @@ impl SimNetwork {
         inner.links.get(&(from, to)).is_some_and(|l| l.cut)
     }
 
-    fn life(&self, node: u64) -> Option<Scope> {
+    fn current_scope(&self, node: u64) -> Option<TaskScope> {
         self.handler(node).map(|(door, _)| door.scope)
     }
 
     /// Resolves when node `from` learns that the current process of node `to` has exited.
-    async fn end_told(&self, from: u64, to: u64) {
+    async fn exit_reported(&self, from: u64, to: u64) {
         loop {
-            let before = self.life(to);
+            let before = self.current_scope(to);
             let seen = self.closed.revision();
             self.closed.above(seen).await;
-            if before.is_none() || self.life(to) == before {
+            if before.is_none() || self.current_scope(to) == before {
                 continue;
             }
             // Detection takes three messages: the connection closes, the peer reconnects, and the connection is
             // refused.
             for (sender, receiver) in [(to, from), (from, to), (to, from)] {
-                let Some(at) = self.arrival(sender, receiver, Lane::Control) else {
+                let Some(at) = self.arrival(sender, receiver, ConnectionKind::Control) else {
                     return std::future::pending().await;
                 };
                 tokio::time::sleep_until(at).await;
             }
-            if self.life(to).is_none() {
+            if self.current_scope(to).is_none() {
                 return;
             }
         }
     }
 
     /// Resolves at a random time, to falsely report that a running node has exited.
-    async fn end_forged(&self) {
+    async fn false_exit_reported(&self) {
         loop {
             let pause = self.inner.lock().rng.random_range(1..8_000);
             tokio::time::sleep(Duration::from_millis(pause)).await;
-            if self.inner.lock().ends == Ends::Forged {
+            if self.inner.lock().ends == ExitReporting::FalsePositives {
                 return;
             }
         }
     }
 
-    pub(super) fn handler(&self, node: u64) -> Option<(Arc<Door>, Arc<dyn PeerHandler>)> {
+    pub(super) fn handler(
+        &self,
+        node: u64,
+    ) -> Option<(Arc<HandshakeEndpoint>, Arc<dyn PeerHandler>)> {
         self.inner.lock().handlers.get(&node).cloned()
     }
 }
 
-struct Endpoint {
+struct SimTransport {
     network: SimNetwork,
-    door: Arc<Door>,
+    door: Arc<HandshakeEndpoint>,
 }
 
 /// The result of delivering a request to a peer.
-enum Outcome {
+enum DeliveryOutcome {
     Refused,
-    Answer(Bytes),
+    Response(Bytes),
 }
 
 /// Delivers one request and its response. If either is lost, the caller gets no reply.
-async fn carry(
+async fn deliver(
     network: SimNetwork,
-    caller: Arc<Door>,
+    caller: Arc<HandshakeEndpoint>,
     (to, meant): (u64, u64),
-    lane: Lane,
+    priority: ConnectionKind,
     request: Bytes,
-    mut reply: oneshot::Sender<Outcome>,
+    mut reply: oneshot::Sender<DeliveryOutcome>,
 ) {
     let from = caller.scope.node;
-    let Some(at) = network.arrival(from, to, lane) else {
+    let Some(at) = network.arrival(from, to, priority) else {
         return reply.closed().await;
     };
     tokio::time::sleep_until(at).await;
@@ -245,20 +250,20 @@ async fn carry(
         return reply.closed().await;
     }
     let host = network.handler(to);
-    let Some((host, handler)) = host.filter(|(host, _)| caller.reaches(host, meant)) else {
+    let Some((host, handler)) = host.filter(|(host, _)| caller.connect(host, meant)) else {
         // Either the handshake failed, or the process is down and its machine refuses the connection.
-        if network.arrival(to, from, lane).is_some() {
-            let _caller_gone = reply.send(Outcome::Refused);
+        if network.arrival(to, from, priority).is_some() {
+            let _caller_gone = reply.send(DeliveryOutcome::Refused);
         }
         return;
     };
     let size = request.len() as u64;
     network
         .trace
-        .event("deliver", to, &[from, lane as u64, size]);
+        .event("deliver", to, &[from, priority as u64, size]);
     let (done_tx, done) = oneshot::channel();
     let work = spawn_in(host.scope, async move {
-        let answer = handler.handle(from, lane, request).await;
+        let answer = handler.handle(from, priority, request).await;
         let _carrier_gone = done_tx.send(answer);
     });
     let answer = tokio::select! {
@@ -266,7 +271,7 @@ async fn carry(
         answer = done => answer,
         () = reply.closed() => {
             // The caller disconnected. The handler is aborted only if the network delivers the disconnect.
-            if lane == Lane::Forward && network.arrival(from, to, lane).is_some() {
+            if priority == ConnectionKind::Forward && network.arrival(from, to, priority).is_some() {
                 work.abort();
             }
             return;
@@ -276,28 +281,28 @@ async fn carry(
     let Ok(answer) = answer else {
         return reply.closed().await;
     };
-    let Some(at) = network.arrival(to, from, lane) else {
+    let Some(at) = network.arrival(to, from, priority) else {
         return reply.closed().await;
     };
     tokio::time::sleep_until(at).await;
     if network.is_cut(to, from) {
         return reply.closed().await;
     }
-    let _caller_gone = reply.send(Outcome::Answer(answer));
+    let _caller_gone = reply.send(DeliveryOutcome::Response(answer));
 }
 
-impl PeerTransport for Endpoint {
+impl PeerTransport for SimTransport {
     fn call(
         &self,
         to: u64,
         address: &NodeAddress,
-        lane: Lane,
+        priority: ConnectionKind,
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         let (network, caller, meant) = (self.network.clone(), Arc::clone(&self.door), to);
         let to = match to {
-            ANYBODY => address
+            ANY_NODE => address
                 .peer
                 .trim_start_matches("node-")
                 .parse()
@@ -308,32 +313,32 @@ impl PeerTransport for Endpoint {
             let (tx, rx) = oneshot::channel();
             // Deliver in the harness's scope, so that a sent message still arrives if its sender crashes.
             drop(spawn_in(
-                Scope::HARNESS,
-                carry(network, caller, (to, meant), lane, request, tx),
+                TaskScope::HARNESS,
+                deliver(network, caller, (to, meant), priority, request, tx),
             ));
             match tokio::time::timeout(deadline, rx).await {
-                Ok(Ok(Outcome::Answer(answer))) => Ok(answer),
-                Ok(Ok(Outcome::Refused)) => Err(PeerError::Unreachable("refused".into())),
+                Ok(Ok(DeliveryOutcome::Response(answer))) => Ok(answer),
+                Ok(Ok(DeliveryOutcome::Refused)) => Err(PeerError::Unreachable("refused".into())),
                 Ok(Err(_)) => Err(PeerError::Lost("connection broke".into())),
                 Err(_) => Err(PeerError::Lost("no answer in time".into())),
             }
         })
     }
 
-    fn ended(&self, to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
+    fn wait_for_exit(&self, to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
         let (network, from) = (self.network.clone(), self.door.scope.node);
         let ends = network.inner.lock().ends;
         Box::pin(async move {
             match ends {
-                Ends::Untold => std::future::pending().await,
-                Ends::Told => network.end_told(from, to).await,
-                Ends::Forged => tokio::select! {
+                ExitReporting::Silent => std::future::pending().await,
+                ExitReporting::Accurate => network.exit_reported(from, to).await,
+                ExitReporting::FalsePositives => tokio::select! {
                     biased;
-                    () = network.end_told(from, to) => {}
-                    () = network.end_forged() => {}
+                    () = network.exit_reported(from, to) => {}
+                    () = network.false_exit_reported() => {}
                 },
             }
-            network.inner.lock().ends_told += 1;
+            network.inner.lock().exits_reported += 1;
         })
     }
 }

@@ -4,8 +4,8 @@
 use punctual_raft::RaftSettings;
 use rand::RngExt;
 
-use super::ills::Ill;
-use super::network::{Ends, LinkQuality};
+use super::fault_scenarios::FaultScenario;
+use super::network::{ExitReporting, LinkQuality};
 use super::seed::Seed;
 
 /// The parameters of one simulation run.
@@ -24,7 +24,7 @@ pub struct Options {
     /// Usual quality of every link.
     pub link: LinkQuality,
     /// Whether the network reports a process's exit to its peers.
-    pub ends: Ends,
+    pub ends: ExitReporting,
     /// Usual sync time, in microseconds.
     pub sync_us: (u64, u64),
     /// How many clients a workload should run.
@@ -39,7 +39,7 @@ pub struct Options {
     /// the deliberate bugs.
     pub only_fast_returns: bool,
     /// A fault scenario to run instead of the random faults.
-    pub ill: Option<Ill>,
+    pub scenario: Option<FaultScenario>,
     /// Whether to delay the results of background reads, sometimes by seconds.
     pub reads_late: bool,
     /// Keep the trace as text.
@@ -62,7 +62,7 @@ pub struct Overrides {
     /// See [`Options::only_fast_returns`].
     pub only_fast_returns: bool,
     /// A fault scenario to run instead of the random faults.
-    pub ill: Option<Ill>,
+    pub scenario: Option<FaultScenario>,
     /// See [`Options::verbose`].
     pub verbose: bool,
 }
@@ -73,7 +73,7 @@ impl Options {
     pub fn draw(seed: Seed, over: &Overrides) -> Self {
         let rng = &mut seed.stream("options", 0);
         let nodes = match rng.random_range(0..10) {
-            0 if over.ill.is_none() => 1,
+            0 if over.scenario.is_none() => 1,
             0..=7 => 3,
             _ => 5,
         };
@@ -110,10 +110,10 @@ impl Options {
         };
         let ends = match seed.stream("ends", 0).random_range(0..4) {
             // The leader must restart before an election begins, so its peers must not learn of the crash.
-            _ if over.only_fast_returns => Ends::Untold,
-            0 => Ends::Untold,
-            1 => Ends::Forged,
-            _ => Ends::Told,
+            _ if over.only_fast_returns => ExitReporting::Silent,
+            0 => ExitReporting::Silent,
+            1 => ExitReporting::FalsePositives,
+            _ => ExitReporting::Accurate,
         };
         Self {
             nodes: over.nodes.unwrap_or(nodes),
@@ -133,7 +133,7 @@ impl Options {
             short: over.short,
             acknowledge_early: over.acknowledge_early,
             only_fast_returns: over.only_fast_returns,
-            ill: over.ill,
+            scenario: over.scenario,
             reads_late: seed.stream("reads", 0).random_ratio(1, 8),
             verbose: over.verbose,
         }

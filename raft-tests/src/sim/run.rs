@@ -12,8 +12,8 @@ use punctual_raft::{Consensus, ConsensusStatus, Role};
 use tokio::time::{Instant, sleep};
 
 use super::chaos;
+use super::counters::Counters;
 use super::faults::plan;
-use super::ledger::Counters;
 use super::options::{Options, Overrides};
 use super::runtime::{SimRuntime, enter, leave, resume};
 use super::seed::Seed;
@@ -58,18 +58,18 @@ pub fn run_seed(seed: Seed, overrides: &Overrides, make: MakeWorkload<'_>) -> Se
     PANICS.with(|panics| panics.borrow_mut().clear());
     let mut options = Options::draw(seed, overrides);
     if options.short {
-        super::short::shorten(&mut options);
+        super::short_runs::shorten(&mut options);
     }
     let mut runtime = SimRuntime::new(1);
     let workload = make(seed, &options);
-    if workload.bears_ills() {
-        super::ills::draw(seed, &mut options);
+    if workload.supports_scenarios() {
+        super::fault_scenarios::draw(seed, &mut options);
     }
     let (world, ended) = runtime.block_on(async {
         let trace = Trace::new(options.verbose);
         enter(seed, trace.clone());
         let world = World::new(seed, options, trace, workload);
-        let ended = life_of(&world).await;
+        let ended = run_phases(&world).await;
         (world, ended)
     });
     let hash = world.trace().hash();
@@ -100,17 +100,17 @@ pub fn run_seed(seed: Seed, overrides: &Overrides, make: MakeWorkload<'_>) -> Se
     }
 }
 
-async fn life_of(world: &World) -> Vec<String> {
+async fn run_phases(world: &World) -> Vec<String> {
     let founders: Vec<u64> = world.inner.founders.keys().copied().collect();
     for id in founders {
-        world.add_slot(id);
+        world.add_node(id);
         world.start(id).await;
     }
     let clients = world.inner.workload.clients(world.clone());
-    let clients = super::runtime::spawn_in(super::runtime::Scope::HARNESS, clients);
-    match world.options().ill {
-        Some(ill) => super::ills::strike(world, ill).await,
-        None if world.options().short => super::short::strike(world).await,
+    let clients = super::runtime::spawn_in(super::runtime::TaskScope::HARNESS, clients);
+    match world.options().scenario {
+        Some(fault) => super::fault_scenarios::inject(world, fault).await,
+        None if world.options().short => super::short_runs::inject(world).await,
         None => chaos::drive(world, plan(world.inner.seed, world.options())).await,
     }
     let chaos_ms = world.options().chaos_ms;

@@ -25,41 +25,44 @@ use rand::{Rng, RngExt, SeedableRng};
 
 use super::seed::Seed;
 use super::trace::Trace;
-use super::watch::SimWatch;
+use super::watch_channel::SimWatch;
 
 /// Identifies the simulated process that owns a task: a node, from one start until its next crash. `(0, 0)` is the
 /// harness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Scope {
+pub struct TaskScope {
     /// Node id.
     pub node: u64,
     /// Number of times that the node has started.
-    pub life: u64,
+    pub start_count: u64,
 }
 
-impl Scope {
+impl TaskScope {
     /// The scope of the test harness's own tasks.
-    pub const HARNESS: Self = Self { node: 0, life: 0 };
+    pub const HARNESS: Self = Self {
+        node: 0,
+        start_count: 0,
+    };
 }
 
-struct Local {
+struct ThreadState {
     seed: Seed,
     trace: Trace,
-    scope: Scope,
-    streams: BTreeMap<Scope, SmallRng>,
+    scope: TaskScope,
+    streams: BTreeMap<TaskScope, SmallRng>,
     /// The abort handles of each running scope's tasks.
-    living: BTreeMap<Scope, Vec<tokio::task::AbortHandle>>,
+    living: BTreeMap<TaskScope, Vec<tokio::task::AbortHandle>>,
     /// The paused scopes, each with the tasks to wake when it resumes.
-    paused: BTreeMap<Scope, Vec<Waker>>,
+    paused: BTreeMap<TaskScope, Vec<Waker>>,
     tasks: u64,
     wakes: SmallRng,
 }
 
 thread_local! {
-    static LOCAL: RefCell<Option<Local>> = const { RefCell::new(None) };
+    static LOCAL: RefCell<Option<ThreadState>> = const { RefCell::new(None) };
 }
 
-fn with<T>(f: impl FnOnce(&mut Local) -> T) -> T {
+fn with<T>(f: impl FnOnce(&mut ThreadState) -> T) -> T {
     LOCAL.with(|local| {
         let mut local = local.borrow_mut();
         let Some(local) = local.as_mut() else {
@@ -71,12 +74,12 @@ fn with<T>(f: impl FnOnce(&mut Local) -> T) -> T {
 
 /// Prepares this thread for a run. Call [`leave`] afterwards.
 pub fn enter(seed: Seed, trace: Trace) {
-    let local = Local {
+    let local = ThreadState {
         seed,
         trace,
-        scope: Scope::HARNESS,
+        scope: TaskScope::HARNESS,
         streams: BTreeMap::new(),
-        living: BTreeMap::from([(Scope::HARNESS, Vec::new())]),
+        living: BTreeMap::from([(TaskScope::HARNESS, Vec::new())]),
         paused: BTreeMap::new(),
         tasks: 0,
         wakes: seed.stream("wakes", 0),
@@ -91,12 +94,12 @@ pub fn leave() {
 }
 
 /// Registers a new scope, so that tasks can be spawned into it.
-pub fn begin_life(scope: Scope) {
+pub fn begin_scope(scope: TaskScope) {
     with(|l| l.living.insert(scope, Vec::new()));
 }
 
 /// Ends a scope. Its tasks are dropped without being polled again.
-pub fn end_life(scope: Scope) {
+pub fn end_scope(scope: TaskScope) {
     let tasks = with(|l| {
         l.paused.remove(&scope);
         l.living.remove(&scope)
@@ -109,12 +112,12 @@ pub fn end_life(scope: Scope) {
 
 /// Whether the scope has begun and not yet ended.
 #[must_use]
-pub fn is_living(scope: Scope) -> bool {
+pub fn is_alive(scope: TaskScope) -> bool {
     with(|l| l.living.contains_key(&scope))
 }
 
 /// Suspends a scope's tasks until [`resume`], as SIGSTOP suspends a process.
-pub fn pause(scope: Scope) {
+pub fn pause(scope: TaskScope) {
     with(|l| {
         if l.living.contains_key(&scope) {
             l.paused.entry(scope).or_default();
@@ -123,7 +126,7 @@ pub fn pause(scope: Scope) {
 }
 
 /// Resumes a paused scope's tasks.
-pub fn resume(scope: Scope) {
+pub fn resume(scope: TaskScope) {
     let waiting = with(|l| l.paused.remove(&scope)).unwrap_or_default();
     for waker in waiting {
         waker.wake();
@@ -148,13 +151,13 @@ pub fn shuffle<T>(items: &mut [T]) {
 }
 
 /// A future that runs in a scope.
-struct Scoped<F> {
-    scope: Scope,
+struct ScopedFuture<F> {
+    scope: TaskScope,
     task: u64,
     future: Pin<Box<F>>,
 }
 
-impl<F: Future> Future for Scoped<F> {
+impl<F: Future> Future for ScopedFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -179,12 +182,12 @@ impl<F: Future> Future for Scoped<F> {
 }
 
 /// Runs `future` in `scope` on the caller's task.
-pub fn scoped<F: Future>(scope: Scope, future: F) -> impl Future<Output = F::Output> {
+pub fn scoped<F: Future>(scope: TaskScope, future: F) -> impl Future<Output = F::Output> {
     let task = with(|l| {
         l.tasks += 1;
         l.tasks
     });
-    Scoped {
+    ScopedFuture {
         scope,
         task,
         future: Box::pin(future),
@@ -192,7 +195,7 @@ pub fn scoped<F: Future>(scope: Scope, future: F) -> impl Future<Output = F::Out
 }
 
 /// Spawns into `scope`. In a dead scope the task is dropped at once.
-pub fn spawn_in<F>(scope: Scope, future: F) -> tokio::task::JoinHandle<F::Output>
+pub fn spawn_in<F>(scope: TaskScope, future: F) -> tokio::task::JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
@@ -201,7 +204,7 @@ where
         l.tasks += 1;
         l.tasks
     });
-    let scoped = Scoped {
+    let scoped = ScopedFuture {
         scope,
         task,
         future: Box::pin(future),
@@ -322,10 +325,13 @@ impl NodeRuntime for SimRuntime {
 }
 
 /// Returns the next number from `scope`'s seeded random generator.
-pub fn random_u64(scope: Scope) -> u64 {
+pub fn random_u64(scope: TaskScope) -> u64 {
     with(|l| {
         let seed = l.seed;
-        let number = scope.node.wrapping_mul(1 << 32).wrapping_add(scope.life);
+        let number = scope
+            .node
+            .wrapping_mul(1 << 32)
+            .wrapping_add(scope.start_count);
         l.streams
             .entry(scope)
             .or_insert_with(|| seed.stream("node", number))
@@ -335,16 +341,16 @@ pub fn random_u64(scope: Scope) -> u64 {
 
 /// The [`Runtime`] given to one simulated node process.
 #[derive(Clone)]
-pub struct NodeRt {
+pub struct ScopedRuntime {
     /// The scope that owns the spawned tasks.
-    pub scope: Scope,
+    pub scope: TaskScope,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Whether to delay the results of background reads, sometimes by seconds.
     pub reads_late: bool,
 }
 
-impl Runtime for NodeRt {
+impl Runtime for ScopedRuntime {
     fn spawn(&self, _name: &'static str, task: BoxFuture<'static, ()>) -> TaskHandle {
         let (handle, body) = TaskHandle::wrap(task);
         drop(spawn_in(self.scope, body));

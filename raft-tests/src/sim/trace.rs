@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-struct Inner {
+struct TraceState {
     start: tokio::time::Instant,
     events: u64,
     polls: u64,
@@ -19,7 +19,7 @@ struct Inner {
 /// The event trace of one run. Clones share it.
 #[derive(Clone)]
 pub struct Trace {
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<TraceState>>,
 }
 
 impl Trace {
@@ -27,7 +27,7 @@ impl Trace {
     #[must_use]
     pub fn new(verbose: bool) -> Self {
         Self {
-            inner: Arc::new(Mutex::new(Inner {
+            inner: Arc::new(Mutex::new(TraceState {
                 start: tokio::time::Instant::now(),
                 events: 0,
                 polls: 0,

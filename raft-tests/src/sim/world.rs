@@ -15,24 +15,25 @@ use punctual_base::fault::Fault;
 use punctual_base::rt::Runtime;
 use punctual_base::time::{Clock, Timestamp};
 use punctual_raft::{
-    Consensus, Forward, ForwardHandler, NodeAddress, NodeParts, RaftNode, RaftSettings, Role,
+    Consensus, ForwardHandler, NodeAddress, RaftDependencies, RaftNode, RaftSettings,
+    RequestForwarder, Role,
 };
-use punctual_state::machine::Machine;
-use punctual_store::log::births::Births;
+use punctual_state::state_machine::ReplicatedStateMachine;
+use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::mem::MemLog;
-use punctual_store::log::remembered::Remembered;
+use punctual_store::log::peer_positions::PeerLogPositions;
 use rand::rngs::SmallRng;
 
 use super::clock::SimClock;
+use super::counters::Counters;
 use super::disk::SimDisk;
-use super::handshakes::Door;
-use super::ledger::Counters;
+use super::handshakes::HandshakeEndpoint;
 use super::network::SimNetwork;
-use super::observe::{Observed, Observer};
 use super::options::Options;
 use super::runtime::{
-    NodeRt, Scope, SimRuntime, begin_life, end_life, is_living, scoped, spawn_in,
+    ScopedRuntime, SimRuntime, TaskScope, begin_scope, end_scope, is_alive, scoped, spawn_in,
 };
+use super::safety_checks::{ObservedMachine, Observer};
 use super::seed::Seed;
 use super::trace::Trace;
 
@@ -44,7 +45,7 @@ pub trait Workload: Send + Sync + 'static {
     ///
     /// # Errors
     /// Any error counts as a violation.
-    fn open(&self, node: &NodeContext) -> Result<Arc<dyn Machine>, Fault>;
+    fn open(&self, node: &NodeContext) -> Result<Arc<dyn ReplicatedStateMachine>, Fault>;
 
     /// Simulates a power loss: the node's store keeps only a random prefix of its unflushed writes.
     fn crash(&self, node: u64, rng: &mut SmallRng);
@@ -53,7 +54,7 @@ pub trait Workload: Send + Sync + 'static {
     fn wipe(&self, node: u64);
 
     /// Whether the workload implements the next four methods, which [fault scenarios](super::fault_scenarios) need.
-    fn bears_ills(&self) -> bool {
+    fn supports_scenarios(&self) -> bool {
         false
     }
 
@@ -64,7 +65,7 @@ pub trait Workload: Send + Sync + 'static {
     }
 
     /// Corrupts the node's store with a write that bypasses the log.
-    fn rot(&self, _node: u64) {}
+    fn corrupt(&self, _node: u64) {}
 
     /// Saves a copy of the durable data in the node's store.
     fn back_up(&self, _node: u64) {}
@@ -90,7 +91,7 @@ pub trait Workload: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct NodeContext {
     /// Identifies the node and its current process.
-    pub scope: Scope,
+    pub scope: TaskScope,
     pub world: World,
     /// The process's tasks, clock and randomness. Spawn tasks through it, so that a crash ends them.
     pub rt: Arc<dyn Runtime>,
@@ -107,19 +108,19 @@ impl NodeContext {
     }
 }
 
-pub(super) struct Running {
-    pub(super) scope: Scope,
+pub(super) struct RunningNode {
+    pub(super) scope: TaskScope,
     pub(super) raft: RaftNode<SimRuntime>,
-    pub(super) machine: Arc<dyn Machine>,
+    pub(super) machine: Arc<dyn ReplicatedStateMachine>,
 }
 
-pub(super) struct Slot {
+pub(super) struct SimNode {
     pub(super) disk: SimDisk,
     pub(super) clock: SimClock,
-    life: u64,
-    pub(super) births: Arc<Births>,
+    start_count: u64,
+    pub(super) directory_ids: Arc<DirectoryIds>,
     /// The node's saved record of its peers' log positions, which it reads at its next start.
-    pub(super) remembered: Remembered,
+    pub(super) remembered: PeerLogPositions,
     /// The highest feature level that the node's build can read.
     pub(super) reads: u16,
     /// Set when a disk error is injected, so that the node's next stop is not a violation.
@@ -128,17 +129,17 @@ pub(super) struct Slot {
     pub(super) must_stop: Option<&'static str>,
     /// Whether the node's disk was destroyed, so that the node never starts again.
     pub(super) gone: bool,
-    pub(super) running: Option<Running>,
+    pub(super) running: Option<RunningNode>,
 }
 
-pub(super) struct Inner {
+pub(super) struct WorldState {
     pub(super) seed: Seed,
     pub(super) options: Options,
     pub(super) trace: Trace,
     pub(super) counters: Counters,
     pub(super) observer: Observer,
     pub(super) network: SimNetwork,
-    pub(super) nodes: Mutex<BTreeMap<u64, Slot>>,
+    pub(super) nodes: Mutex<BTreeMap<u64, SimNode>>,
     pub(super) founders: BTreeMap<u64, NodeAddress>,
     pub(super) workload: Arc<dyn Workload>,
     pub(super) rng: Mutex<SmallRng>,
@@ -150,7 +151,7 @@ pub(super) struct Inner {
 /// A shared handle to the simulated cluster of one run.
 #[derive(Clone)]
 pub struct World {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Arc<WorldState>,
 }
 
 /// Returns a unique placeholder address for a node.
@@ -161,9 +162,9 @@ pub(super) fn address(node: u64) -> NodeAddress {
     }
 }
 
-struct NoForwards;
+struct NoopForwardHandler;
 
-impl ForwardHandler for NoForwards {
+impl ForwardHandler for NoopForwardHandler {
     fn handle(&self, _from: u64, _request: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(std::future::ready(Bytes::new()))
     }
@@ -185,7 +186,7 @@ impl World {
         );
         let founders = (1..=options.nodes).map(|id| (id, address(id))).collect();
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(WorldState {
                 seed,
                 observer: Observer::new(trace.clone(), counters.clone()),
                 trace,
@@ -245,8 +246,8 @@ impl World {
 
     /// The simulated time, unaffected by any node's clock faults.
     #[must_use]
-    pub fn truth(&self) -> Timestamp {
-        SimClock::new(self.inner.start).truth()
+    pub fn true_time(&self) -> Timestamp {
+        SimClock::new(self.inner.start).true_time()
     }
 
     /// The highest feature level that every node can read.
@@ -264,7 +265,7 @@ impl World {
         running.map(|(id, _)| *id).collect()
     }
 
-    /// A running node's Raft ([`Consensus`] and [`Forward`]).
+    /// A running node's Raft ([`Consensus`] and [`RequestForwarder`]).
     #[must_use]
     pub fn raft(&self, node: u64) -> Option<RaftNode<SimRuntime>> {
         let nodes = self.inner.nodes.lock();
@@ -278,15 +279,15 @@ impl World {
         Some(Arc::new(self.raft(node)?))
     }
 
-    /// A running node as [`Forward`].
+    /// A running node as [`RequestForwarder`].
     #[must_use]
-    pub fn forward(&self, node: u64) -> Option<Arc<dyn Forward>> {
+    pub fn forward(&self, node: u64) -> Option<Arc<dyn RequestForwarder>> {
         Some(Arc::new(self.raft(node)?))
     }
 
     /// A running node's state machine.
     #[must_use]
-    pub fn machine(&self, node: u64) -> Option<Arc<dyn Machine>> {
+    pub fn machine(&self, node: u64) -> Option<Arc<dyn ReplicatedStateMachine>> {
         let nodes = self.inner.nodes.lock();
         let running = nodes.get(&node)?.running.as_ref()?;
         Some(Arc::clone(&running.machine))
@@ -309,18 +310,18 @@ impl World {
 
     /// Spawns a harness task, which node crashes do not affect.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        drop(spawn_in(Scope::HARNESS, task));
+        drop(spawn_in(TaskScope::HARNESS, task));
     }
 
-    pub(super) fn add_slot(&self, id: u64) {
+    pub(super) fn add_node(&self, id: u64) {
         let stream = self.inner.seed.stream("disk", id);
-        let slot = Slot {
+        let slot = SimNode {
             disk: SimDisk::new(stream, self.inner.options.sync_us),
             clock: SimClock::new(self.inner.start),
-            life: 0,
-            births: Arc::new(Births::in_memory(id)),
-            remembered: Remembered::default(),
-            reads: self.options().raft.reads,
+            start_count: 0,
+            directory_ids: Arc::new(DirectoryIds::in_memory(id)),
+            remembered: PeerLogPositions::default(),
+            reads: self.options().raft.supported_level,
             may_stop: false,
             must_stop: None,
             gone: false,
@@ -329,25 +330,25 @@ impl World {
         self.inner.nodes.lock().insert(id, slot);
     }
 
-    fn open_life(&self, id: u64) -> Option<(Scope, SimDisk, SimClock)> {
+    fn next_process(&self, id: u64) -> Option<(TaskScope, SimDisk, SimClock)> {
         let mut nodes = self.inner.nodes.lock();
         let slot = nodes.get_mut(&id)?;
         if slot.running.is_some() || slot.gone {
             return None;
         }
-        slot.life += 1;
-        let scope = Scope {
+        slot.start_count += 1;
+        let scope = TaskScope {
             node: id,
-            life: slot.life,
+            start_count: slot.start_count,
         };
         Some((scope, slot.disk.clone(), slot.clock.clone()))
     }
 
-    fn outfit(&self, id: u64) -> (RaftSettings, Remembered) {
+    fn startup_inputs(&self, id: u64) -> (RaftSettings, PeerLogPositions) {
         let mut nodes = self.inner.nodes.lock();
         let slot = nodes.get_mut(&id).expect("its life was opened");
         let settings = RaftSettings {
-            reads: slot.reads,
+            supported_level: slot.reads,
             ..self.options().raft.clone()
         };
         (settings, std::mem::take(&mut slot.remembered))
@@ -355,13 +356,13 @@ impl World {
 
     /// Starts a node. Does nothing if it is already running or was destroyed.
     pub async fn start(&self, id: u64) {
-        let Some((scope, disk, clock)) = self.open_life(id) else {
+        let Some((scope, disk, clock)) = self.next_process(id) else {
             return;
         };
-        begin_life(scope);
-        self.inner.trace.event("start", id, &[scope.life]);
+        begin_scope(scope);
+        self.inner.trace.event("start", id, &[scope.start_count]);
         let clock: Arc<dyn Clock> = Arc::new(clock);
-        let rt: Arc<dyn Runtime> = Arc::new(NodeRt {
+        let rt: Arc<dyn Runtime> = Arc::new(ScopedRuntime {
             scope,
             clock,
             reads_late: self.options().reads_late,
@@ -382,23 +383,23 @@ impl World {
                 return observer.violation(format!("node {id} does not open: {fault}"));
             }
         };
-        let observed: Arc<dyn Machine> = Arc::new(Observed::new(
+        let observed: Arc<dyn ReplicatedStateMachine> = Arc::new(ObservedMachine::new(
             Arc::clone(&opened),
             self.inner.observer.clone(),
             scope,
         ));
         let forwards = self.inner.workload.forwards(&context);
-        let door = Door::new(&context, Arc::clone(&opened));
-        let (settings, remembered) = self.outfit(id);
-        let parts = NodeParts {
+        let door = HandshakeEndpoint::new(&context, Arc::clone(&opened));
+        let (settings, remembered) = self.startup_inputs(id);
+        let parts = RaftDependencies {
             id,
             cluster: "sim".into(),
             settings,
             log: Arc::new(log),
-            remembered,
+            peer_progress: remembered,
             machine: observed,
             transport: self.inner.network.transport(Arc::clone(&door)),
-            forwards: forwards.unwrap_or_else(|| Arc::new(NoForwards)),
+            forwards: forwards.unwrap_or_else(|| Arc::new(NoopForwardHandler)),
             rt,
             on_stop: self.stop_hook(scope),
         };
@@ -414,10 +415,15 @@ impl World {
         }
     }
 
-    fn adopt(&self, context: NodeContext, raft: RaftNode<SimRuntime>, machine: Arc<dyn Machine>) {
+    fn adopt(
+        &self,
+        context: NodeContext,
+        raft: RaftNode<SimRuntime>,
+        machine: Arc<dyn ReplicatedStateMachine>,
+    ) {
         let scope = context.scope;
         if let Some(slot) = self.inner.nodes.lock().get_mut(&scope.node) {
-            slot.running = Some(Running {
+            slot.running = Some(RunningNode {
                 scope,
                 raft: raft.clone(),
                 machine,
@@ -426,7 +432,7 @@ impl World {
         if self.inner.founders.contains_key(&scope.node) {
             let members = self.inner.founders.clone();
             drop(spawn_in(scope, async move {
-                raft.found_with(members).await;
+                raft.bootstrap_with(members).await;
             }));
         }
         if let Some(task) = self.inner.workload.node_task(context) {
@@ -436,10 +442,10 @@ impl World {
 
     /// Returns the hook that restarts the node when Raft stops with an error. The stop is a violation unless an
     /// injected fault explains it.
-    pub(super) fn stop_hook(&self, scope: Scope) -> punctual_raft::StopHook {
+    pub(super) fn stop_hook(&self, scope: TaskScope) -> punctual_raft::StopHook {
         let world = self.clone();
         Arc::new(move |why: &Fault| {
-            if !is_living(scope) {
+            if !is_alive(scope) {
                 // Tasks that are dropped after a crash may report that their log is gone. The node has already stopped.
                 return;
             }
@@ -460,14 +466,14 @@ impl World {
             }
             let again = world.clone();
             world.spawn(async move {
-                again.crash_life(scope);
+                again.crash_process(scope);
                 tokio::time::sleep(Duration::from_millis(300)).await;
                 again.start(scope.node).await;
             });
         })
     }
 
-    fn crash_life(&self, scope: Scope) {
+    fn crash_process(&self, scope: TaskScope) {
         let current = {
             let nodes = self.inner.nodes.lock();
             let running = nodes.get(&scope.node).and_then(|s| s.running.as_ref());
@@ -491,9 +497,11 @@ impl World {
             slot.may_stop = false;
             (running, slot.disk.clone())
         };
-        self.inner.trace.event("crash", id, &[running.scope.life]);
+        self.inner
+            .trace
+            .event("crash", id, &[running.scope.start_count]);
         self.inner.network.close(id);
-        end_life(running.scope);
+        end_scope(running.scope);
         disk.crash();
         let rng = &mut *self.inner.rng.lock();
         self.inner.workload.crash(id, rng);
@@ -513,7 +521,7 @@ impl World {
         self.inner.trace.event("destroyed", id, &[]);
     }
 
-    pub(super) fn scope_of(&self, id: u64) -> Option<Scope> {
+    pub(super) fn scope_of(&self, id: u64) -> Option<TaskScope> {
         let nodes = self.inner.nodes.lock();
         Some(nodes.get(&id)?.running.as_ref()?.scope)
     }

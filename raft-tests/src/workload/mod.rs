@@ -8,12 +8,12 @@ use std::sync::Arc;
 use crate::sim::seed::Seed;
 use crate::sim::{Options, Workload};
 
-pub mod chronicle;
+pub mod hash_chain;
 pub mod scheduler;
 
 /// The workloads by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Raft alone, with a state machine that is a chain of hashes.
     Chronicle,
     /// The whole scheduler: state machine, leader, schedules, workers.
@@ -22,7 +22,7 @@ pub enum Kind {
     Groups,
 }
 
-impl Kind {
+impl WorkloadKind {
     /// The name on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -37,7 +37,7 @@ impl Kind {
     #[must_use]
     pub fn make(self, _seed: Seed, _options: &Options) -> Arc<dyn Workload> {
         match self {
-            Self::Chronicle => Arc::new(chronicle::ChronicleWorkload::default()),
+            Self::Chronicle => Arc::new(hash_chain::HashChainWorkload::default()),
             Self::Scheduler => Arc::new(scheduler::SchedulerWorkload::default()),
             Self::Groups => Arc::new(scheduler::SchedulerWorkload::with_groups()),
         }

@@ -14,10 +14,10 @@
 //! The `groups` workload has different clients, and replaces 1, 4 and 7 with the invariants in `groups`.
 
 mod clients;
+mod entry_checker;
+mod ground_truth;
 mod groups;
-mod stranded;
-mod truth;
-mod witness;
+mod starvation;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -29,62 +29,62 @@ use parking_lot::Mutex;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{Compiled, ZoneData};
-use punctual_leader::clock::NothingKept;
+use punctual_calendar::{CompiledRule, ZoneData};
+use punctual_leader::clock::NoTrustedTimeStore;
 use punctual_leader::peer_clocks::MeasuredClocks;
-use punctual_leader::{Leader, LeaderParts, LeaderSettings};
+use punctual_leader::{Leader, LeaderDependencies, LeaderSettings};
 use punctual_raft::{Consensus, ForwardHandler};
 use punctual_state::digest::{Digest, Digests, Scope};
-use punctual_state::machine::{Applied, EntryAnswer, Machine};
 use punctual_state::replica::Replica;
+use punctual_state::state_machine::{AppliedPosition, EntryResult, ReplicatedStateMachine};
 use punctual_state::verify;
 use punctual_store::log::LogRecord;
 use punctual_store::{
-    Checkpoint, Direction, Family, KeyRange, MemStore, Staging, View, WriteBack, WriteBatch,
+    Checkpoint, Direction, Family, KeyRange, MemStore, StagingArea, View, WriteBack, WriteBatch,
 };
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::sim::{NodeContext, Workload, World};
-use clients::Promises;
-use witness::Witness;
+use clients::ClientExpectations;
+use entry_checker::EntryChecker;
 
 /// Entries between two flushes.
 const FLUSH_EVERY: u64 = 60;
 
 /// The replica and leader loop of a running node.
 #[derive(Clone)]
-struct Member {
+struct SchedulerNode {
     replica: Arc<Replica>,
     leader: Option<Arc<Leader>>,
 }
 
 /// The workload's state, which survives node crashes.
 #[derive(Default)]
-struct Shared {
+struct WorkloadState {
     stores: Mutex<BTreeMap<u64, Arc<MemStore>>>,
     backup: Mutex<Arc<MemStore>>,
-    members: Mutex<BTreeMap<u64, Member>>,
-    witness: Witness,
-    stranded: stranded::Stranded,
+    members: Mutex<BTreeMap<u64, SchedulerNode>>,
+    witness: EntryChecker,
+    stranded: starvation::StarvationChecker,
     /// The first digest that any node reported for each log index and digest scope.
     digests: Mutex<BTreeMap<(u64, Scope), u64>>,
-    promises: Promises,
-    batches: Mutex<groups::Acknowledged>,
+    promises: ClientExpectations,
+    batches: Mutex<groups::AcknowledgedBatches>,
     /// The id of the node whose store is deliberately corrupted, or 0 for none.
-    rotten: AtomicU64,
+    corrupted_node: AtomicU64,
 }
 
 #[derive(Clone, Default)]
 pub struct SchedulerWorkload {
-    shared: Arc<Shared>,
+    shared: Arc<WorkloadState>,
     /// Whether the clients use chains, batches and runs on every host.
     has_groups: bool,
 }
 
 impl Workload for SchedulerWorkload {
-    fn open(&self, node: &NodeContext) -> Result<Arc<dyn Machine>, Fault> {
+    fn open(&self, node: &NodeContext) -> Result<Arc<dyn ReplicatedStateMachine>, Fault> {
         let id = node.scope.node;
         let store = Arc::clone(self.shared.stores.lock().entry(id).or_default());
         // Only some nodes buffer their writes, so the digests compare both kinds. The others check each inserted key.
@@ -94,12 +94,12 @@ impl Workload for SchedulerWorkload {
         };
         replica.digests = Digests::every(Millis::secs(1), Millis::secs(4));
         let replica = Arc::new(replica);
-        let member = Member {
+        let member = SchedulerNode {
             replica: Arc::clone(&replica),
             leader: None,
         };
         self.shared.members.lock().insert(id, member);
-        Ok(Arc::new(Witnessed {
+        Ok(Arc::new(CheckedReplica {
             node: id,
             replica,
             shared: Arc::clone(&self.shared),
@@ -121,17 +121,17 @@ impl Workload for SchedulerWorkload {
         self.shared.stores.lock().remove(&node);
     }
 
-    fn bears_ills(&self) -> bool {
+    fn supports_scenarios(&self) -> bool {
         !self.has_groups
     }
 
     fn cluster_id(&self, node: u64) -> u64 {
         self.member(node)
-            .map_or(0, |member| member.replica.resident().cluster.id)
+            .map_or(0, |member| member.replica.memory().cluster.id)
     }
 
-    fn rot(&self, node: u64) {
-        self.shared.rotten.store(node, Ordering::Relaxed);
+    fn corrupt(&self, node: u64) {
+        self.shared.corrupted_node.store(node, Ordering::Relaxed);
     }
 
     fn back_up(&self, node: u64) {
@@ -159,12 +159,12 @@ impl Workload for SchedulerWorkload {
             let consensus: Arc<dyn Consensus> = Arc::new(raft);
             let peers =
                 MeasuredClocks::new(Arc::clone(&consensus), node.rt.clock(), settings.clock.skew);
-            let leader = Leader::start(LeaderParts {
+            let leader = Leader::start(LeaderDependencies {
                 consensus,
                 replica,
                 runtime: Arc::clone(&node.rt),
                 peers: Arc::new(peers),
-                kept_clock: Arc::new(NothingKept),
+                time_store: Arc::new(NoTrustedTimeStore),
                 on_unfit: Box::new(|| {}),
                 settings,
             });
@@ -206,7 +206,7 @@ impl Workload for SchedulerWorkload {
                 }
                 Err(fault) => wrong.push(format!("node {id}: {fault}")),
             }
-            match image(view.as_ref()) {
+            match state_hash(view.as_ref()) {
                 Ok(image) => {
                     let (first, other) = *images.entry(token).or_insert((id, image));
                     if other != image {
@@ -225,8 +225,11 @@ impl Workload for SchedulerWorkload {
             }
             Some(member) => {
                 wrong.extend(self.shared.promises.broken(&member.replica));
-                wrong.extend(uncounted(&member.replica, &self.shared.promises));
-                wrong.extend(unchained(&member.replica));
+                wrong.extend(check_occurrence_counts(
+                    &member.replica,
+                    &self.shared.promises,
+                ));
+                wrong.extend(check_after_end(&member.replica));
             }
             None => wrong.push("nobody leads in the end".to_owned()),
         }
@@ -244,13 +247,13 @@ impl SchedulerWorkload {
         }
     }
 
-    fn member(&self, node: u64) -> Option<Member> {
+    fn member(&self, node: u64) -> Option<SchedulerNode> {
         self.shared.members.lock().get(&node).cloned()
     }
 }
 
 /// Hash of everything stored.
-fn image(view: &dyn View) -> Result<u64, Fault> {
+fn state_hash(view: &dyn View) -> Result<u64, Fault> {
     let mut hash = 0;
     for (no, family) in (0_u64..).zip(Family::ALL) {
         let everything = KeyRange {
@@ -280,7 +283,7 @@ fn steady(n: u64) -> String {
 const STEADY: u64 = 3;
 
 /// Reports each steady schedule whose created and skipped occurrences do not add up to the number that its rule yields.
-fn uncounted(replica: &Replica, promises: &Promises) -> Vec<String> {
+fn check_occurrence_counts(replica: &Replica, promises: &ClientExpectations) -> Vec<String> {
     let mut wrong = Vec::new();
     for n in 0..STEADY {
         let name = steady(n);
@@ -294,7 +297,7 @@ fn uncounted(replica: &Replica, promises: &Promises) -> Vec<String> {
         };
         let plans = promises.plans(&name);
         let identity = format!("default/{name}");
-        match Compiled::new(&schedule.spec.rule, &ZoneData::bundled(), &identity) {
+        match CompiledRule::new(&schedule.spec.rule, &ZoneData::bundled(), &identity) {
             Ok(rule) => {
                 let upto = status.cursor.plus(Millis(1));
                 let all = |cursor: &Timestamp| {
@@ -328,7 +331,7 @@ const CHAIN_DELAY: Millis = Millis::secs(1);
 
 /// Reports a violation if the `after_end` schedule has two open executions, or fired too soon after the previous one
 /// ended.
-fn unchained(replica: &Replica) -> Option<String> {
+fn check_after_end(replica: &Replica) -> Option<String> {
     let id = ScheduleId::new(CHAINED).ok()?;
     let found = replica.read().schedule(TenantNo::DEFAULT, &id);
     let Ok(Some((_, status))) = found else {
@@ -342,7 +345,7 @@ fn unchained(replica: &Replica) -> Option<String> {
             status.created_count
         ));
     }
-    if replica.resident().cluster.corrections.latest().is_some() {
+    if replica.memory().cluster.corrections.latest().is_some() {
         // After a clock correction, end times (log time) and scheduled times (calendar time) are not comparable.
         return None;
     }
@@ -356,21 +359,21 @@ fn unchained(replica: &Replica) -> Option<String> {
 }
 
 /// Wraps a replica, and passes each applied entry to the checks.
-struct Witnessed {
+struct CheckedReplica {
     node: u64,
     replica: Arc<Replica>,
-    shared: Arc<Shared>,
+    shared: Arc<WorkloadState>,
     world: World,
     since_flush: AtomicU64,
 }
 
-impl Witnessed {
+impl CheckedReplica {
     fn compare_digests(&self) -> Result<(), Fault> {
         if !self.replica.digests.is_reading() {
             return Ok(());
         }
         self.replica.digests.step(usize::MAX)?;
-        if self.node == self.shared.rotten.load(Ordering::Relaxed) {
+        if self.node == self.shared.corrupted_node.load(Ordering::Relaxed) {
             // Corrupt the store every time, because installing a snapshot would repair it.
             let mut batch = WriteBatch::default();
             batch.put(Family::Body, b"rot".to_vec(), Vec::new());
@@ -389,8 +392,8 @@ impl Witnessed {
     }
 }
 
-impl Machine for Witnessed {
-    fn applied(&self) -> Applied {
+impl ReplicatedStateMachine for CheckedReplica {
+    fn applied(&self) -> AppliedPosition {
         self.replica.applied()
     }
 
@@ -398,7 +401,7 @@ impl Machine for Witnessed {
         self.replica.durable_index()
     }
 
-    fn apply(&self, entries: Vec<LogRecord>) -> Result<Vec<EntryAnswer>, Fault> {
+    fn apply(&self, entries: Vec<LogRecord>) -> Result<Vec<EntryResult>, Fault> {
         let mut answers = Vec::with_capacity(entries.len());
         for entry in entries {
             let before = self.shared.witness.before(&self.replica, &entry);
@@ -406,7 +409,7 @@ impl Machine for Witnessed {
             let answer = answer.pop().flatten();
             if let Some(before) = before {
                 let witness = &self.shared.witness;
-                truth::check(&self.world, &self.replica, &before.batch, answer.as_ref());
+                ground_truth::check(&self.world, &self.replica, &before.batch, answer.as_ref());
                 witness.after(
                     &self.replica,
                     &before,
@@ -428,7 +431,7 @@ impl Machine for Witnessed {
         self.replica.flush()
     }
 
-    fn checkpoint(&self) -> Result<(Applied, Arc<dyn Checkpoint>), Fault> {
+    fn checkpoint(&self) -> Result<(AppliedPosition, Arc<dyn Checkpoint>), Fault> {
         self.replica.checkpoint()
     }
 
@@ -436,11 +439,11 @@ impl Machine for Witnessed {
         self.replica.digests()
     }
 
-    fn stage(&self) -> Result<Box<dyn Staging>, Fault> {
+    fn stage(&self) -> Result<Box<dyn StagingArea>, Fault> {
         self.replica.stage()
     }
 
-    fn install(&self, staged: Box<dyn Staging>) -> Result<Applied, Fault> {
+    fn install(&self, staged: Box<dyn StagingArea>) -> Result<AppliedPosition, Fault> {
         self.replica.install(staged)
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 const TOKEN: &str = "punctual_00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
 #[test]
-fn only_a_bearer_token_of_ours_is_one() {
+fn only_well_formed_bearer_tokens_are_accepted() {
     let read = |text: &str| Credential::of_header(text);
     let wanted = Credential::Token(hash(TOKEN));
     assert_eq!(read(&format!("Bearer {TOKEN}")).unwrap(), wanted);
@@ -25,7 +25,7 @@ fn only_a_bearer_token_of_ours_is_one() {
 }
 
 #[test]
-fn credentials_survive_the_way_between_nodes() {
+fn credentials_round_trip_between_nodes() {
     for credential in [Credential::Vouched, Credential::Token(hash(TOKEN))] {
         let sent = credential.to_peer().unwrap();
         assert!(!sent.contains("punctual_") && !TOKEN.contains(&sent));
@@ -38,7 +38,7 @@ fn credentials_survive_the_way_between_nodes() {
 }
 
 #[test]
-fn names_and_prefixes_cover_what_they_say() {
+fn scope_patterns_match_names_and_prefixes() {
     for (wanted, name, is_covered) in [
         ("a", "a", true),
         ("a", "ab", false),
@@ -51,8 +51,8 @@ fn names_and_prefixes_cover_what_they_say() {
 }
 
 #[test]
-fn unknown_tokens_are_looked_into_a_bounded_number_of_times() {
-    let notes = Notes::default();
+fn lookups_of_unknown_tokens_are_rate_limited() {
+    let notes = AccessRecorder::default();
     let now = Millis(5_000);
     let let_in = (0..1_000).filter(|_| notes.may_fail(now)).count();
     assert!((1..100).contains(&let_in), "{let_in}");

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::{Done, Purpose};
-use crate::call::Call;
+use crate::actions::{WriteContext, WriteResult};
+use crate::request::Call;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, PauseScope, SetPause};
@@ -19,12 +19,12 @@ pub async fn administer(
     api: &Arc<Api>,
     call: &Call,
     object: String,
-    purpose: &Purpose,
+    purpose: &WriteContext,
     command: AdminCommand,
-) -> Result<Done, Error> {
+) -> Result<WriteResult, Error> {
     let _turn = api.locks.hold(object).await;
     let command = Command::Admin(command);
-    api.carry_or_refuse(call, purpose, command).await
+    api.submit_or_fail(call, purpose, command).await
 }
 
 /// The default job settings of `queue`, or of the default queue if none is named.
@@ -42,8 +42,8 @@ pub async fn set_pause(
     scope: PauseScope,
     is_paused: bool,
     (until, ramp): (Option<Timestamp>, Option<Millis>),
-    purpose: &Purpose,
-) -> Result<Done, Error> {
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
     let object = format!("pause {scope:?}");
     let pause = is_paused.then(|| PauseInfo {
         by: call.actor.as_str().to_owned(),

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::{self, Done, Purpose};
-use crate::call::Call;
+use crate::actions::{self, WriteContext, WriteResult};
 use crate::reads::tenant_no;
+use crate::request::Call;
 use punctual_base::ids::{ExecutionId, QueueId, TenantId};
 use punctual_base::time::Timestamp;
-use punctual_model::after::RunIf;
 use punctual_model::batch::{AddToBatch, BatchId, CreateBatch, EXPIRES_AFTER, FollowUp, JobBatch};
 use punctual_model::command::executions::SubmitExecution;
 use punctual_model::command::outcome::Refusal;
+use punctual_model::dependency::RunIf;
 use punctual_validate::convert::{labels, queue_name};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
 /// The batch that a request's submissions join.
-pub(super) struct Target {
+pub(super) struct TargetBatch {
     /// The default queue of the batch's members.
     queue: QueueId,
     add: AddToBatch,
@@ -35,12 +35,16 @@ pub fn visible_batch(
     let tenant = tenant_no(&reader, tenant)?;
     let id = BatchId::new(id).map_err(|_| Refusal::BatchNotFound)?;
     let row = reader.batch(tenant, &id)?;
-    let row = row.filter(|row| call.rights.reaches_queue(row.queue.as_str()));
+    let row = row.filter(|row| call.rights.allows_queue(row.queue.as_str()));
     Ok(row.ok_or(Refusal::BatchNotFound)?)
 }
 
 /// Reads the parameters `batch` and `added_by`. The state machine decides whether the batch accepts members.
-pub(super) fn target(api: &Api, call: &Call, tenant: &TenantId) -> Result<Option<Target>, Error> {
+pub(super) fn target(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+) -> Result<Option<TargetBatch>, Error> {
     let invalid = |detail: String| Error::parameter("query:added_by", detail);
     let by = call.param("added_by")?.map(ExecutionId::new).transpose();
     let by = by.map_err(|why| invalid(format!("the name {why}")))?;
@@ -48,7 +52,7 @@ pub(super) fn target(api: &Api, call: &Call, tenant: &TenantId) -> Result<Option
         Some(id) => {
             let JobBatch { id, queue, .. } = visible_batch(api, call, tenant, id)?;
             let add = AddToBatch { batch: id, by };
-            Ok(Some(Target { queue, add }))
+            Ok(Some(TargetBatch { queue, add }))
         }
         None if by.is_some() => Err(invalid(
             "is valid only together with the parameter `batch`; add `batch`, or remove `added_by`"
@@ -62,14 +66,14 @@ pub(super) fn target(api: &Api, call: &Call, tenant: &TenantId) -> Result<Option
 pub(super) fn submission_to(
     api: &Api,
     call: &Call,
-    at: &At<'_>,
+    at: &FieldPath<'_>,
     mut body: wire::SubmitExecution,
-    (tenant, now, target): (&TenantId, Timestamp, Option<&Target>),
+    (tenant, now, target): (&TenantId, Timestamp, Option<&TargetBatch>),
 ) -> Result<SubmitExecution, Error> {
     if let Some(target) = target {
         body.queue.get_or_insert_with(|| target.queue.to_string());
     }
-    let mut command = actions::executions::submission(api, call, at, body, (tenant, now))?;
+    let mut command = actions::executions::submission(api, call, at, body, tenant, now)?;
     command.batch = target.map(|target| target.add.clone());
     Ok(command)
 }
@@ -80,9 +84,9 @@ pub async fn create_batch(
     call: &Call,
     tenant: &TenantId,
     body: wire::CreateBatch,
-    purpose: &Purpose,
-) -> Result<Done, Error> {
-    let (mut issues, root) = (Issues::default(), At::Root);
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let queue = match body.queue.as_deref() {
         None => Some(QueueId::default_queue()),
         Some(text) => queue_name(&mut issues, &root.key("queue"), text),
@@ -95,7 +99,7 @@ pub async fn create_batch(
         issues.span(&root.key("expires_after"), span, &limits::BATCH_EXPIRY_MS)
     });
     let queue = issues.finish_with(queue)?;
-    call.reaches_queue(&queue)?;
+    call.check_queue(&queue)?;
     let mut follow_ups = Vec::new();
     for (field, run_if, job) in [
         ("on_success", RunIf::Succeeded, body.on_success),
@@ -104,13 +108,7 @@ pub async fn create_batch(
     ] {
         if let Some(mut job) = job {
             job.queue.get_or_insert_with(|| queue.to_string());
-            follow_ups.push(follow_up(
-                api,
-                call,
-                &root.key(field),
-                tenant,
-                (run_if, job),
-            )?);
+            follow_ups.push(follow_up(api, call, &root.key(field), tenant, run_if, job)?);
         }
     }
     let command = CreateBatch {
@@ -121,18 +119,19 @@ pub async fn create_batch(
         expires_after,
         follow_ups,
     };
-    api.carry_or_refuse(call, purpose, command.into()).await
+    api.submit_or_fail(call, purpose, command.into()).await
 }
 
 /// Validates a follow-up like a submission, without the fields that say when or whether it runs.
 fn follow_up(
     api: &Api,
     call: &Call,
-    at: &At<'_>,
+    at: &FieldPath<'_>,
     tenant: &TenantId,
-    (run_if, job): (RunIf, wire::SubmitExecution),
+    run_if: RunIf,
+    job: wire::SubmitExecution,
 ) -> Result<FollowUp, Error> {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let given = [
         ("execution_id", job.execution_id.is_some()),
         ("due_at", job.due_at.is_some()),
@@ -149,8 +148,8 @@ fn follow_up(
         issues.add(&at.key(name), "invalid", detail);
     }
     issues.finish()?;
-    let job = actions::executions::submission(api, call, at, job, (tenant, api.leader.now()))?;
-    let (mut issues, bytes) = (Issues::default(), job.template.payload.len());
+    let job = actions::executions::submission(api, call, at, job, tenant, api.leader.now())?;
+    let (mut issues, bytes) = (ValidationErrors::default(), job.template.payload.len());
     issues.length(&at.key("payload"), bytes, &limits::FOLLOW_UP_BYTES);
     issues.finish()?;
     Ok(FollowUp {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::access::reach::{reaches_execution, reaches_holder};
+use crate::access::token_scope::{allows_execution, allows_key_holders};
 use crate::actions::admin::defaults_of;
 use crate::actions::batches::{self, submission_to};
-use crate::actions::{Done, Purpose};
-use crate::call::{Call, is_traceparent};
+use crate::actions::{WriteContext, WriteResult};
 use crate::idempotency::fingerprint;
+use crate::request::{Call, is_traceparent};
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Timestamp;
@@ -20,7 +20,7 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::command::{Command, Envelope};
 use punctual_validate::body::canonical;
 use punctual_validate::convert;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
@@ -31,9 +31,10 @@ use punctual_wire as wire;
 pub fn submission(
     api: &Api,
     call: &Call,
-    at: &At<'_>,
+    at: &FieldPath<'_>,
     mut body: wire::SubmitExecution,
-    (tenant, now): (&TenantId, Timestamp),
+    tenant: &TenantId,
+    now: Timestamp,
 ) -> Result<SubmitExecution, Error> {
     let content = match body.execution_id {
         // The fingerprint is compared only if the client chose the execution id.
@@ -49,30 +50,30 @@ pub fn submission(
     if let Some(unique) = body.unique.as_mut().filter(|_| keep_latest) {
         unique.on_conflict.get_or_insert(OnConflict::BufferOne);
     }
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let due_offset = body.due_at.and_then(|_| due_offset(api));
     let told = (content, call.traceparent());
-    let command = convert::execution::submission(&mut issues, at, body, (tenant, now), told);
+    let command = convert::execution::submission(&mut issues, at, body, tenant, now, told);
     let mut command = issues.finish_with(command)?;
     command.due_offset = due_offset;
     if let Some(unique) = &mut command.unique {
         unique.keep_latest = keep_latest && unique.on_conflict == OnConflict::BufferOne;
     }
-    call.reaches_queue(&command.queue)?;
+    call.check_queue(&command.queue)?;
     if let Some(notify) = &command.template.notify {
-        call.reaches_queue(&notify.queue)?;
+        call.check_queue(&notify.queue)?;
     }
     if let Some(unique) = &mut command.unique
         && matches!(
             unique.on_conflict,
             OnConflict::Replace | OnConflict::BufferOne
         )
-        && !reaches_holder(api, call, tenant, &unique.key)?
+        && !allows_key_holders(api, call, tenant, &unique.key)?
     {
         unique.on_conflict = OnConflict::Reject;
     }
     for id in command.after.iter().flat_map(|after| &after.executions) {
-        if !reaches_execution(api, call, tenant, id)? {
+        if !allows_execution(api, call, tenant, id)? {
             let execution = id.clone();
             return Err(Refusal::DependencyNotFound { execution }.into());
         }
@@ -86,16 +87,22 @@ pub async fn submit_execution(
     call: &Call,
     tenant: &TenantId,
     body: wire::SubmitExecution,
-    purpose: Purpose,
-) -> Result<Done, Error> {
+    purpose: WriteContext,
+) -> Result<WriteResult, Error> {
     // Replay a retried request first. Otherwise `past: reject` could reject it because its due time has since passed.
-    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
-        return Ok(Done::of(answer)?);
+    if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
+        return Ok(WriteResult::of(answer)?);
     }
     let (now, target) = (api.leader.now(), batches::target(api, call, tenant)?);
-    let command = submission_to(api, call, &At::Root, body, (tenant, now, target.as_ref()))?;
+    let command = submission_to(
+        api,
+        call,
+        &FieldPath::Root,
+        body,
+        (tenant, now, target.as_ref()),
+    )?;
     let command = Command::Execution(ExecutionCommand::Submit(Box::new(command)));
-    api.carry_or_refuse(call, &purpose, command).await
+    api.submit_or_fail(call, &purpose, command).await
 }
 
 /// Submits several executions together. Returns one result or error per item, in order.
@@ -106,13 +113,14 @@ pub async fn submit_executions(
     api: &Arc<Api>,
     call: &Call,
     tenant: &TenantId,
-    (items, traceparents): (Vec<wire::SubmitExecution>, &[Option<String>]),
-    purposes: &[Purpose],
-) -> Result<Vec<Result<Option<Done>, Error>>, Error> {
+    items: Vec<wire::SubmitExecution>,
+    traceparents: &[Option<String>],
+    purposes: &[WriteContext],
+) -> Result<Vec<Result<Option<WriteResult>, Error>>, Error> {
     let (now, target) = (api.leader.now(), batches::target(api, call, tenant)?);
-    let root = At::Root;
+    let root = FieldPath::Root;
     let place = root.key("items");
-    let mut results: Vec<Result<Option<Done>, Error>> = Vec::with_capacity(items.len());
+    let mut results: Vec<Result<Option<WriteResult>, Error>> = Vec::with_capacity(items.len());
     let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
     let mut places = Vec::with_capacity(items.len());
     for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
@@ -136,8 +144,8 @@ pub async fn submit_executions(
                 results.push(Ok(None));
             }
             // A retried item may have become invalid since it succeeded, so look for a stored outcome.
-            Err(error) => results.push(match api.recall(purpose.key, tenant.as_str()) {
-                Ok(Some(answer)) => Done::of(answer).map(Some).map_err(Error::from),
+            Err(error) => results.push(match api.stored_outcome(purpose.key, tenant.as_str()) {
+                Ok(Some(answer)) => WriteResult::of(answer).map(Some).map_err(Error::from),
                 Ok(None) => Err(error),
                 Err(conflict) => Err(conflict),
             }),
@@ -146,13 +154,13 @@ pub async fn submit_executions(
     if envelopes.is_empty() {
         return Ok(results);
     }
-    let answers = api.carry_all(call, envelopes).await?;
+    let answers = api.submit_all(call, envelopes).await?;
     for ((i, key), answer) in places.into_iter().zip(answers) {
         if let Some(slot) = results.get_mut(i) {
             *slot = answer.map(Some).map_err(|refusal| match refusal {
                 // The stored record says which request used the key first.
                 Refusal::IdempotencyConflict => {
-                    let detailed = api.recall(key, tenant.as_str()).err();
+                    let detailed = api.stored_outcome(key, tenant.as_str()).err();
                     detailed.unwrap_or_else(|| refusal.into())
                 }
                 other => other.into(),
@@ -167,8 +175,8 @@ pub async fn cancel_execution(
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
     mode: CancelMode,
-    purpose: &Purpose,
-) -> Result<Done, Error> {
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
     let expect = call.expect(None)?;
     let command = ExecutionCommand::Cancel(CancelExecution {
         tenant,
@@ -177,7 +185,7 @@ pub async fn cancel_execution(
         expect,
     });
     let command = Command::Execution(command);
-    api.carry_or_refuse(call, purpose, command).await
+    api.submit_or_fail(call, purpose, command).await
 }
 
 /// Runs a dead letter again.
@@ -186,8 +194,8 @@ pub async fn replay_execution(
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
     force: bool,
-    purpose: &Purpose,
-) -> Result<Done, Error> {
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
     let command = ExecutionCommand::Replay(ReplayExecution {
         tenant,
         id,
@@ -195,12 +203,12 @@ pub async fn replay_execution(
         traceparent: call.traceparent(),
     });
     let command = Command::Execution(command);
-    api.carry_or_refuse(call, purpose, command).await
+    api.submit_or_fail(call, purpose, command).await
 }
 
 /// The current clock offset, which marks a due time as calendar time. `None` until all nodes support clock corrections.
 pub fn due_offset(api: &Api) -> Option<i64> {
-    let cluster = &api.replica.resident().cluster;
+    let cluster = &api.replica.memory().cluster;
     cluster
         .has(feature::CLOCK_CORRECTIONS)
         .then(|| cluster.corrections.offset())
@@ -212,8 +220,8 @@ pub async fn reschedule_execution(
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
     (due_at, due_offset): (Option<Timestamp>, Option<i64>),
-    purpose: &Purpose,
-) -> Result<Done, Error> {
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
     let expect = call.expect(None)?;
     let command = ExecutionCommand::Reschedule(RescheduleExecution {
         tenant,
@@ -223,24 +231,25 @@ pub async fn reschedule_execution(
         due_offset,
     });
     let command = Command::Execution(command);
-    api.carry_or_refuse(call, purpose, command).await
+    api.submit_or_fail(call, purpose, command).await
 }
 
 /// Replays or discards dead letters. Returns one result per id, in order.
 ///
 /// # Errors
 /// Only if the whole request fails.
-pub async fn deal_with_dead_letters(
+pub async fn process_dead_letters(
     api: &Arc<Api>,
     call: &Call,
     tenant: &TenantId,
-    (action, ids): (wire::OperationAction, Vec<ExecutionId>),
-    purpose: &Purpose,
-) -> Result<Vec<Result<Done, Refusal>>, Error> {
+    action: wire::OperationAction,
+    ids: Vec<ExecutionId>,
+    purpose: &WriteContext,
+) -> Result<Vec<Result<WriteResult, Refusal>>, Error> {
     let mut envelopes = Vec::with_capacity(ids.len());
     let mut reached = Vec::with_capacity(ids.len());
     for (i, id) in ids.into_iter().enumerate() {
-        let is_reached = reaches_execution(api, call, tenant, &id)?;
+        let is_reached = allows_execution(api, call, tenant, &id)?;
         reached.push(is_reached);
         if is_reached {
             let tenant = tenant.clone();
@@ -262,7 +271,7 @@ pub async fn deal_with_dead_letters(
     }
     let mut answers = match envelopes.is_empty() {
         true => Vec::new(),
-        false => api.carry_all(call, envelopes).await?,
+        false => api.submit_all(call, envelopes).await?,
     }
     .into_iter();
     let answer = |is_reached| match is_reached {
@@ -277,13 +286,13 @@ pub async fn delete_execution(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
-    purpose: &Purpose,
-) -> Result<Done, Error> {
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
     let command = ExecutionCommand::Delete(DeleteExecution {
         tenant,
         id,
         dead_only: false,
     });
     let command = Command::Execution(command);
-    api.carry_or_refuse(call, purpose, command).await
+    api.submit_or_fail(call, purpose, command).await
 }

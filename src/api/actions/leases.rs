@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::{Purpose, unexpected};
-use crate::call::Call;
+use crate::actions::{WriteContext, unexpected};
+use crate::request::Call;
 use punctual_base::ids::WorkerId;
 use punctual_model::command::leases::{
     ExpireItem, ITEMS_MAX, LeaseCommand, ReportItem, ReportLeases, RevokeCause, RevokeLeases,
@@ -15,7 +15,7 @@ use punctual_validate::problem::Error;
 
 /// The result of revoking leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Revoked {
+pub struct RevokeResult {
     /// The number of active leases that were ended.
     pub count: u32,
     /// Log index of the last entry written, or 0 if there was none.
@@ -23,7 +23,7 @@ pub struct Revoked {
 }
 
 /// Returns the results that a worker's report would get. Real reports take a faster path to the leader.
-pub async fn rehearse_reports(
+pub async fn dry_run_reports(
     api: &Arc<Api>,
     call: &Call,
     worker: WorkerId,
@@ -31,7 +31,7 @@ pub async fn rehearse_reports(
 ) -> Result<Vec<ReportResult>, Error> {
     let command = ReportLeases { worker, items }.into();
     let done = api
-        .carry_or_refuse(call, &Purpose::unkeyed(None), command)
+        .submit_or_fail(call, &WriteContext::unkeyed(None), command)
         .await?;
     match done.outcome {
         Outcome::Reported(results) => Ok(results),
@@ -47,8 +47,8 @@ pub async fn revoke_leases(
     api: &Arc<Api>,
     call: &Call,
     items: &[ExpireItem],
-    purpose: &Purpose,
-) -> Result<Revoked, Error> {
+    purpose: &WriteContext,
+) -> Result<RevokeResult, Error> {
     let revoke = |items: &[ExpireItem]| -> Envelope {
         let command = LeaseCommand::Revoke(RevokeLeases {
             cause: RevokeCause::Operator,
@@ -56,12 +56,12 @@ pub async fn revoke_leases(
         });
         api.envelope(call, purpose, Command::Lease(command))
     };
-    let mut revoked = Revoked::default();
+    let mut revoked = RevokeResult::default();
     let commands: Vec<_> = items.chunks(ITEMS_MAX).map(revoke).collect();
     if commands.is_empty() {
         return Ok(revoked);
     }
-    for answer in api.carry_all(call, commands).await? {
+    for answer in api.submit_all(call, commands).await? {
         let done = answer?;
         let Outcome::Processed { done: count } = done.outcome else {
             return Err(unexpected(&done.outcome));

@@ -21,15 +21,15 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Right;
-use crate::call::Call;
-use crate::idempotency::Keyed;
-use punctual_leader::{Answer, levels};
+use crate::idempotency::IdempotencyGuard;
+use crate::request::Call;
+use punctual_leader::{CommittedOutcome, feature_level};
 use punctual_model::command::codec::Frame;
 use punctual_model::command::control::{ForceWrite, ObjectWrite};
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::{Command, Envelope, Idempotency};
-use punctual_state::reader::Reader;
-use punctual_state::replica::BatchAnswer;
+use punctual_state::reader::StateReader;
+use punctual_state::replica::CommandBatchResult;
 use punctual_validate::problem::{Code, Error};
 
 /// Maximum number of times that an action plans its command when concurrent writes keep changing the state.
@@ -37,29 +37,29 @@ pub const ROUNDS: usize = 4;
 
 /// The audit reason and idempotency key that a request's commands carry.
 #[derive(Clone, Debug)]
-pub struct Purpose {
+pub struct WriteContext {
     pub reason: Option<String>,
     /// The idempotency key, which makes a retry return the first outcome.
     pub key: Option<Idempotency>,
     /// Rejects retries with the same key while this request is in progress.
-    keyed: Option<Arc<Keyed>>,
+    key_guard: Option<Arc<IdempotencyGuard>>,
 }
 
-impl Purpose {
+impl WriteContext {
     /// A context without an idempotency key, for a request that is safe to repeat.
     #[must_use]
     pub const fn unkeyed(reason: Option<String>) -> Self {
         Self {
             reason,
             key: None,
-            keyed: None,
+            key_guard: None,
         }
     }
 
     /// The context for item `index` of a batch request, with a key derived from the request's key.
     #[must_use]
     pub fn item(&self, index: usize) -> Self {
-        self.with_key(self.keyed.as_ref().and_then(|keyed| keyed.item(index)))
+        self.with_key(self.key_guard.as_ref().and_then(|keyed| keyed.item(index)))
     }
 
     /// The context for a batch item that has its own idempotency key.
@@ -74,7 +74,7 @@ impl Purpose {
 
 /// The result of a command that the state machine accepted.
 #[derive(Clone, Debug)]
-pub struct Done {
+pub struct WriteResult {
     /// Log index of the command's entry.
     pub index: u64,
     /// The command's outcome. Never `Refused` or `Replayed`.
@@ -83,12 +83,12 @@ pub struct Done {
     pub is_replayed: bool,
 }
 
-impl Done {
+impl WriteResult {
     /// Converts the state machine's response, unwrapping a replayed outcome.
     ///
     /// # Errors
     /// The reason why the command was rejected.
-    pub fn of(answer: Answer) -> Result<Self, Refusal> {
+    pub fn of(answer: CommittedOutcome) -> Result<Self, Refusal> {
         let (outcome, is_replayed) = match answer.outcome {
             Outcome::Replayed(inner) => (*inner, true),
             fresh => (fresh, false),
@@ -118,18 +118,22 @@ impl Api {
     ///
     /// # Errors
     /// The errors of [`Api::reserve_key`] and [`Call::reason`].
-    pub fn purpose(&self, call: &Call, of_body: Option<String>) -> Result<Purpose, Error> {
-        let keyed = self.keyed(call)?;
-        Ok(Purpose {
+    pub fn write_context(
+        &self,
+        call: &Call,
+        of_body: Option<String>,
+    ) -> Result<WriteContext, Error> {
+        let keyed = self.reserve_key(call)?;
+        Ok(WriteContext {
             reason: call.reason(of_body)?,
             key: keyed.command(),
-            keyed: Some(Arc::new(keyed)),
+            key_guard: Some(Arc::new(keyed)),
         })
     }
 
     /// Wraps a command with its caller, audit reason, request id and idempotency key.
     #[must_use]
-    pub fn envelope(&self, call: &Call, purpose: &Purpose, command: Command) -> Envelope {
+    pub fn envelope(&self, call: &Call, purpose: &WriteContext, command: Command) -> Envelope {
         Envelope {
             actor: call.actor.clone(),
             reason: purpose.reason.clone(),
@@ -142,8 +146,8 @@ impl Api {
 
     /// The state that a request reads: this node's state, or the temporary copy in a dry run.
     #[must_use]
-    pub fn state<'a>(&'a self, call: &'a Call) -> Reader<'a> {
-        match &call.rehearsal {
+    pub fn state<'a>(&'a self, call: &'a Call) -> StateReader<'a> {
+        match &call.dry_run {
             Some(copy) => copy.read(),
             None => self.replica.read(),
         }
@@ -154,12 +158,12 @@ impl Api {
     ///
     /// # Errors
     /// If the commands could not be submitted, or their outcome is unknown.
-    pub async fn carry_all(
+    pub async fn submit_all(
         self: &Arc<Self>,
         call: &Call,
         commands: Vec<Envelope>,
-    ) -> Result<Vec<Result<Done, Refusal>>, Error> {
-        let answers = match &call.rehearsal {
+    ) -> Result<Vec<Result<WriteResult, Refusal>>, Error> {
+        let answers = match &call.dry_run {
             None => {
                 let _paced = self.shares.writes.pace(call, commands.len()).await?;
                 self.leader.submit(commands).await?
@@ -169,38 +173,40 @@ impl Api {
                     .iter()
                     .flat_map(Frame::encode)
                     .map(|frame| frame.level());
-                levels::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
+                feature_level::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
                 let (copy, now) = (Arc::clone(copy), self.leader.now());
                 let applied = self.long_read(move |_| Ok(copy.apply(commands, now)?));
-                let BatchAnswer {
-                    token, outcomes, ..
+                let CommandBatchResult {
+                    log_index: token,
+                    outcomes,
+                    ..
                 } = applied.await?;
-                let answer = |outcome| Answer {
+                let answer = |outcome| CommittedOutcome {
                     index: token,
                     outcome,
                 };
                 outcomes.into_iter().map(answer).collect()
             }
         };
-        Ok(answers.into_iter().map(Done::of).collect())
+        Ok(answers.into_iter().map(WriteResult::of).collect())
     }
 
     /// Submits one command. Returns `Ok(Err(_))` if the state machine rejected it.
     ///
     /// # Errors
     /// If the command could not be submitted, or its outcome is unknown.
-    pub async fn carry(
+    pub async fn submit(
         self: &Arc<Self>,
         call: &Call,
-        purpose: &Purpose,
+        purpose: &WriteContext,
         command: Command,
-    ) -> Result<Result<Done, Refusal>, Error> {
+    ) -> Result<Result<WriteResult, Refusal>, Error> {
         let envelope = self.envelope(call, purpose, forced(call, command)?);
-        let answer = self.carry_all(call, vec![envelope]).await?.pop();
+        let answer = self.submit_all(call, vec![envelope]).await?.pop();
         if let Some(Err(Refusal::IdempotencyConflict)) = answer {
             // The stored record gives a more detailed conflict error. It is stored under the tenant or under no tenant.
-            self.recall(purpose.key, call.part("tenant"))?;
-            self.recall(purpose.key, "")?;
+            self.stored_outcome(purpose.key, call.part("tenant"))?;
+            self.stored_outcome(purpose.key, "")?;
         }
         answer.ok_or_else(|| {
             Error::new(
@@ -211,13 +217,13 @@ impl Api {
     }
 
     /// Submits one command, and returns a rejection as an error.
-    pub async fn carry_or_refuse(
+    pub async fn submit_or_fail(
         self: &Arc<Self>,
         call: &Call,
-        purpose: &Purpose,
+        purpose: &WriteContext,
         command: Command,
-    ) -> Result<Done, Error> {
-        Ok(self.carry(call, purpose, command).await??)
+    ) -> Result<WriteResult, Error> {
+        Ok(self.submit(call, purpose, command).await??)
     }
 }
 

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use futures::stream::{self, StreamExt as _};
 
 use crate::Api;
-use crate::actions::schedules::{self, Body, Put, plan_over, put_schedule};
-use crate::actions::{Done, Purpose, unexpected};
-use crate::call::Call;
-use crate::reply::written_word;
+use crate::actions::schedules::{self, PutRequest, ScheduleBody, plan_over, put_schedule};
+use crate::actions::{WriteContext, WriteResult, unexpected};
+use crate::reply::outcome_name;
+use crate::request::Call;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Expect};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
@@ -22,11 +22,11 @@ use punctual_wire::{self as wire, v1};
 const REPLACED_AT_ONCE: usize = 32;
 
 /// The data that all items of a batch request share.
-pub struct Batch<'a> {
+pub struct BatchContext<'a> {
     pub call: &'a Call,
     pub tenant: TenantId,
     /// The request's audit reason and idempotency key.
-    pub purpose: &'a Purpose,
+    pub purpose: &'a WriteContext,
 }
 
 type ItemResult = Result<(Written, Revision), Error>;
@@ -38,19 +38,19 @@ type ItemResult = Result<(Written, Revision), Error>;
 /// Only if the whole request fails. An item's error is in its result.
 pub async fn put_schedules(
     api: &Arc<Api>,
-    batch: &Batch<'_>,
+    batch: &BatchContext<'_>,
     items: Vec<v1::Schedule>,
 ) -> Result<Vec<wire::ScheduleResult>, Error> {
     let ids: Vec<Option<String>> = items.iter().map(|i| i.schedule_id.clone()).collect();
     let together: Arc<BTreeSet<String>> = Arc::new(ids.iter().flatten().cloned().collect());
     let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
-    let mut fresh: Vec<(usize, Put)> = Vec::with_capacity(items.len());
+    let mut fresh: Vec<(usize, PutRequest)> = Vec::with_capacity(items.len());
     let mut envelopes = Vec::with_capacity(items.len());
-    let mut single: Vec<(usize, Put)> = Vec::new();
+    let mut single: Vec<(usize, PutRequest)> = Vec::new();
     let mut names = BTreeSet::new();
     for (i, item) in items.into_iter().enumerate() {
         results.push(None);
-        let put = match put_of_item(batch, (i, item), &together) {
+        let put = match put_of_item(batch, i, item, &together) {
             Ok(put) => put,
             Err(error) => {
                 set(&mut results, i, Err(error));
@@ -59,7 +59,7 @@ pub async fn put_schedules(
         };
         // If a name occurs twice, the second item must see the first item's change.
         let is_first = names.insert(put.id.clone());
-        let read = schedules::present(api, batch.call, &put.tenant, &put.id)?;
+        let read = schedules::read_existing(api, batch.call, &put.tenant, &put.id)?;
         if !is_first || read.1.is_some() {
             single.push((i, put));
             continue;
@@ -83,12 +83,13 @@ pub async fn put_schedules(
 }
 
 fn put_of_item(
-    batch: &Batch<'_>,
-    (index, body): (usize, v1::Schedule),
+    batch: &BatchContext<'_>,
+    index: usize,
+    body: v1::Schedule,
     together: &Arc<BTreeSet<String>>,
-) -> Result<Put, Error> {
-    let mut issues = Issues::default();
-    let root = At::Root;
+) -> Result<PutRequest, Error> {
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let items = root.key("items");
     let at = items.index(index);
     let place = at.key("schedule_id");
@@ -110,10 +111,10 @@ fn put_of_item(
     };
     issues.finish()?;
     let id: ScheduleId = id.ok_or(Refusal::ScheduleNotFound)?;
-    Ok(Put {
+    Ok(PutRequest {
         tenant: batch.tenant.clone(),
         id,
-        body: Body::Whole(Box::new(body)),
+        body: ScheduleBody::Whole(Box::new(body)),
         expect,
         of_body: expect != Expect::Any,
         drops_pending: false,
@@ -126,14 +127,14 @@ fn put_of_item(
 async fn create_together(
     api: &Arc<Api>,
     call: &Call,
-    puts: Vec<(usize, Put)>,
+    puts: Vec<(usize, PutRequest)>,
     envelopes: Vec<Envelope>,
     results: &mut [Option<ItemResult>],
-) -> Result<Vec<(usize, Put)>, Error> {
+) -> Result<Vec<(usize, PutRequest)>, Error> {
     if puts.is_empty() {
         return Ok(Vec::new());
     }
-    let answers = api.carry_all(call, envelopes).await?;
+    let answers = api.submit_all(call, envelopes).await?;
     let mut again = Vec::new();
     for ((i, put), answer) in puts.into_iter().zip(answers) {
         match answer {
@@ -147,8 +148,8 @@ async fn create_together(
 
 async fn put_singly(
     api: &Arc<Api>,
-    batch: &Batch<'_>,
-    single: Vec<(usize, Put)>,
+    batch: &BatchContext<'_>,
+    single: Vec<(usize, PutRequest)>,
     results: &mut [Option<ItemResult>],
 ) -> Result<(), Error> {
     let mut done = stream::iter(single.into_iter().map(|(i, put)| async move {
@@ -168,7 +169,7 @@ fn set(results: &mut [Option<ItemResult>], index: usize, result: ItemResult) {
     }
 }
 
-fn written(done: &Done) -> ItemResult {
+fn written(done: &WriteResult) -> ItemResult {
     match done.outcome {
         Outcome::Schedule {
             written, revision, ..
@@ -182,7 +183,7 @@ fn shown_result(id: Option<String>, result: Option<ItemResult>) -> wire::Schedul
     match result {
         Ok((written, revision)) => wire::ScheduleResult {
             schedule_id: id,
-            outcome: Some(written_word(written).to_owned()),
+            outcome: Some(outcome_name(written).to_owned()),
             revision: (!revision.is_none()).then(|| revision.to_string()),
             result: wire::ItemStatus {
                 status: if written == Written::Created {

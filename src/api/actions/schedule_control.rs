@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::actions::schedules::{self, hold_schedule, in_the_past, is_due};
-use crate::actions::{Done, Purpose, ROUNDS};
-use crate::call::Call;
+use crate::actions::schedules::{self, in_the_past, is_due, lock_schedule};
+use crate::actions::{ROUNDS, WriteContext, WriteResult};
+use crate::request::Call;
 use crate::{Api, reads};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
-use punctual_calendar::planner::{self, CatchUp, Decision};
+use punctual_calendar::planner::{self, CatchUp, FiringDecision};
 use punctual_model::command::Command;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{
@@ -17,7 +17,7 @@ use punctual_model::command::schedules::{
 use punctual_model::schedule::ScheduleState;
 use punctual_validate::convert::json::stored_json;
 use punctual_validate::convert::policy::overlap_kind;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
@@ -25,8 +25,8 @@ pub async fn delete_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
-    purpose: &Purpose,
-) -> Result<Done, Error> {
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
     let expect = call.expect(None)?;
     let target = (tenant.clone(), id.clone());
     let cancel_open = match call.param("cancel_open")? {
@@ -52,8 +52,8 @@ pub async fn pause_schedule(
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
     until: Option<Timestamp>,
-    purpose: &Purpose,
-) -> Result<Done, Error> {
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
     let expect = call.expect(None)?;
     let target = (tenant.clone(), id.clone());
     let pause = || {
@@ -76,20 +76,20 @@ async fn stop_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
-    purpose: &Purpose,
+    purpose: &WriteContext,
     command: impl FnOnce() -> Result<ScheduleCommand, Error>,
-) -> Result<Done, Error> {
-    let _turn = hold_schedule(api, &tenant, &id).await;
-    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
-        return Ok(Done::of(answer)?);
+) -> Result<WriteResult, Error> {
+    let _turn = lock_schedule(api, &tenant, &id).await;
+    if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
+        return Ok(WriteResult::of(answer)?);
     }
     let command = Command::Schedule(command()?);
-    let (no, present) = schedules::present(api, call, &tenant, &id)?;
+    let (no, present) = schedules::read_existing(api, call, &tenant, &id)?;
     let now = api.leader.now().shown();
     if present.is_some_and(|(_, status)| is_due(call, &status, now)) {
         api.leader.settle(no, id).await?;
     }
-    api.carry_or_refuse(call, purpose, command).await
+    api.submit_or_fail(call, purpose, command).await
 }
 
 pub async fn resume_schedule(
@@ -97,22 +97,22 @@ pub async fn resume_schedule(
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
     catch_up: CatchUp,
-    purpose: &Purpose,
-) -> Result<Done, Error> {
-    let _turn = hold_schedule(api, &tenant, &id).await;
-    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
-        return Ok(Done::of(answer)?);
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
+    let _turn = lock_schedule(api, &tenant, &id).await;
+    if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
+        return Ok(WriteResult::of(answer)?);
     }
     let expect = call.expect(None)?;
     for _ in 0..ROUNDS {
-        let (_, present) = schedules::present(api, call, &tenant, &id)?;
+        let (_, present) = schedules::read_existing(api, call, &tenant, &id)?;
         let (row, status) = present.ok_or(Refusal::ScheduleNotFound)?;
         let compiled = reads::compile(api, call, &tenant, (&row, &status))?;
         let decision = match status.state {
             ScheduleState::Paused(_) => {
                 planner::plan_resume(&status, &compiled, api.leader.now().shown(), catch_up)
             }
-            _ => Decision {
+            _ => FiringDecision {
                 steps: Vec::new(),
                 plan: Plan {
                     cursor: status.cursor,
@@ -129,7 +129,7 @@ pub async fn resume_schedule(
             steps: decision.steps,
         });
         let command = Command::Schedule(command);
-        match api.carry(call, purpose, command).await? {
+        match api.submit(call, purpose, command).await? {
             Err(Refusal::Superseded) => {}
             answer => return Ok(answer?),
         }
@@ -143,10 +143,10 @@ pub async fn trigger_schedule(
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
     body: wire::TriggerSchedule,
-    purpose: &Purpose,
-) -> Result<Done, Error> {
-    let mut issues = Issues::default();
-    let root = At::Root;
+    purpose: &WriteContext,
+) -> Result<WriteResult, Error> {
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let payload = body.payload.map(|json| {
         stored_json(
             &mut issues,
@@ -157,8 +157,8 @@ pub async fn trigger_schedule(
     });
     let overlap = body.overlap.map(overlap_kind);
     issues.finish()?;
-    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
-        return Ok(Done::of(answer)?);
+    if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
+        return Ok(WriteResult::of(answer)?);
     }
     let command = ScheduleCommand::Trigger(TriggerSchedule {
         tenant,
@@ -168,5 +168,5 @@ pub async fn trigger_schedule(
         traceparent: call.traceparent(),
     });
     let command = Command::Schedule(command);
-    api.carry_or_refuse(call, purpose, command).await
+    api.submit_or_fail(call, purpose, command).await
 }

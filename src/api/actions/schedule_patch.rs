@@ -21,14 +21,14 @@ const OBJECTS: &[&str] = &[
 
 /// A JSON merge patch (RFC 7396) for a schedule as `GET` returns it.
 #[derive(Clone, Debug)]
-pub struct Patch {
+pub struct SchedulePatch {
     /// The request body.
     pub text: Bytes,
     /// Whether a payload in the patch replaces the old payload instead of being merged with it.
     pub replaces_payload: bool,
 }
 
-impl Patch {
+impl SchedulePatch {
     /// The patch's `revision` field, if any.
     #[must_use]
     pub fn revision(&self) -> Option<String> {
@@ -41,7 +41,7 @@ impl Patch {
     /// # Errors
     /// `malformed_json`, or `invalid_request` with JSON pointers into the merged document, which includes the patch's
     /// fields.
-    pub fn onto(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
+    pub fn apply_to(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
         let base = serde_json::to_vec(schedule).map_err(|e| {
             let detail =
                 format!("internal error: the stored schedule cannot be converted to JSON: {e}");
@@ -64,12 +64,12 @@ impl Patch {
     ///
     /// # Errors
     /// `forbidden`, and the errors of [`SchedulePatch::apply_to`].
-    pub fn onto_hidden(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
-        let merged = self.onto(schedule).map_err(without_payload_text)?;
+    pub fn apply_to_hidden(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
+        let merged = self.apply_to(schedule).map_err(without_payload_text)?;
         // Also patch a copy without the hidden fields. Any difference from `merged` comes from hidden data.
         let mut visible = schedule.clone();
         (visible.payload, visible.http, visible.notify) = (None, None, None);
-        let own = self.onto(&visible)?;
+        let own = self.apply_to(&visible)?;
         let has_url = |call: Option<&wire::HttpCall>| call.is_some_and(|call| call.url.is_some());
         let is_http = |schedule: &v1::Schedule| schedule.kind.as_deref() == Some(KIND);
         let becomes_http = schedule.http.is_none()

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::actions::admin::defaults_of;
-use crate::actions::schedule_patch::{Patch, without_payload_text};
-use crate::actions::{Done, Purpose, ROUNDS};
-use crate::call::Call;
+use crate::actions::schedule_patch::{SchedulePatch, without_payload_text};
+use crate::actions::{ROUNDS, WriteContext, WriteResult};
 use crate::chains::check_parents;
-use crate::locks::Held;
+use crate::locks::ObjectLockGuard;
 use crate::reads::{self, tenant_no, total_open, view_schedule};
+use crate::request::Call;
 use punctual_base::feature;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::Compiled;
+use punctual_calendar::CompiledRule;
 use punctual_calendar::planner::{self, identity};
-use punctual_model::almanac::Almanac;
+use punctual_model::calendars::CalendarData;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{Plan, PutSchedule, ScheduleCommand};
 use punctual_model::command::{Command, Expect};
@@ -25,10 +25,10 @@ use punctual_model::policy::PastPolicy;
 use punctual_model::schedule::{
     Planned, Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
 };
-use punctual_validate::convert::outdated::Outdated;
+use punctual_validate::convert::legacy_values::LegacyValues;
 use punctual_validate::convert::rule::RuleContext;
-use punctual_validate::convert::schedule::{Definition, definition};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::convert::schedule::{ValidatedSchedule, definition};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
@@ -37,10 +37,10 @@ const DROPPED_COUNT_MAX: u64 = 1_000_000;
 
 /// A request to create or replace a schedule.
 #[derive(Clone)]
-pub struct Put {
+pub struct PutRequest {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    pub body: Body,
+    pub body: ScheduleBody,
     /// The precondition on the stored schedule.
     pub expect: Expect,
     /// Whether `expect` comes from the body's `revision`. That revision only prevents lost updates, so it is ignored if
@@ -49,7 +49,7 @@ pub struct Put {
     /// Occurrences already due are dropped instead of run.
     pub drops_pending: bool,
     /// The audit reason and idempotency key.
-    pub purpose: Purpose,
+    pub purpose: WriteContext,
     /// The names of all schedules in the request, which may be parents before they exist. `None`: any parent may be missing,
     /// because a plan has checked them.
     pub together: Option<Arc<BTreeSet<String>>>,
@@ -57,25 +57,29 @@ pub struct Put {
 
 /// The new definition of a schedule, either complete or as a patch.
 #[derive(Clone)]
-pub enum Body {
+pub enum ScheduleBody {
     Whole(Box<v1::Schedule>),
-    Patched(Patch),
+    Patched(SchedulePatch),
 }
 
 /// A stored schedule with its status, or `None` if it does not exist.
-type Present = Option<(Schedule, ScheduleStatus)>;
+type ExistingSchedule = Option<(Schedule, ScheduleStatus)>;
 
 /// Locks a schedule against other API writes.
-pub(super) async fn hold_schedule(api: &Api, tenant: &TenantId, id: &ScheduleId) -> Held {
+pub(super) async fn lock_schedule(
+    api: &Api,
+    tenant: &TenantId,
+    id: &ScheduleId,
+) -> ObjectLockGuard {
     api.locks.hold(format!("schedule {tenant}/{id}")).await
 }
 
-pub(super) fn present(
+pub(super) fn read_existing(
     api: &Api,
     call: &Call,
     tenant: &TenantId,
     id: &ScheduleId,
-) -> Result<(TenantNo, Present), Error> {
+) -> Result<(TenantNo, ExistingSchedule), Error> {
     let reader = api.state(call);
     let no = tenant_no(&reader, tenant)?;
     Ok((no, reader.schedule(no, id)?))
@@ -84,23 +88,27 @@ pub(super) fn present(
 /// Whether a due occurrence must be fired or skipped before the schedule changes. Always `false` in a dry run, where
 /// nothing fires; the new plan still starts after that occurrence.
 pub fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
-    call.rehearsal.is_none() && status.next.is_some_and(|next| next.due_at <= now)
+    call.dry_run.is_none() && status.next.is_some_and(|next| next.due_at <= now)
 }
 
 /// Creates or replaces a schedule. Due occurrences of the old definition are fired or skipped first.
-pub async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Result<Done, Error> {
-    let _turn = hold_schedule(api, &put.tenant, &put.id).await;
-    if let Some(answer) = api.recall(put.purpose.key, put.tenant.as_str())? {
-        return Ok(Done::of(answer)?);
+pub async fn put_schedule(
+    api: &Arc<Api>,
+    call: &Call,
+    put: PutRequest,
+) -> Result<WriteResult, Error> {
+    let _turn = lock_schedule(api, &put.tenant, &put.id).await;
+    if let Some(answer) = api.stored_outcome(put.purpose.key, put.tenant.as_str())? {
+        return Ok(WriteResult::of(answer)?);
     }
     for _ in 0..ROUNDS {
         let Some(command) = plan_put(api, call, &put)? else {
-            let (no, _) = present(api, call, &put.tenant, &put.id)?;
+            let (no, _) = read_existing(api, call, &put.tenant, &put.id)?;
             api.leader.settle(no, put.id.clone()).await?;
             continue;
         };
         let command = Command::Schedule(ScheduleCommand::Put(Box::new(command)));
-        match api.carry(call, &put.purpose, command).await? {
+        match api.submit(call, &put.purpose, command).await? {
             Err(Refusal::Superseded) => {}
             answer => return Ok(answer?),
         }
@@ -109,59 +117,65 @@ pub async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Result<Done,
 }
 
 /// Validates a schedule and builds its command. Returns `None` if a due occurrence must be fired or skipped first.
-pub fn plan_put(api: &Api, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
-    plan_over(api, call, put, present(api, call, &put.tenant, &put.id)?)
+pub fn plan_put(api: &Api, call: &Call, put: &PutRequest) -> Result<Option<PutSchedule>, Error> {
+    plan_over(
+        api,
+        call,
+        put,
+        read_existing(api, call, &put.tenant, &put.id)?,
+    )
 }
 
 /// Like [`plan_put`], for a caller that has already read the stored schedule.
 pub(super) fn plan_over(
     api: &Api,
     call: &Call,
-    put: &Put,
-    (no, present): (TenantNo, Present),
+    put: &PutRequest,
+    (no, present): (TenantNo, ExistingSchedule),
 ) -> Result<Option<PutSchedule>, Error> {
     if let Some((row, _)) = &present
-        && !call.rights.reaches_work_in(&api.state(call), row.queue)
+        && !call.rights.allows_work_in(&api.state(call), row.queue)
     {
         let detail = "a schedule with this name exists in a queue that the token cannot access";
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
     let now = api.leader.now().shown();
     let body = match &put.body {
-        Body::Whole(body) => v1::Schedule::clone(body),
-        Body::Patched(patch) => {
+        ScheduleBody::Whole(body) => v1::Schedule::clone(body),
+        ScheduleBody::Patched(patch) => {
             let (row, status) = present.as_ref().ok_or(Refusal::ScheduleNotFound)?;
-            let view = view_schedule(api, call, &put.tenant, (row, status));
+            let view = view_schedule(api, call, &put.tenant, row, status);
             let stored = view.show(status, total_open(status), false);
             match call.rights.sees_payloads() {
-                true => patch.onto(&stored)?,
-                false => patch.onto_hidden(&stored)?,
+                true => patch.apply_to(&stored)?,
+                false => patch.apply_to_hidden(&stored)?,
             }
         }
     };
-    let almanac = Arc::clone(&api.state(call).almanac);
+    let calendars = Arc::clone(&api.state(call).calendar_data);
     let definition = define(
         api,
         (&put.tenant, &put.id),
-        (&almanac, no),
+        (&calendars, no),
         body,
         present.as_ref(),
         now,
     );
     let definition = definition.map_err(|error| match put.body {
-        Body::Patched(_) if !call.rights.sees_payloads() => without_payload_text(error),
+        ScheduleBody::Patched(_) if !call.rights.sees_payloads() => without_payload_text(error),
         _ => error,
     })?;
-    let basis = almanac.basis(no, &definition.spec.rule);
+    let basis = calendars.basis(no, &definition.spec.rule);
     check_references(
         api,
         call,
-        (put, no),
+        put,
+        no,
         &definition,
         present.as_ref().map(|(row, _)| row),
     )?;
     let Some((row, status)) = &present else {
-        return planned(api, call, put, (definition, basis), None, now).map(Some);
+        return build_command(api, call, put, (definition, basis), None, now).map(Some);
     };
     let queue = api
         .state(call)
@@ -173,20 +187,21 @@ pub(super) fn plan_over(
         return Ok(None);
     }
     let present = Some((row, status, is_same));
-    planned(api, call, put, (definition, basis), present, now).map(Some)
+    build_command(api, call, put, (definition, basis), present, now).map(Some)
 }
 
 /// Checks the queues and parents that a definition names.
 fn check_references(
     api: &Api,
     call: &Call,
-    (put, no): (&Put, TenantNo),
-    definition: &Definition,
+    put: &PutRequest,
+    no: TenantNo,
+    definition: &ValidatedSchedule,
     former: Option<&Schedule>,
 ) -> Result<(), Error> {
-    call.reaches_queue(&definition.queue)?;
+    call.check_queue(&definition.queue)?;
     if let Some(notify) = &definition.spec.template.notify {
-        call.reaches_queue(&notify.queue)?;
+        call.check_queue(&notify.queue)?;
     }
     if definition.spec.rule.parents().is_none() {
         return Ok(());
@@ -200,22 +215,22 @@ fn check_references(
                 .as_ref()
                 .is_none_or(|names| names.contains(id.as_str()))
     };
-    check_parents((&api.state(call), &call.rights), no, rules, is_coming)
+    check_parents(&api.state(call), &call.rights, no, rules, is_coming)
 }
 
 fn define(
     api: &Api,
     (tenant, id): (&TenantId, &ScheduleId),
-    (almanac, no): (&Almanac, TenantNo),
+    (calendars, no): (&CalendarData, TenantNo),
     mut body: v1::Schedule,
     present: Option<&(Schedule, ScheduleStatus)>,
     now: Timestamp,
-) -> Result<Definition, Error> {
-    let mut issues = Issues::default();
+) -> Result<ValidatedSchedule, Error> {
+    let mut issues = ValidationErrors::default();
     let name = identity(tenant, id);
     let context = RuleContext {
-        zones: &api.compiler.zones(almanac),
-        calendars: &|name| api.compiler.calendar(almanac, no, name),
+        zones: &api.compiler.zones(calendars),
+        calendars: &|name| api.compiler.calendar(calendars, no, name),
         now,
         previous: present.map(|(row, _)| &row.spec.rule),
         identity: &name,
@@ -226,16 +241,16 @@ fn define(
         body.timeouts = body.timeouts.take().or(defaults.timeouts);
     }
     let stored = present.map(|(row, _)| &row.spec.template);
-    let outdated = Outdated::take(&mut body, stored);
-    let found = definition(&mut issues, &At::Root, body, (tenant, id), context);
+    let outdated = LegacyValues::take(&mut body, stored);
+    let found = definition(&mut issues, &FieldPath::Root, body, tenant, id, context);
     issues.finish_with(found.map(|found| outdated.put_back(found)))
 }
 
-fn planned(
+fn build_command(
     api: &Api,
     call: &Call,
-    put: &Put,
-    (definition, mut basis): (Definition, Revision),
+    put: &PutRequest,
+    (definition, mut basis): (ValidatedSchedule, Revision),
     present: Option<(&Schedule, &ScheduleStatus, bool)>,
     now: Timestamp,
 ) -> Result<PutSchedule, Error> {
@@ -254,7 +269,7 @@ fn planned(
             let plan = if let Some(record) = dropped_record(api, call, put, row, status, now)? {
                 dropped.push(record);
                 planner::plan_dropped(status, &definition.compiled, now)
-            } else if has_ended || goes_on(row, status, &definition, now) {
+            } else if has_ended || keeps_plan(row, status, &definition, now) {
                 basis = status.basis;
                 Plan {
                     cursor: status.cursor,
@@ -262,7 +277,7 @@ fn planned(
                 }
             } else {
                 let former = reads::compile(api, call, &put.tenant, (row, status))?;
-                let remains = planner::remains(status, &former, now);
+                let remains = planner::leftovers(status, &former, now);
                 (dropped, kept) = (remains.skipped, remains.kept);
                 let left = paused_upstream(api, call, put, (row, status), &definition, now)?;
                 dropped.extend(left);
@@ -302,7 +317,7 @@ fn planned(
 fn dropped_record(
     api: &Api,
     call: &Call,
-    put: &Put,
+    put: &PutRequest,
     row: &Schedule,
     status: &ScheduleStatus,
     now: Timestamp,
@@ -334,9 +349,9 @@ fn dropped_record(
 fn paused_upstream(
     api: &Api,
     call: &Call,
-    put: &Put,
+    put: &PutRequest,
     (row, status): (&Schedule, &ScheduleStatus),
-    definition: &Definition,
+    definition: &ValidatedSchedule,
     now: Timestamp,
 ) -> Result<Option<SkipRecord>, Error> {
     let reader = api.state(call);
@@ -356,7 +371,7 @@ fn paused_upstream(
     let rule = reads::compile(api, call, &put.tenant, (&source, &theirs))?;
     let own = status.decided_until.unwrap_or(status.cursor);
     theirs.cursor = theirs.cursor.max(status.cursor).max(own);
-    let mut skipped = planner::remains(&theirs, &rule, now).skipped.into_iter();
+    let mut skipped = planner::leftovers(&theirs, &rule, now).skipped.into_iter();
     let paused = skipped.find(|record| record.reason == SkipReason::Paused);
     Ok(paused.map(|record| SkipRecord {
         reason: SkipReason::Superseded,
@@ -365,10 +380,10 @@ fn paused_upstream(
 }
 
 /// Whether an edit keeps the rule, so that the planned occurrence and any occurrences missed in a pause stay unchanged.
-fn goes_on(
+fn keeps_plan(
     former: &Schedule,
     status: &ScheduleStatus,
-    definition: &Definition,
+    definition: &ValidatedSchedule,
     now: Timestamp,
 ) -> bool {
     let is_ahead = match status.state {
@@ -381,7 +396,7 @@ fn goes_on(
 }
 
 /// Rejects a rule that would never fire.
-fn check_future(definition: &Definition, plan: &Plan, now: Timestamp) -> Result<(), Error> {
+fn check_future(definition: &ValidatedSchedule, plan: &Plan, now: Timestamp) -> Result<(), Error> {
     // An `after_end` rule has no next occurrence while an execution is open.
     let compiled = &definition.compiled;
     let waits = compiled.after_end().is_some() && compiled.next(now).is_some();
@@ -395,7 +410,7 @@ fn check_future(definition: &Definition, plan: &Plan, now: Timestamp) -> Result<
     {
         return Err(in_the_past("/rule/at", at, now));
     }
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let detail =
         format!("the rule has no occurrence after the current time, {now}, so it would never fire");
     issues.add_at("/rule".into(), "no_future_occurrence", detail);
@@ -403,7 +418,7 @@ fn check_future(definition: &Definition, plan: &Plan, now: Timestamp) -> Result<
 }
 
 pub(super) fn in_the_past(pointer: &str, at: Timestamp, now: Timestamp) -> Error {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let detail = format!("{at} is in the past: it is {now} now");
     issues.add_at(pointer.into(), "in_the_past", detail);
     match issues.finish() {
@@ -416,7 +431,7 @@ pub(super) fn in_the_past(pointer: &str, at: Timestamp, now: Timestamp) -> Error
 #[must_use]
 pub fn upcoming(
     mut next: Option<Planned>,
-    compiled: &Compiled,
+    compiled: &CompiledRule,
     count: usize,
 ) -> Vec<wire::NextOccurrence> {
     let mut out = Vec::new();
@@ -428,7 +443,7 @@ pub fn upcoming(
         });
         next = match compiled.after_end() {
             Some(_) => None,
-            None => planner::follow(compiled, planned.nominal_at).next,
+            None => planner::plan_after(compiled, planned.nominal_at).next,
         };
     }
     out

@@ -1,62 +1,68 @@
 //! Explains why one execution is waiting.
 
-use super::workers::{Crew, Wanted};
-use super::{BLOCKERS_SHOWN, Sight, first_shut, named, open, shut, shut_until};
+use super::workers::{QueueWorkers, WorkerRequirements};
+use super::{
+    BLOCKERS_SHOWN, Explainer, failing, failing_until, first_failing, object_name, passing,
+};
 use crate::Api;
 use crate::access::Rights;
 use crate::reads::execution_rows;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::{Timestamp, duration};
-use punctual_model::after::Verdict;
+use punctual_model::dependency::DependencyStatus;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
-use punctual_state::gates::{Gate, Subject, first};
+use punctual_state::grant_conditions::{GrantCondition, GrantSubject, first_blocking};
+use punctual_state::memory::MemoryState;
 use punctual_state::overlap;
-use punctual_state::reader::Found;
-use punctual_state::resident::Resident;
+use punctual_state::reader::StoredExecution;
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
-impl Sight<'_> {
+impl Explainer<'_> {
     /// All conditions that a waiting execution must meet to get its next lease.
-    fn gates_of(&self, execution: &Execution) -> Result<Vec<wire::ExplainedGate>, Fault> {
-        let mut gates = vec![self.due(execution), backoff(execution, self.now)];
-        gates.push(match execution.buffered {
-            true => self.behind(execution)?,
-            false => open("overlap"),
+    fn conditions_of(&self, execution: &Execution) -> Result<Vec<wire::ExplainedGate>, Fault> {
+        let mut conditions = vec![self.due(execution), backoff(execution, self.now)];
+        conditions.push(match execution.buffered {
+            true => self.overlap_wait(execution)?,
+            false => passing("overlap"),
         });
-        gates.push(after(execution));
+        conditions.push(after(execution));
         if execution.is_host_run() {
-            gates.push(self.hosts_gate(execution)?);
-            return Ok(gates);
+            conditions.push(self.hosts_condition(execution)?);
+            return Ok(conditions);
         }
-        gates.extend(self.looked_at(Gate::ALL, Subject::of(execution)));
+        conditions.extend(self.check_conditions(GrantCondition::ALL, GrantSubject::of(execution)));
         if let Some(queue) = self.reader.queue_name(execution.queue) {
-            let wanted = Wanted {
+            let wanted = WorkerRequirements {
                 tenant: execution.tenant,
                 kind: &execution.template.kind,
                 requires: &execution.template.requires,
             };
-            let gate = Crew::of(self, queue).gate_of(&wanted);
-            gates.push(self.kept(execution).filter(|_| gate.passed).unwrap_or(gate));
+            let condition = QueueWorkers::of(self, queue).job_condition(&wanted);
+            conditions.push(
+                self.reservation(execution)
+                    .filter(|_| condition.passed)
+                    .unwrap_or(condition),
+            );
         }
-        Ok(gates)
+        Ok(conditions)
     }
 
     /// The unmet `worker` condition while the execution is reserved for workers with its preferred labels.
-    fn kept(&self, execution: &Execution) -> Option<wire::ExplainedGate> {
+    fn reservation(&self, execution: &Execution) -> Option<wire::ExplainedGate> {
         let prefers = execution.template.prefers.as_ref()?;
         let until = execution.line_at?.plus(prefers.wait);
         let detail = format!(
             "the execution is reserved until {} for a worker that has its preferred labels",
             until.shown()
         );
-        (self.now < until).then(|| shut_until("worker", detail, until))
+        (self.now < until).then(|| failing_until("worker", detail, until))
     }
 
     /// Returns a note if the same tenant has ready jobs of a higher priority in the execution's queue.
-    fn outranked(&self, execution: &Execution) -> Result<Option<String>, Fault> {
+    fn priority_note(&self, execution: &Execution) -> Result<Option<String>, Fault> {
         let top = self
             .reader
             .top_priority(execution.queue, execution.tenant)?;
@@ -81,17 +87,17 @@ impl Sight<'_> {
         let next = execution.next_attempt_at.unwrap_or(execution.due_at);
         let is_early = execution.state == ExecutionState::Waiting && !execution.buffered;
         if !is_early || next <= self.now {
-            return open("due");
+            return passing("due");
         }
         let detail = match execution.next_attempt_at {
             None => format!("it is due at {}", next.shown()),
             Some(_) => format!("its worker released it with a delay until {}", next.shown()),
         };
-        shut_until("due", detail, next)
+        failing_until("due", detail, next)
     }
 
     /// The `overlap` condition of an execution that waits for earlier runs of its schedule.
-    fn behind(&self, execution: &Execution) -> Result<wire::ExplainedGate, Fault> {
+    fn overlap_wait(&self, execution: &Execution) -> Result<wire::ExplainedGate, Fault> {
         let occurrence = execution.occurrence.as_ref();
         let schedule = match occurrence {
             Some(occurrence) => self
@@ -121,22 +127,24 @@ impl Sight<'_> {
         Ok(wire::ExplainedGate {
             since: Some(execution.created_at.into()),
             blockers,
-            ..shut("overlap", detail)
+            ..failing("overlap", detail)
         })
     }
 
     /// Names the executions whose leases fill a limit. Only those that the caller can read in the same tenant are named.
-    fn name_holders(&self, gate: &mut wire::ExplainedGate, subject: Subject<'_>) {
-        let is_one_of = |gates: &[Gate]| gates.iter().any(|one| gate.gate == one.as_str());
-        let of_key = is_one_of(Gate::OF_SLOTS);
-        let of_queue = is_one_of(&[Gate::QueueLimit, Gate::QueueThrottle]);
+    fn name_holders(&self, condition: &mut wire::ExplainedGate, subject: GrantSubject<'_>) {
+        let is_one_of = |conditions: &[GrantCondition]| {
+            conditions.iter().any(|one| condition.gate == one.as_str())
+        };
+        let of_key = is_one_of(GrantCondition::OF_SLOTS);
+        let of_queue = is_one_of(&[GrantCondition::QueueLimit, GrantCondition::QueueThrottle]);
         let fills_it = |lease: &&Lease| {
             Some(lease.tenant) == subject.tenant
                 && (!of_key || lease.concurrency_key.as_deref() == subject.key)
                 && (!of_queue || Some(lease.queue) == subject.queue)
-                && self.rights.reaches_work_in(&self.reader, lease.queue)
+                && self.rights.allows_work_in(&self.reader, lease.queue)
         };
-        let used = gate.used.and_then(|used| usize::try_from(used).ok());
+        let used = condition.used.and_then(|used| usize::try_from(used).ok());
         let shown = used.unwrap_or_default().min(BLOCKERS_SHOWN);
         let holders = self
             .reader
@@ -145,10 +153,14 @@ impl Sight<'_> {
             .map(AsRef::as_ref)
             .filter(fills_it)
             .take(shown);
-        gate.blockers = holders.map(|lease| lease.execution.to_string()).collect();
-        if let Some(detail) = gate.detail.as_mut().filter(|_| !gate.blockers.is_empty()) {
+        condition.blockers = holders.map(|lease| lease.execution.to_string()).collect();
+        if let Some(detail) = condition
+            .detail
+            .as_mut()
+            .filter(|_| !condition.blockers.is_empty())
+        {
             detail.push_str(", by ");
-            detail.push_str(&gate.blockers.join(", "));
+            detail.push_str(&condition.blockers.join(", "));
         }
     }
 
@@ -156,11 +168,13 @@ impl Sight<'_> {
     pub(super) fn waiting(
         &self,
         tenant: &TenantId,
-        found: &Found,
+        found: &StoredExecution,
     ) -> Result<wire::WaitingWork, Fault> {
         let execution = found.execution();
         let waiting_for = match found {
-            Found::Open(execution, None) => first_shut(&self.gates_of(execution)?),
+            StoredExecution::Open(execution, None) => {
+                first_failing(&self.conditions_of(execution)?)
+            }
             _ => None,
         };
         Ok(wire::WaitingWork {
@@ -181,12 +195,12 @@ impl Sight<'_> {
 /// The `after` condition: whether the execution's dependencies have ended as required.
 fn after(execution: &Execution) -> wire::ExplainedGate {
     let Some(awaited) = &execution.awaited else {
-        return open("after");
+        return passing("after");
     };
-    let (ids, what): (Vec<_>, _) = match awaited.verdict() {
-        Verdict::Met => return open("after"),
-        Verdict::Waits => (awaited.open.iter().collect(), "must end first"),
-        Verdict::Unmet => (
+    let (ids, what): (Vec<_>, _) = match awaited.status() {
+        DependencyStatus::Met => return passing("after"),
+        DependencyStatus::Pending => (awaited.open.iter().collect(), "must end first"),
+        DependencyStatus::Unmet => (
             awaited.blocker().into_iter().collect(),
             "did not end with the result that run_if requires",
         ),
@@ -206,14 +220,14 @@ fn after(execution: &Execution) -> wire::ExplainedGate {
     wire::ExplainedGate {
         since: Some(execution.created_at.into()),
         blockers,
-        ..shut("after", detail)
+        ..failing("after", detail)
     }
 }
 
 fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
     let next = execution.next_attempt_at.unwrap_or(execution.due_at);
     if execution.state != ExecutionState::BackingOff || next <= now {
-        return open("backoff");
+        return passing("backoff");
     }
     let detail = format!(
         "attempt {} of {} did not succeed; the next one may begin at {}",
@@ -223,7 +237,7 @@ fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
     );
     wire::ExplainedGate {
         since: Some(execution.state_since.into()),
-        ..shut_until("backoff", detail, next)
+        ..failing_until("backoff", detail, next)
     }
 }
 
@@ -234,44 +248,47 @@ pub fn explain_execution(
     tenant: &TenantId,
     id: &ExecutionId,
 ) -> Result<wire::Explanation, Error> {
-    let mut sight = Sight::of(api, rights);
+    let mut sight = Explainer::of(api, rights);
     let found = execution_rows(&sight.reader, tenant, id)?;
     let state = found.state().as_str();
     let since = Some(found.execution().state_since);
     let execution = match &found {
-        Found::Final(done) => {
+        StoredExecution::Final(done) => {
             let (ended, why) = (done.finished_at.shown(), done.reason.as_str());
             let unmet = after(&done.execution)
                 .detail
-                .filter(|_| done.execution.verdict() == Verdict::Unmet);
+                .filter(|_| done.execution.dependency_status() == DependencyStatus::Unmet);
             let unmet = unmet
                 .map(|detail| format!(": {detail}"))
                 .unwrap_or_default();
             let sentence = format!("it ended as {state} at {ended} ({why}){unmet}");
-            return Ok(sight.answer((state, Some(ended)), Vec::new(), &sentence));
+            return Ok(sight.finish((state, Some(ended)), Vec::new(), &sentence));
         }
-        Found::Open(_, Some(lease)) => {
+        StoredExecution::Open(_, Some(lease)) => {
             let (worker, since, attempt) = (&lease.worker, lease.granted_at.shown(), lease.attempt);
             let sentence =
                 format!("worker {worker} has been running it since {since}, as attempt {attempt}");
-            return Ok(sight.answer((state, Some(since)), Vec::new(), &sentence));
+            return Ok(sight.finish((state, Some(since)), Vec::new(), &sentence));
         }
-        Found::Open(execution, None) => execution,
+        StoredExecution::Open(execution, None) => execution,
     };
-    let mut gates = sight.gates_of(execution)?;
-    for gate in gates.iter_mut().filter(|gate| gate.used.is_some()) {
-        sight.name_holders(gate, Subject::of(execution));
+    let mut conditions = sight.conditions_of(execution)?;
+    for condition in conditions
+        .iter_mut()
+        .filter(|condition| condition.used.is_some())
+    {
+        sight.name_holders(condition, GrantSubject::of(execution));
     }
-    let note = sight.outranked(execution)?;
+    let note = sight.priority_note(execution)?;
     sight.notes.extend(note);
     let otherwise = "nothing blocks it: the next worker gets it";
-    Ok(sight.answer((state, since), gates, otherwise))
+    Ok(sight.finish((state, since), conditions, otherwise))
 }
 
 /// A short reason why an execution waits, for lists. Returns `None` if it is running or finished. Any node can compute
 /// this, because it does not check which workers are connected.
-pub fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Option<String> {
-    let Found::Open(execution, None) = found else {
+pub fn brief(memory: &MemoryState, now: Timestamp, found: &StoredExecution) -> Option<String> {
+    let StoredExecution::Open(execution, None) = found else {
         return None;
     };
     if let Some(first) = execution.awaited.as_ref().and_then(|a| a.blocker()) {
@@ -288,29 +305,36 @@ pub fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Option<Strin
         ExecutionState::BackingOff => return Some("its next attempt".to_owned()),
         _ => {}
     }
-    let subject = Subject::of(execution);
-    let Some((gate, _)) = first(Gate::ALL, resident, now, subject, 0) else {
+    let subject = GrantSubject::of(execution);
+    let Some((condition, _)) = first_blocking(GrantCondition::ALL, memory, now, subject, 0) else {
         return Some("a worker".to_owned());
     };
-    let what = named(resident, gate, subject);
-    Some(match gate {
-        Gate::ClusterPause
-        | Gate::TenantPause
-        | Gate::QueuePause
-        | Gate::KindPause
-        | Gate::KeyPause => {
+    let what = object_name(memory, condition, subject);
+    Some(match condition {
+        GrantCondition::ClusterPause
+        | GrantCondition::TenantPause
+        | GrantCondition::QueuePause
+        | GrantCondition::KindPause
+        | GrantCondition::KeyPause => {
             format!("{what} (paused)")
         }
-        Gate::QueueAccess => format!("{what} (the tenant is not allowed to use it)"),
-        Gate::ClusterThrottle
-        | Gate::TenantThrottle
-        | Gate::QueueThrottle
-        | Gate::KindThrottle
-        | Gate::KeyThrottle => format!("{what} (throttle)"),
-        Gate::QueueKeyLimit | Gate::KeyLimit | Gate::QueueLimit | Gate::TenantLimit => {
+        GrantCondition::QueueAccess => format!("{what} (the tenant is not allowed to use it)"),
+        GrantCondition::ClusterThrottle
+        | GrantCondition::TenantThrottle
+        | GrantCondition::QueueThrottle
+        | GrantCondition::KindThrottle
+        | GrantCondition::KeyThrottle => format!("{what} (throttle)"),
+        GrantCondition::QueueKeyLimit
+        | GrantCondition::KeyLimit
+        | GrantCondition::QueueLimit
+        | GrantCondition::TenantLimit => {
             format!("{what} (full)")
         }
-        Gate::QueueBrake | Gate::KindBrake | Gate::KeyBrake => format!("{what} (brake)"),
-        Gate::QueueRate | Gate::TenantRate | Gate::KeyRate => format!("{what} (rate)"),
+        GrantCondition::QueueBreaker | GrantCondition::KindBreaker | GrantCondition::KeyBreaker => {
+            format!("{what} (brake)")
+        }
+        GrantCondition::QueueRate | GrantCondition::TenantRate | GrantCondition::KeyRate => {
+            format!("{what} (rate)")
+        }
     })
 }

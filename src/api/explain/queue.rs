@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::workers::{Crew, Wanted};
-use super::{Sight, first_shut, shut, tenant_name};
+use super::workers::{QueueWorkers, WorkerRequirements};
+use super::{Explainer, failing, first_failing, tenant_name};
 use crate::Api;
 use crate::access::Rights;
 use crate::reads::queue_no;
@@ -13,7 +13,7 @@ use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_model::execution::Labels;
 use punctual_model::queue::DeadLetterState;
-use punctual_state::gates::{Gate, Subject};
+use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
@@ -23,22 +23,22 @@ pub fn explain_queue(
     rights: &Rights,
     queue: &QueueId,
 ) -> Result<wire::Explanation, Error> {
-    let sight = Sight::of(api, rights);
+    let sight = Explainer::of(api, rights);
     let no = queue_no(&sight.reader, queue)?;
-    let subject = Subject {
+    let subject = GrantSubject {
         queue: Some(no),
-        ..Subject::default()
+        ..GrantSubject::default()
     };
-    let crew = Crew::of(&sight, queue);
-    let mut gates = sight.looked_at(Gate::OF_QUEUE, subject);
-    gates.push(crew.gate());
+    let crew = QueueWorkers::of(&sight, queue);
+    let mut conditions = sight.check_conditions(GrantCondition::OF_QUEUE, subject);
+    conditions.push(crew.queue_condition());
     let pause = sight.reader.queues.get(&no);
     let pause = pause.and_then(|row| row.paused.as_ref());
-    let state = match pause.filter(|pause| pause.holds_at(sight.now)) {
+    let state = match pause.filter(|pause| pause.is_active_at(sight.now)) {
         Some(pause) => ("paused", Some(pause.since)),
         None => ("active", None),
     };
-    let waiting = Lines {
+    let waiting = QueueScan {
         sight: &sight,
         crew: &crew,
         queue: no,
@@ -64,7 +64,7 @@ pub fn explain_queue(
         .queues
         .get(&no)
         .and_then(|row| row.dead_letters);
-    let mut explanation = sight.answer(state, gates, &otherwise);
+    let mut explanation = sight.finish(state, conditions, &otherwise);
     explanation.waiting = waiting;
     explanation.notes.extend(removed.and_then(removed_note));
     Ok(explanation)
@@ -83,7 +83,7 @@ fn removed_note(state: DeadLetterState) -> Option<String> {
 
 /// The properties that decide whether a job can run. Jobs with equal requirements wait for the same conditions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Need {
+struct JobRequirements {
     tenant: TenantNo,
     kind: Kind,
     requires: Labels,
@@ -92,40 +92,40 @@ struct Need {
 
 /// A summary of the waiting jobs that have the same requirements.
 #[derive(Clone, Copy, Debug)]
-struct Group {
+struct WaitingGroup {
     since: Timestamp,
     count: u64,
     at_least: bool,
 }
 
-struct Lines<'a> {
-    sight: &'a Sight<'a>,
-    crew: &'a Crew<'a>,
+struct QueueScan<'a> {
+    sight: &'a Explainer<'a>,
+    crew: &'a QueueWorkers<'a>,
     queue: QueueNo,
 }
 
-impl Lines<'_> {
+impl QueueScan<'_> {
     /// Groups the ready jobs of the tenants that the caller can access by their requirements, largest group first.
     fn groups(&self) -> Result<Vec<wire::WaitingWork>, Fault> {
         let reader = &self.sight.reader;
-        let lines = reader.lines_of(self.queue);
+        let lines = reader.tenant_counts(self.queue);
         let reached = lines.filter(|(tenant, counts)| {
             let name = tenant_name(reader, Some(*tenant));
-            counts.ready + counts.parked > 0 && self.sight.rights.reaches_tenant(&name)
+            counts.ready + counts.parked > 0 && self.sight.rights.allows_tenant(&name)
         });
         let lines: Vec<_> = reached.take(limits::EXPLAIN_TENANTS.longest()).collect();
         let share = limits::EXPLAIN_READY.longest() / lines.len().max(1);
         let parked_share = limits::EXPLAIN_PARKED.longest() / lines.len().max(1);
-        let mut groups: BTreeMap<Need, Group> = BTreeMap::new();
+        let mut groups: BTreeMap<JobRequirements, WaitingGroup> = BTreeMap::new();
         let mut unseen = Vec::new();
         for (tenant, counts) in lines {
             if counts.ready > 0 {
-                self.ready(tenant, (counts.ready, share), &mut groups)?;
+                self.ready(tenant, counts.ready, share, &mut groups)?;
             }
             if counts.parked > 0
-                && !self.parked(tenant, (counts.parked, parked_share), &mut groups)?
+                && !self.parked(tenant, counts.parked, parked_share, &mut groups)?
             {
-                unseen.push(self.somewhere(tenant, counts.parked));
+                unseen.push(self.with_unknown_keys(tenant, counts.parked));
             }
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
@@ -142,13 +142,17 @@ impl Lines<'_> {
     fn ready(
         &self,
         tenant: TenantNo,
-        (ready, most): (u64, usize),
-        groups: &mut BTreeMap<Need, Group>,
+        ready: u64,
+        most: usize,
+        groups: &mut BTreeMap<JobRequirements, WaitingGroup>,
     ) -> Result<(), Fault> {
-        let head = self.sight.reader.head_of_line(self.queue, tenant, most)?;
+        let head = self
+            .sight
+            .reader
+            .head_of_ready_queue(self.queue, tenant, most)?;
         let at_least = ready > width::to_u64(head.len());
         for (at, value) in head {
-            let need = Need {
+            let need = JobRequirements {
                 tenant,
                 kind: value.kind,
                 requires: value.requires,
@@ -164,8 +168,9 @@ impl Lines<'_> {
     fn parked(
         &self,
         tenant: TenantNo,
-        (parked, most): (u64, usize),
-        groups: &mut BTreeMap<Need, Group>,
+        parked: u64,
+        most: usize,
+        groups: &mut BTreeMap<JobRequirements, WaitingGroup>,
     ) -> Result<bool, Fault> {
         let reader = &self.sight.reader;
         let keys = reader.keys.range((tenant, String::new())..);
@@ -185,7 +190,7 @@ impl Lines<'_> {
         let at_least = parked > width::to_u64(found.len());
         let is_found = !found.is_empty();
         for (at, execution) in found {
-            let need = Need {
+            let need = JobRequirements {
                 tenant,
                 kind: execution.template.kind,
                 requires: execution.template.requires,
@@ -197,30 +202,33 @@ impl Lines<'_> {
     }
 
     /// Describes jobs whose concurrency keys were not found, because too many jobs of other queues wait ahead of them.
-    fn somewhere(&self, tenant: TenantNo, count: u64) -> wire::WaitingWork {
+    fn with_unknown_keys(&self, tenant: TenantNo, count: u64) -> wire::WaitingWork {
         let detail = "these executions wait for concurrency keys that have no free slot; other queues use the same keys";
         wire::WaitingWork {
             tenant: tenant_name(&self.sight.reader, Some(tenant)),
             count,
-            waiting_for: Some(shut(Gate::KeyLimit.as_str(), detail.to_owned())),
+            waiting_for: Some(failing(
+                GrantCondition::KeyLimit.as_str(),
+                detail.to_owned(),
+            )),
             ..wire::WaitingWork::default()
         }
     }
 
-    fn shown(&self, need: Need, group: Group) -> wire::WaitingWork {
-        let subject = Subject {
+    fn shown(&self, need: JobRequirements, group: WaitingGroup) -> wire::WaitingWork {
+        let subject = GrantSubject {
             tenant: Some(need.tenant),
             queue: Some(self.queue),
             kind: Some(&need.kind),
             key: need.key.as_deref(),
         };
-        let wanted = Wanted {
+        let wanted = WorkerRequirements {
             tenant: need.tenant,
             kind: &need.kind,
             requires: &need.requires,
         };
-        let mut gates = self.sight.looked_at(Gate::ALL, subject);
-        gates.push(self.crew.gate_of(&wanted));
+        let mut conditions = self.sight.check_conditions(GrantCondition::ALL, subject);
+        conditions.push(self.crew.job_condition(&wanted));
         wire::WaitingWork {
             tenant: tenant_name(&self.sight.reader, Some(need.tenant)),
             execution_id: None,
@@ -231,13 +239,18 @@ impl Lines<'_> {
             count: group.count,
             at_least: group.at_least,
             since: Some(group.since.into()),
-            waiting_for: first_shut(&gates),
+            waiting_for: first_failing(&conditions),
         }
     }
 }
 
-fn add(groups: &mut BTreeMap<Need, Group>, need: Need, at: Timestamp, at_least: bool) {
-    let group = groups.entry(need).or_insert(Group {
+fn add(
+    groups: &mut BTreeMap<JobRequirements, WaitingGroup>,
+    need: JobRequirements,
+    at: Timestamp,
+    at_least: bool,
+) {
+    let group = groups.entry(need).or_insert(WaitingGroup {
         since: at,
         count: 0,
         at_least,

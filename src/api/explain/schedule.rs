@@ -1,7 +1,7 @@
 //! Explains why a schedule's next occurrence is waiting, and whether it would run or be skipped.
 
-use super::groups::chain_notes;
-use super::{BLOCKERS_SHOWN, Sight, open, shut, shut_by, shut_until};
+use super::chains_and_hosts::chain_notes;
+use super::{BLOCKERS_SHOWN, Explainer, failing, failing_for_pause, failing_until, passing};
 use crate::Api;
 use crate::access::Rights;
 use crate::reads::schedule_rows;
@@ -9,7 +9,7 @@ use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
-use punctual_state::gates::{Gate, Subject};
+use punctual_state::grant_conditions::{GrantCondition, GrantSubject};
 use punctual_state::{overlap, quotas};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
@@ -17,51 +17,53 @@ use punctual_wire as wire;
 /// Maximum number of open executions that an explanation lists.
 const OPEN_SHOWN: usize = 10;
 
-impl Sight<'_> {
+impl Explainer<'_> {
     /// The conditions for a schedule's next execution. Those after `due` are checked against the current state, which
     /// may change by then.
-    fn gates_of_schedule(
+    fn schedule_conditions(
         &self,
         schedule: &Schedule,
         status: &ScheduleStatus,
         parents: Option<wire::ExplainedGate>,
     ) -> Vec<wire::ExplainedGate> {
         let paused = match &status.state {
-            ScheduleState::Paused(pause) => shut_by("schedule_pause", "the schedule", pause, true),
-            _ => open("schedule_pause"),
+            ScheduleState::Paused(pause) => {
+                failing_for_pause("schedule_pause", "the schedule", pause, true)
+            }
+            _ => passing("schedule_pause"),
         };
         let completed = match &status.state {
             ScheduleState::Completed { at } => {
                 let detail = format!("the schedule completed at {at} and will never fire again");
-                shut("completed", detail)
+                failing("completed", detail)
             }
-            _ => open("completed"),
+            _ => passing("completed"),
         };
-        let mut gates = vec![paused, completed];
-        let subject = Subject {
+        let mut conditions = vec![paused, completed];
+        let subject = GrantSubject {
             tenant: Some(schedule.tenant),
-            ..Subject::default()
+            ..GrantSubject::default()
         };
         // Occurrences that become due during these pauses are skipped, not delayed.
-        let pauses = [Gate::ClusterPause, Gate::TenantPause];
-        gates.extend(self.looked_at(&pauses, subject));
-        gates.push(parents.unwrap_or_else(|| due_gate(status, self.now.shown())));
-        gates.push(overlap_gate(schedule, status));
+        let pauses = [GrantCondition::ClusterPause, GrantCondition::TenantPause];
+        conditions.extend(self.check_conditions(&pauses, subject));
+        conditions.push(parents.unwrap_or_else(|| due_condition(status, self.now.shown())));
+        conditions.push(overlap_condition(schedule, status));
         let queue = Some(schedule.queue);
-        let room = quotas::room_for(&self.reader, schedule.tenant, queue, None);
-        gates.push(match room {
-            Ok(()) => open("quota"),
-            Err(refusal) => quota_gate(&refusal),
+        let quota_check = quotas::check_new_execution(&self.reader, schedule.tenant, queue, None);
+        conditions.push(match quota_check {
+            Ok(()) => passing("quota"),
+            Err(refusal) => quota_condition(&refusal),
         });
-        gates
+        conditions
     }
 }
 
-fn due_gate(status: &ScheduleStatus, now: Timestamp) -> wire::ExplainedGate {
+fn due_condition(status: &ScheduleStatus, now: Timestamp) -> wire::ExplainedGate {
     match status.next {
         Some(next) if next.due_at > now => {
             let detail = format!("its next occurrence is due at {}", next.due_at);
-            shut_until("due", detail, next.due_at.logged())
+            failing_until("due", detail, next.due_at.logged())
         }
         None if status.state == ScheduleState::Active => {
             let open = status.open.iter().take(BLOCKERS_SHOWN);
@@ -72,16 +74,16 @@ fn due_gate(status: &ScheduleStatus, now: Timestamp) -> wire::ExplainedGate {
             );
             wire::ExplainedGate {
                 blockers,
-                ..shut("due", detail)
+                ..failing("due", detail)
             }
         }
-        _ => open("due"),
+        _ => passing("due"),
     }
 }
 
-fn overlap_gate(schedule: &Schedule, status: &ScheduleStatus) -> wire::ExplainedGate {
-    match overlap::judge(schedule.spec.overlap, status) {
-        Ok(false) => open("overlap"),
+fn overlap_condition(schedule: &Schedule, status: &ScheduleStatus) -> wire::ExplainedGate {
+    match overlap::must_buffer(schedule.spec.overlap, status) {
+        Ok(false) => passing("overlap"),
         Ok(true) => {
             let ahead: Vec<String> = overlap::running(status)
                 .take(BLOCKERS_SHOWN)
@@ -93,12 +95,12 @@ fn overlap_gate(schedule: &Schedule, status: &ScheduleStatus) -> wire::Explained
             );
             wire::ExplainedGate {
                 blockers: ahead,
-                ..shut("overlap", detail)
+                ..failing("overlap", detail)
             }
         }
         Err(blocker) => wire::ExplainedGate {
             blockers: vec![blocker.to_string()],
-            ..shut(
+            ..failing(
                 "overlap",
                 format!("its next occurrence would be skipped, because {blocker} is still open"),
             )
@@ -106,7 +108,7 @@ fn overlap_gate(schedule: &Schedule, status: &ScheduleStatus) -> wire::Explained
     }
 }
 
-fn quota_gate(refusal: &Refusal) -> wire::ExplainedGate {
+fn quota_condition(refusal: &Refusal) -> wire::ExplainedGate {
     match refusal {
         Refusal::QuotaExceeded {
             quota,
@@ -120,12 +122,12 @@ fn quota_gate(refusal: &Refusal) -> wire::ExplainedGate {
             wire::ExplainedGate {
                 limit: Some(*limit),
                 used: Some(*current),
-                ..shut("quota", detail)
+                ..failing("quota", detail)
             }
         }
         _ => {
             let detail = "its next occurrence would be skipped: its tenant is not in the queue's allowed_tenants";
-            shut("quota", detail.to_owned())
+            failing("quota", detail.to_owned())
         }
     }
 }
@@ -133,7 +135,7 @@ fn quota_gate(refusal: &Refusal) -> wire::ExplainedGate {
 /// Describes the most recently skipped scheduled times, if nothing has run since.
 fn last_skip(status: &ScheduleStatus) -> Option<String> {
     let record = &status.last_skip.as_ref()?.record;
-    let reason = record.word();
+    let reason = record.reason_name();
     let (from, to) = (record.from, record.to);
     let blocker = record.blocker.as_ref();
     let blocker = blocker
@@ -156,15 +158,15 @@ pub fn explain_schedule(
 ) -> Result<wire::Explanation, Error> {
     let (row, _) = schedule_rows(&api.replica.read(), tenant, id)?;
     let chain_notes = chain_notes(api, rights, tenant, &row)?;
-    let mut sight = Sight::of(api, rights);
+    let mut sight = Explainer::of(api, rights);
     let (schedule, status) = schedule_rows(&sight.reader, tenant, id)?;
     let state = match &status.state {
         ScheduleState::Active => ("active", None),
         ScheduleState::Paused(pause) => ("paused", Some(pause.since)),
         ScheduleState::Completed { at } => ("completed", Some(*at)),
     };
-    let parents = sight.parents_gate(&schedule)?;
-    let gates = sight.gates_of_schedule(&schedule, &status, parents);
+    let parents = sight.parents_condition(&schedule)?;
+    let conditions = sight.schedule_conditions(&schedule, &status, parents);
     let mut waiting = Vec::new();
     for id in status.open.iter().take(OPEN_SHOWN) {
         if let Some(found) = sight.reader.execution(schedule.tenant, id)? {
@@ -175,6 +177,6 @@ pub fn explain_schedule(
     sight.notes.extend(chain_notes);
     Ok(wire::Explanation {
         waiting,
-        ..sight.answer(state, gates, "its next occurrence is firing now")
+        ..sight.finish(state, conditions, "its next occurrence is firing now")
     })
 }

@@ -1,20 +1,20 @@
 //! Explains whether any worker can run a job, based on the claims that the leader has seen.
 
-use super::{Sight, open, shut};
+use super::{Explainer, failing, passing};
 use punctual_base::ids::{Kind, QueueId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_leader::WorkerSeen;
+use punctual_leader::KnownWorker;
 use punctual_model::execution::Labels;
 use punctual_wire as wire;
 
 /// A worker without leases counts as gone after this long without a request.
-const GONE: Millis = Millis::minutes(1);
+const GONE_AFTER: Millis = Millis::minutes(1);
 /// Maximum number of names listed in one message.
 const NAMED_MAX: usize = 5;
 
 /// The properties of a job that a worker must match.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted<'a> {
+pub(super) struct WorkerRequirements<'a> {
     pub(super) tenant: TenantNo,
     pub(super) kind: &'a Kind,
     /// The worker labels that the job requires.
@@ -23,41 +23,41 @@ pub(super) struct Wanted<'a> {
 
 /// The workers of one queue.
 #[derive(Clone, Debug)]
-pub(super) struct Crew<'a> {
+pub(super) struct QueueWorkers<'a> {
     queue: &'a QueueId,
     /// The active workers that have asked for this queue's jobs.
-    present: Vec<&'a WorkerSeen>,
+    present: Vec<&'a KnownWorker>,
     /// When the leader was elected, if that was so recent that it may not have seen all workers yet.
     watched_from: Option<Timestamp>,
     /// Whether the caller may see the kinds of other tenants' jobs.
     names_kinds: bool,
 }
 
-impl<'a> Crew<'a> {
-    pub(super) fn of(sight: &'a Sight<'_>, queue: &'a QueueId) -> Self {
-        let (now, office) = (sight.now, sight.reader.cluster.took_office_at);
+impl<'a> QueueWorkers<'a> {
+    pub(super) fn of(sight: &'a Explainer<'_>, queue: &'a QueueId) -> Self {
+        let (now, leadership) = (sight.now, sight.reader.cluster.took_office_at);
         let (reader, no) = (&sight.reader, sight.reader.queue_numbers.get(queue));
         let mut present = present(&sight.workers, queue, now);
         // Until a worker claims from this leader, only its leases show which queues it serves.
         present.retain(|w| {
-            let held = reader.held.get(&w.worker).into_iter().flatten();
+            let held = reader.leases_by_worker.get(&w.worker).into_iter().flatten();
             let mut leases = held.filter_map(|key| reader.leases.get(key));
             w.has_claimed || leases.any(|lease| Some(&lease.queue) == no)
         });
         Self {
             queue,
             present,
-            watched_from: (now.since(office) < GONE).then_some(office),
-            names_kinds: sight.rights.is_whole(),
+            watched_from: (now.since(leadership) < GONE_AFTER).then_some(leadership),
+            names_kinds: sight.rights.is_unscoped(),
         }
     }
 
     /// The `worker` condition for the whole queue.
-    pub(super) fn gate(&self) -> wire::ExplainedGate {
+    pub(super) fn queue_condition(&self) -> wire::ExplainedGate {
         // Ignore workers that poll all queues for specific kinds, such as the built-in HTTP workers.
-        let comes_for_it = |w: &&WorkerSeen| !w.queues.is_empty() || w.takes.kinds.is_none();
+        let comes_for_it = |w: &&KnownWorker| !w.queues.is_empty() || w.filter.kinds.is_none();
         if self.present.iter().any(comes_for_it) {
-            return open("worker");
+            return passing("worker");
         }
         let since = match self.watched_from {
             None => "in the last minute".to_owned(),
@@ -65,27 +65,27 @@ impl<'a> Crew<'a> {
         };
         let queue = self.queue;
         let detail = format!("no worker has asked for work of queue {queue} {since}");
-        shut("worker", detail)
+        failing("worker", detail)
     }
 
     /// The `worker` condition for one job.
-    pub(super) fn gate_of(&self, wanted: &Wanted<'_>) -> wire::ExplainedGate {
-        let takes_kind = |w: &&WorkerSeen| w.takes.admits(wanted.kind, &Labels::new());
-        let is_own = |w: &&WorkerSeen| !w.queues.is_empty();
+    pub(super) fn job_condition(&self, wanted: &WorkerRequirements<'_>) -> wire::ExplainedGate {
+        let takes_kind = |w: &&KnownWorker| w.filter.admits(wanted.kind, &Labels::new());
+        let is_own = |w: &&KnownWorker| !w.queues.is_empty();
         if !self.present.iter().any(|w| is_own(w) || takes_kind(w)) {
-            return self.gate();
+            return self.queue_condition();
         }
         match self.missing(wanted) {
-            None => open("worker"),
-            Some(detail) => shut("worker", detail),
+            None => passing("worker"),
+            Some(detail) => failing("worker", detail),
         }
     }
 
     /// The reason why no worker can claim the job now, or `None` if one can.
-    fn missing(&self, wanted: &Wanted<'_>) -> Option<String> {
+    fn missing(&self, wanted: &WorkerRequirements<'_>) -> Option<String> {
         let (queue, kind) = (self.queue, wanted.kind);
         let mut takers = self.present.clone();
-        takers.retain(|w| w.takes.admits(kind, &Labels::new()));
+        takers.retain(|w| w.filter.admits(kind, &Labels::new()));
         if takers.is_empty() {
             let others = match self.names_kinds {
                 true => format!("; they take {}", self.kinds()),
@@ -95,7 +95,7 @@ impl<'a> Crew<'a> {
                 "no worker of queue {queue} takes kind {kind}{others}"
             ));
         }
-        takers.retain(|w| w.takes.admits(kind, wanted.requires));
+        takers.retain(|w| w.filter.admits(kind, wanted.requires));
         if takers.is_empty() {
             let labels = wanted.requires.iter().take(NAMED_MAX);
             let labels: Vec<_> = labels
@@ -107,7 +107,7 @@ impl<'a> Crew<'a> {
             ));
         }
         takers.retain(|w| {
-            let tenants = w.takes.tenants.as_ref();
+            let tenants = w.filter.tenants.as_ref();
             tenants.is_none_or(|tenants| tenants.contains(&wanted.tenant))
         });
         if takers.is_empty() {
@@ -135,7 +135,7 @@ impl<'a> Crew<'a> {
 
     /// Lists the kinds that the workers accept, for a message.
     fn kinds(&self) -> String {
-        let kinds = self.present.iter().filter_map(|w| w.takes.kinds.as_ref());
+        let kinds = self.present.iter().filter_map(|w| w.filter.kinds.as_ref());
         let kinds: std::collections::BTreeSet<&str> = kinds.flatten().map(Kind::as_str).collect();
         let more = match kinds.len() > NAMED_MAX {
             true => ", …",
@@ -146,11 +146,11 @@ impl<'a> Crew<'a> {
     }
 }
 
-fn present<'a>(seen: &'a [WorkerSeen], queue: &QueueId, now: Timestamp) -> Vec<&'a WorkerSeen> {
-    let is_there = |w: &&WorkerSeen| {
+fn present<'a>(seen: &'a [KnownWorker], queue: &QueueId, now: Timestamp) -> Vec<&'a KnownWorker> {
+    let is_there = |w: &&KnownWorker| {
         let is_busy = w.polling > 0 || w.leased > 0;
         (w.queues.is_empty() || w.queues.contains(queue))
-            && (is_busy || now.since(w.last_seen_at) < GONE)
+            && (is_busy || now.since(w.last_seen_at) < GONE_AFTER)
     };
     seen.iter().filter(is_there).collect()
 }
@@ -161,13 +161,13 @@ mod tests {
 
     use super::*;
     use punctual_base::ids::WorkerId;
-    use punctual_leader::lines::Filter;
+    use punctual_leader::ready_queue::ClaimFilter;
 
     const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
-    fn worker(name: &str, kinds: Option<&[&str]>, polling: u32) -> WorkerSeen {
+    fn worker(name: &str, kinds: Option<&[&str]>, polling: u32) -> KnownWorker {
         let kind = |text: &&str| Kind::new(text).unwrap();
-        WorkerSeen {
+        KnownWorker {
             worker: WorkerId::new(name).unwrap(),
             owner: None,
             queues: vec![QueueId::new("q").unwrap()],
@@ -177,7 +177,7 @@ mod tests {
             polling,
             draining: false,
             has_claimed: true,
-            takes: Filter {
+            filter: ClaimFilter {
                 kinds: kinds.map(|kinds| kinds.iter().map(kind).collect()),
                 labels: BTreeMap::from([("zone".into(), "a".into())]),
                 tenants: None,
@@ -185,44 +185,49 @@ mod tests {
         }
     }
 
-    fn told(seen: &[WorkerSeen], kind: &str, requires: &[(&str, &str)], now: Timestamp) -> String {
+    fn explanation_for(
+        seen: &[KnownWorker],
+        kind: &str,
+        requires: &[(&str, &str)],
+        now: Timestamp,
+    ) -> String {
         let pairs = requires
             .iter()
             .map(|(n, v)| ((*n).to_owned(), (*v).to_owned()));
         let queue = QueueId::new("q").unwrap();
-        let crew = Crew {
+        let crew = QueueWorkers {
             queue: &queue,
             present: present(seen, &queue, now),
             watched_from: None,
             names_kinds: true,
         };
-        let wanted = Wanted {
+        let wanted = WorkerRequirements {
             tenant: TenantNo::DEFAULT,
             kind: &Kind::new(kind).unwrap(),
             requires: &pairs.collect(),
         };
-        let told = crew.gate_of(&wanted).detail.unwrap_or_default();
-        let blind = Crew {
+        let told = crew.job_condition(&wanted).detail.unwrap_or_default();
+        let blind = QueueWorkers {
             names_kinds: false,
             ..crew
         };
-        let detail = blind.gate_of(&wanted).detail.unwrap_or_default();
+        let detail = blind.job_condition(&wanted).detail.unwrap_or_default();
         assert!(!detail.contains("sms"), "{detail}");
         told
     }
 
     #[test]
-    fn who_asks_every_queue_for_one_kind_serves_that_kind_alone() {
+    fn a_worker_polling_all_queues_for_one_kind_counts_only_for_it() {
         let mut caller = worker("node-1", Some(&["http-call"]), 1);
         caller.queues.clear();
         let nobody = "no worker has asked for work of queue q in the last minute";
-        assert_eq!(told(&[caller.clone()], "mail", &[], NOW), nobody);
+        assert_eq!(explanation_for(&[caller.clone()], "mail", &[], NOW), nobody);
         assert_eq!(
-            told(&[caller.clone()], "http-call", &[("zone", "a")], NOW),
+            explanation_for(&[caller.clone()], "http-call", &[("zone", "a")], NOW),
             ""
         );
         let own = worker("w", Some(&["fax"]), 1);
-        let why = told(&[caller, own], "mail", &[], NOW);
+        let why = explanation_for(&[caller, own], "mail", &[], NOW);
         assert!(
             why.starts_with("no worker of queue q takes kind mail"),
             "{why}"
@@ -230,13 +235,13 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_says_what_keeps_the_workers_away() {
+    fn the_message_says_why_no_worker_claims_the_job() {
         let one = worker("w1", Some(&["mail", "sms"]), 1);
         let idle = worker("w2", None, 0);
         let mut busy = worker("w3", None, 0);
         busy.leased = 1;
         type Case<'a> = (
-            &'a [&'a WorkerSeen],
+            &'a [&'a KnownWorker],
             &'a str,
             &'a [(&'a str, &'a str)],
             &'a str,
@@ -277,20 +282,20 @@ mod tests {
             ),
         ];
         for (seen, kind, requires, expected) in cases {
-            let seen: Vec<WorkerSeen> = seen.iter().copied().cloned().collect();
-            assert_eq!(told(&seen, kind, requires, NOW), *expected);
+            let seen: Vec<KnownWorker> = seen.iter().copied().cloned().collect();
+            assert_eq!(explanation_for(&seen, kind, requires, NOW), *expected);
         }
         let later = NOW.plus(Millis::minutes(1));
-        assert!(told(&[idle], "mail", &[], later).starts_with("no worker has asked"));
+        assert!(explanation_for(&[idle], "mail", &[], later).starts_with("no worker has asked"));
         assert!(
-            told(&[busy], "mail", &[], later).ends_with("is busy"),
+            explanation_for(&[busy], "mail", &[], later).ends_with("is busy"),
             "it holds a lease"
         );
         let mut told_off = one.clone();
         told_off.draining = true;
-        assert!(told(&[told_off], "mail", &[], NOW).contains("is draining"));
+        assert!(explanation_for(&[told_off], "mail", &[], NOW).contains("is draining"));
         let mut foreign = one;
-        foreign.takes.tenants = Some(BTreeSet::from([TenantNo(7)]));
-        assert!(told(&[foreign], "mail", &[], NOW).contains("the execution's tenant"));
+        foreign.filter.tenants = Some(BTreeSet::from([TenantNo(7)]));
+        assert!(explanation_for(&[foreign], "mail", &[], NOW).contains("the execution's tenant"));
     }
 }

@@ -3,15 +3,15 @@
 use super::*;
 use punctual_validate::problem::Error;
 
-fn wrong(check: impl FnOnce(&mut Issues)) -> Error {
-    let mut issues = Issues::default();
+fn wrong(check: impl FnOnce(&mut ValidationErrors)) -> Error {
+    let mut issues = ValidationErrors::default();
     check(&mut issues);
     issues.finish().expect_err("a wrong request")
 }
 
 #[test]
 fn a_claim_with_only_a_worker_has_the_documented_defaults() {
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let given = serde_json::from_str(r#"{"worker_id":"w1","max":null}"#).unwrap();
     let queue = QueueId::default_queue();
     let claim = claim(&mut issues, given, Some(queue), &mut || 0).expect("a claim");
@@ -21,7 +21,7 @@ fn a_claim_with_only_a_worker_has_the_documented_defaults() {
 }
 
 #[test]
-fn wrong_claims_name_their_places() {
+fn errors_for_invalid_claims_name_the_field() {
     for (text, pointer) in [
         (r#"{}"#, "/worker_id"),
         (r#"{"worker_id":"a b"}"#, "/worker_id"),
@@ -53,7 +53,7 @@ fn wrong_claims_name_their_places() {
 }
 
 #[test]
-fn items_without_a_whole_reference_are_refused() {
+fn items_with_an_incomplete_lease_reference_are_rejected() {
     let items = serde_json::from_str(r#"[{"execution_id":"e","attempt":1,"fencing_token":5},{}]"#);
     let error = wrong(|issues| drop(completions(issues, items.unwrap())));
     let places: Vec<_> = error.errors.iter().map(|e| e.pointer.as_str()).collect();
@@ -70,7 +70,7 @@ fn items_without_a_whole_reference_are_refused() {
 }
 
 #[test]
-fn an_oversized_error_is_cut_and_marked_and_an_oversized_result_is_refused() {
+fn an_oversized_error_is_truncated_and_an_oversized_result_is_rejected() {
     let error = wire::WorkerError {
         kind: Some("Boom".into()),
         message: Some("\"é\n".repeat(1 << 19)),

@@ -19,14 +19,14 @@ const FORGET_EVERY: u64 = 100_000;
 
 /// The size class of a log write, which determines its burst allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum WriteClass {
     Bulk,
     /// A few lines, or the end of a log. These still pass while another job of the tenant floods.
     Small,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Debt {
+struct TenantUsage {
     paid_at: u64,
     /// A rate-limited tenant counts as active until this time. Otherwise the other tenants could starve it.
     waits_until: u64,
@@ -34,15 +34,21 @@ struct Debt {
 
 /// The rate limiter for job output. Times are microseconds on the monotonic clock.
 #[derive(Debug, Default)]
-pub(crate) struct Rates {
-    tenants: BTreeMap<TenantNo, Debt>,
+pub(crate) struct LogRateLimiter {
+    tenants: BTreeMap<TenantNo, TenantUsage>,
     cluster: u64,
     forget_at: u64,
 }
 
-impl Rates {
+impl LogRateLimiter {
     /// Takes up to `wanted` bytes, and returns how many it got.
-    pub(crate) fn take(&mut self, now: Millis, tenant: TenantNo, wanted: u64, class: Class) -> u64 {
+    pub(crate) fn take(
+        &mut self,
+        now: Millis,
+        tenant: TenantNo,
+        wanted: u64,
+        class: WriteClass,
+    ) -> u64 {
         let now = now.0.saturating_mul(1_000);
         if now >= self.forget_at {
             self.tenants
@@ -50,8 +56,8 @@ impl Rates {
             self.forget_at = now + FORGET_EVERY;
         }
         let burst = match class {
-            Class::Bulk => BURST,
-            Class::Small => 2 * BURST,
+            WriteClass::Bulk => BURST,
+            WriteClass::Small => 2 * BURST,
         };
         let mut debt = *self.tenants.entry(tenant).or_default();
         let own = debt.paid_at.max(now);
@@ -76,11 +82,11 @@ mod tests {
     use super::*;
 
     /// Bytes per second that each of `tenants` flooding tenants stores.
-    fn flood(rates: &mut Rates, tenants: u32) -> Vec<u64> {
+    fn flood(rates: &mut LogRateLimiter, tenants: u32) -> Vec<u64> {
         let mut taken = vec![0; tenants as usize];
         for now in (0..=400_000).step_by(100) {
             for (tenant, taken) in (0..).zip(&mut taken) {
-                *taken += rates.take(Millis(now), TenantNo(tenant), 1 << 30, Class::Bulk);
+                *taken += rates.take(Millis(now), TenantNo(tenant), 1 << 30, WriteClass::Bulk);
             }
         }
         taken.into_iter().map(|bytes| bytes / 400).collect()
@@ -92,15 +98,18 @@ mod tests {
 
     #[test]
     fn a_flooding_tenant_gets_its_rate_and_its_small_writes_still_pass() {
-        let mut rates = Rates::default();
+        let mut rates = LogRateLimiter::default();
         assert!(is_near(flood(&mut rates, 1)[0], LOG_TENANT_RATE.max));
         let mut take = |class| rates.take(Millis(400_000), TenantNo(0), 4_096, class);
-        assert_eq!((take(Class::Bulk), take(Class::Small)), (0, 4_096));
+        assert_eq!(
+            (take(WriteClass::Bulk), take(WriteClass::Small)),
+            (0, 4_096)
+        );
     }
 
     #[test]
-    fn flooding_tenants_share_the_cluster_rate_and_leave_room_for_another() {
-        let mut rates = Rates::default();
+    fn flooding_tenants_share_the_cluster_rate_and_leave_some_for_another() {
+        let mut rates = LogRateLimiter::default();
         let taken = flood(&mut rates, 8);
         assert!(
             taken
@@ -109,7 +118,7 @@ mod tests {
             "{taken:?}"
         );
         assert_eq!(
-            rates.take(Millis(400_000), TenantNo(9), 4_096, Class::Small),
+            rates.take(Millis(400_000), TenantNo(9), 4_096, WriteClass::Small),
             4_096
         );
     }

@@ -9,22 +9,22 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::Api;
-use crate::call::Call;
 use crate::reads::tenant_no;
+use crate::request::Call;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::terminal::{self, Colours};
 use punctual_base::width::to_u64;
 use punctual_model::command::outcome::Refusal;
-use punctual_state::logs::read::{Segment, Span, segments, spans};
-use punctual_state::reader::Found;
+use punctual_state::logs::read::{LeaseLog, LogSlice, segments, spans};
+use punctual_state::reader::StoredExecution;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 /// Polling interval while a log has no new output.
-const LOOK_EVERY: Duration = Duration::from_millis(150);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Attempts {
+enum AttemptFilter {
     /// The latest attempt, and any that start later.
     Latest,
     All,
@@ -32,12 +32,12 @@ enum Attempts {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Cursor {
+pub(crate) struct LogCursor {
     token: u64,
     offset: u64,
 }
 
-impl Cursor {
+impl LogCursor {
     fn parse(text: &str) -> Option<Self> {
         let (token, offset) = text.split_once('-')?;
         Some(Self {
@@ -48,9 +48,9 @@ impl Cursor {
 }
 
 /// Up to one page of raw log output, starting at a cursor.
-pub struct Part {
+pub struct RawLogPage {
     /// The output segments, each with the lease that wrote it.
-    pub segments: Vec<(Span, Segment)>,
+    pub segments: Vec<(LeaseLog, LogSlice)>,
     more: bool,
     /// No lease can add to the selected attempts.
     is_complete: bool,
@@ -61,10 +61,10 @@ pub struct LogReader {
     call: Call,
     tenant: TenantNo,
     id: ExecutionId,
-    attempts: Attempts,
-    cursor: Cursor,
+    attempts: AttemptFilter,
+    cursor: LogCursor,
     /// Where the log ended when the reader was opened.
-    end_at_start: Cursor,
+    end_at_start: LogCursor,
 }
 
 impl LogReader {
@@ -75,10 +75,10 @@ impl LogReader {
     pub fn open(api: Arc<Api>, call: Call) -> Result<Self, Error> {
         let tail = call.number("tail_bytes", &limits::LIMIT_VALUE)?;
         let attempts = match call.param("attempt")? {
-            None => Attempts::Latest,
-            Some("all") => Attempts::All,
+            None => AttemptFilter::Latest,
+            Some("all") => AttemptFilter::All,
             Some(text) => {
-                Attempts::Only(text.parse().ok().filter(|n| *n > 0).ok_or_else(|| {
+                AttemptFilter::Only(text.parse().ok().filter(|n| *n > 0).ok_or_else(|| {
                     Error::parameter(
                         "query:attempt",
                         format!("{text:?} is neither an attempt number (from 1) nor \"all\""),
@@ -97,17 +97,17 @@ impl LogReader {
             )
         };
         let cursor = cursor
-            .map(|text| Cursor::parse(text).ok_or_else(invalid))
+            .map(|text| LogCursor::parse(text).ok_or_else(invalid))
             .transpose()?;
         let (tenant, id) = (call.tenant()?, call.execution()?);
-        let tenant = tenant_no(&api.replica.resident(), &tenant)?;
+        let tenant = tenant_no(&api.replica.memory(), &tenant)?;
         let found = api.replica.read().execution(tenant, &id)?;
         let (spans, _) = select(&found.ok_or(Refusal::ExecutionNotFound)?, attempts);
         if !call.rights.sees_payloads() {
             let detail = "reading logs requires a token that can see payloads";
             return Err(Error::new(Code::Forbidden, detail));
         }
-        let end = |span: &Span| Cursor {
+        let end = |span: &LeaseLog| LogCursor {
             token: span.token,
             offset: span.end,
         };
@@ -122,31 +122,34 @@ impl LogReader {
         })
     }
 
-    async fn read(&self) -> Result<Part, Error> {
+    async fn read(&self) -> Result<RawLogPage, Error> {
         let (tenant, id, attempts, cursor) =
             (self.tenant, self.id.clone(), self.attempts, self.cursor);
         let rights = Arc::clone(&self.call.rights);
         let part = self.api.long_read(move |api| {
             let found = api.replica.read().execution(tenant, &id)?;
             // The id may have been used again since the request began, in a queue that the caller cannot access.
-            let found = found
-                .filter(|f| rights.reaches_work_in(&api.replica.resident(), f.execution().queue));
+            let found =
+                found.filter(|f| rights.allows_work_in(&api.replica.memory(), f.execution().queue));
             let (spans, is_complete) = select(&found.ok_or(Refusal::ExecutionNotFound)?, attempts);
-            let mut part = Part {
+            let mut part = RawLogPage {
                 segments: Vec::new(),
                 more: false,
                 is_complete,
             };
-            let mut room = limits::LOG_PAGE_BYTES.longest();
+            let mut space_left = limits::LOG_PAGE_BYTES.longest();
             for span in spans.into_iter().filter(|span| span.token >= cursor.token) {
                 let mut at = if span.token == cursor.token {
                     cursor.offset
                 } else {
                     0
                 };
-                if room > 0 {
-                    for segment in segments(api.replica.store().as_ref(), &span, at, room)? {
-                        (at, room) = (segment.end(), room.saturating_sub(segment.bytes.len()));
+                if space_left > 0 {
+                    for segment in segments(api.replica.store().as_ref(), &span, at, space_left)? {
+                        (at, space_left) = (
+                            segment.end(),
+                            space_left.saturating_sub(segment.bytes.len()),
+                        );
                         part.segments.push((span.clone(), segment));
                     }
                 }
@@ -158,7 +161,7 @@ impl LogReader {
             Ok(part)
         });
         let part = part.await?;
-        self.api.still_admits(&self.call)?;
+        self.api.recheck_token(&self.call)?;
         Ok(part)
     }
 
@@ -179,7 +182,7 @@ impl LogReader {
                             segment.bytes.len(),
                         ),
                     };
-                self.cursor = Cursor {
+                self.cursor = LogCursor {
                     token: span.token,
                     offset: segment.offset + to_u64(used),
                 };
@@ -195,13 +198,13 @@ impl LogReader {
                 page.next_cursor = format!("{}-{}", self.cursor.token, self.cursor.offset);
                 return Ok(page);
             }
-            sleep(left.min(LOOK_EVERY)).await;
+            sleep(left.min(POLL_INTERVAL)).await;
         }
     }
 
     /// Returns the next bytes exactly as the job wrote them. Returns `None` at the position where the log ended when
     /// the reader was opened.
-    pub async fn raw(&mut self) -> Result<Option<Part>, Error> {
+    pub async fn raw(&mut self) -> Result<Option<RawLogPage>, Error> {
         if self.cursor >= self.end_at_start {
             return Ok(None);
         }
@@ -209,7 +212,7 @@ impl LogReader {
         let Some((span, last)) = part.segments.last() else {
             return Ok(None);
         };
-        self.cursor = Cursor {
+        self.cursor = LogCursor {
             token: span.token,
             offset: last.end(),
         };
@@ -218,10 +221,10 @@ impl LogReader {
 }
 
 /// Returns the logs of the selected attempts, and whether they are complete.
-fn select(found: &Found, attempts: Attempts) -> (Vec<Span>, bool) {
+fn select(found: &StoredExecution, attempts: AttemptFilter) -> (Vec<LeaseLog>, bool) {
     let mut spans = spans(found);
-    let mut is_complete = matches!(found, Found::Final(_));
-    if let Attempts::Only(number) = attempts {
+    let mut is_complete = matches!(found, StoredExecution::Final(_));
+    if let AttemptFilter::Only(number) = attempts {
         is_complete |= found.execution().attempts_started >= number;
         spans.retain(|span| span.attempt == number);
     }
@@ -229,12 +232,13 @@ fn select(found: &Found, attempts: Attempts) -> (Vec<Span>, bool) {
 }
 
 /// Where a reader without a cursor begins.
-fn start(spans: &[Span], attempts: Attempts, tail: Option<u64>) -> Cursor {
+fn start(spans: &[LeaseLog], attempts: AttemptFilter, tail: Option<u64>) -> LogCursor {
     let latest = spans.last().map(|span| span.attempt);
-    let is_wanted = |span: &&Span| attempts != Attempts::Latest || Some(span.attempt) == latest;
-    let (mut cursor, mut left) = (Cursor::default(), tail.unwrap_or(u64::MAX));
+    let is_wanted =
+        |span: &&LeaseLog| attempts != AttemptFilter::Latest || Some(span.attempt) == latest;
+    let (mut cursor, mut left) = (LogCursor::default(), tail.unwrap_or(u64::MAX));
     for span in spans.iter().rev().filter(is_wanted) {
-        cursor = Cursor {
+        cursor = LogCursor {
             token: span.token,
             offset: span.end.saturating_sub(left),
         };

@@ -13,8 +13,8 @@ use std::time::Duration;
 use base64::Engine;
 use tokio::time::{Instant, timeout_at};
 
-use super::rates::Class;
-use crate::call::Call;
+use super::rates::WriteClass;
+use crate::request::Call;
 use crate::{Api, leases as lease};
 use punctual_base::feature;
 use punctual_base::ids::{TenantNo, WorkerId};
@@ -25,7 +25,7 @@ use punctual_model::command::outcome::{Outcome, ReportResult};
 use punctual_model::log::{CHUNK_BYTES_MAX, LogChunk};
 use punctual_state::logs;
 use punctual_state::logs::read::compress;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
@@ -39,19 +39,19 @@ const CHUNK_COST_MIN: usize = 256;
 /// Output up to this size is [`WriteClass::Small`].
 const SMALL_BYTES: usize = 4 * 1024;
 /// How long a request waits for its bulk output to be stored.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A worker whose output was only partly stored is told to wait one to two times this long, in milliseconds. An early
 /// retry would waste parsing time on output that is rejected again. The random factor spreads out the workers.
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// A validated piece of job output from a request.
-pub struct Output {
+pub struct JobOutput {
     lease: LeaseRef,
     offset: u64,
     bytes: Vec<u8>,
 }
 
-impl Output {
+impl JobOutput {
     fn end(&self) -> u64 {
         self.offset + to_u64(self.bytes.len())
     }
@@ -69,13 +69,13 @@ impl Output {
 }
 
 /// Validates the field `logs` of a request.
-pub fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Output> {
-    let root = At::Root;
+pub fn outputs(issues: &mut ValidationErrors, items: Vec<wire::LogItem>) -> Vec<JobOutput> {
+    let root = FieldPath::Root;
     let place = root.key("logs");
     let mut all = Vec::with_capacity(items.len());
     for (index, item) in items.into_iter().enumerate() {
         let at = place.index(index);
-        let lease = lease::named(
+        let lease = lease::parse_lease_ref(
             issues,
             &at,
             item.execution_id,
@@ -100,7 +100,7 @@ pub fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Output> {
             (Some(_), Some(_)) => Err(("contradiction", "give either text or data")),
         };
         match bytes {
-            Ok(bytes) => all.extend(lease.map(|lease| Output {
+            Ok(bytes) => all.extend(lease.map(|lease| JobOutput {
                 lease,
                 offset,
                 bytes,
@@ -113,7 +113,7 @@ pub fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Output> {
 
 /// The active lease whose log receives a piece of output.
 #[derive(Clone, Copy)]
-struct Target {
+struct TargetLog {
     tenant: TenantNo,
     /// The current end position of the stored log.
     stored: u64,
@@ -122,7 +122,7 @@ struct Target {
     time_left: Duration,
 }
 
-impl Target {
+impl TargetLog {
     /// Splits output into compressed chunks. A log is trimmed by whole chunks, so a small size limit needs small
     /// chunks.
     fn chunks(self, offset: u64, bytes: &[u8]) -> impl Iterator<Item = LogChunk> {
@@ -132,7 +132,7 @@ impl Target {
     }
 }
 
-fn item(output: &Output, chunk: LogChunk) -> ReportItem {
+fn item(output: &JobOutput, chunk: LogChunk) -> ReportItem {
     ReportItem {
         lease: output.lease.clone(),
         action: ReportAction::Log(chunk),
@@ -152,34 +152,34 @@ fn log_targets(
     api: &Api,
     call: &Call,
     worker: &WorkerId,
-    outputs: &[Output],
-) -> Vec<Option<Target>> {
+    outputs: &[JobOutput],
+) -> Vec<Option<TargetLog>> {
     let now = api.leader.now();
-    let resident = api.replica.resident();
-    let target = |output: &Output| {
+    let memory = api.replica.memory();
+    let target = |output: &JobOutput| {
         let named = &output.lease;
-        let lease = resident.leases_on(&named.execution).find(|lease| {
+        let lease = memory.leases_on(&named.execution).find(|lease| {
             (lease.fencing_token, lease.attempt, &lease.worker)
                 == (named.fencing_token, named.attempt, worker)
-                && call.rights.reaches_lease(&resident, lease)
+                && call.rights.allows_lease(&memory, lease)
         })?;
-        let is_stored = resident.cluster.has(feature::JOB_LOGS) && call.rehearsal.is_none();
-        Some(Target {
+        let is_stored = memory.cluster.has(feature::JOB_LOGS) && call.dry_run.is_none();
+        Some(TargetLog {
             tenant: lease.tenant,
             stored: lease.log.map_or(0, |log| log.end),
             max_bytes: if is_stored {
-                logs::max_bytes(&resident, lease.queue)
+                logs::max_bytes(&memory, lease.queue)
             } else {
                 0
             },
-            time_left: resident.lease_ends_at(lease).since(now).to_duration(),
+            time_left: memory.lease_ends_at(lease).since(now).to_duration(),
         })
     };
     outputs.iter().map(target).collect()
 }
 
 /// How many of `len` bytes the rate limits allow.
-fn log_allowance(api: &Api, target: Target, len: usize, class: Class) -> usize {
+fn log_allowance(api: &Api, target: TargetLog, len: usize, class: WriteClass) -> usize {
     if len == 0 {
         return 0;
     }
@@ -235,7 +235,7 @@ pub async fn append_logs(
     api: &Api,
     call: &Call,
     worker: &WorkerId,
-    outputs: &[Output],
+    outputs: &[JobOutput],
 ) -> Result<wire::AppendLogsResult, Error> {
     let mut targets = log_targets(api, call, worker, outputs);
     if targets.iter().any(Option::is_none) {
@@ -249,15 +249,15 @@ pub async fn append_logs(
     for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
         answer.results.push(first_result(output, target));
         // Once an item is truncated, skip later items of the same log. Storing them would leave a gap.
-        let is_open = |target: &Target| target.max_bytes > 0 && !cut.contains(&output.name());
+        let is_open = |target: &TargetLog| target.max_bytes > 0 && !cut.contains(&output.name());
         let Some(target) = target.filter(is_open) else {
             continue;
         };
         let (offset, bytes) = output.after(target.stored);
         let len = match bytes.len() {
             _ if !has_space => 0,
-            len @ ..=SMALL_BYTES => log_allowance(api, target, len, Class::Small),
-            len => log_allowance(api, target, len, Class::Bulk),
+            len @ ..=SMALL_BYTES => log_allowance(api, target, len, WriteClass::Small),
+            len => log_allowance(api, target, len, WriteClass::Bulk),
         };
         if len < bytes.len() {
             cut.insert(output.name());
@@ -267,7 +267,7 @@ pub async fn append_logs(
             items.push(item(output, chunk));
         }
     }
-    let stored = store_logs(api, worker, items, Instant::now() + PATIENCE).await?;
+    let stored = store_logs(api, worker, items, Instant::now() + STORE_TIMEOUT).await?;
     if !cut.is_empty() || stored.len() < owners.len() {
         answer.retry_after_ms = RETRY_AFTER_MS + api.runtime.random_u64() % RETRY_AFTER_MS;
     }
@@ -289,11 +289,11 @@ pub async fn last_logs(
     api: &Api,
     call: &Call,
     worker: &WorkerId,
-    outputs: &[Output],
+    outputs: &[JobOutput],
 ) -> Vec<ReportItem> {
     let has_space = api.check_disk().is_ok();
-    let last: BTreeMap<_, _> = outputs.iter().map(Output::name).zip(0..).collect();
-    let (mut bulk, mut ends, mut patience) = (Vec::new(), Vec::new(), PATIENCE);
+    let last: BTreeMap<_, _> = outputs.iter().map(JobOutput::name).zip(0..).collect();
+    let (mut bulk, mut ends, mut patience) = (Vec::new(), Vec::new(), STORE_TIMEOUT);
     let targets = log_targets(api, call, worker, outputs);
     for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
         let Some(target) = target.filter(|t| t.max_bytes > 0 && t.stored < output.end()) else {
@@ -315,11 +315,11 @@ pub async fn last_logs(
             } else {
                 0
             },
-            Class::Small,
+            WriteClass::Small,
         );
         let (body, end) = bytes.split_at(bytes.len() - end_len);
         let kept = body
-            .get(..allowed(body.len(), Class::Bulk))
+            .get(..allowed(body.len(), WriteClass::Bulk))
             .unwrap_or_default();
         bulk.extend(target.chunks(offset, kept).map(|chunk| item(output, chunk)));
         let end_at = output.end() - to_u64(end_len);
@@ -333,7 +333,7 @@ pub async fn last_logs(
 }
 
 /// The result of an item before any of it is stored.
-fn first_result(output: &Output, target: Option<Target>) -> wire::LogItemResult {
+fn first_result(output: &JobOutput, target: Option<TargetLog>) -> wire::LogItemResult {
     let mut result = wire::LogItemResult::default();
     result.execution_id = output.lease.execution.to_string();
     result.attempt = output.lease.attempt;

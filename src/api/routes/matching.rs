@@ -10,13 +10,13 @@ use punctual_validate::query::percent_decode;
 
 /// One segment of a path pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum PathSegment {
     Literal(&'static str),
     /// A parameter name and its `:action` suffix, which may be empty.
     Named(&'static str, &'static str),
 }
 
-impl Part {
+impl PathSegment {
     fn fits(self, segment: &str) -> bool {
         match self {
             Self::Literal(text) => text == segment,
@@ -38,12 +38,12 @@ impl Part {
     }
 }
 
-fn parts(pattern: &'static str) -> Vec<Part> {
+fn parts(pattern: &'static str) -> Vec<PathSegment> {
     let part = |text: &'static str| {
         text.strip_prefix('{')
             .and_then(|rest| rest.split_once('}'))
-            .map_or(Part::Literal(text), |(name, action)| {
-                Part::Named(name, action)
+            .map_or(PathSegment::Literal(text), |(name, action)| {
+                PathSegment::Named(name, action)
             })
     };
     pattern.split('/').skip(1).map(part).collect()
@@ -51,15 +51,15 @@ fn parts(pattern: &'static str) -> Vec<Part> {
 
 /// A node in the prefix tree of path patterns.
 #[derive(Debug, Default)]
-struct Branch {
+struct TrieNode {
     /// Child nodes, in matching order.
-    next: Vec<(Part, Branch)>,
+    next: Vec<(PathSegment, TrieNode)>,
     /// Numbers of the routes whose pattern ends here, one per method.
     rows: Vec<usize>,
 }
 
-impl Branch {
-    fn insert(&mut self, parts: &[Part], number: usize) {
+impl TrieNode {
+    fn insert(&mut self, parts: &[PathSegment], number: usize) {
         let Some((part, rest)) = parts.split_first() else {
             return self.rows.push(number);
         };
@@ -83,7 +83,7 @@ impl Branch {
 
 /// The result of matching a request against the route table.
 #[derive(Debug)]
-pub enum Matched<'a> {
+pub enum RouteMatch<'a> {
     /// The matching route, with the decoded path parameters.
     Route(&'a Route, BTreeMap<&'static str, String>),
     /// The path exists, but supports only these methods.
@@ -94,16 +94,18 @@ pub enum Matched<'a> {
 /// The route table, indexed for matching.
 #[derive(Debug)]
 pub struct Routes {
-    rows: Vec<(Vec<Part>, Route)>,
-    root: Branch,
+    rows: Vec<(Vec<PathSegment>, Route)>,
+    root: TrieNode,
 }
 
 impl Routes {
     #[must_use]
     pub fn new(rows: Vec<Route>) -> Self {
         let mut rows: Vec<_> = rows.into_iter().map(|r| (parts(r.pattern), r)).collect();
-        rows.sort_by_cached_key(|(parts, _)| parts.iter().map(Part::rank).collect::<Vec<_>>());
-        let mut root = Branch::default();
+        rows.sort_by_cached_key(|(parts, _)| {
+            parts.iter().map(PathSegment::rank).collect::<Vec<_>>()
+        });
+        let mut root = TrieNode::default();
         for (number, (parts, route)) in rows.iter_mut().enumerate() {
             route.number = number;
             root.insert(parts, number);
@@ -117,19 +119,19 @@ impl Routes {
 
     /// Finds the route for a method and a path (percent-encoded, without query).
     #[must_use]
-    pub fn find(&self, method: &str, path: &str) -> Matched<'_> {
-        if let Some(route) = self.row(method, path) {
-            return Matched::Route(route, self.names(route, path));
+    pub fn find(&self, method: &str, path: &str) -> RouteMatch<'_> {
+        if let Some(route) = self.route(method, path) {
+            return RouteMatch::Route(route, self.names(route, path));
         }
         let methods: BTreeSet<_> = self.at(path).map(|route| route.method).collect();
         match methods.is_empty() {
-            true => Matched::Nothing,
-            false => Matched::OtherMethods(methods),
+            true => RouteMatch::Nothing,
+            false => RouteMatch::OtherMethods(methods),
         }
     }
 
     /// Finds the route without decoding its path parameters, so nothing is allocated.
-    pub fn row(&self, method: &str, path: &str) -> Option<&Route> {
+    pub fn route(&self, method: &str, path: &str) -> Option<&Route> {
         let method = if method == "HEAD" { "GET" } else { method };
         self.at(path).find(|route| route.method == method)
     }
@@ -148,7 +150,7 @@ impl Routes {
             .get(route.number)
             .map_or(&[][..], |(parts, _)| parts);
         for (part, segment) in parts.iter().zip(path.split('/').skip(1)) {
-            if let Part::Named(name, action) = part
+            if let PathSegment::Named(name, action) = part
                 && let Some(value) = segment.strip_suffix(action).and_then(percent_decode)
             {
                 names.insert(*name, value);

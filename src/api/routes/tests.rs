@@ -23,12 +23,12 @@ fn routes() -> Routes {
 fn names_actions_and_methods_are_told_apart() {
     let routes = routes();
     let found = |method, path| match routes.find(method, path) {
-        Matched::Route(route, names) => {
+        RouteMatch::Route(route, names) => {
             let names: Vec<_> = names.into_values().collect();
             format!("{} {}", route.pattern, names.join(","))
         }
-        Matched::OtherMethods(methods) => format!("{methods:?}"),
-        Matched::Nothing => "-".to_owned(),
+        RouteMatch::OtherMethods(methods) => format!("{methods:?}"),
+        RouteMatch::Nothing => "-".to_owned(),
     };
     assert_eq!(found("GET", "/v1/q/a"), "/v1/q/{queue} a");
     assert_eq!(found("HEAD", "/v1/q/a"), "/v1/q/{queue} a");

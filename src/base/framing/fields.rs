@@ -91,7 +91,7 @@ impl Reader {
         Self { rest: input, what }
     }
 
-    fn short(&self) -> Fault {
+    fn truncated_error(&self) -> Fault {
         Fault::corrupt(format!("{}: the stored data ends too early", self.what))
     }
 
@@ -106,7 +106,7 @@ impl Reader {
             .rest
             .first_chunk::<N>()
             .copied()
-            .ok_or_else(|| self.short())?;
+            .ok_or_else(|| self.truncated_error())?;
         self.rest = self.rest.slice(N..);
         Ok(head)
     }
@@ -163,7 +163,7 @@ impl Reader {
     pub fn count(&mut self, item_min: usize) -> Result<usize, Fault> {
         let count = self.u32()? as usize;
         if count.saturating_mul(item_min) > self.rest.len() {
-            return Err(self.short());
+            return Err(self.truncated_error());
         }
         Ok(count)
     }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_lying_input_is_refused() {
+    fn truncated_and_invalid_input_is_rejected() {
         let mut r = Reader::new(Bytes::from_static(&[1, 0, 0]), "test");
         assert!(r.u32().is_err());
         let mut r = Reader::new(Bytes::from_static(&[255, 255, 255, 255, 1]), "test");

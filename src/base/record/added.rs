@@ -535,6 +535,6 @@ pub(super) fn level(rows: &[Added], to: &str, variant: &str, count: u8) -> u16 {
 
 /// How many of its `known` fields a struct or variant had in format 1.
 #[inline]
-pub(super) fn fields_at_first(rows: &[Added], to: &str, variant: &str, known: usize) -> usize {
+pub(super) fn fields_in_format_1(rows: &[Added], to: &str, variant: &str, known: usize) -> usize {
     of(rows, to, variant).fold(known, |known, row| known.min(usize::from(row.from)))
 }

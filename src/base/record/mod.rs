@@ -39,8 +39,7 @@
 //! them is rejected by the others.
 
 mod added;
-mod index;
-mod int;
+mod level_index;
 mod read;
 pub mod rehearsal;
 pub mod shared;
@@ -48,6 +47,7 @@ pub mod shared;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod varint;
 mod write;
 
 use std::fmt;
@@ -118,10 +118,10 @@ pub fn decode<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<T, Er
 
 /// Why a value cannot be written or read.
 #[derive(Debug)]
-pub struct Error(Box<Reason>);
+pub struct Error(Box<RecordErrorKind>);
 
 #[derive(Debug)]
-enum Reason {
+enum RecordErrorKind {
     /// A field or variant that this build does not know.
     Newer(String),
     /// Corrupt data, or a type that the format does not support.
@@ -131,20 +131,20 @@ enum Reason {
 impl Error {
     #[cold]
     fn newer(what: String) -> Self {
-        Self(Box::new(Reason::Newer(what)))
+        Self(Box::new(RecordErrorKind::Newer(what)))
     }
 
     #[cold]
     fn broken(what: impl Into<String>) -> Self {
-        Self(Box::new(Reason::Broken(what.into())))
+        Self(Box::new(RecordErrorKind::Broken(what.into())))
     }
 
     /// Converts the error to a [`Fault`]. `what` describes the data that was being read.
     #[must_use]
     pub fn into_fault(self, what: &str) -> Fault {
         match *self.0 {
-            Reason::Newer(why) => Fault::UnknownFormat(format!("{what}: {why}")),
-            Reason::Broken(why) => Fault::Corrupt(format!("{what}: {why}")),
+            RecordErrorKind::Newer(why) => Fault::UnknownFormat(format!("{what}: {why}")),
+            RecordErrorKind::Broken(why) => Fault::Corrupt(format!("{what}: {why}")),
         }
     }
 }
@@ -152,7 +152,7 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.0 {
-            Reason::Newer(why) | Reason::Broken(why) => f.write_str(why),
+            RecordErrorKind::Newer(why) | RecordErrorKind::Broken(why) => f.write_str(why),
         }
     }
 }

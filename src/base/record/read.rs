@@ -5,13 +5,13 @@
 //! 2. Nesting depth is limited.
 //! 3. A struct always yields all its fields; omitted fields are decoded from zeros.
 
-mod parts;
+mod serde_access;
 
 use serde::de::{self, DeserializeOwned, Visitor};
 
 use super::added::{self, Added};
-use super::{DEPTH_MAX, Error, Format, int, rehearsal};
-use parts::{Fields, Items, Variant, newer_variant};
+use super::{DEPTH_MAX, Error, Format, rehearsal, varint};
+use serde_access::{FieldReader, ItemReader, Variant, newer_variant};
 
 /// The input from which a struct's omitted fields are decoded. A number uses one byte, and an array one byte per item.
 static ZEROS: [u8; 4_096] = [0; 4_096];
@@ -21,7 +21,7 @@ pub(super) fn decode<T: DeserializeOwned>(
     bytes: &[u8],
     added: &[Added],
 ) -> Result<T, Error> {
-    let mut reader = Reader {
+    let mut reader = RecordReader {
         input: bytes,
         format,
         added,
@@ -37,7 +37,7 @@ pub(super) fn decode<T: DeserializeOwned>(
     Ok(value)
 }
 
-struct Reader<'de, 'a> {
+struct RecordReader<'de, 'a> {
     input: &'de [u8],
     format: Format,
     added: &'a [Added],
@@ -45,7 +45,7 @@ struct Reader<'de, 'a> {
 }
 
 #[cold]
-fn short() -> Error {
+fn truncated_error() -> Error {
     Error::broken("ends early")
 }
 
@@ -60,7 +60,7 @@ fn out_of_range() -> Error {
 }
 
 #[cold]
-fn no_such(what: &str, byte: u8) -> Error {
+fn invalid_tag(what: &str, byte: u8) -> Error {
     Error::broken(format!("{byte} where {what} belongs"))
 }
 
@@ -69,17 +69,20 @@ fn untyped() -> Error {
     Error::broken("a stored record cannot contain a type that needs a self-describing format")
 }
 
-impl<'de> Reader<'de, '_> {
+impl<'de> RecordReader<'de, '_> {
     #[inline(always)]
     fn take(&mut self, len: usize) -> Result<&'de [u8], Error> {
-        let (head, rest) = self.input.split_at_checked(len).ok_or_else(short)?;
+        let (head, rest) = self
+            .input
+            .split_at_checked(len)
+            .ok_or_else(truncated_error)?;
         self.input = rest;
         Ok(head)
     }
 
     #[inline(always)]
     fn byte(&mut self) -> Result<u8, Error> {
-        let (first, rest) = self.input.split_first().ok_or_else(short)?;
+        let (first, rest) = self.input.split_first().ok_or_else(truncated_error)?;
         self.input = rest;
         Ok(*first)
     }
@@ -89,7 +92,7 @@ impl<'de> Reader<'de, '_> {
         match self.byte()? {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(no_such(what, other)),
+            other => Err(invalid_tag(what, other)),
         }
     }
 
@@ -97,13 +100,16 @@ impl<'de> Reader<'de, '_> {
     #[inline(always)]
     fn number<const N: usize>(&mut self) -> Result<u64, Error> {
         if self.format == Format::Fixed {
-            let (bytes, rest) = self.input.split_first_chunk::<N>().ok_or_else(short)?;
+            let (bytes, rest) = self
+                .input
+                .split_first_chunk::<N>()
+                .ok_or_else(truncated_error)?;
             self.input = rest;
             let mut word = [0; 8];
             word[..N].copy_from_slice(bytes);
             return Ok(u64::from_le_bytes(word));
         }
-        int::take(&mut self.input).ok_or_else(short)
+        varint::take(&mut self.input).ok_or_else(truncated_error)
     }
 
     /// Reads the length of a string, list or map.
@@ -112,7 +118,7 @@ impl<'de> Reader<'de, '_> {
         let length = self.number::<8>()?;
         match usize::try_from(length) {
             Ok(length) if length <= self.input.len() => Ok(length),
-            _ => Err(short()),
+            _ => Err(truncated_error()),
         }
     }
 
@@ -133,7 +139,7 @@ impl<'de> Reader<'de, '_> {
     #[inline(always)]
     fn present(&mut self, to: &str, variant: &str, known: usize) -> Result<usize, Error> {
         if self.format == Format::Fixed {
-            return Ok(self.present_at_first(to, variant, known));
+            return Ok(self.present_in_format_1(to, variant, known));
         }
         let present = usize::from(self.byte()?);
         let known = rehearsal::known(to, known);
@@ -144,8 +150,8 @@ impl<'de> Reader<'de, '_> {
     }
 
     #[inline(never)]
-    fn present_at_first(&self, to: &str, variant: &str, known: usize) -> usize {
-        added::fields_at_first(self.added, to, variant, known)
+    fn present_in_format_1(&self, to: &str, variant: &str, known: usize) -> usize {
+        added::fields_in_format_1(self.added, to, variant, known)
     }
 
     #[inline(always)]
@@ -159,7 +165,7 @@ impl<'de> Reader<'de, '_> {
         let present = self.present(to, variant, known)?;
         let depth = self.enter()?;
         let mut after = None;
-        let fields = Fields {
+        let fields = FieldReader {
             reader: self,
             present,
             after: &mut after,
@@ -208,7 +214,7 @@ macro_rules! refused {
     };
 }
 
-impl<'de> de::Deserializer<'de> for &mut Reader<'de, '_> {
+impl<'de> de::Deserializer<'de> for &mut RecordReader<'de, '_> {
     type Error = Error;
 
     numbers! {
@@ -288,13 +294,13 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de, '_> {
     #[inline(always)]
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let left = self.length()?;
-        visitor.visit_seq(Items { reader: self, left })
+        visitor.visit_seq(ItemReader { reader: self, left })
     }
 
     #[inline(always)]
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let left = self.length()?;
-        visitor.visit_map(Items { reader: self, left })
+        visitor.visit_map(ItemReader { reader: self, left })
     }
 
     #[inline(always)]
@@ -303,7 +309,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de, '_> {
         left: usize,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items { reader: self, left })
+        visitor.visit_seq(ItemReader { reader: self, left })
     }
 
     #[inline(always)]
@@ -313,7 +319,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de, '_> {
         left: usize,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(Items { reader: self, left })
+        visitor.visit_seq(ItemReader { reader: self, left })
     }
 
     #[inline(always)]
@@ -356,7 +362,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de, '_> {
 /// Decodes a signed number of `BITS` bits: zigzag in format 2, two's complement in format 1.
 const fn signed<const BITS: u32>(value: u64, format: Format) -> i64 {
     match format {
-        Format::Counted => int::unfold(value),
+        Format::Counted => varint::zigzag_decode(value),
         Format::Fixed => (value << (64 - BITS)).cast_signed() >> (64 - BITS),
     }
 }

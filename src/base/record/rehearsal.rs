@@ -10,7 +10,7 @@
 use std::sync::OnceLock;
 
 use super::added::{ADDED, Added, LEVEL};
-use super::index::{Index, Table};
+use super::level_index::{LevelIndex, LevelTable};
 
 /// Which side of the upgrade a process simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,26 +29,26 @@ const NEXT: Added = Added {
     level: LEVEL + 1,
 };
 
-static REAL: Table<{ ADDED.len() }> = Table::new(ADDED);
+static REAL: LevelTable<{ ADDED.len() }> = LevelTable::new(ADDED);
 
-static WITH_NEXT: Table<{ ADDED.len() + 1 }> = {
+static WITH_NEXT: LevelTable<{ ADDED.len() + 1 }> = {
     let mut rows = [NEXT; ADDED.len() + 1];
     let (known, _) = rows.split_at_mut(ADDED.len());
     known.copy_from_slice(ADDED);
-    Table::new(&rows)
+    LevelTable::new(&rows)
 };
 
-static PLAYED: OnceLock<Build> = OnceLock::new();
+static SIMULATED_BUILD: OnceLock<Build> = OnceLock::new();
 
 /// Simulates `build` for the rest of the process's life. Only the first call has an effect.
 pub fn play(build: Build) {
-    let _only_the_first_counts = PLAYED.set(build);
+    let _only_the_first_counts = SIMULATED_BUILD.set(build);
 }
 
 /// The highest feature level that this process reads and writes: [`LEVEL`], unless it simulates the next release.
 #[must_use]
 pub fn level() -> u16 {
-    match PLAYED.get() {
+    match SIMULATED_BUILD.get() {
         Some(Build::After) => NEXT.level,
         Some(Build::Before) | None => LEVEL,
     }
@@ -56,8 +56,8 @@ pub fn level() -> u16 {
 
 /// The index of format additions, including [`NEXT`] during a simulated upgrade.
 #[inline]
-pub(super) fn added() -> Index<'static> {
-    match PLAYED.get() {
+pub(super) fn added() -> LevelIndex<'static> {
+    match SIMULATED_BUILD.get() {
         Some(_) => WITH_NEXT.index(),
         None => REAL.index(),
     }
@@ -66,7 +66,7 @@ pub(super) fn added() -> Index<'static> {
 /// How many of the `fields` of struct `to` this process knows.
 #[inline]
 pub(super) fn known(to: &str, fields: usize) -> usize {
-    match PLAYED.get() {
+    match SIMULATED_BUILD.get() {
         Some(Build::Before) if to == NEXT.to => fields.min(usize::from(NEXT.from)),
         _ => fields,
     }

@@ -21,7 +21,7 @@ use serde::de::value::U32Deserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
 
 use super::added::{self, Added, FIRST_LEVEL};
-use super::{Error, Format, Reason, read};
+use super::{Error, Format, RecordErrorKind, read};
 
 /// Decodes format 1 as if every field had existed since the first release.
 ///
@@ -32,7 +32,7 @@ pub fn decode_fixed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 }
 
 /// Identifies a struct or enum variant: (type name, variant index, variant name). A struct has no index.
-type Place = (&'static str, Option<u32>, &'static str);
+type ShapeKey = (&'static str, Option<u32>, &'static str);
 
 /// A deserializer that generates random values for tests.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub struct Sampler {
     is_full: bool,
     /// Description of the type that was generated last.
     seen: String,
-    shapes: BTreeMap<Place, Vec<String>>,
+    shapes: BTreeMap<ShapeKey, Vec<String>>,
     variants: BTreeMap<&'static str, usize>,
 }
 
@@ -87,7 +87,7 @@ impl Sampler {
             let seen = self.shapes.keys().filter(|place| place.0 == *name);
             assert_eq!(seen.count(), *count, "variants of {name} that were seen");
         }
-        let line = |((to, index, variant), fields): (&Place, &Vec<String>)| {
+        let line = |((to, index, variant), fields): (&ShapeKey, &Vec<String>)| {
             let mark = |count: usize| {
                 let count = u8::try_from(count).unwrap_or(u8::MAX);
                 match added::level(rows, to, variant, count) {
@@ -131,7 +131,7 @@ impl Sampler {
         }
     }
 
-    fn note(&mut self, place: Place, fields: Vec<String>) {
+    fn note(&mut self, place: ShapeKey, fields: Vec<String>) {
         let before = self.shapes.insert(place, fields.clone());
         let same = before.is_none_or(|before| !self.is_full || before == fields);
         assert!(same, "two types are called {place:?}");
@@ -139,11 +139,11 @@ impl Sampler {
 
     fn fields<'de, V: Visitor<'de>>(
         &mut self,
-        place: Place,
+        place: ShapeKey,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let mut items = Items::new(self, fields.len());
+        let mut items = ItemSampler::new(self, fields.len());
         items.names = fields;
         let value = visitor.visit_seq(&mut items)?;
         let types = items.types;
@@ -153,14 +153,14 @@ impl Sampler {
     }
 }
 
-struct Items<'s> {
+struct ItemSampler<'s> {
     sampler: &'s mut Sampler,
     names: &'static [&'static str],
     types: Vec<String>,
     count: usize,
 }
 
-impl<'s> Items<'s> {
+impl<'s> ItemSampler<'s> {
     fn new(sampler: &'s mut Sampler, count: usize) -> Self {
         Self {
             sampler,
@@ -171,7 +171,7 @@ impl<'s> Items<'s> {
     }
 }
 
-impl<'de> de::SeqAccess<'de> for &mut Items<'_> {
+impl<'de> de::SeqAccess<'de> for &mut ItemSampler<'_> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
@@ -191,7 +191,7 @@ impl<'de> de::SeqAccess<'de> for &mut Items<'_> {
     }
 }
 
-impl<'de> de::MapAccess<'de> for &mut Items<'_> {
+impl<'de> de::MapAccess<'de> for &mut ItemSampler<'_> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
@@ -210,7 +210,7 @@ impl<'de> de::MapAccess<'de> for &mut Items<'_> {
 
 struct Variant<'s> {
     sampler: &'s mut Sampler,
-    place: Place,
+    place: ShapeKey,
 }
 
 impl<'de> de::EnumAccess<'de> for Variant<'_> {
@@ -239,7 +239,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_> {
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        let mut items = Items::new(self.sampler, len);
+        let mut items = ItemSampler::new(self.sampler, len);
         let value = visitor.visit_seq(&mut items)?;
         let types = items.types;
         self.sampler.note(self.place, types);
@@ -279,7 +279,9 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
-        Err(Error(Box::new(Reason::Broken("not a stored type".into()))))
+        Err(Error(Box::new(RecordErrorKind::Broken(
+            "not a stored type".into(),
+        ))))
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -326,7 +328,7 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let count = self.count();
-        let mut items = Items::new(self, count);
+        let mut items = ItemSampler::new(self, count);
         let value = visitor.visit_seq(&mut items)?;
         let types = items.types.first().cloned().unwrap_or_default();
         self.seen = format!("[{types}]");
@@ -335,14 +337,14 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let count = self.count();
-        let mut items = Items::new(self, count);
+        let mut items = ItemSampler::new(self, count);
         let value = visitor.visit_map(&mut items)?;
         self.seen = format!("{{{}}}", items.types.join(","));
         Ok(value)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        let mut items = Items::new(self, len);
+        let mut items = ItemSampler::new(self, len);
         let value = visitor.visit_seq(&mut items)?;
         let types = items.types;
         self.seen = match types.first() {

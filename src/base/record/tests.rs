@@ -8,9 +8,9 @@ use bincode::Options;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::index::Table;
+use super::level_index::LevelTable;
 use super::testing::Sampler;
-use super::{Added, Error, Format, added, int, read, write};
+use super::{Added, Error, Format, added, read, varint, write};
 use crate::fault::Fault;
 
 /// The test types as an older release defines them.
@@ -78,7 +78,7 @@ mod after {
     }
 }
 
-static INDEXED: Table<{ GROWN.len() }> = Table::new(GROWN);
+static INDEXED: LevelTable<{ GROWN.len() }> = LevelTable::new(GROWN);
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {
     Added {
@@ -159,7 +159,7 @@ fn variable() -> impl Options + Copy {
 }
 
 /// Combines all supported types except structs with named fields.
-type Plain = (
+type NonStructTypes = (
     (u8, u16, u32, u64),
     (i8, i16, i32, i64),
     (String, Vec<u8>, Option<bool>, [u16; 3]),
@@ -168,9 +168,9 @@ type Plain = (
 );
 
 #[test]
-fn what_holds_no_struct_is_bincode_to_the_byte() {
+fn values_without_structs_encode_exactly_like_bincode() {
     for seed in 0..2_000 {
-        let value: Plain = Sampler::new(seed).value().expect("a value");
+        let value: NonStructTypes = Sampler::new(seed).value().expect("a value");
         let theirs = variable().serialize(&value).expect("encodes");
         assert_eq!(encode(&value).0, theirs);
     }
@@ -194,7 +194,7 @@ fn two_builds_write_the_same_while_new_fields_are_not_used() {
 }
 
 #[test]
-fn an_older_build_refuses_what_it_does_not_know() {
+fn an_older_build_rejects_unknown_fields_and_variants() {
     type Change = fn(&mut after::Row);
     let changes: [(Change, u16, &str); 5] = [
         (
@@ -244,29 +244,29 @@ fn an_older_build_refuses_what_it_does_not_know() {
 }
 
 #[test]
-fn numbers_take_few_bytes_and_come_back() {
+fn varints_are_compact_and_round_trip() {
     let mut numbers: Vec<u64> = (0..64).map(|bit| 1 << bit).collect();
     numbers.extend((0..64).map(|bit| (1 << bit) - 1));
     numbers.push(u64::MAX);
     for number in numbers {
         let mut bytes = Vec::new();
-        int::put(&mut bytes, number);
+        varint::put(&mut bytes, number);
         assert_eq!(bytes, variable().serialize(&number).expect("encodes"));
-        assert_eq!(int::take(&mut &bytes[..bytes.len() - 1]), None);
+        assert_eq!(varint::take(&mut &bytes[..bytes.len() - 1]), None);
         for tail in [0, 20] {
             let longer = [&bytes[..], &vec![0xFF; tail]].concat();
             let mut input = &longer[..];
-            assert_eq!(int::take(&mut input), Some(number));
+            assert_eq!(varint::take(&mut input), Some(number));
             assert_eq!(input.len(), tail);
         }
         let signed = number.cast_signed();
-        assert_eq!(int::unfold(int::fold(signed)), signed);
+        assert_eq!(varint::zigzag_decode(varint::zigzag_encode(signed)), signed);
         assert_eq!(
             encode(&signed).0,
             variable().serialize(&signed).expect("encodes")
         );
     }
-    assert_eq!([0, -1, 1, -2].map(int::fold), [0, 1, 2, 3]);
+    assert_eq!([0, -1, 1, -2].map(varint::zigzag_encode), [0, 1, 2, 3]);
 }
 
 /// A struct with every kind of field that the record format supports.
@@ -301,7 +301,7 @@ fn both_formats_give_back_what_was_written() {
 }
 
 #[test]
-fn broken_bytes_are_refused_and_never_cost_more_than_their_length() {
+fn corrupt_input_is_rejected_without_large_allocations() {
     for seed in 0..60 {
         let value: Everything = Sampler::new(seed).value().expect("a value");
         let first = fixed().serialize(&value).expect("encodes");
@@ -333,7 +333,7 @@ enum Nested {
 }
 
 #[test]
-fn nesting_has_a_bound_on_both_sides() {
+fn nesting_is_limited_in_encoding_and_decoding() {
     let nested = |depth| (0..depth).fold(Nested::End, |inner, _| Nested::Deeper(Box::new(inner)));
     let (bytes, _) = encode(&nested(63));
     assert_eq!(decode::<Nested>(&bytes).expect("reads"), nested(63));
@@ -343,7 +343,7 @@ fn nesting_has_a_bound_on_both_sides() {
 }
 
 #[test]
-fn types_that_cannot_grow_are_refused() {
+fn unsupported_types_are_rejected() {
     fn refused<T: Serialize + Debug>(value: &T) {
         let written = write::encode(value, &mut Vec::new(), INDEXED.index());
         assert!(written.is_err(), "{value:?}");
@@ -372,10 +372,10 @@ fn types_that_cannot_grow_are_refused() {
 }
 
 #[test]
-fn the_table_tells_what_format_1_had() {
-    assert_eq!(added::fields_at_first(GROWN, "Policy", "", 4), 2);
-    assert_eq!(added::fields_at_first(GROWN, "Row", "", 5), 4);
-    assert_eq!(added::fields_at_first(GROWN, "Window", "", 2), 2);
+fn additions_give_the_field_counts_of_format_1() {
+    assert_eq!(added::fields_in_format_1(GROWN, "Policy", "", 4), 2);
+    assert_eq!(added::fields_in_format_1(GROWN, "Row", "", 5), 4);
+    assert_eq!(added::fields_in_format_1(GROWN, "Window", "", 2), 2);
     assert_eq!(
         added::LEVEL,
         added::ADDED.iter().fold(1, |l, r| l.max(r.level))

@@ -9,13 +9,13 @@ use serde::ser::{
 };
 
 use super::added::FIRST_LEVEL;
-use super::index::Index;
-use super::{DEPTH_MAX, Error, FIELDS_MAX, int};
+use super::level_index::LevelIndex;
+use super::{DEPTH_MAX, Error, FIELDS_MAX, varint};
 
 pub(super) fn encode<T: Serialize + ?Sized>(
     value: &T,
     out: &mut Vec<u8>,
-    added: Index<'_>,
+    added: LevelIndex<'_>,
 ) -> Result<u16, Error> {
     encode_from(FIRST_LEVEL, value, out, added)
 }
@@ -26,9 +26,9 @@ pub(super) fn encode_from<T: Serialize + ?Sized>(
     level: u16,
     value: &T,
     out: &mut Vec<u8>,
-    added: Index<'_>,
+    added: LevelIndex<'_>,
 ) -> Result<u16, Error> {
-    let mut writer = Writer {
+    let mut writer = RecordWriter {
         out,
         added,
         level,
@@ -38,15 +38,15 @@ pub(super) fn encode_from<T: Serialize + ?Sized>(
     Ok(writer.level)
 }
 
-struct Writer<'a> {
+struct RecordWriter<'a> {
     out: &'a mut Vec<u8>,
-    added: Index<'a>,
+    added: LevelIndex<'a>,
     /// The highest feature level needed so far.
     level: u16,
     depth: u8,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> RecordWriter<'a> {
     #[inline]
     fn enter(&mut self) -> Result<(), Error> {
         self.depth += 1;
@@ -58,13 +58,13 @@ impl<'a> Writer<'a> {
 
     fn count(&mut self, count: Option<usize>) -> Result<(), Error> {
         let count = count.ok_or_else(|| refused("a list or map of unknown length"))?;
-        int::put(self.out, count as u64);
+        varint::put(self.out, count as u64);
         Ok(())
     }
 
     #[inline]
     fn variant(&mut self, to: &str, index: u32, variant: &str) {
-        int::put(self.out, u64::from(index));
+        varint::put(self.out, u64::from(index));
         self.need(to, variant, 0);
     }
 
@@ -81,13 +81,13 @@ impl<'a> Writer<'a> {
         to: &'static str,
         variant: &'static str,
         known: usize,
-    ) -> Result<Fields<'w, 'a>, Error> {
+    ) -> Result<FieldWriter<'w, 'a>, Error> {
         if known > FIELDS_MAX {
             return Err(Error::broken(format!("{to} has {known} fields")));
         }
         self.enter()?;
         self.out.push(0);
-        Ok(Fields {
+        Ok(FieldWriter {
             start: self.out.len(),
             end: self.out.len(),
             writer: self,
@@ -115,8 +115,8 @@ fn is_zero(bytes: &[u8]) -> bool {
 }
 
 /// A struct, or a variant with named fields, being written.
-struct Fields<'w, 'a> {
-    writer: &'w mut Writer<'a>,
+struct FieldWriter<'w, 'a> {
+    writer: &'w mut RecordWriter<'a>,
     to: &'static str,
     variant: &'static str,
     /// Buffer offset of the first field. The field count is the byte before it.
@@ -128,7 +128,7 @@ struct Fields<'w, 'a> {
     used: u8,
 }
 
-impl Fields<'_, '_> {
+impl FieldWriter<'_, '_> {
     #[inline(always)]
     fn field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let from = self.writer.out.len();
@@ -152,7 +152,7 @@ impl Fields<'_, '_> {
     }
 }
 
-impl SerializeStruct for Fields<'_, '_> {
+impl SerializeStruct for FieldWriter<'_, '_> {
     type Ok = ();
     type Error = Error;
 
@@ -176,7 +176,7 @@ impl SerializeStruct for Fields<'_, '_> {
     }
 }
 
-impl SerializeStructVariant for Fields<'_, '_> {
+impl SerializeStructVariant for FieldWriter<'_, '_> {
     type Ok = ();
     type Error = Error;
 
@@ -203,7 +203,7 @@ impl SerializeStructVariant for Fields<'_, '_> {
 /// Implements the serde traits for lists and tuples, whose items are written one after another.
 macro_rules! plain {
     ($($trait:ident::$item:ident)*) => {
-        $(impl $trait for &mut Writer<'_> {
+        $(impl $trait for &mut RecordWriter<'_> {
             type Ok = ();
             type Error = Error;
 
@@ -226,7 +226,7 @@ plain! {
     SerializeTupleStruct::serialize_field
 }
 
-impl SerializeTupleVariant for &mut Writer<'_> {
+impl SerializeTupleVariant for &mut RecordWriter<'_> {
     type Ok = ();
     type Error = Error;
 
@@ -240,7 +240,7 @@ impl SerializeTupleVariant for &mut Writer<'_> {
     }
 }
 
-impl SerializeMap for &mut Writer<'_> {
+impl SerializeMap for &mut RecordWriter<'_> {
     type Ok = ();
     type Error = Error;
 
@@ -264,7 +264,7 @@ macro_rules! numbers {
     ($($name:ident($type:ty) $fold:expr;)*) => {
         $(#[inline(always)]
         fn $name(self, value: $type) -> Result<(), Error> {
-            int::put(self.out, $fold(value));
+            varint::put(self.out, $fold(value));
             Ok(())
         })*
     };
@@ -278,7 +278,7 @@ macro_rules! refused {
     };
 }
 
-impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
+impl<'w, 'a> ser::Serializer for &'w mut RecordWriter<'a> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Self;
@@ -286,16 +286,16 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
     type SerializeTupleStruct = Self;
     type SerializeTupleVariant = Self;
     type SerializeMap = Self;
-    type SerializeStruct = Fields<'w, 'a>;
-    type SerializeStructVariant = Fields<'w, 'a>;
+    type SerializeStruct = FieldWriter<'w, 'a>;
+    type SerializeStructVariant = FieldWriter<'w, 'a>;
 
     numbers! {
         serialize_u16(u16) u64::from;
         serialize_u32(u32) u64::from;
         serialize_u64(u64) u64::from;
-        serialize_i16(i16) |value| int::fold(i64::from(value));
-        serialize_i32(i32) |value| int::fold(i64::from(value));
-        serialize_i64(i64) int::fold;
+        serialize_i16(i16) |value| varint::zigzag_encode(i64::from(value));
+        serialize_i32(i32) |value| varint::zigzag_encode(i64::from(value));
+        serialize_i64(i64) varint::zigzag_encode;
     }
 
     refused! {
@@ -328,7 +328,7 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
 
     #[inline(always)]
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
-        int::put(self.out, value.len() as u64);
+        varint::put(self.out, value.len() as u64);
         self.out.extend_from_slice(value);
         Ok(())
     }
@@ -403,13 +403,17 @@ impl<'w, 'a> ser::Serializer for &'w mut Writer<'a> {
         index: u32,
         variant: &'static str,
         known: usize,
-    ) -> Result<Fields<'w, 'a>, Error> {
-        int::put(self.out, u64::from(index));
+    ) -> Result<FieldWriter<'w, 'a>, Error> {
+        varint::put(self.out, u64::from(index));
         self.fields(to, variant, known)
     }
 
     #[inline(always)]
-    fn serialize_struct(self, to: &'static str, known: usize) -> Result<Fields<'w, 'a>, Error> {
+    fn serialize_struct(
+        self,
+        to: &'static str,
+        known: usize,
+    ) -> Result<FieldWriter<'w, 'a>, Error> {
         self.fields(to, "", known)
     }
 

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn dates_that_do_not_exist_are_refused() {
+    fn invalid_dates_are_rejected() {
         for text in [
             "",
             "2026-02-29",

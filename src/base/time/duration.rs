@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused_with_the_reason() {
+    fn invalid_durations_are_rejected_with_the_reason() {
         for text in [
             "", " ", "5", "-1s", "1.5h", "h", "30m1h", "1m1m", "P", "PT", "PT1.5H", "1h 30m",
             "P1H", "PT1D", "\u{661}s", "1\u{b5}s",

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use super::echo;
-use super::field::{Field, FieldExpr, Item};
-use super::{DayRule, Expr};
+use super::field::{CronField, CronItem, FieldExpr};
+use super::render;
+use super::{CronExpr, DayRule};
 use punctual_base::rule::DayMatch;
 
 const MONTHS: [&str; 12] = [
@@ -37,19 +37,19 @@ const WEEKDAYS: [&str; 7] = [
 const TIMES_MAX: usize = 6;
 
 /// Describes an expression without its time zone, such as `At 09:00 and 17:00, on Monday to Friday, in January`.
-pub(crate) fn expr(e: &Expr, day_match: Option<DayMatch>) -> String {
+pub(crate) fn expr(e: &CronExpr, day_match: Option<DayMatch>) -> String {
     let mut parts = vec![times(e)];
     parts.extend(days(e, day_match));
     if !e.month.is_bare {
-        parts.push(format!("in {}", list(&e.month, Field::Month)));
+        parts.push(format!("in {}", list(&e.month, CronField::Month)));
     }
     if let Some(year) = e.year.as_ref().filter(|y| !y.is_bare) {
-        parts.push(format!("in {}", list(year, Field::Year)));
+        parts.push(format!("in {}", list(year, CronField::Year)));
     }
     parts.join(", ")
 }
 
-fn times(e: &Expr) -> String {
+fn times(e: &CronExpr) -> String {
     if let Some(listed) = listed_times(e) {
         return format!("At {listed}");
     }
@@ -57,11 +57,11 @@ fn times(e: &Expr) -> String {
     if let Some(second) = &e.second
         && !is_zero(second)
     {
-        parts.push(unit(second, Field::Second));
+        parts.push(unit(second, CronField::Second));
     }
     let every_minute = every_step(&e.minute).is_some();
     if !e.minute.is_bare || parts.is_empty() {
-        parts.push(unit(&e.minute, Field::Minute));
+        parts.push(unit(&e.minute, CronField::Minute));
     }
     let mut text = parts.join(", ");
     if let Some(first) = text.get(..1).map(str::to_uppercase) {
@@ -77,22 +77,22 @@ fn times(e: &Expr) -> String {
     match (every_step(&e.hour), single_range(&e.hour)) {
         (Some(n), _) => format!("{text}, in every {} hour from 00:00", ordinal(n)),
         (_, Some((a, b))) => format!("{text}, from {a:02}:00 to {b:02}:59"),
-        _ => format!("{text}, in the hours {}", list(&e.hour, Field::Hour)),
+        _ => format!("{text}, in the hours {}", list(&e.hour, CronField::Hour)),
     }
 }
 
 /// Lists the times of day, such as `09:00, 09:30 and 17:00`; `None` if there are too many.
-fn listed_times(e: &Expr) -> Option<String> {
-    let plain = |f: &FieldExpr, kind: Field| -> Option<Vec<u16>> {
+fn listed_times(e: &CronExpr) -> Option<String> {
+    let plain = |f: &FieldExpr, kind: CronField| -> Option<Vec<u16>> {
         let mut v: Vec<u16> = f.items.iter().flat_map(|i| i.values(kind)).collect();
         v.sort_unstable();
         v.dedup();
         (v.len() <= TIMES_MAX && !f.starts_with_star).then_some(v)
     };
-    let hours = plain(&e.hour, Field::Hour)?;
-    let minutes = plain(&e.minute, Field::Minute)?;
+    let hours = plain(&e.hour, CronField::Hour)?;
+    let minutes = plain(&e.minute, CronField::Minute)?;
     let seconds = match &e.second {
-        Some(f) => plain(f, Field::Second)?,
+        Some(f) => plain(f, CronField::Second)?,
         None => vec![0],
     };
     if hours.len() * minutes.len() * seconds.len() > TIMES_MAX {
@@ -113,18 +113,18 @@ fn listed_times(e: &Expr) -> Option<String> {
 }
 
 fn is_zero(f: &FieldExpr) -> bool {
-    f.items == [Item::value(0)]
+    f.items == [CronItem::value(0)]
 }
 
 /// Describes a second or minute field, such as `every 5 minutes` or `at minute 5 and 20`.
-fn unit(f: &FieldExpr, kind: Field) -> String {
+fn unit(f: &FieldExpr, kind: CronField) -> String {
     let name = kind.name();
     match every_step(f) {
         Some(1) => format!("every {name}"),
         Some(n) if kind.size().is_multiple_of(n) => format!("every {n} {name}s"),
         Some(n) => format!("every {n} {name}s from {name} 0"),
         None => match f.items.as_slice() {
-            [Item::Range { from, to, step }] if *step > 1 => {
+            [CronItem::Range { from, to, step }] if *step > 1 => {
                 format!("every {step} {name}s from {name} {from} to {to}")
             }
             _ => format!("at {name} {}", list(f, kind)),
@@ -135,21 +135,21 @@ fn unit(f: &FieldExpr, kind: Field) -> String {
 /// The step of a field that is one `*` or `*/n`.
 fn every_step(f: &FieldExpr) -> Option<u16> {
     match f.items.as_slice() {
-        [Item::Star { step }] => Some(*step),
+        [CronItem::Star { step }] => Some(*step),
         _ => None,
     }
 }
 
 fn single_range(f: &FieldExpr) -> Option<(u16, u16)> {
     match f.items.as_slice() {
-        [Item::Range { from, to, step: 1 }] => Some((*from, *to)),
+        [CronItem::Range { from, to, step: 1 }] => Some((*from, *to)),
         _ => None,
     }
 }
 
-fn days(e: &Expr, day_match: Option<DayMatch>) -> Option<String> {
+fn days(e: &CronExpr, day_match: Option<DayMatch>) -> Option<String> {
     let month_days = (!e.day_of_month.is_bare).then(|| month_days(&e.day_of_month));
-    let weekdays = (!e.day_of_week.is_bare).then(|| list(&e.day_of_week, Field::DayOfWeek));
+    let weekdays = (!e.day_of_week.is_bare).then(|| list(&e.day_of_week, CronField::DayOfWeek));
     match (month_days, weekdays) {
         (None, None) => None,
         (Some(m), None) => Some(format!("on {m}")),
@@ -162,20 +162,21 @@ fn days(e: &Expr, day_match: Option<DayMatch>) -> Option<String> {
 }
 
 fn month_days(f: &FieldExpr) -> String {
-    let plain = |i: &Item| matches!(i, Item::Range { from, to, step } if *step == 1 || from == to);
+    let plain =
+        |i: &CronItem| matches!(i, CronItem::Range { from, to, step } if *step == 1 || from == to);
     if f.items.iter().all(plain) {
-        let days = list(f, Field::DayOfMonth);
+        let days = list(f, CronField::DayOfMonth);
         return format!("day {days} of the month");
     }
     let words: Vec<String> = f
         .items
         .iter()
-        .map(|i| item(*i, Field::DayOfMonth))
+        .map(|i| item(*i, CronField::DayOfMonth))
         .collect();
     and(&words)
 }
 
-fn list(f: &FieldExpr, kind: Field) -> String {
+fn list(f: &FieldExpr, kind: CronField) -> String {
     let mut words: Vec<String> = f.items.iter().map(|i| item(*i, kind)).collect();
     // 0 and 7 are both Sunday.
     let mut seen = BTreeSet::new();
@@ -183,27 +184,27 @@ fn list(f: &FieldExpr, kind: Field) -> String {
     and(&words)
 }
 
-fn item(item: Item, kind: Field) -> String {
+fn item(item: CronItem, kind: CronField) -> String {
     match item {
-        Item::Star { step: 1 } | Item::Question => format!("every {}", kind.name()),
-        Item::Star { step } if kind == Field::DayOfMonth => {
+        CronItem::Star { step: 1 } | CronItem::Question => format!("every {}", kind.name()),
+        CronItem::Star { step } if kind == CronField::DayOfMonth => {
             format!("every {} day from the 1st", ordinal(step))
         }
-        Item::Star { step } => format!(
+        CronItem::Star { step } => format!(
             "every {} {} from {}",
             ordinal(step),
             kind.name(),
             value(kind.min(), kind)
         ),
-        Item::Range { from, to, .. } if from == to => value(from, kind),
-        Item::Range { from, to, step: 1 } => {
+        CronItem::Range { from, to, .. } if from == to => value(from, kind),
+        CronItem::Range { from, to, step: 1 } => {
             format!("{} to {}", value(from, kind), value(to, kind))
         }
-        Item::Range { from, to, step } if kind == Field::DayOfMonth => {
+        CronItem::Range { from, to, step } if kind == CronField::DayOfMonth => {
             let (step, from, to) = (ordinal(step), ordinal(from), ordinal(to));
             format!("every {step} day from the {from} to the {to}")
         }
-        Item::Range { from, to, step } => {
+        CronItem::Range { from, to, step } => {
             format!(
                 "every {} from {} to {}",
                 ordinal(step),
@@ -211,34 +212,34 @@ fn item(item: Item, kind: Field) -> String {
                 value(to, kind)
             )
         }
-        Item::LastDay { before: 0 } => "the last day of the month".to_owned(),
-        Item::LastDay { before: 1 } => "the day before the last day of the month".to_owned(),
-        Item::LastDay { before } => format!("{before} days before the last day of the month"),
-        Item::LastWorkday => "the last Monday-to-Friday day of the month".to_owned(),
-        Item::NearestWorkday(day) => {
+        CronItem::LastDay { before: 0 } => "the last day of the month".to_owned(),
+        CronItem::LastDay { before: 1 } => "the day before the last day of the month".to_owned(),
+        CronItem::LastDay { before } => format!("{before} days before the last day of the month"),
+        CronItem::LastWorkday => "the last Monday-to-Friday day of the month".to_owned(),
+        CronItem::NearestWorkday(day) => {
             format!("the Monday-to-Friday day nearest to day {day} of the month")
         }
-        Item::Nth { weekday, n } => {
+        CronItem::Nth { weekday, n } => {
             format!(
                 "the {} {} of the month",
                 ordinal(n.into()),
                 value(weekday.into(), kind)
             )
         }
-        Item::LastOf { weekday } => {
+        CronItem::LastOf { weekday } => {
             format!("the last {} of the month", value(weekday.into(), kind))
         }
     }
 }
 
-fn value(v: u16, kind: Field) -> String {
+fn value(v: u16, kind: CronField) -> String {
     let at = usize::from((v - kind.min()) % kind.size());
     let name = match kind {
-        Field::Month => MONTHS.get(at),
-        Field::DayOfWeek => WEEKDAYS.get(at),
+        CronField::Month => MONTHS.get(at),
+        CronField::DayOfWeek => WEEKDAYS.get(at),
         _ => None,
     };
-    name.map_or_else(|| echo::value(v, kind), |n| (*n).to_owned())
+    name.map_or_else(|| render::value(v, kind), |n| (*n).to_owned())
 }
 
 fn ordinal(n: u16) -> String {

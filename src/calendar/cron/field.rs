@@ -2,11 +2,11 @@
 //!
 //! Invariant: a [`CronItem`] is already validated against its field, so expanding it cannot fail.
 
-use crate::civil::{FIRST_YEAR, LAST_YEAR};
+use crate::local_time::{FIRST_YEAR, LAST_YEAR};
 
 /// Identifies a field of a cron expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Field {
+pub(crate) enum CronField {
     Second,
     Minute,
     Hour,
@@ -23,7 +23,7 @@ pub(crate) const MONTHS: [&str; 12] = [
 /// Names of weekdays, from Sunday.
 pub(crate) const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
-impl Field {
+impl CronField {
     /// The field's name in messages. It is also hashed to resolve `H`, so it must never change.
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -77,7 +77,7 @@ impl Field {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldExpr {
     /// The comma-separated items; never empty.
-    pub(crate) items: Vec<Item>,
+    pub(crate) items: Vec<CronItem>,
     /// Whether the text starts with `*` or is `?`. In a time field this makes the rule a wildcard rule; in a day field
     /// it makes both day fields combine with AND.
     pub(crate) starts_with_star: bool,
@@ -87,7 +87,7 @@ pub(crate) struct FieldExpr {
 
 /// One comma-separated item of a cron field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Item {
+pub(crate) enum CronItem {
     /// `*` or `*/step`.
     Star { step: u16 },
     /// `?`: any day.
@@ -107,7 +107,7 @@ pub(crate) enum Item {
     LastOf { weekday: u8 },
 }
 
-impl Item {
+impl CronItem {
     /// An item that matches only the value `v`.
     pub(crate) const fn value(v: u16) -> Self {
         Self::Range {
@@ -118,7 +118,7 @@ impl Item {
     }
 
     /// The item's values, wrapped into the field's range. Empty for items that depend on the month (`L`, `W` and `#`).
-    pub(crate) fn values(self, field: Field) -> impl Iterator<Item = u16> {
+    pub(crate) fn values(self, field: CronField) -> impl Iterator<Item = u16> {
         let (from, to, step) = match self {
             Self::Star { step } => (field.min(), field.max(), step),
             Self::Question => (field.min(), field.max(), 1),

@@ -5,11 +5,11 @@
 //! English).
 
 pub(crate) mod describe;
-pub(crate) mod echo;
 pub(crate) mod field;
-pub(crate) mod labels;
+pub(crate) mod matcher;
 pub(crate) mod parse;
 mod parse_item;
+pub(crate) mod render;
 
 use punctual_base::rule::{DayMatch, Dialect};
 
@@ -17,7 +17,7 @@ use field::FieldExpr;
 
 /// A parsed cron expression, with `H` already resolved to a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Expr {
+pub(crate) struct CronExpr {
     pub(crate) dialect: Dialect,
     /// Zone of a `CRON_TZ=` or `TZ=` prefix.
     pub(crate) zone_prefix: Option<String>,
@@ -45,7 +45,7 @@ pub(crate) enum DayRule {
     WeekdayOnly,
 }
 
-impl Expr {
+impl CronExpr {
     /// Whether the second, minute or hour field starts with `*`. Such a rule follows elapsed time through clock
     /// changes.
     pub(crate) fn is_wildcard(&self) -> bool {

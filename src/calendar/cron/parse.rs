@@ -4,12 +4,12 @@
 //! 1. Parsing never panics, and takes time linear in the text's length, which is limited.
 //! 2. Every error names the field, the character position (from 1), and what to write instead.
 
-use super::field::{Field, FieldExpr, Item};
+use super::field::{CronField, CronItem, FieldExpr};
 use super::parse_item::digits;
-use super::{Expr, parse_item};
+use super::{CronExpr, parse_item};
 use crate::error::{Code, RuleError};
-use crate::foreign::Notation;
-use crate::stable_hash::Seed;
+use crate::stable_hash::HashSeed;
+use crate::unsupported_syntax::Notation;
 use punctual_base::limits;
 use punctual_base::rule::Dialect;
 
@@ -46,7 +46,7 @@ type Errors = Vec<RuleError>;
 ///
 /// # Errors
 /// All problems found; the list is never empty.
-pub(crate) fn parse(text: &str, dialect: Dialect, seed: Seed) -> Result<Expr, Errors> {
+pub(crate) fn parse(text: &str, dialect: Dialect, seed: HashSeed) -> Result<CronExpr, Errors> {
     check_characters(text).map_err(one)?;
     let (zone_prefix, start) = split_prefix(text).map_err(one)?;
     let body = text.get(start..).unwrap_or("");
@@ -65,7 +65,7 @@ pub(crate) fn parse(text: &str, dialect: Dialect, seed: Seed) -> Result<Expr, Er
         );
     }
     let (trimmed, offset) = unwrap_call(text, body, start, dialect).map_err(one)?;
-    refuse_foreign(trimmed).map_err(one)?;
+    reject_foreign(trimmed).map_err(one)?;
     fields_of(&split(trimmed, offset), dialect, seed, zone_prefix)
 }
 
@@ -132,8 +132,8 @@ fn alias(text: &str) -> Result<&'static str, RuleError> {
         return Ok(fields);
     }
     match word.split_whitespace().next().unwrap_or("") {
-        "@reboot" => Err(Notation::Reboot.refuse(POINTER)),
-        "@every" => Err(Notation::EveryAlias.refuse(POINTER)),
+        "@reboot" => Err(Notation::Reboot.to_error(POINTER)),
+        "@every" => Err(Notation::EveryAlias.to_error(POINTER)),
         other => {
             let known: Vec<&str> = ALIASES.iter().map(|(name, _)| *name).collect();
             let detail = format!("{other} is not an alias: write one of {}", known.join(", "));
@@ -158,7 +158,7 @@ fn unwrap_call<'t>(
     let trimmed = body.trim();
     let lower = trimmed.get(..5).unwrap_or("").to_ascii_lowercase();
     if lower == "rate(" {
-        return Err(refuse_rate(trimmed));
+        return Err(rate_error(trimmed));
     }
     if lower != "cron(" {
         return Ok((trimmed, offset));
@@ -178,7 +178,7 @@ fn unwrap_call<'t>(
 }
 
 /// Builds the error for an expression like `rate(5 minutes)`, suggesting the equivalent `every` rule.
-fn refuse_rate(text: &str) -> RuleError {
+fn rate_error(text: &str) -> RuleError {
     let inner = text.get(5..).unwrap_or("").trim_end_matches(')');
     let mut words = inner.split_whitespace();
     let (count, unit) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
@@ -186,10 +186,10 @@ fn refuse_rate(text: &str) -> RuleError {
         "minute" => "m",
         "hour" => "h",
         "day" => "d",
-        _ => return Notation::Rate.refuse(POINTER),
+        _ => return Notation::Rate.to_error(POINTER),
     };
     if digits(count).is_none() {
-        return Notation::Rate.refuse(POINTER);
+        return Notation::Rate.to_error(POINTER);
     }
     let what = Notation::Rate.what();
     let detail = format!("{what}: write \"every\": \"{count}{letter}\" in the rule");
@@ -197,22 +197,22 @@ fn refuse_rate(text: &str) -> RuleError {
 }
 
 /// Rejects other schedulers' notations with a specific error, rather than as malformed cron.
-fn refuse_foreign(text: &str) -> Result<(), RuleError> {
+fn reject_foreign(text: &str) -> Result<(), RuleError> {
     if text.contains('~') {
-        return Err(Notation::RandomRange.refuse(POINTER));
+        return Err(Notation::RandomRange.to_error(POINTER));
     }
     let lower = text.to_ascii_lowercase();
     if text.contains(':') || text.contains("..") || ON_CALENDAR_WORDS.contains(&lower.as_str()) {
-        return Err(Notation::OnCalendar.refuse(POINTER));
+        return Err(Notation::OnCalendar.to_error(POINTER));
     }
     Ok(())
 }
 
 /// A field's text and the position of its first character, counted from 1.
-pub(super) type Placed<'t> = (&'t str, usize);
+pub(super) type FieldText<'t> = (&'t str, usize);
 
 /// Splits at blanks. `offset` is where `text` begins in the whole expression.
-fn split(text: &str, offset: usize) -> Vec<Placed<'_>> {
+fn split(text: &str, offset: usize) -> Vec<FieldText<'_>> {
     let base = text.as_ptr() as usize;
     text.split([' ', '\t'])
         .filter(|f| !f.is_empty())
@@ -221,9 +221,9 @@ fn split(text: &str, offset: usize) -> Vec<Placed<'_>> {
 }
 
 /// The fields a dialect expects, in order, for a number of fields.
-fn layout(dialect: Dialect, count: usize) -> Result<&'static [Field], RuleError> {
-    use Field::{DayOfMonth, DayOfWeek, Hour, Minute, Month, Second, Year};
-    const ALL: &[Field] = &[Second, Minute, Hour, DayOfMonth, Month, DayOfWeek, Year];
+fn layout(dialect: Dialect, count: usize) -> Result<&'static [CronField], RuleError> {
+    use CronField::{DayOfMonth, DayOfWeek, Hour, Minute, Month, Second, Year};
+    const ALL: &[CronField] = &[Second, Minute, Hour, DayOfMonth, Month, DayOfWeek, Year];
     let picked = match (dialect, count) {
         (Dialect::Unix, 5) => ALL.get(1..6),
         (Dialect::Unix | Dialect::Quartz, 6) => ALL.get(..6),
@@ -251,11 +251,11 @@ fn layout(dialect: Dialect, count: usize) -> Result<&'static [Field], RuleError>
 }
 
 fn fields_of(
-    texts: &[Placed<'_>],
+    texts: &[FieldText<'_>],
     dialect: Dialect,
-    seed: Seed,
+    seed: HashSeed,
     zone_prefix: Option<String>,
-) -> Result<Expr, Errors> {
+) -> Result<CronExpr, Errors> {
     let layout = layout(dialect, texts.len()).map_err(one)?;
     let mut errors = Vec::new();
     let mut slots: [Option<FieldExpr>; 7] = [const { None }; 7];
@@ -281,7 +281,7 @@ fn fields_of(
     else {
         return Err(one(syntax("a field is missing")));
     };
-    let expr = Expr {
+    let expr = CronExpr {
         dialect,
         zone_prefix,
         second,
@@ -298,9 +298,12 @@ fn fields_of(
 
 /// Adds a hint that the first field is seconds, because users who write six fields often expect the extra one to come
 /// last.
-fn hint_at_layout(e: &mut RuleError, field: Field, layout: &[Field]) {
-    let seconds_first = layout.first() == Some(&Field::Second);
-    let late = matches!(field, Field::Month | Field::DayOfWeek | Field::Year);
+fn hint_at_layout(e: &mut RuleError, field: CronField, layout: &[CronField]) {
+    let seconds_first = layout.first() == Some(&CronField::Second);
+    let late = matches!(
+        field,
+        CronField::Month | CronField::DayOfWeek | CronField::Year
+    );
     if seconds_first && late {
         let n = if layout.len() == 6 { "six" } else { "seven" };
         e.detail
@@ -311,11 +314,11 @@ fn hint_at_layout(e: &mut RuleError, field: Field, layout: &[Field]) {
 /// Checks the use of `?`. Quartz and EventBridge require it in exactly one day field. In the Unix dialect, it makes
 /// numeric weekdays ambiguous.
 fn check_question_marks(
-    expr: &Expr,
-    layout: &[Field],
-    texts: &[Placed<'_>],
+    expr: &CronExpr,
+    layout: &[CronField],
+    texts: &[FieldText<'_>],
 ) -> Result<(), RuleError> {
-    let asks = |f: &FieldExpr| f.items.contains(&Item::Question);
+    let asks = |f: &FieldExpr| f.items.contains(&CronItem::Question);
     let (dom, dow) = (asks(&expr.day_of_month), asks(&expr.day_of_week));
     if expr.dialect != Dialect::Unix {
         if dom == dow {
@@ -325,7 +328,7 @@ fn check_question_marks(
         }
         return Ok(());
     }
-    let place = layout.iter().position(|f| *f == Field::DayOfWeek);
+    let place = layout.iter().position(|f| *f == CronField::DayOfWeek);
     let Some((text, at)) = place.and_then(|i| texts.get(i)) else {
         return Ok(());
     };

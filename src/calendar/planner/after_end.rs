@@ -8,8 +8,8 @@
 //! 2. If a plan has no next occurrence, the state machine computes it: from the end of the open executions, or else
 //!    from now.
 
-use super::Decision;
-use crate::Compiled;
+use super::FiringDecision;
+use crate::CompiledRule;
 use punctual_base::time::Timestamp;
 use punctual_model::command::schedules::{Plan, Step};
 use punctual_model::execution::Cause;
@@ -19,11 +19,11 @@ use punctual_model::schedule::{Planned, ScheduleStatus, SkipReason, SkipRecord};
 /// Runs or skips the occurrence that is due. `held` means that the tenant or cluster is paused.
 pub(super) fn fire(
     misfire: &MisfirePolicy,
-    compiled: &Compiled,
+    compiled: &CompiledRule,
     due: Planned,
     now: Timestamp,
     held: bool,
-) -> Decision {
+) -> FiringDecision {
     // The state machine only adds the delay, so excluded dates must be checked here.
     let allowed = at_or_after(compiled, due.nominal_at);
     if allowed.is_none_or(|at| at > due.nominal_at) {
@@ -52,7 +52,7 @@ pub(super) fn fire(
 
 /// Plans a schedule whose definition changed at `now`. The delay counts from the last execution's end or the last
 /// handled occurrence, whichever is later, so an edit does not postpone the next run.
-pub(super) fn replan(status: &ScheduleStatus, compiled: &Compiled, now: Timestamp) -> Plan {
+pub(super) fn replan(status: &ScheduleStatus, compiled: &CompiledRule, now: Timestamp) -> Plan {
     let next = expected(status, compiled).and_then(|at| at_or_after(compiled, at.max(now)));
     Plan {
         cursor: status.cursor,
@@ -63,10 +63,10 @@ pub(super) fn replan(status: &ScheduleStatus, compiled: &Compiled, now: Timestam
 /// Plans a resume at `now`. An occurrence missed during the pause is skipped, unless `catches_up` is set.
 pub(super) fn resume(
     status: &ScheduleStatus,
-    compiled: &Compiled,
+    compiled: &CompiledRule,
     now: Timestamp,
     catches_up: bool,
-) -> Decision {
+) -> FiringDecision {
     let next = expected(status, compiled).map(planned);
     match next.filter(|next| next.nominal_at <= now) {
         Some(missed) => {
@@ -76,7 +76,7 @@ pub(super) fn resume(
             };
             decided(missed, step, None)
         }
-        None => Decision {
+        None => FiringDecision {
             steps: Vec::new(),
             plan: Plan {
                 cursor: status.cursor,
@@ -87,7 +87,7 @@ pub(super) fn resume(
 }
 
 /// The time of the next occurrence, which may be in the past; `None` if an execution is open or the rule has ended.
-fn expected(status: &ScheduleStatus, compiled: &Compiled) -> Option<Timestamp> {
+fn expected(status: &ScheduleStatus, compiled: &CompiledRule) -> Option<Timestamp> {
     if !status.open.is_empty() {
         return None;
     }
@@ -100,7 +100,7 @@ fn expected(status: &ScheduleStatus, compiled: &Compiled) -> Option<Timestamp> {
 }
 
 /// The first instant at or after `at` that `start_at`, `end_at` and the excluded dates allow.
-fn at_or_after(compiled: &Compiled, at: Timestamp) -> Option<Timestamp> {
+fn at_or_after(compiled: &CompiledRule, at: Timestamp) -> Option<Timestamp> {
     let delay = compiled.after_end()?;
     compiled.next(at.minus(delay)).map(|fire| fire.nominal)
 }
@@ -112,8 +112,8 @@ const fn planned(at: Timestamp) -> Planned {
     }
 }
 
-fn decided(due: Planned, step: Step, next: Option<Planned>) -> Decision {
-    Decision {
+fn decided(due: Planned, step: Step, next: Option<Planned>) -> FiringDecision {
+    FiringDecision {
         steps: vec![step],
         plan: Plan {
             cursor: due.nominal_at,
@@ -151,8 +151,8 @@ mod tests {
         RuleSpec::new(When::AfterEnd(HOUR))
     }
 
-    fn compile(rule: &RuleSpec) -> Compiled {
-        Compiled::new(rule, &ZoneData::bundled(), "default/s").expect("a good rule")
+    fn compile(rule: &RuleSpec) -> CompiledRule {
+        CompiledRule::new(rule, &ZoneData::bundled(), "default/s").expect("a good rule")
     }
 
     fn ended(status: &mut ScheduleStatus, at: Timestamp) {

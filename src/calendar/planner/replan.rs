@@ -7,8 +7,8 @@
 
 use std::iter::successors;
 
-use crate::planner::{Decision, planned, remains};
-use crate::{Compiled, Fire, FireReason};
+use crate::planner::{FiringDecision, leftovers, planned};
+use crate::{CompiledRule, FireReason, FireTime};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::schedules::{Plan, Step};
 use punctual_model::execution::Cause;
@@ -19,13 +19,14 @@ use punctual_model::schedule::{Planned, ScheduleStatus};
 #[must_use]
 pub fn plan_change(
     status: &ScheduleStatus,
-    (former, new): (&Compiled, &Compiled),
+    former: &CompiledRule,
+    new: &CompiledRule,
     changed: Timestamp,
     now: Timestamp,
-) -> Decision {
+) -> FiringDecision {
     let cursor = changed.max(status.cursor);
     let soon = cursor.plus(Millis(1));
-    let remains = remains(status, former, cursor);
+    let remains = leftovers(status, former, cursor);
     let mut steps: Vec<Step> = remains.skipped.into_iter().map(Step::Skip).collect();
     let cause = Cause::Due;
     steps.extend(remains.kept.map(|planned| Step::Create { planned, cause }));
@@ -35,7 +36,7 @@ pub fn plan_change(
         .next
         .map_or(Timestamp::MAX, |next| next.nominal_at.max(soon));
     let (had, coming) = (former.prev(edge), former.next(edge.minus(Millis(1))));
-    let is_coming = |fire: &Fire| coming.is_some_and(|coming| coming.nominal == fire.nominal);
+    let is_coming = |fire: &FireTime| coming.is_some_and(|coming| coming.nominal == fire.nominal);
     let next = successors(new.next(cursor), |fire| new.next(fire.nominal))
         .find(|fire| is_coming(fire) || !had.is_some_and(|had| covers(&had, fire)));
     let has_passed = !next.as_ref().is_some_and(is_coming)
@@ -50,7 +51,7 @@ pub fn plan_change(
         }),
         false => next.map(|fire| planned(new, fire.nominal)),
     };
-    Decision {
+    FiringDecision {
         steps,
         plan: Plan { cursor, next },
     }
@@ -58,7 +59,7 @@ pub fn plan_change(
 
 /// Whether handling the occurrence `reached` implies that `other` is handled too. Rolling moves all of a day's
 /// occurrences together.
-fn covers(reached: &Fire, other: &Fire) -> bool {
+fn covers(reached: &FireTime, other: &FireTime) -> bool {
     let rolls = [reached.reason, other.reason].contains(&FireReason::Rolled);
     other.wall == reached.wall || (rolls && other.wall < reached.wall)
 }

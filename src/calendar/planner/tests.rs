@@ -35,17 +35,17 @@ fn spec(rule: RuleSpec) -> ScheduleSpec {
     ScheduleSpec::new(template, rule)
 }
 
-fn compile(rule: &RuleSpec) -> Compiled {
-    Compiled::new(rule, &ZoneData::bundled(), "default/s").expect("a good rule")
+fn compile(rule: &RuleSpec) -> CompiledRule {
+    CompiledRule::new(rule, &ZoneData::bundled(), "default/s").expect("a good rule")
 }
 
-struct Bench {
+struct PlannerFixture {
     schedule: Schedule,
     status: ScheduleStatus,
-    compiled: Compiled,
+    compiled: CompiledRule,
 }
 
-impl Bench {
+impl PlannerFixture {
     /// Creates a schedule at `born`, planned as the API would plan it.
     fn new(rule: RuleSpec, born: Timestamp) -> Self {
         let compiled = compile(&rule);
@@ -111,7 +111,7 @@ fn show(steps: &[Step]) -> Vec<String> {
 
 #[test]
 fn an_occurrence_in_time_is_created_and_the_cursor_moves_to_it() {
-    let bench = Bench::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
+    let bench = PlannerFixture::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
     assert_eq!(bench.fire(at("2026-05-01T08:59:59.999Z")), None);
     let fire = bench
         .fire(at("2026-05-01T09:00:00.010Z"))
@@ -127,7 +127,7 @@ fn an_occurrence_in_time_is_created_and_the_cursor_moves_to_it() {
 
 #[test]
 fn several_due_within_the_threshold_are_created_in_order() {
-    let bench = Bench::new(cron("*/10 * * * * *"), at("2026-05-01T08:00:00Z"));
+    let bench = PlannerFixture::new(cron("*/10 * * * * *"), at("2026-05-01T08:00:00Z"));
     let fire = bench.fire(at("2026-05-01T08:00:35Z")).expect("it is due");
     let nominal: Vec<i64> = fire
         .steps
@@ -141,7 +141,7 @@ fn several_due_within_the_threshold_are_created_in_order() {
 }
 
 #[test]
-fn misfire_policies_take_the_whole_gap() {
+fn misfire_policies_apply_to_all_missed_times() {
     let born = at("2026-05-01T08:30:00Z");
     let now = at("2026-05-01T12:20:00Z");
     let table: [(Misfire, Option<Millis>, &[&str]); 5] = [
@@ -184,7 +184,7 @@ fn misfire_policies_take_the_whole_gap() {
         ),
     ];
     for (policy, window, wanted) in table {
-        let bench = Bench::new(cron("0 * * * *"), born).misfire(policy, window);
+        let bench = PlannerFixture::new(cron("0 * * * *"), born).misfire(policy, window);
         assert_eq!(bench.shown(now), wanted, "{policy:?} {window:?}");
         let fire = bench.fire(now).expect("it is due");
         assert_eq!(fire.plan.cursor, at("2026-05-01T12:00:00Z"));
@@ -197,8 +197,8 @@ fn misfire_policies_take_the_whole_gap() {
 
 #[test]
 fn skip_runs_the_occurrences_within_the_threshold_although_older_ones_were_missed() {
-    let bench =
-        Bench::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z")).misfire(Misfire::Skip, None);
+    let bench = PlannerFixture::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"))
+        .misfire(Misfire::Skip, None);
     assert_eq!(
         bench.shown(at("2026-05-01T12:01:00Z")),
         ["-05-01T09:00..05-01T11:00 x3 misfire", "+05-01T12:00 due"]
@@ -215,7 +215,8 @@ fn skip_runs_the_occurrences_within_the_threshold_although_older_ones_were_misse
 fn a_large_gap_is_caught_up_in_bounded_steps_at_its_rate() {
     for (missed, cap) in [(250, 100), (90, 100), (3_000, 1_000)] {
         let born = at("2026-05-01T08:00:00.500Z");
-        let mut bench = Bench::new(cron("* * * * * *"), born).misfire(Misfire::FireAll, None);
+        let mut bench =
+            PlannerFixture::new(cron("* * * * * *"), born).misfire(Misfire::FireAll, None);
         bench.schedule.spec.misfire.catch_up_max = cap;
         let mut now = born.plus(Millis::secs(missed));
         let (mut made, mut skipped) = (Vec::new(), 0);
@@ -255,9 +256,9 @@ fn a_large_gap_is_caught_up_in_bounded_steps_at_its_rate() {
 }
 
 #[test]
-fn misfire_is_judged_on_the_oldest_undecided_occurrence() {
+fn misfire_depends_on_the_oldest_pending_occurrence() {
     // The newest occurrence is on time but the oldest is late, so the policy applies to both.
-    let bench = Bench::new(cron("* * * * *"), at("2026-05-01T08:00:30Z"));
+    let bench = PlannerFixture::new(cron("* * * * *"), at("2026-05-01T08:00:30Z"));
     assert_eq!(
         bench.shown(at("2026-05-01T08:02:01Z")),
         [
@@ -273,7 +274,7 @@ fn misfire_is_judged_on_the_oldest_undecided_occurrence() {
 
 #[test]
 fn a_long_gap_is_counted_up_to_a_million() {
-    let bench = Bench::new(cron("* * * * * *"), at("2026-01-01T00:00:00Z"));
+    let bench = PlannerFixture::new(cron("* * * * * *"), at("2026-01-01T00:00:00Z"));
     let shown = bench.shown(at("2026-03-01T00:00:00Z"));
     assert_eq!(shown.len(), 2);
     assert!(shown[0].contains("x1000000+ misfire"), "{shown:?}");
@@ -282,7 +283,7 @@ fn a_long_gap_is_counted_up_to_a_million() {
 #[test]
 fn a_single_late_occurrence_runs_under_fire_latest() {
     let rule = RuleSpec::new(When::At(at("2026-05-01T09:00:00Z")));
-    let bench = Bench::new(rule, at("2026-05-01T08:00:00Z"));
+    let bench = PlannerFixture::new(rule, at("2026-05-01T08:00:00Z"));
     let fire = bench.fire(at("2026-05-03T00:00:00Z")).expect("it is due");
     assert_eq!(show(&fire.steps), ["+05-01T09:00 catch_up"]);
     assert_eq!(fire.plan.next, None);
@@ -290,7 +291,7 @@ fn a_single_late_occurrence_runs_under_fire_latest() {
 
 #[test]
 fn a_paused_tenant_leaves_skip_records() {
-    let bench = Bench::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
+    let bench = PlannerFixture::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
     let now = at("2026-05-01T11:00:01Z");
     let fire = plan_fire(&bench.schedule, &bench.status, &bench.compiled, now, true);
     let steps = fire.map(|f| show(&f.steps)).unwrap_or_default();
@@ -303,7 +304,7 @@ fn excluded_dates_and_lost_wall_times_are_recorded_when_passed() {
     rule.time_zone = Some("Europe/Berlin".into());
     rule.dst_gap = DstGap::Skip;
     rule.exclude_dates = vec![CivilDate::new(2026, 3, 28).expect("a date")];
-    let bench = Bench::new(rule, at("2026-03-27T12:00:00Z"));
+    let bench = PlannerFixture::new(rule, at("2026-03-27T12:00:00Z"));
     let next = bench.status.next.expect("a next one").nominal_at;
     assert_eq!(next, at("2026-03-30T00:30:00Z"));
     assert_eq!(
@@ -321,7 +322,7 @@ fn several_wall_times_lost_by_one_change_are_named_by_the_first_and_the_last() {
     let mut rule = cron("0,20,40 2 * * *");
     rule.time_zone = Some("Europe/Berlin".into());
     rule.dst_gap = DstGap::Skip;
-    let bench = Bench::new(rule, at("2026-03-28T12:00:00Z"));
+    let bench = PlannerFixture::new(rule, at("2026-03-28T12:00:00Z"));
     assert_eq!(
         bench.shown(at("2026-03-30T00:00:01Z")),
         [
@@ -333,11 +334,11 @@ fn several_wall_times_lost_by_one_change_are_named_by_the_first_and_the_last() {
 
 /// A merged skip record still has the right first and last time, count and `at_least` flag.
 #[test]
-fn records_that_are_joined_keep_their_ends_and_their_bounds() {
+fn merged_skip_records_keep_their_range_and_count() {
     let mut rule = cron("30 2 * * *");
     rule.time_zone = Some("Europe/Berlin".into());
     rule.dst_gap = DstGap::Skip;
-    let bench = Bench::new(rule, at("2026-03-01T12:00:00Z")).misfire(Misfire::Skip, None);
+    let bench = PlannerFixture::new(rule, at("2026-03-01T12:00:00Z")).misfire(Misfire::Skip, None);
     let steps = bench.shown(at("2050-06-01T12:00:00Z"));
     let lost: Vec<_> = steps.iter().filter(|s| s.contains("dst_gap")).collect();
     assert_eq!(lost.len(), RECORDS_MAX);
@@ -351,7 +352,7 @@ fn records_that_are_joined_keep_their_ends_and_their_bounds() {
     let dates = (2026..=2028).flat_map(|y| (1..=12).map(move |m| (y, m)));
     let days = |(y, m)| (1..=31).filter_map(move |d| CivilDate::new(y, m, d));
     rule.exclude_dates = dates.flat_map(days).collect();
-    let bench = Bench::new(rule, at("2025-12-31T12:00:00Z"));
+    let bench = PlannerFixture::new(rule, at("2025-12-31T12:00:00Z"));
     let fire = bench.fire(at("2029-01-01T09:00:01Z")).expect("it is due");
     let calendar: Vec<_> = show(&fire.steps);
     let last = calendar.iter().rfind(|s| s.contains("calendar"));
@@ -367,7 +368,7 @@ fn records_that_are_joined_keep_their_ends_and_their_bounds() {
 fn a_one_time_instant_in_the_past_runs_once_and_is_not_late() {
     let rule = RuleSpec::new(When::At(at("2026-05-01T09:00:00Z")));
     let now = at("2026-06-01T00:00:00Z");
-    let bench = Bench::new(rule.clone(), now).misfire(Misfire::Skip, None);
+    let bench = PlannerFixture::new(rule.clone(), now).misfire(Misfire::Skip, None);
     assert_eq!(bench.shown(now), ["+05-01T09:00 due"]);
     // Writing the same definition again after the run must not plan a second run.
     let mut ran = bench.status.clone();
@@ -384,7 +385,7 @@ fn a_one_time_instant_in_the_past_runs_once_and_is_not_late() {
 fn an_edit_keeps_an_occurrence_whose_jittered_due_time_lies_ahead() {
     let mut rule = cron("0 * * * *");
     rule.jitter = Millis::minutes(30);
-    let mut bench = Bench::new(rule, at("2026-05-01T08:30:00Z"));
+    let mut bench = PlannerFixture::new(rule, at("2026-05-01T08:30:00Z"));
     let next = Planned {
         nominal_at: at("2026-05-01T09:00:00Z"),
         due_at: at("2026-05-01T09:20:00Z"),
@@ -396,11 +397,11 @@ fn an_edit_keeps_an_occurrence_whose_jittered_due_time_lies_ahead() {
         ("2026-05-01T09:10:00Z", Some(next)),
     ] {
         let now = at(now);
-        let wanted = Remains {
+        let wanted = LeftoverOccurrences {
             kept,
             skipped: Vec::new(),
         };
-        assert_eq!(remains(&bench.status, &bench.compiled, now), wanted);
+        assert_eq!(leftovers(&bench.status, &bench.compiled, now), wanted);
         // The new rule still starts immediately, and creates no runs for earlier times.
         let plan = plan_put(Some(&bench.status), &bench.schedule.spec, &daily, now);
         assert_eq!(plan.cursor, now);
@@ -416,9 +417,9 @@ fn an_edit_records_what_the_former_rule_leaves_undone() {
     let now = at("2026-05-03T12:30:00Z");
     let mut rule = cron("0 12 * * *");
     rule.exclude_dates = vec![CivilDate::new(2026, 5, 2).expect("a date")];
-    let mut bench = Bench::new(rule, at("2026-05-01T12:30:00Z"));
-    let shown = |bench: &Bench| {
-        let skipped = remains(&bench.status, &bench.compiled, now).skipped;
+    let mut bench = PlannerFixture::new(rule, at("2026-05-01T12:30:00Z"));
+    let shown = |bench: &PlannerFixture| {
+        let skipped = leftovers(&bench.status, &bench.compiled, now).skipped;
         show(&skipped.into_iter().map(Step::Skip).collect::<Vec<_>>())
     };
     let excluded = "-05-02T12:00..05-02T12:00 x1 calendar";
@@ -446,7 +447,7 @@ fn an_edit_records_what_the_former_rule_leaves_undone() {
 
 #[test]
 fn an_edit_never_moves_the_cursor_back() {
-    let bench = Bench::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
+    let bench = PlannerFixture::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
     let mut status = bench.status.clone();
     status.cursor = at("2026-05-01T09:00:00Z");
     status.next = None;
@@ -461,7 +462,7 @@ fn an_edit_never_moves_the_cursor_back() {
 
 #[test]
 fn a_resume_catches_up_only_what_is_asked_for() {
-    let bench = Bench::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
+    let bench = PlannerFixture::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z"));
     let mut status = bench.status.clone();
     status.next = None;
     status.state = ScheduleState::Paused(PauseInfo {
@@ -532,7 +533,7 @@ proptest! {
         let born = at("2026-05-01T08:00:00Z");
         let mut rule = RuleSpec::new(When::Every { every: Millis::secs(every), anchor: born });
         rule.jitter = Millis::secs(jitter);
-        let mut bench = Bench::new(rule, born).misfire(policy, None);
+        let mut bench = PlannerFixture::new(rule, born).misfire(policy, None);
         let mut now = born;
         let mut decided = 0;
         for look in looks {

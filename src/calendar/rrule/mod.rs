@@ -10,24 +10,24 @@
 //! 2. `COUNT` is converted to an end time when the rule is compiled, so a query never has to count from the start.
 //! 3. The cost of a query is limited by the number of days in the supported years.
 
-mod clock;
-pub(crate) mod days;
-mod long;
+pub(crate) mod day_filter;
+mod long_periods;
 pub(crate) mod parse;
-mod short;
+mod short_periods;
+mod time_filter;
 
-use super::civil::{DAY, END_LABEL, FIRST_YEAR};
-use crate::days::{Exclusions, NONE};
-use clock::Clock;
-use days::DayFilter;
-use long::Times;
+use super::local_time::{DAY, END_LOCAL_TIME, FIRST_YEAR};
+use crate::excluded_days::{Exclusions, NONE};
+use day_filter::DayFilter;
+use long_periods::TimesOfDay;
 use punctual_base::time::date::days_from_civil;
 use punctual_base::width;
+use time_filter::TimeFilter;
 
 /// Maximum value of `COUNT`, which is limited because compilation visits that many occurrences.
 pub(crate) const COUNT_MAX: u64 = 10_000;
 /// The exclusive end of the supported dates, in days since 1970.
-const END_DAY: i64 = END_LABEL / DAY;
+const END_DAY: i64 = END_LOCAL_TIME / DAY;
 
 /// The `FREQ` of a recurrence, ordered from the longest period to the shortest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,9 +64,9 @@ pub(crate) struct Rrule {
     pub(crate) last: i64,
     pub(crate) days: DayFilter,
     /// The matching times of day, used if the period is a day or longer.
-    times: Times,
+    times: TimesOfDay,
     /// The matching times of day, used if the period is shorter than a day.
-    clock: Clock,
+    clock: TimeFilter,
     /// `BYSETPOS`, sorted. For a period shorter than a day, it is already applied in `clock`.
     pub(crate) positions: Vec<i64>,
     /// Local times of `RDATE`, sorted.
@@ -149,7 +149,7 @@ impl Rrule {
     }
 
     fn prev_ruled(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
-        let from = from.min(END_LABEL - 1);
+        let from = from.min(END_LOCAL_TIME - 1);
         if from < self.start {
             return None;
         }

@@ -3,15 +3,15 @@
 //! Invariants: parsing never panics, and is linear in the text's length, which is limited. Anything that the RFC
 //! forbids is rejected with an error that names the part.
 
-mod parts;
+mod rule_parts;
 
 use std::sync::Arc;
 
 use super::{FIRST_START, Freq, Rrule};
-use crate::civil::{DAY, END_LABEL};
 use crate::error::{Code, RuleError};
-use crate::foreign::Notation;
-use crate::rrule::parse::parts::Parts;
+use crate::local_time::{DAY, END_LOCAL_TIME};
+use crate::rrule::parse::rule_parts::RruleParts;
+use crate::unsupported_syntax::Notation;
 use crate::zone::Zone;
 use crate::zone_data::ZoneData;
 use punctual_base::limits;
@@ -23,14 +23,14 @@ pub(crate) const POINTER: &str = "/rrule";
 const DATES_MAX: usize = 1_000;
 
 /// A parsed recurrence and its time zone.
-pub(crate) struct Parsed {
+pub(crate) struct ParsedRrule {
     pub(crate) rule: Rrule,
     pub(crate) zone: Option<Arc<Zone>>,
 }
 
 /// The inputs that parsing a recurrence needs besides its text.
 #[derive(Clone, Copy)]
-pub(crate) struct Given<'a> {
+pub(crate) struct ParseContext<'a> {
     pub(crate) zones: &'a ZoneData,
     /// The zone of `time_zone`.
     pub(crate) zone: Option<&'a Arc<Zone>>,
@@ -39,7 +39,7 @@ pub(crate) struct Given<'a> {
 }
 
 /// One content line: name, zone parameter, value.
-struct Line<'t> {
+struct ContentLine<'t> {
     name: String,
     zone: Option<&'t str>,
     value: &'t str,
@@ -47,7 +47,7 @@ struct Line<'t> {
 
 /// An iCalendar date or date-time value. `utc` is set if it ended in `Z`.
 #[derive(Clone, Copy)]
-struct Stamp {
+struct IcalDateTime {
     label: i64,
     utc: bool,
     /// Whether the value is only a date, in which case `label` is its midnight.
@@ -55,7 +55,7 @@ struct Stamp {
 }
 
 /// Parses a recurrence's `DTSTART`, `RRULE`, `RDATE` and `EXDATE` lines.
-pub(crate) fn parse(text: &str, given: Given<'_>) -> Result<Parsed, RuleError> {
+pub(crate) fn parse(text: &str, given: ParseContext<'_>) -> Result<ParsedRrule, RuleError> {
     let max = limits::RRULE_BYTES.longest();
     if text.len() > max {
         let detail = format!("longer than {max} bytes");
@@ -63,36 +63,36 @@ pub(crate) fn parse(text: &str, given: Given<'_>) -> Result<Parsed, RuleError> {
     }
     let unfolded = unfold(text);
     let lines = unfolded.lines().map(str::trim).filter(|l| !l.is_empty());
-    let lines: Vec<Line<'_>> = lines.map(line).collect::<Result<_, _>>()?;
+    let lines: Vec<ContentLine<'_>> = lines.map(line).collect::<Result<_, _>>()?;
     let zone = zone_of(&lines, given)?;
-    let single = |name: &str| -> Result<Option<&Line<'_>>, RuleError> {
+    let single = |name: &str| -> Result<Option<&ContentLine<'_>>, RuleError> {
         let mut found = lines.iter().filter(|l| l.name == name);
         match (found.next(), found.next()) {
-            (_, Some(_)) => Err(refuse(format!("{name} is given twice: keep one"))),
+            (_, Some(_)) => Err(syntax_error(format!("{name} is given twice: keep one"))),
             (one, None) => Ok(one),
         }
     };
     let start = match single("DTSTART")? {
-        Some(line) => stamp(line.value)?,
+        Some(line) => date_time(line.value)?,
         None => start_from_rule(given, zone.as_ref())?,
     };
     let utc = start.utc && zone.is_none();
     if zone.is_none() && !utc {
         let why = "DTSTART needs a zone: end it with Z, write DTSTART;TZID=…, or give time_zone";
-        return Err(refuse(why));
+        return Err(syntax_error(why));
     }
-    let local = |s: Stamp| match (&zone, s.utc) {
-        (Some(zone), true) => zone.label_at(s.label),
+    let local = |s: IcalDateTime| match (&zone, s.utc) {
+        (Some(zone), true) => zone.local_time_at(s.label),
         _ => s.label,
     };
-    let rule = single("RRULE")?.ok_or_else(|| refuse("there is no RRULE line"))?;
-    let mut rule = Parts::read(rule.value)?.build(local(start), zone.as_deref())?;
+    let rule = single("RRULE")?.ok_or_else(|| syntax_error("there is no RRULE line"))?;
+    let mut rule = RruleParts::read(rule.value)?.build(local(start), zone.as_deref())?;
     let time_of_day = rule.start.rem_euclid(DAY);
-    let added = |s: Stamp| Some(local(s) + if s.is_date { time_of_day } else { 0 });
+    let added = |s: IcalDateTime| Some(local(s) + if s.is_date { time_of_day } else { 0 });
     rule.extra = dates(&lines, "RDATE", added)?;
     rule.removed = dates(&lines, "EXDATE", |s| (!s.is_date).then(|| local(s)))?;
     rule.removed_days = dates(&lines, "EXDATE", |s| s.is_date.then_some(s.label / DAY))?;
-    Ok(Parsed { rule, zone })
+    Ok(ParsedRrule { rule, zone })
 }
 
 /// Joins folded lines: a line that begins with a space or tab continues the previous one.
@@ -121,20 +121,20 @@ pub fn stored_rrule(text: &str) -> String {
     }
 }
 
-fn line(text: &str) -> Result<Line<'_>, RuleError> {
+fn line(text: &str) -> Result<ContentLine<'_>, RuleError> {
     // Accept `FREQ=…` without the `RRULE:` prefix.
     if text
         .get(..5)
         .is_some_and(|t| t.eq_ignore_ascii_case("FREQ="))
     {
-        return Ok(Line {
+        return Ok(ContentLine {
             name: "RRULE".to_owned(),
             zone: None,
             value: text,
         });
     }
     let (head, value) = text.split_once(':').ok_or_else(|| {
-        refuse("each line must have the form NAME:value, such as RRULE:FREQ=DAILY")
+        syntax_error("each line must have the form NAME:value, such as RRULE:FREQ=DAILY")
     })?;
     let mut parts = head.split(';');
     let name = parts.next().unwrap_or("").to_ascii_uppercase();
@@ -144,23 +144,26 @@ fn line(text: &str) -> Result<Line<'_>, RuleError> {
             Some((k, v)) if k.eq_ignore_ascii_case("TZID") => zone = Some(v),
             Some((k, _)) if k.eq_ignore_ascii_case("VALUE") => {}
             _ => {
-                return Err(refuse(format!(
+                return Err(syntax_error(format!(
                     "{name}: only the parameters TZID and VALUE are supported"
                 )));
             }
         }
     }
     match name.as_str() {
-        "DTSTART" | "RRULE" | "RDATE" | "EXDATE" => Ok(Line { name, zone, value }),
-        "EXRULE" => Err(Notation::ExRule.refuse(POINTER)),
-        _ => Err(refuse(
+        "DTSTART" | "RRULE" | "RDATE" | "EXDATE" => Ok(ContentLine { name, zone, value }),
+        "EXRULE" => Err(Notation::ExRule.to_error(POINTER)),
+        _ => Err(syntax_error(
             "only DTSTART, RRULE, RDATE and EXDATE lines are supported",
         )),
     }
 }
 
 /// The recurrence's time zone. All `TZID` parameters and `time_zone` must agree.
-fn zone_of(lines: &[Line<'_>], given: Given<'_>) -> Result<Option<Arc<Zone>>, RuleError> {
+fn zone_of(
+    lines: &[ContentLine<'_>],
+    given: ParseContext<'_>,
+) -> Result<Option<Arc<Zone>>, RuleError> {
     let mut zone = given.zone.cloned();
     for name in lines.iter().filter_map(|l| l.zone) {
         let named = given.zones.zone(name, POINTER)?;
@@ -177,21 +180,24 @@ fn zone_of(lines: &[Line<'_>], given: Given<'_>) -> Result<Option<Arc<Zone>>, Ru
     Ok(zone)
 }
 
-fn start_from_rule(given: Given<'_>, zone: Option<&Arc<Zone>>) -> Result<Stamp, RuleError> {
+fn start_from_rule(
+    given: ParseContext<'_>,
+    zone: Option<&Arc<Zone>>,
+) -> Result<IcalDateTime, RuleError> {
     let at = given.start.ok_or_else(|| {
-        refuse("the recurrence needs a start time: add a DTSTART line, or give start_at")
+        syntax_error("the recurrence needs a start time: add a DTSTART line, or give start_at")
     })?;
-    Ok(Stamp {
-        label: zone.map_or(at, |z| z.label_at(at)),
+    Ok(IcalDateTime {
+        label: zone.map_or(at, |z| z.local_time_at(at)),
         utc: zone.is_none(),
         is_date: false,
     })
 }
 
 fn dates(
-    lines: &[Line<'_>],
+    lines: &[ContentLine<'_>],
     name: &str,
-    value: impl Fn(Stamp) -> Option<i64>,
+    value: impl Fn(IcalDateTime) -> Option<i64>,
 ) -> Result<Vec<i64>, RuleError> {
     let mut out = Vec::new();
     for text in lines
@@ -199,7 +205,7 @@ fn dates(
         .filter(|l| l.name == name)
         .flat_map(|l| l.value.split(','))
     {
-        out.extend(value(stamp(text)?));
+        out.extend(value(date_time(text)?));
     }
     if out.len() > DATES_MAX {
         let detail = format!("more than {DATES_MAX} dates in {name}");
@@ -211,14 +217,14 @@ fn dates(
 }
 
 /// Parses `20260131T090000`, with an optional `Z` for UTC, or the date `20260131`.
-fn stamp(text: &str) -> Result<Stamp, RuleError> {
+fn date_time(text: &str) -> Result<IcalDateTime, RuleError> {
     let bad = || {
         let shown: String = text
             .chars()
             .take(40)
             .flat_map(char::escape_default)
             .collect();
-        refuse(format!(
+        syntax_error(format!(
             "\"{shown}\" is not a date and time of 1970 to 2199: write 20260131T090000 or 20260131T090000Z"
         ))
     };
@@ -244,10 +250,10 @@ fn stamp(text: &str) -> Result<Stamp, RuleError> {
     };
     let day = days_from_civil(i64::from(date.year), date.month, date.day);
     let label = day * DAY + i64::from(h) * 3_600 + i64::from(min) * 60 + i64::from(s);
-    if !(FIRST_START..END_LABEL).contains(&label) {
+    if !(FIRST_START..END_LOCAL_TIME).contains(&label) {
         return Err(bad());
     }
-    Ok(Stamp {
+    Ok(IcalDateTime {
         label,
         utc,
         is_date: !body.contains(['T', 't']),
@@ -287,6 +293,6 @@ fn shown(text: &str) -> String {
         .collect()
 }
 
-fn refuse(why: impl Into<String>) -> RuleError {
+fn syntax_error(why: impl Into<String>) -> RuleError {
     RuleError::new(POINTER, Code::RruleSyntax, why)
 }

@@ -1,21 +1,21 @@
 //! Tests the calendar crate as a whole. Unit tests are next to their modules.
 
-mod cases;
-mod doc;
-mod expansion;
-mod named;
+mod doc_examples;
+mod error_messages;
+mod fixture_cases;
+mod named_calendars;
 mod properties;
 mod recurrences;
-mod refusals;
+mod rrule_expansion;
 mod rules;
 mod speed;
 
-use super::{CODES, Compiled, RuleError, Warning, ZoneData};
+use super::{CODES, CompiledRule, RuleError, Warning, ZoneData};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::Timestamp;
 
 /// The schedule identity used in these tests.
-const WHO: &str = "default/daily";
+const IDENTITY: &str = "default/daily";
 
 fn at(text: &str) -> Timestamp {
     Timestamp::parse_rfc3339(text).unwrap()
@@ -27,21 +27,21 @@ fn cron(text: &str, zone: &str) -> RuleSpec {
     spec
 }
 
-fn compile(spec: &RuleSpec) -> Result<Compiled, Vec<RuleError>> {
-    Compiled::new(spec, &ZoneData::bundled(), WHO)
+fn compile(spec: &RuleSpec) -> Result<CompiledRule, Vec<RuleError>> {
+    CompiledRule::new(spec, &ZoneData::bundled(), IDENTITY)
 }
 
-fn compiled(text: &str, zone: &str) -> Compiled {
+fn compiled(text: &str, zone: &str) -> CompiledRule {
     compile(&cron(text, zone)).unwrap()
 }
 
 /// A rule's warnings as of the start of 2026.
-fn warnings(rule: &Compiled) -> Vec<Warning> {
+fn warnings(rule: &CompiledRule) -> Vec<Warning> {
     rule.warnings_from(at("2026-01-01T00:00:00Z"))
 }
 
 /// The first `n` nominal times after an instant, as `2026-05-01T12:00:00Z`.
-fn times(rule: &Compiled, after: Timestamp, n: usize) -> Vec<String> {
+fn times(rule: &CompiledRule, after: Timestamp, n: usize) -> Vec<String> {
     let fires = std::iter::successors(rule.next(after), |f| rule.next(f.nominal));
     fires.take(n).map(|f| short(f.nominal)).collect()
 }

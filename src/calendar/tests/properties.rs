@@ -16,19 +16,19 @@ use punctual_base::time::Millis;
 
 /// A generated cron field: its text and the values that it matches.
 #[derive(Clone, Debug)]
-struct Set {
+struct GeneratedField {
     text: String,
     values: BTreeSet<u32>,
 }
 
-impl Set {
+impl GeneratedField {
     fn is_star(&self) -> bool {
         self.text.starts_with('*')
     }
 }
 
-fn set(min: u32, max: u32) -> impl Strategy<Value = Set> {
-    let star = (1..=(max - min + 1)).prop_map(move |step| Set {
+fn set(min: u32, max: u32) -> impl Strategy<Value = GeneratedField> {
+    let star = (1..=(max - min + 1)).prop_map(move |step| GeneratedField {
         text: if step == 1 {
             "*".into()
         } else {
@@ -36,7 +36,7 @@ fn set(min: u32, max: u32) -> impl Strategy<Value = Set> {
         },
         values: (min..=max).step_by(step as usize).collect(),
     });
-    let list = prop::collection::btree_set(min..=max, 1..4).prop_map(|values| Set {
+    let list = prop::collection::btree_set(min..=max, 1..4).prop_map(|values| GeneratedField {
         text: values
             .iter()
             .map(u32::to_string)
@@ -46,12 +46,12 @@ fn set(min: u32, max: u32) -> impl Strategy<Value = Set> {
     });
     let range = (min..=max, min..=max, 1..4u32).prop_map(|(a, b, step)| {
         let (low, high) = (a.min(b), a.max(b));
-        Set {
+        GeneratedField {
             text: format!("{low}-{high}/{step}"),
             values: (low..=high).step_by(step as usize).collect(),
         }
     });
-    let all = Just(Set {
+    let all = Just(GeneratedField {
         text: "*".into(),
         values: (min..=max).collect(),
     });
@@ -60,17 +60,17 @@ fn set(min: u32, max: u32) -> impl Strategy<Value = Set> {
 
 /// A generated rule of five fields.
 #[derive(Clone, Debug)]
-struct Rule {
-    minute: Set,
-    hour: Set,
-    day: Set,
-    month: Set,
-    weekday: Set,
+struct GeneratedRule {
+    minute: GeneratedField,
+    hour: GeneratedField,
+    day: GeneratedField,
+    month: GeneratedField,
+    weekday: GeneratedField,
 }
 
-fn rule() -> impl Strategy<Value = Rule> {
+fn rule() -> impl Strategy<Value = GeneratedRule> {
     (set(0, 59), set(0, 23), set(1, 31), set(1, 12), set(0, 6)).prop_map(
-        |(minute, hour, day, month, weekday)| Rule {
+        |(minute, hour, day, month, weekday)| GeneratedRule {
             minute,
             hour,
             day,
@@ -81,13 +81,13 @@ fn rule() -> impl Strategy<Value = Rule> {
 }
 
 /// A rule whose hour lies around the usual times of clock changes.
-fn night_rule() -> impl Strategy<Value = Rule> {
+fn night_rule() -> impl Strategy<Value = GeneratedRule> {
     (rule(), set(0, 4)).prop_map(|(mut r, hour)| {
         if !r.hour.is_star() && hour.text != "*" {
             r.hour = hour;
             r.hour.text = join(&r.hour.values);
         }
-        r.month = Set {
+        r.month = GeneratedField {
             text: "*".into(),
             values: (1..=12).collect(),
         };
@@ -103,7 +103,7 @@ fn join(values: &BTreeSet<u32>) -> String {
         .join(",")
 }
 
-impl Rule {
+impl GeneratedRule {
     fn text(&self) -> String {
         let f = [
             &self.minute,
@@ -121,7 +121,7 @@ impl Rule {
 
     /// Whether a wall-clock minute matches.
     fn matches(&self, t: jiff::civil::DateTime) -> bool {
-        let has = |s: &Set, v: i8| s.values.contains(&u32::try_from(v).unwrap());
+        let has = |s: &GeneratedField, v: i8| s.values.contains(&u32::try_from(v).unwrap());
         let day = has(&self.day, t.day());
         let weekday = has(&self.weekday, t.weekday().to_sunday_zero_offset());
         let either = !self.day.is_star() && !self.weekday.is_star();
@@ -154,7 +154,12 @@ fn reader(name: &str) -> jiff::tz::TimeZone {
     jiff::tz::TimeZone::tzif(name, bytes).unwrap()
 }
 
-fn with_policy(rule: &Rule, zone: &str, gap: DstGap, overlap: DstOverlap) -> Option<Compiled> {
+fn with_policy(
+    rule: &GeneratedRule,
+    zone: &str,
+    gap: DstGap,
+    overlap: DstOverlap,
+) -> Option<CompiledRule> {
     let mut spec = cron(&rule.text(), zone);
     (spec.dst_gap, spec.dst_overlap) = (gap, overlap);
     // A rule that never fires is rejected, so there is nothing to compare.
@@ -165,7 +170,13 @@ const GAPS: [DstGap; 3] = [DstGap::RunAfter, DstGap::Shift, DstGap::Skip];
 const OVERLAPS: [DstOverlap; 3] = [DstOverlap::First, DstOverlap::Second, DstOverlap::Both];
 
 /// Computes a rule's occurrences by brute force, checking every minute of the 36 hours around a clock change.
-fn walk(rule: &Rule, name: &str, change: i64, gap: DstGap, overlap: DstOverlap) -> Vec<i64> {
+fn walk(
+    rule: &GeneratedRule,
+    name: &str,
+    change: i64,
+    gap: DstGap,
+    overlap: DstOverlap,
+) -> Vec<i64> {
     let tz = reader(name);
     let (from, to) = (change - 18 * 3_600, change + 18 * 3_600);
     let mut instants: BTreeMap<jiff::civil::DateTime, Vec<i64>> = BTreeMap::new();
@@ -217,7 +228,7 @@ fn minutes(n: i64) -> jiff::Span {
     jiff::Span::new().minutes(n)
 }
 
-fn fires_around(rule: &Compiled, change: i64) -> Vec<i64> {
+fn fires_around(rule: &CompiledRule, change: i64) -> Vec<i64> {
     let from = Timestamp::from_millis((change - 12 * 3_600) * 1_000 - 1);
     let until = Timestamp::from_millis((change + 12 * 3_600) * 1_000);
     std::iter::successors(rule.next(from), |f| rule.next(f.nominal))
@@ -289,7 +300,7 @@ proptest! {
     }
 
     #[test]
-    fn labels_agree_with_a_library_that_is_right_without_clock_changes(
+    fn utc_times_agree_with_the_cron_crate(
         rule in rule(),
         after in 0i64..4_000_000_000,
     ) {
@@ -332,7 +343,7 @@ proptest! {
     ) {
         // The other library combines stepped day fields differently, so leave one of them unrestricted.
         if !rule.day.is_star() || rule.day.text != "*" {
-            rule.weekday = Set { text: "*".into(), values: (0..=6).collect() };
+            rule.weekday = GeneratedField { text: "*".into(), values: (0..=6).collect() };
         }
         // The other library treats a list or range of times as an interval and drops times in a gap, so use a single
         // time.
@@ -355,7 +366,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics_and_what_is_accepted_can_be_asked(
+    fn no_text_panics_and_accepted_rules_can_be_queried(
         text in prop_oneof![
             "\\PC{0,60}",
             "[0-9*,/?LWH#a-zA-Z()~:@= \\-]{0,60}",
@@ -406,7 +417,7 @@ proptest! {
 }
 
 #[test]
-fn every_clock_change_of_every_zone_moves_on() {
+fn next_advances_across_every_clock_change_of_every_zone() {
     let rules = ["*/15 * * * *", "30 2 * * *", "0 0,3 * * 0", "0 0 29 2 *"];
     for zone in distinct_zones() {
         for text in rules {
@@ -427,11 +438,11 @@ fn every_clock_change_of_every_zone_moves_on() {
 }
 
 #[test]
-fn no_zone_has_clock_changes_so_close_that_their_labels_mix() {
+fn no_zone_has_overlapping_clock_changes() {
     // The search would still work with such a zone, but its behaviour would be hard to document.
     for zone in distinct_zones() {
         for span in zone.spans() {
-            let lost = span.first_label() - span.seen_until;
+            let lost = span.local_start() - span.seen_until;
             assert!(span.end - span.start > lost, "{} {span:?}", zone.name());
         }
     }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use punctual_base::time::Millis;
 
-fn rrule(text: &str, zone: Option<&str>) -> Result<Compiled, Vec<RuleError>> {
+fn rrule(text: &str, zone: Option<&str>) -> Result<CompiledRule, Vec<RuleError>> {
     let mut spec = RuleSpec::new(When::Rrule(text.into()));
     spec.time_zone = zone.map(Into::into);
     compile(&spec)
@@ -38,7 +38,7 @@ fn a_date_without_a_time_stands_for_its_whole_day() {
 }
 
 #[test]
-fn extra_and_removed_dates_are_local_and_count_nothing() {
+fn rdate_and_exdate_are_local_and_do_not_affect_count() {
     assert_eq!(
         all("DTSTART;TZID=America/New_York:20260301T090000\n\
              RRULE:FREQ=WEEKLY;COUNT=3\n\
@@ -137,7 +137,7 @@ fn a_removed_local_time_moves_on_and_a_repeated_one_is_the_first() {
 }
 
 #[test]
-fn what_the_standard_forbids_is_refused() {
+fn rules_that_the_rfc_forbids_are_rejected() {
     for (rule, part) in [
         ("FREQ=FORTNIGHTLY", "FREQ must be one of"),
         ("INTERVAL=2", "no FREQ"),
@@ -200,7 +200,7 @@ fn what_the_standard_forbids_is_refused() {
 }
 
 #[test]
-fn impossible_recurrences_are_refused_at_once() {
+fn impossible_recurrences_are_rejected_at_once() {
     for rule in [
         "FREQ=YEARLY;BYMONTH=2;BYMONTHDAY=30",
         "FREQ=DAILY;BYMONTH=2;BYMONTHDAY=30",

@@ -1,19 +1,19 @@
 //! Tests rule options and output: warnings, start and end times, excluded dates, jitter and previews.
 
-use super::super::{WARNINGS, Wall, preview};
+use super::super::{WARNINGS, WallTime, preview};
 use super::*;
 use punctual_base::rule::{DayMatch, Dialect, DstGap};
 use punctual_base::time::Millis;
 use punctual_base::time::date::CivilDate;
 
-pub(super) fn refusal(spec: &RuleSpec) -> (String, &'static str, String) {
+pub(super) fn first_error(spec: &RuleSpec) -> (String, &'static str, String) {
     let errors = compile(spec).unwrap_err();
     let first = errors.into_iter().next().unwrap();
     (first.pointer, first.code, first.detail)
 }
 
 #[test]
-fn a_rule_without_any_occurrence_is_refused_where_the_reason_is() {
+fn a_rule_that_never_fires_is_rejected_at_the_responsible_field() {
     let mut window = cron("0 9 * * *", "UTC");
     window.start_at = Some(at("2026-05-01T10:00:00Z"));
     window.end_at = Some(at("2026-05-01T12:00:00Z"));
@@ -38,7 +38,7 @@ fn a_rule_without_any_occurrence_is_refused_where_the_reason_is() {
         (lost, "/dst_gap"),
         (year, "/start_at"),
     ] {
-        let (at, code, _) = refusal(&spec);
+        let (at, code, _) = first_error(&spec);
         assert_eq!(
             (at.as_str(), code),
             (pointer, "no_future_occurrence"),
@@ -138,10 +138,10 @@ fn excluded_occurrences_are_listed_by_date_and_counted() {
 
 /// Counting stops at a million steps or a thousand dates, and the result then has `at_least` set.
 #[test]
-fn a_bounded_answer_about_excluded_dates_says_that_there_is_more() {
+fn a_truncated_list_of_excluded_dates_is_marked() {
     let (from, to) = (at("2026-01-01T00:00:00Z"), at("2031-01-01T00:00:00Z"));
     let days = |count: i64| {
-        let day = |n| Wall((from.millis() / 1_000) + n * 86_400).to_string();
+        let day = |n| WallTime((from.millis() / 1_000) + n * 86_400).to_string();
         (0..count).map(|n| day(n)[..10].parse().unwrap()).collect()
     };
     let mut daily = cron("0 9 * * *", "UTC");
@@ -169,7 +169,7 @@ fn jitter_is_stable_spread_and_ends_before_the_next_occurrence() {
     let nominal = at("2026-05-01T12:05:00Z");
     let mut sum = 0;
     for i in 0..1_000 {
-        let rule = Compiled::new(&spec, &zones, &format!("default/s{i}")).unwrap();
+        let rule = CompiledRule::new(&spec, &zones, &format!("default/s{i}")).unwrap();
         let due = rule.due_at(nominal);
         assert_eq!(due, rule.due_at(nominal));
         assert!(due >= nominal && due < nominal.plus(Millis::minutes(5)));
@@ -191,7 +191,7 @@ fn jitter_is_stable_spread_and_ends_before_the_next_occurrence() {
 fn h_is_resolved_once_from_the_identity() {
     let zones = ZoneData::bundled();
     let shown = |text: &str, who: &str| {
-        Compiled::new(&cron(text, "UTC"), &zones, who)
+        CompiledRule::new(&cron(text, "UTC"), &zones, who)
             .unwrap()
             .expression()
             .unwrap()
@@ -204,8 +204,8 @@ fn h_is_resolved_once_from_the_identity() {
         shown("H H * * *", "default/a"),
         shown("H H * * *", "default/b")
     );
-    assert_eq!(shown("H H H H H", WHO), "58 2 23 4 WED");
-    assert_eq!(shown("H/15 H(9-17) * * *", WHO), "13-59/15 11 * * *");
+    assert_eq!(shown("H H H H H", IDENTITY), "58 2 23 4 WED");
+    assert_eq!(shown("H/15 H(9-17) * * *", IDENTITY), "13-59/15 11 * * *");
     let minutes: std::collections::BTreeSet<String> = (0..2_000)
         .map(|i| shown("H 0 * * *", &format!("default/s{i}")))
         .collect();
@@ -340,7 +340,7 @@ fn intervals_keep_their_phase_and_their_bounds() {
         every: Millis::hours(1),
         anchor: Timestamp::MIN,
     });
-    assert_eq!(refusal(&early).1, "instant_out_of_range");
+    assert_eq!(first_error(&early).1, "instant_out_of_range");
 }
 
 #[test]
@@ -425,7 +425,7 @@ fn a_preview_explains_itself() {
     let got = preview(
         &spec,
         &ZoneData::bundled(),
-        WHO,
+        IDENTITY,
         at("2026-03-28T12:00:00Z"),
         2,
     )
@@ -456,19 +456,19 @@ fn a_preview_explains_itself() {
 fn a_preview_is_exhausted_when_nothing_follows() {
     let zones = ZoneData::bundled();
     let after = at("2026-01-01T00:00:00Z");
-    let over = preview(&cron("0 0 0 1 1 * 2000", "UTC"), &zones, WHO, after, 5).unwrap();
+    let over = preview(&cron("0 0 0 1 1 * 2000", "UTC"), &zones, IDENTITY, after, 5).unwrap();
     assert_eq!((over.occurrences.len(), over.exhausted), (0, true));
     let once = RuleSpec::new(When::At(at("2026-05-01T12:00:00Z")));
-    let once = preview(&once, &zones, WHO, after, 5).unwrap();
+    let once = preview(&once, &zones, IDENTITY, after, 5).unwrap();
     assert_eq!((once.occurrences.len(), once.exhausted), (1, true));
     let mut three = cron("0 9 * * *", "UTC");
     three.max_occurrences = Some(3);
-    let three = preview(&three, &zones, WHO, after, 5).unwrap();
+    let three = preview(&three, &zones, IDENTITY, after, 5).unwrap();
     assert_eq!((three.occurrences.len(), three.exhausted), (3, true));
-    let exact = preview(&cron("0 9 1 1 *", "UTC"), &zones, WHO, after, 1).unwrap();
+    let exact = preview(&cron("0 9 1 1 *", "UTC"), &zones, IDENTITY, after, 1).unwrap();
     assert!(!exact.exhausted);
     let waits = RuleSpec::new(When::AfterEnd(Millis::minutes(5)));
-    let waits = preview(&waits, &zones, WHO, after, 5).unwrap();
+    let waits = preview(&waits, &zones, IDENTITY, after, 5).unwrap();
     assert_eq!((waits.occurrences.len(), waits.exhausted), (0, false));
 }
 
@@ -516,7 +516,7 @@ fn an_interval_that_does_not_begin_at_its_start_says_where_it_begins() {
 }
 
 #[test]
-fn descriptions_are_said_as_people_say_them() {
+fn descriptions_use_natural_english() {
     for (cron, said) in [
         ("0 9 * * 0,7", "At 09:00, on Sunday"),
         ("* 0 * * *", "Every minute, from 00:00 to 00:59"),
@@ -530,7 +530,7 @@ fn descriptions_are_said_as_people_say_them() {
 }
 
 #[test]
-fn a_rate_is_answered_with_its_interval() {
+fn the_error_for_a_rate_suggests_its_interval() {
     for (text, every) in [
         ("rate(5 minutes)", "5m"),
         ("rate(1 hour)", "1h"),

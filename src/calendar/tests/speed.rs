@@ -6,7 +6,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use super::super::compiled::CronRule;
+use super::super::compiled_rule::CronRule;
 use super::*;
 
 #[expect(
@@ -28,7 +28,7 @@ fn after(i: u32) -> Timestamp {
 
 #[test]
 #[ignore = "prints timings"]
-fn figures_of_rules() {
+fn speed_of_rules() {
     let rules = [
         (
             "every five minutes, New York",
@@ -67,13 +67,13 @@ fn figures_of_rules() {
     let zones = ZoneData::bundled();
     let spec = cron("*/5 8-17 * * MON-FRI", "America/New_York");
     let compile = measure(100_000, |_| {
-        black_box(Compiled::new(&spec, &zones, WHO)).unwrap();
+        black_box(CompiledRule::new(&spec, &zones, IDENTITY)).unwrap();
     });
-    let size = size_of::<Compiled>() + size_of::<CronRule>();
+    let size = size_of::<CompiledRule>() + size_of::<CronRule>();
     println!("compile {compile:?}, {size} bytes and the text");
     let never = cron("0 0 30 2 *", "Europe/Berlin");
     let refuse = measure(1_000, |_| {
-        black_box(Compiled::new(&never, &zones, WHO)).unwrap_err();
+        black_box(CompiledRule::new(&never, &zones, IDENTITY)).unwrap_err();
     });
     println!("refuse 30 February {refuse:?}");
     let every = compiled("* * * * * *", "Europe/London");

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::body::{Body, read_long_text};
 use crate::execution::JobArgs;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::request_body::{Body, read_long_text};
 use punctual_client::{Client, Error};
 use punctual_wire::Json;
 use punctual_wire::v1::SubmitResult;
@@ -29,7 +29,7 @@ Examples:
   punctual batch add $batch --kind resize --payload '{\"image\": \"cat.png\"}'
   punctual batch add $batch --kind resize --payload-lines images.jsonl
   punctual batch add \"$PUNCTUAL_BATCH_ID\" --lines more-jobs.jsonl    # inside one of the batch's jobs")]
-pub(crate) struct Add {
+pub(crate) struct AddJobsArgs {
     /// Batch id.
     batch: String,
     /// Add one job for each line of this file. Each line is a payload in JSON. `-` is standard input.
@@ -48,7 +48,7 @@ pub(crate) struct Add {
 
 /// Counts the jobs that were added, already existed or were rejected.
 #[derive(Default, Serialize)]
-struct Tally {
+struct AddedCounts {
     added: usize,
     /// Jobs whose id or unique key belongs to an execution that already exists. They do not join the batch.
     existing: usize,
@@ -63,9 +63,13 @@ struct Rejection {
 }
 
 /// A job, with its line number if it comes from a file.
-type Item = (Option<usize>, Json);
+type NumberedJob = (Option<usize>, Json);
 
-pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(
+    add: AddJobsArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
     let defaults = add.job.body()?;
     let items = match add.lines.as_ref().or(add.payload_lines.as_ref()) {
         None => vec![(None, to_json(&defaults)?)],
@@ -83,7 +87,7 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
         output.note("warning: the file has no lines, so there is nothing to add");
     }
     let added_by = add.added_by.as_deref().filter(|id| !id.is_empty());
-    let (mut tally, mut progress) = (Tally::default(), Progress::new(output));
+    let (mut tally, mut progress) = (AddedCounts::default(), Progress::new(output));
     let mut sent = 0;
     while let Some(rest) = items.get(sent..).filter(|rest| !rest.is_empty()) {
         let jobs = next_request(rest);
@@ -116,7 +120,7 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
 }
 
 /// Replaces the item indexes in an error with line numbers. The failed request started at the first of `items`.
-fn with_lines(mut error: Error, items: &[Item]) -> Error {
+fn with_lines(mut error: Error, items: &[NumberedJob]) -> Error {
     let locate = |pointer: &str| {
         let (index, field) = pointer.strip_prefix("/items/")?.split_once('/')?;
         Some(match items.get(index.parse::<usize>().ok()?)?.0 {
@@ -146,7 +150,7 @@ fn from_lines(
     text: &str,
     defaults: &Body,
     are_payloads: bool,
-) -> Result<Vec<Item>, Failure> {
+) -> Result<Vec<NumberedJob>, Failure> {
     let lines = (1..).zip(text.lines().map(punctual_base::text::trim));
     let job = |(number, line): (usize, &str)| {
         let invalid = |why: serde_json::Error| {
@@ -173,18 +177,18 @@ fn from_lines(
 }
 
 /// Returns as many leading items as fit into one request, but at least one.
-fn next_request(items: &[Item]) -> Vec<&Json> {
+fn next_request(items: &[NumberedJob]) -> Vec<&Json> {
     let mut bytes = 0;
     let jobs = items.iter().take(REQUEST_ITEMS).map(|(_, job)| job);
     jobs.take_while(|job| {
-        let has_room = bytes < REQUEST_BYTES;
+        let has_space = bytes < REQUEST_BYTES;
         bytes += job.text().len();
-        has_room
+        has_space
     })
     .collect()
 }
 
-impl Tally {
+impl AddedCounts {
     fn count(&mut self, line: Option<usize>, item: SubmitResult) {
         match item.result.problem {
             Some(problem) => self.rejected.push(Rejection {

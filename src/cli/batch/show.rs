@@ -1,12 +1,12 @@
 //! Prints batches and their members, and shows the progress bar for `--watch`.
 
-use super::List;
+use super::ListBatchesArgs;
 use crate::exit::Code;
 use crate::failure::Failure;
-use crate::occurrence::{age, shown};
 use crate::output::Output;
 use crate::paging::{self, PageArgs};
 use crate::progress::{Progress, STEP};
+use crate::rules_and_times::{age, format_time};
 use punctual_client::{Answer, BatchFilter, Client};
 use punctual_wire::{Batch, BatchCounts, BatchFollowUp, BatchMember, RunIf};
 
@@ -41,12 +41,12 @@ pub(super) fn one(batch: &Batch, output: &Output) {
         ("progress", progress(&batch.counts)),
         ("blocked", batch.blocked.clone().unwrap_or_default()),
         ("schedule", batch.schedule_id.clone().unwrap_or_default()),
-        ("nominal", shown(batch.nominal_at)),
+        ("nominal", format_time(batch.nominal_at)),
         ("queue", batch.queue.clone()),
         ("labels", labels.collect::<Vec<_>>().join(", ")),
-        ("created", shown(batch.created_at)),
-        ("expires", shown(batch.expires_at)),
-        ("ended", shown(batch.ended_at)),
+        ("created", format_time(batch.created_at)),
+        ("expires", format_time(batch.expires_at)),
+        ("ended", format_time(batch.ended_at)),
     ];
     facts.extend(batch.follow_ups.iter().map(follow_up));
     output.record(&facts);
@@ -98,14 +98,18 @@ pub(super) async fn watch(
         }
     }
     drop(bar);
-    output.answer(&answer, |batch| one(batch, output));
+    output.response(&answer, |batch| one(batch, output));
     Ok(match answer.value.state.as_str() {
         "succeeded" => Code::Ok,
         _ => Code::Unsuccessful,
     })
 }
 
-pub(super) async fn list(list: &List, client: &Client, output: &Output) -> Result<(), Failure> {
+pub(super) async fn list(
+    list: &ListBatchesArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
     let fetch = |size, cursor| {
         let mut filter = BatchFilter::default();
         filter.state.clone_from(&list.state);

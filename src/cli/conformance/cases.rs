@@ -13,7 +13,7 @@ pub(super) const LONG_MS: u64 = 9_000;
 
 /// A kind of request that a case can expect from the worker. A claim that includes reports counts as both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
+pub(super) enum RequestKind {
     Claim,
     /// A retried claim, with the same request id as the one that got no response.
     SameClaim,
@@ -30,7 +30,7 @@ pub(super) enum Call {
     SignOff,
 }
 
-impl fmt::Display for Call {
+impl fmt::Display for RequestKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Claim => "a claim",
@@ -49,17 +49,17 @@ impl fmt::Display for Call {
 
 /// How the test server responds to a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Reply {
+pub(super) enum ScriptedReply {
     /// Responds like a healthy server with no jobs to grant.
     Usual,
     /// Grants the job, or as many of its copies as the claim asks for.
-    Grant(Job),
+    Grant(TestJob),
     /// Grants all copies of the job if the claim asks for that many. Otherwise grants one job that finishes at once.
-    GrantAhead(Job),
+    GrantAhead(TestJob),
     /// Grants one job after delaying the claim for half a lease.
-    GrantLate(Job),
+    GrantLate(TestJob),
     /// Grants one job, but drops the response.
-    GrantLost(Job),
+    GrantLost(TestJob),
     /// Reports that the lease has ended.
     LeaseLost,
     /// Reports that the job's cancellation was requested.
@@ -82,7 +82,7 @@ pub(super) enum Reply {
 
 /// A job that a test case gives to the worker.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Job {
+pub(super) struct TestJob {
     pub work_ms: u64,
     pub fail: bool,
     pub lease_ms: u64,
@@ -96,8 +96,8 @@ pub(super) struct Job {
     pub copies: usize,
 }
 
-pub(super) const fn job(work_ms: u64) -> Job {
-    Job {
+pub(super) const fn job(work_ms: u64) -> TestJob {
+    TestJob {
         work_ms,
         fail: false,
         lease_ms: LEASE_MS,
@@ -111,11 +111,11 @@ pub(super) const fn job(work_ms: u64) -> Job {
 }
 
 /// A job that runs far longer than any test case.
-pub(super) const ENDLESS: Job = job(600_000);
+pub(super) const ENDLESS: TestJob = job(600_000);
 
 /// A setting that a case passes to the worker through its environment.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Setting {
+pub(super) enum WorkerSetting {
     Slots(usize),
     /// The server requires the token that is in `PUNCTUAL_TOKEN_FILE`.
     TokenFile,
@@ -126,16 +126,16 @@ pub(super) enum Setting {
 
 /// One action or expectation in a test case.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
+pub(super) enum TestStep {
     /// Starts the worker with this setting.
-    Given(Setting),
+    Given(WorkerSetting),
     /// Expects this kind of request within the given milliseconds, and sends this reply. Other requests get the usual
     /// response.
-    On(Call, u64, Reply),
+    On(RequestKind, u64, ScriptedReply),
     /// Expects no request of this kind for the given milliseconds. A worker that has exited passes.
-    Silence(Call, u64),
+    Silence(RequestKind, u64),
     /// Sends this reply to every renewal from now on.
-    Renewals(Reply),
+    Renewals(ScriptedReply),
     /// The first value that the worker sends in this field of a lease is invalid. Every request with that value gets 422.
     Rejects(&'static str),
     /// The node that received the latest request stops responding.
@@ -145,7 +145,7 @@ pub(super) enum Step {
     /// The token stops being valid. The token file gets the new one after two requests were rejected.
     RotateToken,
     /// Instant jobs are granted until the worker prefetches. It then gets this job's copies, and must release one.
-    Prefetch(Job),
+    Prefetch(TestJob),
     /// Every granted job is completed or released while its lease lasts.
     AllFinish,
     /// `/healthz` responds 200, and `/readyz` with this status.
@@ -158,30 +158,32 @@ pub(super) enum Step {
     ExitWithError,
 }
 
-use Call::{Claim, Completion, Failure, Freed, Renewal, Report, SameClaim, SignOff};
-use Reply::{Busy, Cancel, Drain, Grant, GrantLate, GrantLost, HangUp, Invalid, LeaseLost, Usual};
-use Step::{Exit, ExitWithError, NodeDies, On, Rejects, Renewals, Silence, Terminate};
+use RequestKind::{Claim, Completion, Failure, Freed, Renewal, Report, SameClaim, SignOff};
+use ScriptedReply::{
+    Busy, Cancel, Drain, Grant, GrantLate, GrantLost, HangUp, Invalid, LeaseLost, Usual,
+};
+use TestStep::{Exit, ExitWithError, NodeDies, On, Rejects, Renewals, Silence, Terminate};
 
 /// A case: its name, what is expected of the worker, and the steps that show it.
-pub(super) struct Case {
+pub(super) struct TestCase {
     pub name: &'static str,
     pub expected: &'static str,
-    pub steps: &'static [Step],
+    pub steps: &'static [TestStep],
 }
 
 /// Expects the first claim, with a long timeout because the worker must start up.
-pub(super) const fn first(reply: Reply) -> Step {
+pub(super) const fn first(reply: ScriptedReply) -> TestStep {
     On(Claim, 20_000, reply)
 }
 
 /// Expects a request within a few seconds.
-pub(super) const fn soon(call: Call, reply: Reply) -> Step {
+pub(super) const fn soon(call: RequestKind, reply: ScriptedReply) -> TestStep {
     On(call, 6_000, reply)
 }
 
 /// The required cases. Workers of every release must pass them, so new cases go into `strict` instead.
-pub(super) const CASES: &[Case] = &[
-    Case {
+pub(super) const CASES: &[TestCase] = &[
+    TestCase {
         name: "success",
         expected: "The worker reports a finished job as complete, then claims the next job.",
         steps: &[
@@ -190,18 +192,18 @@ pub(super) const CASES: &[Case] = &[
             soon(Claim, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "failure",
         expected: "The worker reports a job that fails as failed.",
         steps: &[
-            first(Grant(Job {
+            first(Grant(TestJob {
                 fail: true,
                 ..job(0)
             })),
             soon(Failure, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "long-job",
         expected: "The worker keeps renewing a lease before it expires, until the job finishes.",
         steps: &[
@@ -212,7 +214,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "lost-claim",
         expected: "If a claim gets no response, the worker retries it with the same request_id and runs the job once.",
         steps: &[
@@ -222,7 +224,7 @@ pub(super) const CASES: &[Case] = &[
             Silence(Completion, 500),
         ],
     },
-    Case {
+    TestCase {
         name: "lost-report",
         expected: "If a report gets no response, the worker sends it again.",
         steps: &[
@@ -231,7 +233,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "bad-progress",
         expected: "If the server rejects a progress value, the worker renews the lease without that value.",
         steps: &[
@@ -241,12 +243,12 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "bad-claim",
         expected: "If the server rejects a claim as invalid, the worker exits with an error instead of idling.",
         steps: &[first(Invalid), ExitWithError],
     },
-    Case {
+    TestCase {
         name: "busy-claim",
         expected: "After 503 the worker waits as long as Retry-After says, and claims again.",
         steps: &[
@@ -256,7 +258,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "busy-report",
         expected: "After 429 the worker waits as long as Retry-After says, and reports again.",
         steps: &[
@@ -266,7 +268,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "dead-node",
         expected: "When a node dies, the worker switches to another node listed in PUNCTUAL_SERVER.",
         steps: &[
@@ -276,7 +278,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Claim, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "failed-renewal",
         expected: "If a lease renewal fails, the worker retries it and the job keeps running.",
         steps: &[
@@ -286,7 +288,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "late-lease",
         expected: "If the claim request took more than a third of the lease duration, the worker renews the lease before it starts the job.",
         steps: &[
@@ -295,19 +297,19 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "no-renewal",
         expected: "If a lease cannot be renewed, the worker stops the job before the lease expires.",
         steps: &[
             Renewals(Busy(503)),
-            first(Grant(Job {
+            first(Grant(TestJob {
                 lease_ms: LONG_MS,
                 ..ENDLESS
             })),
             On(Freed, LONG_MS, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "lost-lease",
         expected: "When a renewal returns lease_lost, the worker stops the job and claims the next one.",
         steps: &[
@@ -317,7 +319,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "cancel",
         expected: "When a renewal returns cancel_requested, the worker stops the job and reports its outcome.",
         steps: &[
@@ -326,23 +328,23 @@ pub(super) const CASES: &[Case] = &[
             soon(Report, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "time-limit",
         expected: "The worker stops a job that reaches its deadline_at.",
         steps: &[
-            first(Grant(Job {
+            first(Grant(TestJob {
                 limit_ms: Some(2_000),
                 ..ENDLESS
             })),
             On(Freed, 4_000, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "drain",
         expected: "When a response has the drain flag set, the worker stops claiming jobs and deregisters.",
         steps: &[first(Drain), soon(SignOff, Usual), Silence(Claim, 500)],
     },
-    Case {
+    TestCase {
         name: "sigterm",
         expected: "After SIGTERM, the worker stops claiming, finishes and reports its job, deregisters and exits.",
         steps: &[
@@ -356,7 +358,7 @@ pub(super) const CASES: &[Case] = &[
             Exit,
         ],
     },
-    Case {
+    TestCase {
         name: "idle-sigterm",
         expected: "After SIGTERM, an idle worker deregisters and exits.",
         steps: &[first(Usual), Terminate, soon(SignOff, Usual), Exit],

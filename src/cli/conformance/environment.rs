@@ -7,27 +7,27 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::cases::{Case, Setting, Step};
+use super::cases::{TestCase, TestStep, WorkerSetting};
 use punctual_client::{HttpTransport, Method, Request, Transport as _};
 
 /// Number of requests to reject before updating the token file. This imitates the delay of a mounted secret.
 const REJECTIONS: u32 = 2;
 
 #[derive(Default)]
-pub(super) struct Environment {
+pub(super) struct WorkerEnvironment {
     pub variables: Vec<(&'static str, String)>,
     /// The token that the test server requires, if any.
-    token: Option<Token>,
+    token: Option<RotatingToken>,
     health: Option<SocketAddr>,
 }
 
-struct Token {
+struct RotatingToken {
     directory: TempDir,
     generation: u32,
     rejections: u32,
 }
 
-impl Token {
+impl RotatingToken {
     fn text(&self) -> String {
         format!("punctual_{:064x}", self.generation)
     }
@@ -44,33 +44,33 @@ impl Token {
     }
 }
 
-impl Environment {
-    pub(super) fn of(case: &Case) -> io::Result<Self> {
+impl WorkerEnvironment {
+    pub(super) fn of(case: &TestCase) -> io::Result<Self> {
         let mut environment = Self::default();
         for step in case.steps {
-            if let Step::Given(setting) = step {
+            if let TestStep::Given(setting) = step {
                 environment.add(*setting)?;
             }
         }
         Ok(environment)
     }
 
-    fn add(&mut self, setting: Setting) -> io::Result<()> {
+    fn add(&mut self, setting: WorkerSetting) -> io::Result<()> {
         let variable = match setting {
-            Setting::Slots(slots) => ("PUNCTUAL_SLOTS", slots.to_string()),
-            Setting::HealthCheck => {
+            WorkerSetting::Slots(slots) => ("PUNCTUAL_SLOTS", slots.to_string()),
+            WorkerSetting::HealthCheck => {
                 let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
                 self.health = Some(address);
                 ("PUNCTUAL_HEALTH_LISTEN", address.to_string())
             }
-            Setting::TokenFile | Setting::MissingTokenFile => {
-                let token = self.token.insert(Token {
+            WorkerSetting::TokenFile | WorkerSetting::MissingTokenFile => {
+                let token = self.token.insert(RotatingToken {
                     directory: TempDir::new()?,
                     generation: 1,
                     rejections: 0,
                 });
                 match setting {
-                    Setting::TokenFile => token.save()?,
+                    WorkerSetting::TokenFile => token.save()?,
                     _ => self.variables.push(("PUNCTUAL_TOKEN", token.text())),
                 }
                 ("PUNCTUAL_TOKEN_FILE", token.path())

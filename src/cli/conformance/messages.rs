@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::cases::Job;
-use super::server::{Answer, Request};
+use super::cases::TestJob;
+use super::server::{FakeResponse, Request};
 
 pub(super) fn request_id(request: &Request) -> Option<&str> {
     request.body.get("request_id").and_then(Value::as_str)
@@ -56,13 +56,13 @@ pub(super) const fn token(number: usize) -> usize {
 }
 
 /// The progress value that the job's handler must set.
-pub(super) fn progress(job: &Job) -> Option<Value> {
+pub(super) fn progress(job: &TestJob) -> Option<Value> {
     (job.progress_bytes > 0).then(|| "p".repeat(job.progress_bytes).into())
 }
 
 /// Builds a test job's payload. Unused optional fields are omitted, so that handlers written for an earlier release can
 /// parse it.
-pub(super) fn payload(job: &Job) -> Value {
+pub(super) fn payload(job: &TestJob) -> Value {
     let fields = [
         ("work_ms", Some(job.work_ms.into())),
         ("fail", Some(job.fail.into())),
@@ -84,20 +84,20 @@ pub(super) fn result(item: &Value, more: Value) -> Value {
     result
 }
 
-pub(super) fn done(after: Duration, body: Value) -> Answer {
-    Answer::Json {
+pub(super) fn done(after: Duration, body: Value) -> FakeResponse {
+    FakeResponse::Json {
         after,
         status: 200,
         body,
     }
 }
 
-pub(super) fn problem(status: u16, code: &str) -> Answer {
+pub(super) fn problem(status: u16, code: &str) -> FakeResponse {
     let body = json!({
         "type": "about:blank", "status": status, "code": code, "title": code, "detail": "simulated error from the conformance test",
         "retryable": !matches!(status, 401 | 404 | 422),
     });
-    Answer::Json {
+    FakeResponse::Json {
         after: Duration::ZERO,
         status,
         body,

@@ -14,13 +14,13 @@ use tokio::sync::Semaphore;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use cases::{CASES, Case};
+use cases::{CASES, TestCase};
 
 mod cases;
 mod environment;
 mod messages;
-mod play;
 pub(super) mod provider;
+mod runner;
 mod server;
 mod strict;
 
@@ -37,7 +37,7 @@ stop. It must then fail the job if the payload's fail is true.
 The cases that only warn without --strict need more. Your program must run PUNCTUAL_SLOTS jobs at a time if that is set. It must
 first set the job's progress to the payload's progress, if there is one. If block is true, it must sleep without yielding. If
 give_back is true, it must release the job afterwards.")]
-pub(super) struct Test {
+pub(super) struct WorkerTestArgs {
     /// Run only this test case, require it to pass, and show the worker's output. Repeatable.
     #[arg(long = "case", value_name = "NAME", value_parser = PossibleValuesParser::new(all_cases().map(|c| c.name)))]
     cases: Vec<String>,
@@ -49,19 +49,19 @@ pub(super) struct Test {
     command: Vec<String>,
 }
 
-fn all_cases() -> impl Iterator<Item = &'static Case> {
+fn all_cases() -> impl Iterator<Item = &'static TestCase> {
     CASES.iter().chain(strict::CASES)
 }
 
-pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
+pub(super) async fn run(args: WorkerTestArgs, output: &Output) -> Result<Code, Failure> {
     let is_named = !args.cases.is_empty();
-    let is_chosen = |case: &&Case| !is_named || args.cases.iter().any(|name| name == case.name);
+    let is_chosen = |case: &&TestCase| !is_named || args.cases.iter().any(|name| name == case.name);
     let chosen: Vec<_> = all_cases().filter(is_chosen).collect();
     // Results are printed in order, but a slow case does not keep later ones from starting.
     let (turns, command) = (&Semaphore::new(AT_A_TIME), &args.command);
     let played = chosen.iter().map(|&case| async move {
         let _turn = turns.acquire().await;
-        (case, play::play(case, command, is_named).await)
+        (case, runner::run_case(case, command, is_named).await)
     });
     let mut results: FuturesOrdered<_> = played.collect();
     let (mut failed, mut warned) = (0, 0);
@@ -69,7 +69,7 @@ pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
         let is_required = args.strict || is_named || CASES.iter().any(|it| it.name == case.name);
         failed += usize::from(result.is_err() && is_required);
         warned += usize::from(result.is_err() && !is_required);
-        tell(case.name, case.expected, is_required, &result, output);
+        print_result(case.name, case.expected, is_required, &result, output);
     }
     let all = chosen.len();
     output.note(&match (failed, warned) {
@@ -80,7 +80,7 @@ pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
     Ok(if failed == 0 { Code::Ok } else { Code::Failed })
 }
 
-fn tell(
+fn print_result(
     name: &str,
     expected: &str,
     is_required: bool,

@@ -14,19 +14,19 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::messages::{done, items, problem, reports, result};
-use super::server::{self, Answer, Request};
+use super::server::{self, FakeResponse, Request};
 use crate::{exit::Code, failure::Failure, output::Output};
 use punctual_wire::system;
 use punctual_wire::v1::{Lease, ScanReport, StepReport};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const CASE_TIMEOUT: Duration = Duration::from_secs(60);
 const OWNER: &str = "conformance";
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Your program is started with PUNCTUAL_SERVER in its environment, and must act as one provider of any name. The test creates,
 enables and deletes one job, punctual-test-…, in your scheduler, so make sure that the job's command is harmless.")]
-pub(crate) struct Test {
+pub(crate) struct ProviderTestArgs {
     /// A job definition that the provider accepts, as JSON.
     #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 1 1 *"}"#)]
     spec: Value,
@@ -43,7 +43,7 @@ fn object(text: &str) -> Result<Value, serde_json::Error> {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum State {
+enum TestJobState {
     Absent,
     First,
     Edited,
@@ -52,58 +52,58 @@ enum State {
 
 /// The action that a test case requests from the provider. The numbers are fencing tokens.
 #[derive(Clone, Copy)]
-enum Ask {
+enum TestAction {
     Observe,
     Scan,
-    Write(State, u64),
-    LoseAnswer(State, u64),
-    PermitLate(State, u64),
+    Write(TestJobState, u64),
+    LoseResponse(TestJobState, u64),
+    PermitLate(TestJobState, u64),
 }
 
 #[rustfmt::skip]
-const CASES: &[(&str, Ask, &str)] = &[
-    ("absent", Ask::Observe, "a job that does not exist is reported as absent"),
-    ("create", Ask::Write(State::Disabled, 8), "a job can be created disabled"),
-    ("scan", Ask::Scan, "a scan lists the job"),
-    ("enable", Ask::Write(State::First, 9), "reading the job returns what was written, including its owner and fencing token (fence)"),
-    ("repeat", Ask::Write(State::First, 9), "a repeated write succeeds"),
-    ("edit", Ask::Write(State::Edited, 10), "a write with a higher fencing token replaces the job"),
-    ("old-put", Ask::Write(State::First, 9), "a write with a lower fencing token is reported as superseded"),
-    ("old-delete", Ask::Write(State::Absent, 7), "a deletion with a lower fencing token is reported as superseded"),
-    ("deadline", Ask::PermitLate(State::First, 11), "no request is sent after deadline_ms"),
-    ("lost-answer", Ask::LoseAnswer(State::Disabled, 12), "a report that gets no response is repeated"),
-    ("delete", Ask::Write(State::Absent, 1 << 40), "a deletion with a 64-bit fencing token succeeds"),
-    ("delete-again", Ask::Write(State::Absent, 1 << 40), "deleting a job that does not exist succeeds"),
-    ("tombstone", Ask::Write(State::Edited, 10), "after a deletion, a write with a lower fencing token is still superseded"),
-    ("scan-gone", Ask::Scan, "a scan no longer lists the deleted job"),
+const CASES: &[(&str, TestAction, &str)] = &[
+    ("absent", TestAction::Observe, "a job that does not exist is reported as absent"),
+    ("create", TestAction::Write(TestJobState::Disabled, 8), "a job can be created disabled"),
+    ("scan", TestAction::Scan, "a scan lists the job"),
+    ("enable", TestAction::Write(TestJobState::First, 9), "reading the job returns what was written, including its owner and fencing token (fence)"),
+    ("repeat", TestAction::Write(TestJobState::First, 9), "a repeated write succeeds"),
+    ("edit", TestAction::Write(TestJobState::Edited, 10), "a write with a higher fencing token replaces the job"),
+    ("old-put", TestAction::Write(TestJobState::First, 9), "a write with a lower fencing token is reported as superseded"),
+    ("old-delete", TestAction::Write(TestJobState::Absent, 7), "a deletion with a lower fencing token is reported as superseded"),
+    ("deadline", TestAction::PermitLate(TestJobState::First, 11), "no request is sent after deadline_ms"),
+    ("lost-answer", TestAction::LoseResponse(TestJobState::Disabled, 12), "a report that gets no response is repeated"),
+    ("delete", TestAction::Write(TestJobState::Absent, 1 << 40), "a deletion with a 64-bit fencing token succeeds"),
+    ("delete-again", TestAction::Write(TestJobState::Absent, 1 << 40), "deleting a job that does not exist succeeds"),
+    ("tombstone", TestAction::Write(TestJobState::Edited, 10), "after a deletion, a write with a lower fencing token is still superseded"),
+    ("scan-gone", TestAction::Scan, "a scan no longer lists the deleted job"),
 ];
 
-struct Play<'a> {
-    args: &'a Test,
+struct ProviderTestRunner<'a> {
+    args: &'a ProviderTestArgs,
     requests: mpsc::Receiver<Request>,
     id: String,
     lease: Lease,
     /// The state that the job should now have at the provider.
-    state: State,
+    state: TestJobState,
     fence: u64,
 }
 
-pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
+pub(crate) async fn run(args: &ProviderTestArgs, output: &Output) -> Result<Code, Failure> {
     let mut tasks = JoinSet::new();
     let (sender, requests) = mpsc::channel(64);
     let url = server::serve(0, sender, &mut tasks)
         .await
         .map_err(|e| Failure::other(format!("cannot listen on a loopback port: {e}")))?;
-    let mut worker =
-        super::play::start(&args.command, &url, &[], !output.is_json()).map_err(Failure::usage)?;
+    let mut worker = super::runner::start(&args.command, &url, &[], !output.is_json())
+        .map_err(Failure::usage)?;
     let group = worker.id().and_then(|id| i32::try_from(id).ok());
     let id = format!("{:.16}", punctual_client::random_id());
-    let mut play = Play {
+    let mut play = ProviderTestRunner {
         args,
         requests,
         id,
         lease: Lease::default(),
-        state: State::Absent,
+        state: TestJobState::Absent,
         fence: 0,
     };
     let mut code = Code::Ok;
@@ -111,9 +111,9 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
         let result = tokio::select! {
             result = play.case(*ask) => result,
             _ = worker.wait() => Err("the worker has exited".into()),
-            () = tokio::time::sleep(PATIENCE) => Err(format!("the worker sent no claim or report within {PATIENCE:?}")),
+            () = tokio::time::sleep(CASE_TIMEOUT) => Err(format!("the worker sent no claim or report within {CASE_TIMEOUT:?}")),
         };
-        super::tell(name, expected, true, &result, output);
+        super::print_result(name, expected, true, &result, output);
         if result.is_err() {
             output.note(&format!(
                 "the remaining cases depend on this one and were not run; the job {} may be left over",
@@ -129,7 +129,7 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
     Ok(code)
 }
 
-fn reply(request: Request, answer: Answer) {
+fn reply(request: Request, answer: FakeResponse) {
     // Ignore errors. If the worker has disconnected, the next wait fails.
     let _gone = request.answer.send(answer);
 }
@@ -139,18 +139,18 @@ fn claimed(leases: &[&Lease]) -> Value {
     json!({"leases": leases, "drain": false, "poll_after_ms": 0, "server_time": "2030-01-01T00:00:00.000Z"})
 }
 
-impl Play<'_> {
+impl ProviderTestRunner<'_> {
     fn name(&self) -> String {
         format!("punctual-test-{}", self.id)
     }
 
-    fn job(&self, state: State, fence: u64) -> Value {
+    fn job(&self, state: TestJobState, fence: u64) -> Value {
         let spec = match state {
-            State::Absent => Value::Null,
-            State::Edited => result(&self.args.spec, self.args.edit.clone()),
-            State::First | State::Disabled => self.args.spec.clone(),
+            TestJobState::Absent => Value::Null,
+            TestJobState::Edited => result(&self.args.spec, self.args.edit.clone()),
+            TestJobState::First | TestJobState::Disabled => self.args.spec.clone(),
         };
-        let enabled = matches!(state, State::First | State::Edited);
+        let enabled = matches!(state, TestJobState::First | TestJobState::Edited);
         json!({"name": self.name(), "spec": spec, "enabled": enabled, "owner": OWNER, "fence": fence})
     }
 
@@ -231,7 +231,7 @@ impl Play<'_> {
             self.job(self.state, self.fence),
         );
         let (is_right, wanted) = match self.state {
-            State::Absent => (
+            TestJobState::Absent => (
                 found.is_null() && (body["absent"] == true || body["jobs"].is_array()),
                 "no job".into(),
             ),
@@ -251,8 +251,8 @@ impl Play<'_> {
         Ok(request)
     }
 
-    async fn case(&mut self, ask: Ask) -> Result<(), String> {
-        if let Ask::Scan = ask {
+    async fn case(&mut self, ask: TestAction) -> Result<(), String> {
+        if let TestAction::Scan = ask {
             self.grant(system::SCAN).await?;
             reply(
                 self.report::<ScanReport>("scans").await?,
@@ -261,16 +261,19 @@ impl Play<'_> {
             return Ok(());
         }
         self.grant(system::STEP).await?;
-        if let Ask::LoseAnswer(..) = ask {
-            reply(self.report::<StepReport>("steps").await?, Answer::HangUp);
+        if let TestAction::LoseResponse(..) = ask {
+            reply(
+                self.report::<StepReport>("steps").await?,
+                FakeResponse::HangUp,
+            );
         }
         let mut report = self.report::<StepReport>("steps").await?;
-        if let Ask::Write(state, fence)
-        | Ask::LoseAnswer(state, fence)
-        | Ask::PermitLate(state, fence) = ask
+        if let TestAction::Write(state, fence)
+        | TestAction::LoseResponse(state, fence)
+        | TestAction::PermitLate(state, fence) = ask
         {
             let (outcome, after_ms, deadline_ms) = match ask {
-                Ask::PermitLate(..) => ("throttled", 400, 300),
+                TestAction::PermitLate(..) => ("throttled", 400, 300),
                 _ if fence < self.fence => ("superseded", 0, 30_000),
                 _ => {
                     (self.state, self.fence) = (state, fence);
@@ -278,7 +281,7 @@ impl Play<'_> {
                 }
             };
             let token = format!("{}{fence:016x}", self.id);
-            let more = json!({"delete": state == State::Absent, "version": 1, "token": token, "deadline_ms": deadline_ms});
+            let more = json!({"delete": state == TestJobState::Absent, "version": 1, "token": token, "deadline_ms": deadline_ms});
             reply(
                 report,
                 done(

@@ -20,11 +20,11 @@ pub(super) struct Request {
     pub path: String,
     pub token: Option<String>,
     pub body: serde_json::Value,
-    pub answer: oneshot::Sender<Answer>,
+    pub answer: oneshot::Sender<FakeResponse>,
 }
 
 /// The response that a fake node sends to the worker.
-pub(super) enum Answer {
+pub(super) enum FakeResponse {
     Json {
         after: Duration,
         status: u16,
@@ -38,7 +38,7 @@ pub(super) enum Answer {
 }
 
 #[derive(Clone)]
-struct Node {
+struct FakeNode {
     number: usize,
     requests: mpsc::Sender<Request>,
 }
@@ -53,7 +53,7 @@ pub(super) async fn serve(
     let url = format!("http://{}", listener.local_addr()?);
     let app = Router::new()
         .fallback(pass_on)
-        .with_state(Node { number, requests });
+        .with_state(FakeNode { number, requests });
     tasks.spawn(async move {
         // The server task is aborted when the test case ends.
         let _ended = axum::serve(listener, app).await;
@@ -62,7 +62,7 @@ pub(super) async fn serve(
 }
 
 async fn pass_on(
-    State(node): State<Node>,
+    State(node): State<FakeNode>,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
@@ -83,19 +83,19 @@ async fn pass_on(
     // If the test case has ended, sending fails, and the worker gets no response.
     let _sent = node.requests.send(request).await;
     let (after, status, body) = match answered.await {
-        Ok(Answer::Json {
+        Ok(FakeResponse::Json {
             after,
             status,
             body,
         }) => (after, status, body),
-        Ok(Answer::Redirect) => {
+        Ok(FakeResponse::Redirect) => {
             return (StatusCode::FOUND, [("location", "/login")]).into_response();
         }
-        Ok(Answer::Page(status)) => {
+        Ok(FakeResponse::Page(status)) => {
             let status = StatusCode::from_u16(status).unwrap_or_default();
             return (status, Html(format!("<html><h1>{status}</h1></html>"))).into_response();
         }
-        Ok(Answer::HangUp) | Err(_) => return broken(),
+        Ok(FakeResponse::HangUp) | Err(_) => return broken(),
     };
     tokio::time::sleep(after).await;
     let mut response = Response::new(Body::from(body.to_string()));

@@ -1,31 +1,31 @@
 //! Defines the conformance cases that only warn without `--strict`, because workers written for an earlier release may
 //! fail them. Add new cases here.
 
-use super::cases::Call::{Claim, Completion, Failure, Progress, Release, Renewal, Report};
-use super::cases::Reply::{Cancel, Foreign, Grant, Page, Redirect, Usual};
-use super::cases::Setting::{HealthCheck, MissingTokenFile, Slots, TokenFile};
-use super::cases::Step::{
+use super::cases::RequestKind::{Claim, Completion, Failure, Progress, Release, Renewal, Report};
+use super::cases::ScriptedReply::{Cancel, Foreign, Grant, Page, Redirect, Usual};
+use super::cases::TestStep::{
     AllFinish, Given, On, Outage, Prefetch, Readiness, Rejects, RotateToken, Terminate,
 };
-use super::cases::{Case, ENDLESS, Job, LONG_MS, first, job, soon};
+use super::cases::WorkerSetting::{HealthCheck, MissingTokenFile, Slots, TokenFile};
+use super::cases::{ENDLESS, LONG_MS, TestCase, TestJob, first, job, soon};
 
 /// A job that finishes at once. Its lease is so long that no regular renewal happens during a case.
-pub(super) const INSTANT: Job = Job {
+pub(super) const INSTANT: TestJob = TestJob {
     lease_ms: 60_000,
     ..job(0)
 };
-const WITH_PROGRESS: Job = Job {
+const WITH_PROGRESS: TestJob = TestJob {
     progress_bytes: 8,
     ..INSTANT
 };
 /// An endless job whose lease is long enough to retry a renewal.
-const PATIENT: Job = Job {
+const PATIENT: TestJob = TestJob {
     lease_ms: LONG_MS,
     ..ENDLESS
 };
 
-pub(super) const CASES: &[Case] = &[
-    Case {
+pub(super) const CASES: &[TestCase] = &[
+    TestCase {
         name: "redirect",
         expected: "If the response to a report is a redirect, the worker sends the report again.",
         steps: &[
@@ -36,7 +36,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "foreign-200",
         expected: "If the response to a report is a 200 without the expected results, the worker sends the report again.",
         steps: &[
@@ -46,7 +46,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "bad-result",
         expected: "If the server rejects a job's result, the worker reports the job as complete without the result.",
         steps: &[
@@ -55,22 +55,22 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "last-attempt",
         expected: "The worker releases a prefetched job at once if the job is on its last attempt.",
-        steps: &[Prefetch(Job {
+        steps: &[Prefetch(TestJob {
             work_ms: 100,
             max_attempts: 1,
             copies: 2,
             ..INSTANT
         })],
     },
-    Case {
+    TestCase {
         name: "blocking",
         expected: "Jobs that block one after another, each for a small part of the lease, all keep their leases.",
         steps: &[
             Given(Slots(10)),
-            first(Grant(Job {
+            first(Grant(TestJob {
                 block: true,
                 copies: 10,
                 ..job(400)
@@ -78,18 +78,18 @@ pub(super) const CASES: &[Case] = &[
             AllFinish,
         ],
     },
-    Case {
+    TestCase {
         name: "progress",
         expected: "The worker sends new progress without waiting for the next regular renewal.",
         steps: &[
-            first(Grant(Job {
+            first(Grant(TestJob {
                 work_ms: ENDLESS.work_ms,
                 ..WITH_PROGRESS
             })),
             soon(Progress, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "done-progress",
         expected: "The worker sends a job's last progress before it reports success.",
         steps: &[
@@ -98,11 +98,11 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "fail-progress",
         expected: "The worker sends a job's last progress before it reports failure.",
         steps: &[
-            first(Grant(Job {
+            first(Grant(TestJob {
                 fail: true,
                 ..WITH_PROGRESS
             })),
@@ -110,11 +110,11 @@ pub(super) const CASES: &[Case] = &[
             soon(Failure, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "back-progress",
         expected: "The worker sends a job's last progress before it gives the job back.",
         steps: &[
-            first(Grant(Job {
+            first(Grant(TestJob {
                 give_back: true,
                 ..WITH_PROGRESS
             })),
@@ -122,18 +122,18 @@ pub(super) const CASES: &[Case] = &[
             soon(Release, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "big-progress",
         expected: "Progress that is too large to store does not fail the job.",
         steps: &[
-            first(Grant(Job {
+            first(Grant(TestJob {
                 progress_bytes: 20_000,
                 ..INSTANT
             })),
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "proxy-claim",
         expected: "A worker that has reached the server once retries a claim after any response from a proxy.",
         steps: &[
@@ -147,7 +147,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "proxy-report",
         expected: "The worker retries a renewal or a report that gets a proxy's error page.",
         steps: &[
@@ -161,7 +161,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "token-job",
         expected: "After 401 the worker rereads its token file, and loses neither its running job nor the report.",
         steps: &[
@@ -174,7 +174,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Claim, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "token-idle",
         expected: "After 401 an idle worker keeps rereading its token file, and then claims again.",
         steps: &[
@@ -185,7 +185,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "no-token-file",
         expected: "If PUNCTUAL_TOKEN_FILE names a missing file, the worker uses PUNCTUAL_TOKEN.",
         steps: &[
@@ -194,7 +194,7 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, Usual),
         ],
     },
-    Case {
+    TestCase {
         name: "health",
         expected: "At PUNCTUAL_HEALTH_LISTEN, /healthz always succeeds, and /readyz fails during an outage or a drain.",
         steps: &[

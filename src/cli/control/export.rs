@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::files::checker;
-use super::lists::all;
+use super::lists::fetch_all;
+use super::manifest_files::checker;
 use super::providers;
 use crate::exit::Code;
 use crate::failure::Failure;
@@ -19,7 +19,7 @@ use crate::output::Output;
 use punctual_client::{Call, Client, Error, Method};
 use punctual_import::manifests::quote;
 use punctual_manifest::SET_BY_SERVER;
-use punctual_manifest::inherited::spell_out;
+use punctual_manifest::queue_defaults::spell_out;
 use punctual_model::control::{NATIVE, ResourceKind, ResourceName};
 use punctual_validate::convert::json::is_readable;
 use punctual_wire::{Json, Manifest, system};
@@ -27,12 +27,12 @@ use punctual_wire::{Json, Manifest, system};
 const KEY_MAX: usize = 1_000;
 
 /// The fields of an object, as JSON text.
-type Fields = BTreeMap<String, Json>;
+type JsonFields = BTreeMap<String, Json>;
 /// For each schedule, the stored fields that are no longer valid in requests. They are exported unchanged.
-type Outdated = BTreeMap<String, Fields>;
+type OutdatedFields = BTreeMap<String, JsonFields>;
 
 #[derive(Debug, Args)]
-pub(crate) struct Export {
+pub(crate) struct ExportArgs {
     /// Output directory. Existing files are never overwritten.
     dir: PathBuf,
     /// Export this collection's manifests instead of the unmanaged objects.
@@ -51,15 +51,15 @@ pub(crate) struct Export {
     prefix: String,
 }
 
-fn blind() -> Failure {
+fn payloads_hidden_error() -> Failure {
     Failure::other(
         "this token cannot read payloads, so the manifests would be incomplete; use a token created with --payloads",
     )
 }
 
-impl Export {
+impl ExportArgs {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
-        let managed = all(async |size, cursor| {
+        let managed = fetch_all(async |size, cursor| {
             client
                 .list_resources(self.collection.as_deref(), size, cursor)
                 .await
@@ -68,7 +68,7 @@ impl Export {
         let managed = managed
             .into_iter()
             .filter(|row| row.resource.starts_with(&self.prefix));
-        let mut outdated = Outdated::new();
+        let mut outdated = OutdatedFields::new();
         let mut manifests: Vec<Manifest> = match self.collection {
             Some(_) => managed
                 .filter(|row| row.held_until.is_none())
@@ -84,9 +84,9 @@ impl Export {
             }
         };
         if manifests.iter().any(|manifest| manifest.spec.is_null()) {
-            return Err(blind());
+            return Err(payloads_hidden_error());
         }
-        let queues = all(async |size, cursor| client.list_queues(size, cursor).await).await?;
+        let queues = fetch_all(async |size, cursor| client.list_queues(size, cursor).await).await?;
         let defaults = queues
             .into_iter()
             .filter_map(|it| Some((it.queue?, json!(it.defaults?))))
@@ -100,7 +100,7 @@ impl Export {
     fn write(
         &self,
         manifests: &[Manifest],
-        outdated: &Outdated,
+        outdated: &OutdatedFields,
         output: &Output,
     ) -> Result<Code, Failure> {
         let mut paths = Vec::new();
@@ -150,7 +150,7 @@ impl Export {
         &self,
         client: &Client,
         managed: &BTreeSet<String>,
-        outdated: &mut Outdated,
+        outdated: &mut OutdatedFields,
     ) -> Result<Vec<Manifest>, Failure> {
         let ((checker, _), mut manifests) = (checker()?, Vec::new());
         for (name, mut fields) in self.objects(client).await? {
@@ -159,7 +159,7 @@ impl Export {
                 "concurrency_key" => matches!(value.text(), r#"".""# | r#""..""#),
                 _ => false,
             };
-            let taken: Fields = fields.extract_if(.., is_outdated).collect();
+            let taken: JsonFields = fields.extract_if(.., is_outdated).collect();
             if !taken.is_empty() {
                 outdated.insert(name.name.clone(), taken);
             }
@@ -175,7 +175,7 @@ impl Export {
                 continue;
             }
             if object["view"] == "basic" || is_redacted_channel(&name, &object) {
-                return Err(blind());
+                return Err(payloads_hidden_error());
             }
             if let Some(fields) = object.as_object_mut() {
                 fields.retain(|field, _| !SET_BY_SERVER.contains(&field.as_str()));
@@ -198,11 +198,11 @@ impl Export {
     }
 
     /// Fetches the queues, tenants, schedules, calendars and channels, as the API lists them.
-    async fn objects(&self, client: &Client) -> Result<Vec<(ResourceName, Fields)>, Error> {
+    async fn objects(&self, client: &Client) -> Result<Vec<(ResourceName, JsonFields)>, Error> {
         let list = async |kind: ResourceKind, path: &str, owner: &str, field: &str| {
             let view = (kind == ResourceKind::Schedule).then_some("full");
             let call = Call::new(Method::Get, format!("/v1/{path}")).query("view", view);
-            let items: Vec<Fields> = all(async |size, cursor| {
+            let items: Vec<JsonFields> = fetch_all(async |size, cursor| {
                 client
                     .call(
                         call.clone()
@@ -212,7 +212,7 @@ impl Export {
                     .await
             })
             .await?;
-            let named = |item: Fields| {
+            let named = |item: JsonFields| {
                 let name = item.get(field).and_then(|name| name.parse::<String>().ok());
                 let name = format!("{owner}{}", name.unwrap_or_default());
                 (ResourceName::new(kind, name), item)
@@ -252,7 +252,10 @@ fn is_redacted_channel(name: &ResourceName, object: &Value) -> bool {
 }
 
 /// Adds the notification settings of tenants and queues, which have their own endpoint.
-async fn add_notify(client: &Client, objects: &mut [(ResourceName, Fields)]) -> Result<(), Error> {
+async fn add_notify(
+    client: &Client,
+    objects: &mut [(ResourceName, JsonFields)],
+) -> Result<(), Error> {
     if objects
         .iter()
         .all(|(name, _)| name.kind != ResourceKind::Channel)

@@ -2,15 +2,15 @@
 
 use clap::{Args, Subcommand};
 
-use super::repairing::{self, Targets};
-use super::shown::{self, Form};
-use super::waiting::Wait;
-use super::{applied, coded};
+use super::apply_progress::WaitArgs;
+use super::plan_output::{self, PlanFormat};
+use super::repair::{self, RepairTargets};
+use super::{apply_if_allowed, with_plan_exit_code};
 use crate::exit::Code;
 use crate::failure::Failure;
-use crate::occurrence::{age, shown as time};
 use crate::output::Output;
 use crate::paging::{self, PageArgs};
+use crate::rules_and_times::{age, format_time as time};
 use punctual_client::{AuditFilter, Client, DriftFilter};
 use punctual_wire::v1::{AuditRecord, ResourceHealth};
 use punctual_wire::{
@@ -19,22 +19,22 @@ use punctual_wire::{
 };
 
 #[derive(Debug, Args)]
-pub(crate) struct Which {
+pub(crate) struct ResourceNameArg {
     /// Resource kind and name, such as Schedule/billing/close-day.
     resource: String,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Steering {
+pub(crate) struct ResourceActionArgs {
     #[command(flatten)]
-    which: Which,
+    which: ResourceNameArg,
     /// Reason, recorded in the audit log.
     #[arg(long, short = 'm', value_name = "TEXT")]
     reason: Option<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Selection {
+pub(crate) struct ResourceFilterArgs {
     /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
@@ -46,47 +46,47 @@ pub(crate) struct Selection {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Drift {
+pub(crate) enum DriftCommand {
     /// List the resources that are not healthy.
     #[command(alias = "ls")]
     List {
         #[command(flatten)]
-        selection: Selection,
+        selection: ResourceFilterArgs,
         /// Filter by state, such as drifted, missing, failing or not_running.
         #[arg(long, value_name = "STATE")]
         sync: Option<String>,
     },
     /// Show how a resource differs from its manifest.
-    Show(Which),
+    Show(ResourceNameArg),
     /// Restore jobs to match their manifests, or retry failed operations. Policies apply as they do to a plan.
     #[command(after_help = super::CODES)]
     Fix {
         #[command(flatten)]
-        targets: Targets,
+        targets: RepairTargets,
         #[command(flatten)]
-        wait: Wait,
+        wait: WaitArgs,
     },
     /// Create a plan that makes the observed state the resource's next version.
     #[command(after_help = super::CODES)]
     Accept {
         #[command(flatten)]
-        which: Which,
+        which: ResourceNameArg,
         #[command(flatten)]
-        wait: Wait,
+        wait: WaitArgs,
     },
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Quarantine {
+pub(crate) enum QuarantineCommand {
     /// List quarantined resources and the reasons.
     #[command(alias = "ls")]
-    List(Selection),
+    List(ResourceFilterArgs),
     /// Release a resource from quarantine and restore its job to match the manifest.
-    Resolve(Steering),
+    Resolve(ResourceActionArgs),
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Health {
+pub(crate) enum HealthCommand {
     /// Show whether resources match their manifests and run.
     #[command(name = "health")]
     Show {
@@ -94,56 +94,57 @@ pub(crate) enum Health {
         #[arg(conflicts_with_all = ["collection", "provider"])]
         resource: Option<String>,
         #[command(flatten)]
-        selection: Selection,
+        selection: ResourceFilterArgs,
     },
     /// List the requests sent to a resource's provider and their outcomes, newest first.
     Evidence {
         #[command(flatten)]
-        which: Which,
+        which: ResourceNameArg,
         #[command(flatten)]
         page: PageArgs,
     },
     /// List a resource's operations at its provider, newest first.
     Operations {
         #[command(flatten)]
-        which: Which,
+        which: ResourceNameArg,
         #[command(flatten)]
         page: PageArgs,
     },
     /// Check the jobs of a resource, a collection or a provider now.
-    Reconcile(Targets),
+    Reconcile(RepairTargets),
     /// Stop sending changes to a resource's provider. Its job keeps running, and drift is still recorded.
     Pause {
         #[command(flatten)]
-        steering: Steering,
+        steering: ResourceActionArgs,
         /// Resume after a duration (2h), at a time of day (18:00) or at a timestamp [default: 24h].
         #[arg(long, value_name = "TIME", value_parser = crate::args::future)]
         until: Option<Instant>,
     },
     /// Resume sending changes to a resource's provider.
-    Resume(Steering),
+    Resume(ResourceActionArgs),
     /// Approve a repair or another operation that a policy holds.
-    Approve(Steering),
+    Approve(ResourceActionArgs),
     /// Reverse a move that is in progress.
-    Undo(Steering),
+    Undo(ResourceActionArgs),
     /// Abandon a resource's operation and leave the provider unchanged.
-    Abandon(Steering),
+    Abandon(ResourceActionArgs),
 }
 
-impl Drift {
+impl DriftCommand {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         match self {
             Self::List { selection, sync } => selection.list(sync.as_deref(), client, output).await,
             Self::Show(which) => which.show(client, output).await,
             Self::Fix { targets, wait } => targets.fix(&wait, client, output).await,
-            Self::Accept { which, wait } => {
-                which.accept(&wait, client, output).await.map_err(coded)
-            }
+            Self::Accept { which, wait } => which
+                .accept(&wait, client, output)
+                .await
+                .map_err(with_plan_exit_code),
         }
     }
 }
 
-impl Quarantine {
+impl QuarantineCommand {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         match self {
             Self::List(selection) => {
@@ -156,7 +157,7 @@ impl Quarantine {
     }
 }
 
-impl Health {
+impl HealthCommand {
     pub(super) async fn run(&self, client: &Client, output: &Output) -> Result<Code, Failure> {
         let (it, action, until) = match self {
             Self::Show {
@@ -164,7 +165,7 @@ impl Health {
                 selection,
             } => {
                 return match resource.clone() {
-                    Some(resource) => Which { resource }.show(client, output).await,
+                    Some(resource) => ResourceNameArg { resource }.show(client, output).await,
                     None => selection.list(Some("all"), client, output).await,
                 };
             }
@@ -183,7 +184,7 @@ impl Health {
     }
 }
 
-impl Steering {
+impl ResourceActionArgs {
     async fn steer(
         &self,
         action: ResourceAction,
@@ -196,11 +197,11 @@ impl Steering {
             until,
             reason: self.reason.clone(),
         };
-        repairing::steer(&self.which.resource, &body, client, output).await
+        repair::steer(&self.which.resource, &body, client, output).await
     }
 }
 
-impl Selection {
+impl ResourceFilterArgs {
     async fn list(
         &self,
         sync: Option<&str>,
@@ -241,21 +242,28 @@ impl Selection {
     }
 }
 
-impl Which {
+impl ResourceNameArg {
     async fn show(&self, client: &Client, output: &Output) -> Result<Code, Failure> {
         let answer = client.v1().get_resource_health(&self.resource).await?;
-        output.answer(&answer, |it| record_as(it, it.state(), output));
+        output.response(&answer, |it| record_as(it, it.state(), output));
         Ok(Code::Ok)
     }
 
-    async fn accept(&self, wait: &Wait, client: &Client, output: &Output) -> Result<Code, Failure> {
-        let plan = applied(
+    async fn accept(
+        &self,
+        wait: &WaitArgs,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let plan = apply_if_allowed(
             client.v1().accept_drift(&self.resource).await?.value,
             wait,
             client,
         )
         .await?;
-        let code = wait.told(&plan, Form::Text, client, output).await?;
+        let code = wait
+            .report_plan(&plan, PlanFormat::Text, client, output)
+            .await?;
         output.note("make the same change in the manifest, or the next apply will undo it");
         Ok(code)
     }
@@ -380,6 +388,6 @@ fn record_as(it: &ResourceHealth, state: &str, output: &Output) {
     }
     output.record(&facts);
     for field in it.drift.iter().flat_map(|drift| &drift.fields) {
-        output.line(&shown::field(field, false));
+        output.line(&plan_output::field(field, false));
     }
 }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 
 use super::export::yaml;
-use super::files::{Manifests, checker};
-use super::shown::{self, Form};
+use super::manifest_files::{Manifests, checker};
+use super::plan_output::{self, PlanFormat};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -17,7 +17,7 @@ use punctual_wire::v1::{Plan, PolicyVersion};
 use punctual_wire::{Page, PlanDecision, ResourceKind, ResourceSpec};
 
 /// Fetches every page of a list.
-pub(super) async fn all<T>(
+pub(super) async fn fetch_all<T>(
     fetch: impl AsyncFn(Option<u32>, Option<&str>) -> Result<Answer<Page<T>>, Error>,
 ) -> Result<Vec<T>, Error> {
     let (mut items, mut cursor) = (Vec::new(), None::<String>);
@@ -32,7 +32,7 @@ pub(super) async fn all<T>(
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Listing {
+pub(crate) struct CollectionListArgs {
     /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
@@ -41,16 +41,16 @@ pub(crate) struct Listing {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Plans {
+pub(crate) enum PlansCommand {
     /// List plans, newest first.
-    List(Listing),
+    List(CollectionListArgs),
     /// Show a plan and all of its changes.
     Get {
         /// Plan id or hash.
         plan: String,
         /// Format of the plan.
         #[arg(long, value_enum, default_value_t)]
-        format: Form,
+        format: PlanFormat,
     },
     /// Reopen a rejected plan, or resume a staged rollout that stopped after a failure.
     Reopen {
@@ -62,10 +62,10 @@ pub(crate) enum Plans {
     },
 }
 
-impl Plans {
+impl PlansCommand {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         match &self {
-            Self::List(Listing { collection, page }) => {
+            Self::List(CollectionListArgs { collection, page }) => {
                 let fetch = |size, cursor: Option<String>| async move {
                     client
                         .v1()
@@ -73,14 +73,14 @@ impl Plans {
                         .await
                 };
                 let row = |plan: &Plan| {
-                    let (at, mut counts) = (plan.author.at.to_string(), shown::counts(plan));
+                    let (at, mut counts) = (plan.author.at.to_string(), plan_output::counts(plan));
                     if (1..plan.change_count).contains(&plan.applied_count) {
                         counts += &format!(" ({} applied)", plan.applied_count);
                     }
                     [
                         &plan.plan_id,
                         &plan.collection,
-                        shown::state(plan),
+                        plan_output::state(plan),
                         &plan.author.by,
                         &at,
                         &counts,
@@ -102,19 +102,24 @@ impl Plans {
                     plan_hash: client.v1().get_plan(plan).await?.value.plan_hash,
                     reason: reason.clone(),
                 };
-                output.answer(&client.v1().reopen_plan(&body).await?, |plan| {
-                    output.line(&shown::status(plan))
+                output.response(&client.v1().reopen_plan(&body).await?, |plan| {
+                    output.line(&plan_output::status(plan))
                 });
             }
             Self::Get { plan, format } => {
                 let mut plan = client.v1().get_plan(plan).await?.value;
-                plan.changes = all(async |size, cursor| {
+                plan.changes = fetch_all(async |size, cursor| {
                     client
                         .list_plan_changes(&plan.plan_hash, size, cursor)
                         .await
                 })
                 .await?;
-                shown::print_with(&plan, &shown::Context::default(), *format, output);
+                plan_output::print_with(
+                    &plan,
+                    &plan_output::PlanPrintContext::default(),
+                    *format,
+                    output,
+                );
             }
         }
         Ok(Code::Ok)
@@ -122,9 +127,9 @@ impl Plans {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Resources {
+pub(crate) enum ResourceCommand {
     /// List managed resources by kind and name.
-    List(Listing),
+    List(CollectionListArgs),
     /// Show a resource and its manifest.
     Get {
         /// Resource kind and name, such as Schedule/billing/close-day.
@@ -138,7 +143,7 @@ pub(crate) enum Resources {
         page: PageArgs,
     },
     #[command(flatten)]
-    Health(super::health::Health),
+    Health(super::health::HealthCommand),
 }
 
 fn facts(row: &ResourceSpec) -> [(&'static str, String); 7] {
@@ -162,7 +167,7 @@ fn facts(row: &ResourceSpec) -> [(&'static str, String); 7] {
     ]
 }
 
-impl Resources {
+impl ResourceCommand {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         let headings = [
             "RESOURCE",
@@ -175,7 +180,7 @@ impl Resources {
         ];
         let row = |row: &ResourceSpec| facts(row).map(|(_, value)| value).to_vec();
         match &self {
-            Self::List(Listing { collection, page }) => {
+            Self::List(CollectionListArgs { collection, page }) => {
                 let fetch = |size, cursor: Option<String>| async move {
                     client
                         .list_resources(collection.as_deref(), Some(size), cursor.as_deref())
@@ -192,21 +197,23 @@ impl Resources {
                 };
                 paging::list(page, output, &headings, fetch, row).await?;
             }
-            Self::Get { resource } => output.answer(&client.get_resource(resource).await?, |row| {
-                let hashes = [
-                    ("hash", row.spec_hash.clone()),
-                    ("pinned", row.pinned.join(" ")),
-                ];
-                output.record(&[facts(row).as_slice(), &hashes].concat());
-                output.block(&yaml(&row.desired_state));
-            }),
+            Self::Get { resource } => {
+                output.response(&client.get_resource(resource).await?, |row| {
+                    let hashes = [
+                        ("hash", row.spec_hash.clone()),
+                        ("pinned", row.pinned.join(" ")),
+                    ];
+                    output.record(&[facts(row).as_slice(), &hashes].concat());
+                    output.block(&yaml(&row.desired_state));
+                })
+            }
         }
         Ok(Code::Ok)
     }
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Policies {
+pub(crate) enum PolicyCommand {
     /// List policies, including versions that take effect later.
     List(PageArgs),
     /// Show how a policy would have judged the most recent plans.
@@ -219,7 +226,7 @@ pub(crate) enum Policies {
     },
 }
 
-impl Policies {
+impl PolicyCommand {
     pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         match self {
             Self::List(page) => {
@@ -261,8 +268,8 @@ async fn test(
     let read = Manifests::read(file)?;
     checker()?
         .0
-        .all(&read.manifests)
-        .map_err(|error| read.blame(&error.errors))?;
+        .check_all(&read.manifests)
+        .map_err(|error| read.locate_errors(&error.errors))?;
     let mut policies = read
         .manifests
         .iter()
@@ -273,14 +280,14 @@ async fn test(
             file.display()
         )));
     };
-    output.answer(
+    output.response(
         &client.test_policy_spec(&policy.spec, last).await?,
         |tested| {
             let rows = tested.plans.iter().flat_map(|plan| {
                 let said = plan
                     .findings
                     .iter()
-                    .map(shown::finding)
+                    .map(plan_output::finding)
                     .chain(plan.findings.is_empty().then(|| "passes".to_owned()));
                 said.map(|text| vec![plan.plan_id.clone(), plan.collection.clone(), text])
             });

@@ -5,16 +5,16 @@
 //! 1. The CLI makes no planning decisions. The server computes the plan from the unchanged manifests.
 //! 2. For [`PLAN_COMMANDS`], exit codes 2 to 5 report the plan's status, so every other failure exits with 1.
 
-mod attention;
+mod apply_progress;
 mod export;
-mod files;
 mod health;
 mod lists;
-mod moving;
+mod manifest_files;
+mod move_schedule;
+mod plan_output;
 pub(super) mod providers;
-mod repairing;
-mod shown;
-mod waiting;
+mod repair;
+mod unhealthy_resources;
 
 use std::path::PathBuf;
 
@@ -23,15 +23,15 @@ use clap::{Args, Subcommand};
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use files::Manifests;
+use apply_progress::{ExitCodeScope, WaitArgs};
+use manifest_files::Manifests;
+use plan_output::PlanFormat;
 use punctual_client::{Client, Error};
 use punctual_wire::v1::Plan;
 use punctual_wire::{CreatePlan, CreateRollback, PlanDecision, PlanStatus, Span};
-use shown::Form;
-use waiting::{Scope, Wait};
 
 /// Commands with the exit codes of [`CODES`].
-pub(super) const VERBS: [&str; 6] = ["plan", "diff", "apply", "adopt", "rollback", "move"];
+pub(super) const PLAN_COMMANDS: [&str; 6] = ["plan", "diff", "apply", "adopt", "rollback", "move"];
 const CODES: &str = "Exit codes: 0 nothing to change, or applied; 1 failed; 2 changes are pending or resources are unhealthy; 3 the plan needs approval; 4 the plan was denied; 5 the plan is out of date.";
 const CHANGES: Code = Code::Usage;
 const NEEDS_APPROVAL: Code = Code::NotFound;
@@ -39,7 +39,7 @@ const DENIED: Code = Code::Conflict;
 const STALE: Code = Code::Unavailable;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+pub(super) enum ControlCommand {
     /// Check manifests offline and show when their schedules fire.
     Validate {
         /// Manifest file, or a directory of YAML, JSON and TOML manifests.
@@ -51,61 +51,61 @@ pub(super) enum Verb {
     },
     /// Show what applying manifests would change, and which resources are not healthy.
     #[command(after_help = CODES)]
-    Diff(Planning),
+    Diff(PlanArgs),
     /// Save the changes in manifests as a plan for approval.
     #[command(after_help = CODES)]
-    Plan(Planning),
+    Plan(PlanArgs),
     /// Apply manifests or a saved plan.
     #[command(after_help = CODES)]
     Apply {
         #[command(flatten)]
-        planning: Planning,
+        planning: PlanArgs,
         /// Apply the plan with this hash. With DIR, fail unless the manifests still produce that plan.
         #[arg(long, value_name = "HASH")]
         plan: Option<String>,
         #[command(flatten)]
-        wait: Wait,
+        wait: WaitArgs,
     },
     /// Apply manifests and take over objects that already exist.
     #[command(after_help = CODES)]
     Adopt {
         #[command(flatten)]
-        planning: Planning,
+        planning: PlanArgs,
         #[command(flatten)]
-        wait: Wait,
+        wait: WaitArgs,
     },
     /// Approve a plan.
-    Approve(Deciding),
+    Approve(DecisionArgs),
     /// Reject a plan. Its changes cannot be applied until `plans reopen` lifts the rejection.
-    Reject(Deciding),
+    Reject(DecisionArgs),
     /// Undo a plan, or restore an earlier version of a resource. The undone version cannot be applied again without
     /// --unpin.
     #[command(after_help = CODES)]
-    Rollback(Rollback),
+    Rollback(RollbackArgs),
     /// Move a schedule to another provider. Rewrites its manifest and applies it.
     #[command(after_help = CODES)]
-    Move(moving::Move),
+    Move(move_schedule::MoveArgs),
     /// Write manifests for existing objects.
-    Export(export::Export),
+    Export(export::ExportArgs),
     /// List and show saved plans.
     #[command(subcommand)]
-    Plans(lists::Plans),
+    Plans(lists::PlansCommand),
     /// Inspect and control the resources that manifests manage.
     #[command(subcommand)]
-    Resource(lists::Resources),
+    Resource(lists::ResourceCommand),
     /// Show and fix resources that differ from their manifests.
     #[command(subcommand)]
-    Drift(health::Drift),
+    Drift(health::DriftCommand),
     /// List and release quarantined resources. No changes are sent for them until an operator decides.
     #[command(subcommand)]
-    Quarantine(health::Quarantine),
+    Quarantine(health::QuarantineCommand),
     /// List and test the policies that plans must satisfy.
     #[command(subcommand)]
-    Policy(lists::Policies),
+    Policy(lists::PolicyCommand),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Planning {
+pub(super) struct PlanArgs {
     /// Manifest file, or a directory of YAML, JSON and TOML manifests.
     #[arg(requires = "collection")]
     dir: Option<PathBuf>,
@@ -132,11 +132,11 @@ pub(super) struct Planning {
     source: Option<String>,
     /// Format of the plan.
     #[arg(long, value_enum, default_value_t)]
-    format: Form,
+    format: PlanFormat,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Deciding {
+pub(super) struct DecisionArgs {
     /// Full hash of the plan.
     hash: String,
     /// Reason, recorded in the audit log.
@@ -144,7 +144,7 @@ pub(super) struct Deciding {
     reason: Option<String>,
 }
 
-impl Deciding {
+impl DecisionArgs {
     fn body(self) -> PlanDecision {
         PlanDecision {
             plan_hash: self.hash,
@@ -154,7 +154,7 @@ impl Deciding {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Rollback {
+pub(super) struct RollbackArgs {
     /// Plan id or hash, or a resource such as Schedule/billing/close-day.
     target: String,
     /// Version of the resource to restore [default: the previous one].
@@ -164,10 +164,10 @@ pub(super) struct Rollback {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitArgs,
 }
 
-impl Rollback {
+impl RollbackArgs {
     async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         let (plan, resource) = match self.target.contains('/') {
             true => (None, Some(self.target)),
@@ -184,46 +184,61 @@ impl Rollback {
             .await?
             .value;
         if self.dry_run {
-            return Ok(previewed(&plan, output));
+            return Ok(print_preview(&plan, output));
         }
-        let plan = applied(plan, &self.wait, client).await?;
-        self.wait.told(&plan, Form::Text, client, output).await
+        let plan = apply_if_allowed(plan, &self.wait, client).await?;
+        self.wait
+            .report_plan(&plan, PlanFormat::Text, client, output)
+            .await
     }
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
-    let is_diff = matches!(verb, Verb::Diff(_));
+pub(super) async fn run(
+    verb: ControlCommand,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let is_diff = matches!(verb, ControlCommand::Diff(_));
     let decided = match verb {
-        Verb::Validate { dir, .. } => return files::validate(dir.as_deref(), output),
-        Verb::Diff(planning) | Verb::Plan(planning) => {
-            let plan = planning.plan(client, is_diff, output).await?;
-            return attention::report_plan(&plan, is_diff, planning.format, client, output).await;
+        ControlCommand::Validate { dir, .. } => {
+            return manifest_files::validate(dir.as_deref(), output);
         }
-        Verb::Apply {
+        ControlCommand::Diff(planning) | ControlCommand::Plan(planning) => {
+            let plan = planning.plan(client, is_diff, output).await?;
+            return unhealthy_resources::report_plan(
+                &plan,
+                is_diff,
+                planning.format,
+                client,
+                output,
+            )
+            .await;
+        }
+        ControlCommand::Apply {
             planning,
             plan,
             wait,
         } => return planning.apply(plan, &wait, client, output).await,
-        Verb::Adopt { mut planning, wait } => {
+        ControlCommand::Adopt { mut planning, wait } => {
             planning.adopt = true;
             return planning.apply(None, &wait, client, output).await;
         }
-        Verb::Rollback(rollback) => return rollback.run(client, output).await,
-        Verb::Move(it) => return it.run(client, output).await,
-        Verb::Drift(verb) => return verb.run(client, output).await,
-        Verb::Quarantine(verb) => return verb.run(client, output).await,
-        Verb::Approve(deciding) => client.v1().approve_plan(&deciding.body()).await?,
-        Verb::Reject(deciding) => client.v1().reject_plan(&deciding.body()).await?,
-        Verb::Export(export) => return export.run(client, output).await,
-        Verb::Plans(verb) => return verb.run(client, output).await,
-        Verb::Resource(verb) => return verb.run(client, output).await,
-        Verb::Policy(verb) => return verb.run(client, output).await,
+        ControlCommand::Rollback(rollback) => return rollback.run(client, output).await,
+        ControlCommand::Move(it) => return it.run(client, output).await,
+        ControlCommand::Drift(verb) => return verb.run(client, output).await,
+        ControlCommand::Quarantine(verb) => return verb.run(client, output).await,
+        ControlCommand::Approve(deciding) => client.v1().approve_plan(&deciding.body()).await?,
+        ControlCommand::Reject(deciding) => client.v1().reject_plan(&deciding.body()).await?,
+        ControlCommand::Export(export) => return export.run(client, output).await,
+        ControlCommand::Plans(verb) => return verb.run(client, output).await,
+        ControlCommand::Resource(verb) => return verb.run(client, output).await,
+        ControlCommand::Policy(verb) => return verb.run(client, output).await,
     };
-    output.answer(&decided, |plan| output.line(&shown::status(plan)));
+    output.response(&decided, |plan| output.line(&plan_output::status(plan)));
     Ok(Code::Ok)
 }
 
-impl Planning {
+impl PlanArgs {
     async fn plan(&self, client: &Client, dry_run: bool, output: &Output) -> Result<Plan, Failure> {
         let (Some(dir), Some(collection)) = (&self.dir, self.collection.clone()) else {
             return Err(Failure::usage(
@@ -243,7 +258,7 @@ impl Planning {
         };
         match client.v1().create_plan(&body, dry_run).await {
             Ok(answer) => {
-                super::http_call::show_warnings(&answer, output);
+                super::http_job::show_warnings(&answer, output);
                 Ok(answer.value)
             }
             Err(Error::Problem(problem))
@@ -252,13 +267,18 @@ impl Planning {
                     .iter()
                     .any(|place| place.pointer.starts_with("/manifests/")) =>
             {
-                Err(read.blame(&problem.errors))
+                Err(read.locate_errors(&problem.errors))
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    async fn gives(&self, hash: &str, client: &Client, output: &Output) -> Result<bool, Failure> {
+    async fn matches_plan(
+        &self,
+        hash: &str,
+        client: &Client,
+        output: &Output,
+    ) -> Result<bool, Failure> {
         let (stored, now) = (
             client.v1().get_plan(hash).await?.value,
             self.plan(client, true, output).await?,
@@ -268,9 +288,10 @@ impl Planning {
         }
         // For a partly applied plan, the manifests produce only the remaining changes, so compare those instead of the
         // hash.
-        let all =
-            lists::all(async |size, cursor| client.list_plan_changes(hash, size, cursor).await)
-                .await?;
+        let all = lists::fetch_all(async |size, cursor| {
+            client.list_plan_changes(hash, size, cursor).await
+        })
+        .await?;
         let rest = all.get(stored.applied_count as usize..).unwrap_or_default();
         Ok(rest.len() == now.change_count as usize && rest.starts_with(&now.changes))
     }
@@ -278,27 +299,37 @@ impl Planning {
     async fn apply(
         &self,
         hash: Option<String>,
-        wait: &Wait,
+        wait: &WaitArgs,
         client: &Client,
         output: &Output,
     ) -> Result<Code, Failure> {
         let plan = match hash {
-            None => applied(self.plan(client, false, output).await?, wait, client).await?,
+            None => apply_if_allowed(self.plan(client, false, output).await?, wait, client).await?,
             Some(hash) => {
-                if self.dir.is_some() && !self.gives(&hash, client, output).await? {
+                if self.dir.is_some() && !self.matches_plan(&hash, client, output).await? {
                     let why = "the manifests no longer match this plan; run `punctual plan` again and review the new plan";
                     return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
                 }
-                carry_out(hash, wait, client).await?
+                apply_until_done(hash, wait, client).await?
             }
         };
-        wait.report(&plan, (self.format, Scope::Collection), client, output)
-            .await
+        wait.report(
+            &plan,
+            self.format,
+            ExitCodeScope::Collection,
+            client,
+            output,
+        )
+        .await
     }
 }
 
 /// Applies a plan until it finishes, or until one rollout wave has taken longer than `wait`.
-async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Plan, Error> {
+async fn apply_until_done(
+    plan_hash: String,
+    wait: &WaitArgs,
+    client: &Client,
+) -> Result<Plan, Error> {
     let body = PlanDecision {
         plan_hash,
         reason: None,
@@ -319,12 +350,12 @@ async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Pl
 }
 
 /// Applies a new plan if its status allows that. Otherwise returns it unchanged.
-async fn applied(plan: Plan, wait: &Wait, client: &Client) -> Result<Plan, Error> {
+async fn apply_if_allowed(plan: Plan, wait: &WaitArgs, client: &Client) -> Result<Plan, Error> {
     match plan.status {
         // Try to apply even outside the change window, so that the server reports the error. Only `apply` fails for
         // this reason, not `plan`.
         PlanStatus::Approved | PlanStatus::AwaitingWindow => {
-            let mut done = carry_out(plan.plan_hash, wait, client).await?;
+            let mut done = apply_until_done(plan.plan_hash, wait, client).await?;
             (done.changes, done.kept) = (plan.changes, plan.kept);
             Ok(done)
         }
@@ -333,12 +364,12 @@ async fn applied(plan: Plan, wait: &Wait, client: &Client) -> Result<Plan, Error
 }
 
 /// Prints the plan of a dry run.
-fn previewed(plan: &Plan, output: &Output) -> Code {
-    let context = shown::Context {
+fn print_preview(plan: &Plan, output: &Output) -> Code {
+    let context = plan_output::PlanPrintContext {
         is_preview: true,
-        ..shown::Context::default()
+        ..plan_output::PlanPrintContext::default()
     };
-    shown::print_with(plan, &context, Form::Text, output);
+    plan_output::print_with(plan, &context, PlanFormat::Text, output);
     exit_code(plan)
 }
 
@@ -353,10 +384,10 @@ fn exit_code(plan: &Plan) -> Code {
 }
 
 /// Gives a failure the exit code that [`PLAN_COMMANDS`] use for it.
-pub(super) fn coded(failure: Failure) -> Failure {
+pub(super) fn with_plan_exit_code(failure: Failure) -> Failure {
     let code = match &failure {
         Failure::Coded(..) => return failure,
-        Failure::Call(Error::Problem(problem)) => match problem.code.as_str() {
+        Failure::Request(Error::Problem(problem)) => match problem.code.as_str() {
             "approval_required" => NEEDS_APPROVAL,
             "policy_denied" | "plan_rejected" | "prune_guard" | "pinned" => DENIED,
             "base_moved" | "plan_ended" => STALE,

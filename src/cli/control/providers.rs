@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
-use super::files::checker;
-use super::lists::all;
+use super::lists::fetch_all;
+use super::manifest_files::checker;
 use crate::args::{PauseArgs, ResumeArgs};
 use crate::exit::Code;
 use crate::failure::Failure;
-use crate::occurrence::age;
 use crate::output::Output;
 use crate::paging::{self, PageArgs};
+use crate::rules_and_times::age;
 use punctual_client::Client;
 use punctual_wire::{Manifest, ProviderInstance, ResourceKind, limits};
 
@@ -29,7 +29,7 @@ const HEADINGS: [&str; 7] = [
 ];
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Providers {
+pub(crate) enum ProviderAdminCommand {
     /// List providers and their health.
     #[command(alias = "ls")]
     List(PageArgs),
@@ -73,7 +73,8 @@ fn row(it: &ProviderInstance) -> Vec<String> {
 }
 
 pub(super) async fn named(client: &Client, name: &str) -> Result<ProviderInstance, Failure> {
-    let providers = all(async |size, cursor| client.list_providers(size, cursor).await).await?;
+    let providers =
+        fetch_all(async |size, cursor| client.list_providers(size, cursor).await).await?;
     providers.into_iter().find(|it| it.name == name).ok_or_else(|| {
         Failure::other(format!("there is no provider {name}; see `punctual provider list`, or apply a manifest of kind Provider"))
     })
@@ -100,7 +101,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
     }
 }
 
-impl Providers {
+impl ProviderAdminCommand {
     pub(crate) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         let it = match self {
             Self::List(page) => {
@@ -136,8 +137,8 @@ fn free_name(tenant: &str, text: &str, taken: &mut BTreeSet<String>) -> String {
         true => c.to_ascii_lowercase(),
         false => '-',
     };
-    let room = limits::NAME_CHARACTERS.longest() - "-10000".len();
-    let stem: String = text.chars().map(letter).take(room).collect();
+    let space_left = limits::NAME_CHARACTERS.longest() - "-10000".len();
+    let stem: String = text.chars().map(letter).take(space_left).collect();
     let (mut name, mut number) = (format!("{tenant}/{stem}"), 1);
     while !taken.insert(format!("Schedule/{name}")) {
         number += 1;
@@ -157,7 +158,7 @@ pub(super) async fn unmanaged(
     let ((checker, _), mut manifests) = (checker()?, Vec::new());
     for provider in providers.iter().collect::<BTreeSet<_>>() {
         let kind = scanned(client, provider).await?.kind;
-        for job in all(async |size, cursor| {
+        for job in fetch_all(async |size, cursor| {
             client
                 .v1()
                 .list_unmanaged_jobs(provider, size, cursor)

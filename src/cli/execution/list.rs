@@ -4,16 +4,16 @@ use clap::Args;
 
 use crate::args::past;
 use crate::failure::Failure;
-use crate::occurrence::{age, millis, shown};
 use crate::output::Output;
 use crate::paging::{self, ListArgs};
+use crate::rules_and_times::{age, format_time, millis};
 use punctual_client::{Client, ExecutionFilter};
 use punctual_wire::Instant;
 use punctual_wire::v1::Execution;
 
 /// Filters of `execution list`.
 #[derive(Debug, Args)]
-pub(crate) struct List {
+pub(crate) struct ListExecutionsArgs {
     /// Filter by schedule.
     #[arg(long)]
     schedule: Option<String>,
@@ -42,7 +42,11 @@ pub(crate) struct List {
     list: ListArgs,
 }
 
-pub(super) async fn run(list: List, client: &Client, output: &Output) -> Result<(), Failure> {
+pub(super) async fn run(
+    list: ListExecutionsArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
     let fetch = |size, cursor| {
         let filter = ExecutionFilter {
             schedule: list.schedule.clone(),
@@ -83,7 +87,7 @@ pub(super) async fn run(list: List, client: &Client, output: &Output) -> Result<
                 e.schedule_id.clone().unwrap_or_default(),
                 e.kind.clone(),
                 e.queue.clone(),
-                shown(e.due_at),
+                format_time(e.due_at),
                 e.attempts_started.to_string(),
                 e.lateness_ms.map(millis).unwrap_or_default(),
                 e.waiting_for.clone().unwrap_or_default(),

@@ -1,7 +1,7 @@
 //! Prints one execution and its attempts in human-readable form.
 
-use crate::occurrence::{brief, millis, shown};
 use crate::output::Output;
+use crate::rules_and_times::{brief, format_time, millis};
 use punctual_wire::Attempt;
 use punctual_wire::v1::Execution;
 
@@ -30,12 +30,12 @@ pub(super) fn show(e: &Execution, output: &Output) {
         ("queue", e.queue.clone()),
         ("payload", e.payload.as_ref().map(brief).unwrap_or_default()),
         ("after", e.after.join(", ")),
-        ("nominal", shown(e.nominal_at)),
-        ("due", shown(e.due_at)),
-        ("started", shown(e.started_at)),
-        ("finished", shown(e.finished_at)),
+        ("nominal", format_time(e.nominal_at)),
+        ("due", format_time(e.due_at)),
+        ("started", format_time(e.started_at)),
+        ("finished", format_time(e.finished_at)),
         ("late by", e.lateness_ms.map(millis).unwrap_or_default()),
-        ("next attempt", shown(e.next_attempt_at)),
+        ("next attempt", format_time(e.next_attempt_at)),
         ("cancel", cancel.unwrap_or_default()),
         ("progress", brief(&e.progress)),
         ("replay of", e.replay_of.clone().unwrap_or_default()),
@@ -51,12 +51,12 @@ pub(super) fn show(e: &Execution, output: &Output) {
 
 fn show_attempt(a: &Attempt, output: &Output) {
     let outcome = a.outcome.as_deref().unwrap_or("running");
-    let ended = shown(a.ended_at);
+    let ended = format_time(a.ended_at);
     output.line(&format!(
         "attempt {}  {outcome}  token {}  {} … {ended}  {}",
         a.attempt,
         a.fencing_token,
-        shown(a.leased_at),
+        format_time(a.leased_at),
         a.worker_id,
     ));
     let Ok(error) = a.error.parse::<punctual_wire::WorkerError>() else {

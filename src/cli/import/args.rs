@@ -7,38 +7,38 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::args::span;
-use crate::compare::Library;
+use crate::compare::CronLibrary;
 use punctual_crontab::{self as crontab, Options};
 use punctual_import::Format;
 
 /// What can be imported. Each shows what would happen, unless --apply is given.
 #[derive(Debug, Subcommand)]
-pub(crate) enum What {
+pub(crate) enum ImportCommand {
     /// Import crontabs. Each job line becomes a schedule (crontab -l | punctual import crontab -).
-    Crontab(Crontab),
+    Crontab(CrontabArgs),
     /// Import systemd timers. Each becomes a schedule that starts its service (systemctl cat backup.timer | punctual import
     /// systemd -).
     Systemd {
         #[command(flatten)]
-        files: Files,
+        files: ImportFileArgs,
         #[command(flatten)]
-        machine: Machine,
+        machine: SourceHostArgs,
     },
     /// Import Kubernetes CronJobs from manifests or from `kubectl get cronjobs -A -o yaml`.
     Kubernetes {
         #[command(flatten)]
-        files: Files,
+        files: ImportFileArgs,
         /// Time zone of kube-controller-manager, used for CronJobs without a timeZone.
         #[arg(long, value_name = "ZONE", default_value = "UTC")]
         time_zone: String,
     },
     /// Import EventBridge Scheduler schedules from the output of `aws scheduler get-schedule`.
-    Eventbridge(Files),
+    Eventbridge(ImportFileArgs),
 }
 
 /// What every import is given.
 #[derive(Debug, Args)]
-pub(crate) struct Files {
+pub(crate) struct ImportFileArgs {
     /// Files or directories. `-` is standard input.
     #[arg(required = true, value_name = "FILE")]
     pub(super) paths: Vec<PathBuf>,
@@ -59,7 +59,7 @@ pub(crate) struct Files {
 
 /// What imports of a machine's commands are given.
 #[derive(Debug, Args)]
-pub(crate) struct Machine {
+pub(crate) struct SourceHostArgs {
     /// Time zone for jobs that do not specify one (default: this machine's).
     #[arg(long, value_name = "ZONE")]
     pub(super) time_zone: Option<String>,
@@ -74,11 +74,11 @@ pub(crate) struct Machine {
 
 /// What `import crontab` is given.
 #[derive(Debug, Args)]
-pub(crate) struct Crontab {
+pub(crate) struct CrontabArgs {
     #[command(flatten)]
-    files: Files,
+    files: ImportFileArgs,
     #[command(flatten)]
-    pub(super) machine: Machine,
+    pub(super) machine: SourceHostArgs,
     /// Whether each line has a user name before the command, as in /etc/crontab.
     #[arg(long, value_enum, default_value_t)]
     user_column: UserColumn,
@@ -90,13 +90,13 @@ pub(crate) struct Crontab {
     dialect: Dialect,
     /// Only list the times at which a program using this cron library would fire differently.
     #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["apply", "prune"])]
-    pub(super) compare: Option<Library>,
+    pub(super) compare: Option<CronLibrary>,
 }
 
-impl What {
-    pub(super) const fn files(&self) -> &Files {
+impl ImportCommand {
+    pub(super) const fn files(&self) -> &ImportFileArgs {
         match self {
-            Self::Crontab(Crontab { files, .. })
+            Self::Crontab(CrontabArgs { files, .. })
             | Self::Systemd { files, .. }
             | Self::Kubernetes { files, .. }
             | Self::Eventbridge(files) => files,
@@ -147,7 +147,7 @@ enum Dialect {
     Years,
 }
 
-impl Crontab {
+impl CrontabArgs {
     pub(super) fn flavour(&self) -> Option<crontab::Flavour> {
         self.flavour.map(|f| match f {
             Flavour::Debian => crontab::Flavour::Debian,

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::{Crontab, What};
-use crate::body::read_bytes;
+use super::{CrontabArgs, ImportCommand};
 use crate::failure::Failure;
+use crate::request_body::read_bytes;
 use punctual_base::limits;
 use punctual_crontab::Flavour;
 
@@ -22,7 +22,7 @@ const DOTTED: &str = "Debian's cron ignores this file name but cronie reads it; 
 const DROP_INS: &str = "the timer has drop-in files, which may change its schedule; import the output of `systemctl cat` instead";
 
 /// An input file that has been read but not yet parsed.
-pub(super) struct Source {
+pub(super) struct InputFile {
     /// The file name for display.
     pub(super) name: String,
     /// The file's absolute path, or `None` for standard input.
@@ -34,14 +34,14 @@ pub(super) struct Source {
 
 /// A file that was not read.
 #[derive(Serialize)]
-pub(super) struct Skipped {
+pub(super) struct SkippedFile {
     file: String,
     reason: &'static str,
     /// Whether the file may contain jobs that run today. If so, skipping it counts as a rejection.
     pub(super) in_doubt: bool,
 }
 
-impl Skipped {
+impl SkippedFile {
     pub(super) fn line(&self) -> String {
         format!("skipped {}: {}", self.file, self.reason)
     }
@@ -49,25 +49,26 @@ impl Skipped {
 
 /// The files that the command's path arguments refer to.
 #[derive(Default)]
-pub(super) struct Found {
-    pub(super) sources: Vec<Source>,
-    pub(super) skipped: Vec<Skipped>,
+pub(super) struct InputFiles {
+    pub(super) sources: Vec<InputFile>,
+    pub(super) skipped: Vec<SkippedFile>,
     /// The origins of all path arguments, including empty directories.
     pub(super) origins: Vec<String>,
 }
 
 /// Reads files, the files of directories, and standard input (`-`).
-pub(super) fn read(what: &What) -> Result<Found, Failure> {
-    let mut found = Found::default();
+pub(super) fn read(what: &ImportCommand) -> Result<InputFiles, Failure> {
+    let mut found = InputFiles::default();
     for argument in &what.files().paths {
-        let origin = match (&what.files().origin, place(argument), what) {
+        let origin = match (&what.files().origin, absolute_path(argument), what) {
             (Some(origin), ..) => origin.clone(),
-            (None, Some(path), _) => here(&path.to_string_lossy()),
+            (None, Some(path), _) => local_origin(&path.to_string_lossy()),
             (
                 None,
                 None,
-                What::Crontab(Crontab { machine, .. }) | What::Systemd { machine, .. },
-            ) => here(&machine.user.clone().or_else(own_user).unwrap_or("-".into())),
+                ImportCommand::Crontab(CrontabArgs { machine, .. })
+                | ImportCommand::Systemd { machine, .. },
+            ) => local_origin(&machine.user.clone().or_else(own_user).unwrap_or("-".into())),
             // There is no safe default origin, because imports from two clusters would be treated as one.
             (None, None, _) => {
                 return Err(Failure::usage(
@@ -102,21 +103,22 @@ fn too_many() -> Failure {
     ))
 }
 
-impl Found {
-    fn file(&mut self, file: &Path, origin: &str, what: &What) -> Result<(), Failure> {
-        let path = place(file).map(|p| p.to_string_lossy().into_owned());
+impl InputFiles {
+    fn file(&mut self, file: &Path, origin: &str, what: &ImportCommand) -> Result<(), Failure> {
+        let path = absolute_path(file).map(|p| p.to_string_lossy().into_owned());
         if self.sources.iter().any(|s| s.path == path) {
             self.skip(
                 file,
                 "the file was named twice, and is imported only once",
                 false,
             );
-        } else if matches!(what, What::Systemd { .. }) && path.as_deref().is_some_and(has_drop_ins)
+        } else if matches!(what, ImportCommand::Systemd { .. })
+            && path.as_deref().is_some_and(has_drop_ins)
         {
             self.skip(file, DROP_INS, true);
         } else {
             let (name, origin) = (file.display().to_string(), origin.to_owned());
-            self.sources.push(Source {
+            self.sources.push(InputFile {
                 name,
                 path,
                 origin,
@@ -128,7 +130,7 @@ impl Found {
 
     fn skip(&mut self, file: &Path, reason: &'static str, in_doubt: bool) {
         let file = file.display().to_string();
-        self.skipped.push(Skipped {
+        self.skipped.push(SkippedFile {
             file,
             reason,
             in_doubt,
@@ -162,7 +164,12 @@ fn has_drop_ins(path: &str) -> bool {
     })
 }
 
-fn directory(path: &Path, origin: &str, what: &What, found: &mut Found) -> Result<(), Failure> {
+fn directory(
+    path: &Path,
+    origin: &str,
+    what: &ImportCommand,
+    found: &mut InputFiles,
+) -> Result<(), Failure> {
     let failed = |e: std::io::Error| Failure::usage(format!("{}: {e}", path.display()));
     let entries = std::fs::read_dir(path).map_err(failed)?;
     let entries = entries.take(FILES_MAX + 1).collect::<Result<Vec<_>, _>>();
@@ -175,18 +182,18 @@ fn directory(path: &Path, origin: &str, what: &What, found: &mut Found) -> Resul
         return Err(too_many());
     }
     files.sort();
-    let is_system = place(path).is_some_and(|p| p.ends_with("cron.d"));
+    let is_system = absolute_path(path).is_some_and(|p| p.ends_with("cron.d"));
     let mut others = false;
     for file in &files {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
         let ends = |endings: &[&str]| endings.iter().any(|e| name.ends_with(e));
         match what {
             // Report non-timer units once rather than individually, because there can be hundreds.
-            What::Systemd { .. } if !ends(&[".timer"]) => others = true,
+            ImportCommand::Systemd { .. } if !ends(&[".timer"]) => others = true,
             _ if !file.is_file() => {
                 found.skip(file, "it is not a file; subdirectories are not read", false)
             }
-            What::Crontab(tab) => match why_skipped(&name, is_system, tab.flavour()) {
+            ImportCommand::Crontab(tab) => match why_skipped(&name, is_system, tab.flavour()) {
                 Some(reason) => {
                     found.skip(file, reason, reason == DOTTED && tab.flavour().is_none())
                 }
@@ -220,7 +227,7 @@ fn why_skipped(name: &str, is_system: bool, flavour: Option<Flavour>) -> Option<
 
 /// Returns the absolute path. Symbolic links are resolved only in directories, because `/etc/cron.d/x` may be a link
 /// into a package.
-fn place(path: &Path) -> Option<PathBuf> {
+fn absolute_path(path: &Path) -> Option<PathBuf> {
     if path == Path::new("-") {
         return None;
     }
@@ -245,7 +252,7 @@ pub(super) fn own_user() -> Option<String> {
 }
 
 /// Builds the origin label `host:what` for a file or user on this machine.
-fn here(what: &str) -> String {
+fn local_origin(what: &str) -> String {
     let host = nix::sys::utsname::uname()
         .map(|u| u.nodename().to_string_lossy().into_owned())
         .unwrap_or_default();

@@ -17,21 +17,21 @@ use super::output::Output;
 use super::progress::Progress;
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{Compiled, ZoneData};
+use punctual_calendar::{CompiledRule, ZoneData};
 use punctual_client::{Client, Error};
 use punctual_crontab::{self as crontab, Job, Known, Plan};
 use punctual_import::{self as import, Context, Entry, Format, Reading};
 
 mod args;
 mod files;
+mod legacy_imports;
+mod report;
 mod server;
-mod shown;
-mod unlabelled;
 
-pub(super) use args::What;
-use args::{Crontab, Files, Machine};
-use files::Source;
-use shown::Shown;
+pub(super) use args::ImportCommand;
+use args::{CrontabArgs, ImportFileArgs, SourceHostArgs};
+use files::InputFile;
+use report::ImportReport;
 
 /// Maximum number of jobs in one import.
 const JOBS_MAX: usize = 10_000;
@@ -39,10 +39,10 @@ const JOBS_MAX: usize = 10_000;
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The schedules from earlier imports, by origin.
-type Earlier = BTreeMap<String, Vec<Known>>;
+type PreviousImports = BTreeMap<String, Vec<Known>>;
 
 /// An input file, and the schedules parsed from it.
-struct File {
+struct ParsedFile {
     name: String,
     origin: String,
     /// The detailed parse result, if the file is a crontab.
@@ -51,7 +51,7 @@ struct File {
 }
 
 /// A previously imported schedule whose job is no longer in the input.
-struct Gone {
+struct OrphanedSchedule {
     origin: String,
     known: Known,
     /// `stays`, `would be removed` or `removed`.
@@ -59,7 +59,7 @@ struct Gone {
 }
 
 pub(super) async fn run(
-    what: What,
+    what: ImportCommand,
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
@@ -72,19 +72,20 @@ pub(super) async fn run(
     let client = connection.client()?;
     let zones = ZoneData::bundled();
     let found = files::read(&what)?;
-    if let What::Crontab(tab) = &what
+    if let ImportCommand::Crontab(tab) = &what
         && tab.compare.is_some()
     {
-        return match crontabs(tab, args, found.sources, &Earlier::new(), &zones)?.as_slice() {
+        return match crontabs(tab, args, found.sources, &PreviousImports::new(), &zones)?.as_slice()
+        {
             [
-                File {
+                ParsedFile {
                     plan: Some(plan), ..
                 },
             ] => compare::crontab(plan, &zones, output),
             _ => Err(Failure::usage("--compare works with exactly one file")),
         };
     }
-    let earlier = earlier(&what, &found.origins, &client).await?;
+    let earlier = previous_imports(&what, &found.origins, &client).await?;
     let (reached, earlier) = (earlier.is_some(), earlier.unwrap_or_default());
     let now = match reached {
         true => server::time(&client).await,
@@ -92,10 +93,10 @@ pub(super) async fn run(
     };
     let mut files = read(&what, found.sources, &earlier, &zones, now)?;
     if reached {
-        unlabelled::take_over(&mut files, &earlier, &args.queue, &client).await?;
+        legacy_imports::take_over(&mut files, &earlier, &args.queue, &client).await?;
     }
     let entries: Vec<&Entry> = files.iter().flat_map(|f| &f.reading.entries).collect();
-    within_bound(entries.len())?;
+    check_job_limit(entries.len())?;
     let outcomes = match reached {
         true => {
             let sending = server::send(&entries, &earlier, args.apply, &client);
@@ -107,16 +108,16 @@ pub(super) async fn run(
     let refused = outcomes.iter().any(|o| o.outcome.is_none())
         || files.iter().any(|f| !f.reading.refusals.is_empty())
         || found.skipped.iter().any(|s| s.in_doubt);
-    let mut gone = gone(earlier, &entries);
+    let mut gone = find_orphans(earlier, &entries);
     // Do not prune if any line was rejected, because its schedule would wrongly look deleted.
     if args.prune && !refused {
         if entries.is_empty() && !gone.is_empty() {
-            means_to_remove_all(&what)?;
+            check_prune_all(&what)?;
         }
         prune(&mut gone, args.apply, &client).await?;
     }
     let parts = (files.as_slice(), found.skipped.as_slice(), gone.as_slice());
-    let shown = Shown::new(parts, &outcomes, now, &zones, args.apply);
+    let shown = ImportReport::new(parts, &outcomes, now, &zones, args.apply);
     if output.is_json() {
         output.json(&shown.json());
     } else {
@@ -130,38 +131,42 @@ pub(super) async fn run(
 }
 
 /// Fetches the schedules from earlier imports of these origins. Returns `None` if a dry run cannot reach a server.
-async fn earlier(
-    what: &What,
+async fn previous_imports(
+    what: &ImportCommand,
     origins: &[String],
     client: &Client,
-) -> Result<Option<Earlier>, Failure> {
-    let mut earlier = Earlier::new();
+) -> Result<Option<PreviousImports>, Failure> {
+    let mut earlier = PreviousImports::new();
     for origin in origins {
         let known = match server::known(origin, what.source(), client).await {
             Err(Error::Unavailable { .. }) if !what.files().apply => return Ok(None),
             other => other?,
         };
-        stays_in_its_queue(what.files(), origin, &known)?;
+        check_same_queue(what.files(), origin, &known)?;
         earlier.insert(origin.clone(), known);
     }
     Ok(Some(earlier))
 }
 
 fn read(
-    what: &What,
-    sources: Vec<Source>,
-    earlier: &Earlier,
+    what: &ImportCommand,
+    sources: Vec<InputFile>,
+    earlier: &PreviousImports,
     zones: &ZoneData,
     now: Timestamp,
-) -> Result<Vec<File>, Failure> {
+) -> Result<Vec<ParsedFile>, Failure> {
     let (format, time_zone, machine) = match what {
-        What::Crontab(tab) => return crontabs(tab, what.files(), sources, earlier, zones),
-        What::Systemd { machine, .. } => (Format::Systemd, zone_of(machine)?, Some(machine)),
-        What::Kubernetes { time_zone, .. } => (Format::Kubernetes, time_zone.clone(), None),
-        What::Eventbridge(_) => (Format::Eventbridge, "UTC".to_owned(), None),
+        ImportCommand::Crontab(tab) => return crontabs(tab, what.files(), sources, earlier, zones),
+        ImportCommand::Systemd { machine, .. } => {
+            (Format::Systemd, zone_of(machine)?, Some(machine))
+        }
+        ImportCommand::Kubernetes { time_zone, .. } => {
+            (Format::Kubernetes, time_zone.clone(), None)
+        }
+        ImportCommand::Eventbridge(_) => (Format::Eventbridge, "UTC".to_owned(), None),
     };
     let mut names = BTreeSet::new();
-    let read = |source: Source| {
+    let read = |source: InputFile| {
         let context = Context {
             path: source.path.as_deref(),
             origin: &source.origin,
@@ -173,7 +178,7 @@ fn read(
             now,
         };
         let reading = import::read(format, &source.bytes, context, &mut names);
-        File {
+        ParsedFile {
             name: source.name,
             origin: source.origin,
             plan: None,
@@ -184,15 +189,15 @@ fn read(
 }
 
 fn crontabs(
-    tab: &Crontab,
-    args: &Files,
-    sources: Vec<Source>,
-    earlier: &Earlier,
+    tab: &CrontabArgs,
+    args: &ImportFileArgs,
+    sources: Vec<InputFile>,
+    earlier: &PreviousImports,
     zones: &ZoneData,
-) -> Result<Vec<File>, Failure> {
+) -> Result<Vec<ParsedFile>, Failure> {
     let time_zone = zone_of(&tab.machine)?;
     let check = |cron: &str, zone: &str| compile(cron, zone, zones).map(drop);
-    let read = |source: &Source| {
+    let read = |source: &InputFile| {
         let mut plan = crontab::plan(
             &source.bytes,
             &tab.options(source.path.as_deref(), &time_zone),
@@ -204,7 +209,7 @@ fn crontabs(
     };
     let mut plans: Vec<Plan> = sources.iter().map(read).collect();
     // Check the limit before naming the jobs, which takes quadratic time.
-    within_bound(plans.iter().map(|p| p.jobs.len()).sum())?;
+    check_job_limit(plans.iter().map(|p| p.jobs.len()).sum())?;
     let mut jobs: BTreeMap<&str, Vec<&mut Job>> = BTreeMap::new();
     for (source, plan) in sources.iter().zip(&mut plans) {
         jobs.entry(&source.origin)
@@ -218,7 +223,7 @@ fn crontabs(
             earlier.get(origin).map_or(&[], Vec::as_slice),
         );
     }
-    let file = |(source, plan): (Source, Plan)| File {
+    let file = |(source, plan): (InputFile, Plan)| ParsedFile {
         reading: Reading::of_crontab(
             &plan,
             &args.queue,
@@ -232,7 +237,7 @@ fn crontabs(
     Ok(sources.into_iter().zip(plans).map(file).collect())
 }
 
-fn within_bound(jobs: usize) -> Result<(), Failure> {
+fn check_job_limit(jobs: usize) -> Result<(), Failure> {
     if jobs > JOBS_MAX {
         return Err(Failure::usage(format!(
             "cannot import more than {JOBS_MAX} jobs at once; split the files over several imports"
@@ -241,10 +246,10 @@ fn within_bound(jobs: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-fn gone(earlier: Earlier, entries: &[&Entry]) -> Vec<Gone> {
+fn find_orphans(earlier: PreviousImports, entries: &[&Entry]) -> Vec<OrphanedSchedule> {
     let there: BTreeSet<&str> = entries.iter().map(|e| e.id()).collect();
     let all = earlier.into_iter().flat_map(|(origin, known)| {
-        known.into_iter().map(move |known| Gone {
+        known.into_iter().map(move |known| OrphanedSchedule {
             origin: origin.clone(),
             known,
             outcome: "stays",
@@ -256,7 +261,7 @@ fn gone(earlier: Earlier, entries: &[&Entry]) -> Vec<Gone> {
 
 /// Rejects an import into another queue than before, unless `--origin` is given. Files from several machines are often
 /// imported from the same path, and then only the queue tells them apart.
-fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(), Failure> {
+fn check_same_queue(args: &ImportFileArgs, origin: &str, known: &[Known]) -> Result<(), Failure> {
     let elsewhere = known.iter().find(|k| k.queue != args.queue);
     match elsewhere {
         Some(known) if args.origin.is_none() => Err(Failure::usage(format!(
@@ -269,9 +274,9 @@ fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(),
 }
 
 /// Checks that an empty input is really meant to prune all schedules, because a failed export is empty too.
-fn means_to_remove_all(what: &What) -> Result<(), Failure> {
+fn check_prune_all(what: &ImportCommand) -> Result<(), Failure> {
     let names = |name: &str| what.files().paths.iter().any(|p| p.as_os_str() == name);
-    if names("/dev/null") || (matches!(what, What::Crontab(_)) && !names("-")) {
+    if names("/dev/null") || (matches!(what, ImportCommand::Crontab(_)) && !names("-")) {
         return Ok(());
     }
     Err(Failure::usage(
@@ -280,7 +285,7 @@ fn means_to_remove_all(what: &What) -> Result<(), Failure> {
     ))
 }
 
-async fn prune(gone: &mut [Gone], apply: bool, client: &Client) -> Result<(), Failure> {
+async fn prune(gone: &mut [OrphanedSchedule], apply: bool, client: &Client) -> Result<(), Failure> {
     for gone in gone {
         if apply {
             server::remove(&gone.known.schedule_id, client).await?;
@@ -290,10 +295,10 @@ async fn prune(gone: &mut [Gone], apply: bool, client: &Client) -> Result<(), Fa
     Ok(())
 }
 
-fn compile(cron: &str, zone: &str, zones: &ZoneData) -> Result<Compiled, String> {
+fn compile(cron: &str, zone: &str, zones: &ZoneData) -> Result<CompiledRule, String> {
     let mut rule = RuleSpec::new(When::Cron(cron.to_owned()));
     rule.time_zone = Some(zone.to_owned());
-    Compiled::new(&rule, zones, "default/crontab").map_err(|errors| {
+    CompiledRule::new(&rule, zones, "default/crontab").map_err(|errors| {
         let details: Vec<_> = errors.into_iter().map(|e| e.detail).collect();
         details.join("; ")
     })
@@ -310,7 +315,7 @@ pub(super) fn now() -> Timestamp {
 }
 
 /// Returns the time zone from `--time-zone`, or else this machine's.
-fn zone_of(machine: &Machine) -> Result<String, Failure> {
+fn zone_of(machine: &SourceHostArgs) -> Result<String, Failure> {
     let zone = jiff::tz::TimeZone::system();
     match machine.time_zone.as_deref().or(zone.iana_name()) {
         Some(name) => Ok(name.to_owned()),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::import::{Earlier, now};
+use crate::import::{PreviousImports, now};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_client::{Client, Error, ListFilter, PutCondition};
 use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
@@ -78,7 +78,7 @@ async fn list(
 /// Writes the schedules, or asks what writing them would do.
 pub(super) async fn send(
     entries: &[&Entry],
-    earlier: &Earlier,
+    earlier: &PreviousImports,
     apply: bool,
     client: &Client,
 ) -> Result<Vec<ScheduleResult>, Failure> {

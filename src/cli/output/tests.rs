@@ -5,7 +5,7 @@ use super::*;
 
 #[test]
 fn tables_are_aligned_without_trailing_blanks() {
-    let (output, out, _) = captured(Format::Table, false);
+    let (output, out, _) = captured(OutputFormat::Table, false);
     let row = |a: &str, b: &str| vec![a.to_owned(), b.to_owned()];
     output.table(
         &["ID", "STATE"],
@@ -18,12 +18,12 @@ fn tables_are_aligned_without_trailing_blanks() {
 }
 
 #[test]
-fn tables_fit_the_terminal_and_say_what_had_no_room() {
+fn tables_fit_the_terminal_and_name_dropped_columns() {
     for (columns, row, note) in [
         (32, "name  xxxxxxxxxxxxxxxxxxx…  last", ""),
         (24, "name  xxxxxxxxxxxxxxxx…", "too narrow for C"),
     ] {
-        let (mut output, out, err) = captured(Format::Table, false);
+        let (mut output, out, err) = captured(OutputFormat::Table, false);
         output.columns = Some(columns);
         output.table(
             &["A", "B", "C"],
@@ -35,22 +35,22 @@ fn tables_fit_the_terminal_and_say_what_had_no_room() {
 }
 
 #[test]
-fn text_from_elsewhere_cannot_command_the_terminal() {
-    let (output, out, _) = captured(Format::Table, false);
+fn control_characters_are_replaced() {
+    let (output, out, _) = captured(OutputFormat::Table, false);
     output.line("a\u{1b}[2Jb\rc\u{7}");
     assert_eq!(out.text(), "a\u{fffd}[2Jb\u{fffd}c\u{fffd}\n");
 }
 
 #[test]
 fn colours_are_added_to_states_only_when_wanted() {
-    let (output, out, _) = captured(Format::Table, true);
+    let (output, out, _) = captured(OutputFormat::Table, true);
     output.line("e1  succeeded  x");
     assert_eq!(out.text(), "e1  \u{1b}[32msucceeded\u{1b}[0m  x\n");
 }
 
 #[test]
 fn a_problem_shows_detail_place_and_code() {
-    let (output, _, err) = captured(Format::Table, false);
+    let (output, _, err) = captured(OutputFormat::Table, false);
     let problem = punctual_wire::Problem {
         status: 422,
         code: "invalid_request".into(),
@@ -62,7 +62,7 @@ fn a_problem_shows_detail_place_and_code() {
         }],
         ..punctual_wire::Problem::default()
     };
-    let failure = Failure::Call(punctual_client::Error::Problem(Box::new(problem)));
+    let failure = Failure::Request(punctual_client::Error::Problem(Box::new(problem)));
     output.failure(&failure);
     assert_eq!(
         err.text(),

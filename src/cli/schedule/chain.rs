@@ -3,10 +3,10 @@
 
 use clap::Args;
 
-use crate::body::Body;
 use crate::failure::Failure;
-use crate::occurrence::shown;
 use crate::output::Output;
+use crate::request_body::Body;
+use crate::rules_and_times::format_time;
 use punctual_client::{ChainRun, Client};
 use punctual_wire::v1::Schedule;
 use punctual_wire::{ChainedSchedule, Instant, RunIf};
@@ -61,7 +61,7 @@ impl ChainArgs {
         !self.after_schedules.is_empty()
     }
 
-    pub(super) fn lay_over(self, body: &mut Body) {
+    pub(super) fn apply_to(self, body: &mut Body) {
         let parents = self.has_parents().then_some(self.after_schedules);
         body.set("after_schedules", parents);
         body.set("run_if", self.run_if);
@@ -113,7 +113,7 @@ pub(super) fn hosts(schedule: &Schedule) -> String {
 
 /// Arguments of `schedule chain`.
 #[derive(Debug, Args)]
-pub(crate) struct Show {
+pub(crate) struct ShowChainArgs {
     /// Name of any schedule in the chain.
     schedule: String,
     /// Show the run for this scheduled time (default: the latest run).
@@ -124,7 +124,11 @@ pub(crate) struct Show {
     execution: Option<String>,
 }
 
-pub(super) async fn show(args: Show, client: &Client, output: &Output) -> Result<(), Failure> {
+pub(super) async fn show(
+    args: ShowChainArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
     let run = args
         .at
         .map(ChainRun::At)
@@ -132,9 +136,9 @@ pub(super) async fn show(args: Show, client: &Client, output: &Output) -> Result
     let answer = client
         .get_chain(&args.schedule, &run.unwrap_or_default())
         .await?;
-    output.answer(&answer, |chain| {
+    output.response(&answer, |chain| {
         output.line(&match (chain.nominal_at, &chain.started_by) {
-            (Some(at), _) => format!("the run scheduled for {}", shown(Some(at))),
+            (Some(at), _) => format!("the run scheduled for {}", format_time(Some(at))),
             (None, Some(id)) => format!("the run that was triggered manually as execution {id}"),
             (None, None) => "the chain has not run yet".to_owned(),
         });

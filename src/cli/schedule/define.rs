@@ -10,14 +10,14 @@ use serde_json::Value;
 
 use super::chain::{self, ChainArgs, HOST_FIELDS, PARENT_FIELDS};
 use crate::args::pair;
-use crate::body::{Body, PayloadArgs};
-use crate::changes;
+use crate::concurrency_key::PlacementArgs;
 use crate::failure::Failure;
-use crate::http_call::HttpArgs;
-use crate::key::PlacementArgs;
+use crate::field_diff;
+use crate::http_job::HttpArgs;
 use crate::notify::NotifyArgs;
-use crate::occurrence::{RuleArgs, shown};
 use crate::output::Output;
+use crate::request_body::{Body, PayloadArgs};
+use crate::rules_and_times::{RuleArgs, format_time};
 use crate::settings;
 use punctual_client::{Answer, Client, Error, PutCondition};
 use punctual_wire::v1::Schedule;
@@ -32,14 +32,14 @@ Examples:
   punctual schedule put report --after-schedule extract --after-schedule clean
   punctual schedule put rotate-logs --cron '0 3 * * *' --each host --requires role=web --max-parallel 2
   punctual schedule get nightly -o json > nightly.json; punctual schedule put nightly --file nightly.json")]
-pub(crate) struct Put {
+pub(crate) struct PutScheduleArgs {
     /// Schedule name: lowercase letters, digits, '.', '_' and '-'.
     schedule: String,
     /// Read the schedule from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    fields: Fields,
+    fields: ScheduleFieldArgs,
     /// Fail if the schedule already exists.
     #[arg(long, conflicts_with = "if_revision")]
     create_only: bool,
@@ -58,14 +58,14 @@ Examples:
   punctual schedule set nightly --cron '0 3 * * *'
   punctual schedule set nightly --max-attempts 3 --unset rule.end_at
   punctual schedule set billing --notify-on dead_lettered --notify-post https://hooks.slack.com/services/…")]
-pub(crate) struct Set {
+pub(crate) struct SetScheduleArgs {
     /// Schedule name.
     schedule: String,
     /// Read the changes from a JSON file, where `null` removes a field. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    fields: Fields,
+    fields: ScheduleFieldArgs,
     /// Remove a field by its JSON name, such as description, rule.end_at or labels.team. Repeatable.
     #[arg(long, value_name = "FIELD")]
     unset: Vec<String>,
@@ -79,7 +79,7 @@ pub(crate) struct Set {
 
 /// Fields of a schedule that are flags.
 #[derive(Debug, Args)]
-struct Fields {
+struct ScheduleFieldArgs {
     #[command(flatten)]
     rule: RuleArgs,
     /// Job kind, which selects the worker's handler (default: the schedule's name).
@@ -125,8 +125,8 @@ struct Fields {
     chain: ChainArgs,
 }
 
-impl Fields {
-    fn lay_over(self, body: &mut Body) -> Result<(), Failure> {
+impl ScheduleFieldArgs {
+    fn apply_to(self, body: &mut Body) -> Result<(), Failure> {
         // Parents and a time rule exclude each other, and a flag overrides the file.
         if self.chain.has_parents() {
             body.remove("rule");
@@ -135,14 +135,14 @@ impl Fields {
                 body.remove(name);
             }
         }
-        self.rule.lay_over(body);
-        self.chain.lay_over(body);
+        self.rule.apply_to(body);
+        self.chain.apply_to(body);
         body.set("kind", self.kind);
         body.set("queue", self.queue);
         body.set_json("payload", self.payload.read()?);
-        self.http.lay_over(body)?;
-        self.placement.lay_over(body);
-        self.notify.lay_over(body);
+        self.http.apply_to(body)?;
+        self.placement.apply_to(body);
+        self.notify.apply_to(body);
         body.set("description", self.description);
         body.set("priority", self.priority);
         body.set_in("retry", "max_attempts", self.max_attempts);
@@ -155,10 +155,14 @@ impl Fields {
     }
 }
 
-pub(super) async fn put(put: Put, client: &Client, output: &Output) -> Result<(), Failure> {
-    put.fields.http.must_be_whole()?;
+pub(super) async fn put(
+    put: PutScheduleArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    put.fields.http.require_url()?;
     let mut body = Body::from_file(put.file.as_deref())?;
-    put.fields.lay_over(&mut body)?;
+    put.fields.apply_to(&mut body)?;
     if !body.has("rule") && !body.has("after_schedules") {
         return Err(Failure::usage(
             "the schedule does not say when to run; pass --cron, --every, --at or --after-schedule, or a file with a \"rule\"; to change part of an existing schedule, use `schedule set`",
@@ -178,12 +182,16 @@ pub(super) async fn put(put: Put, client: &Client, output: &Output) -> Result<()
     Ok(())
 }
 
-pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<(), Failure> {
+pub(super) async fn set(
+    set: SetScheduleArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
     let mut patch = Body::from_file(set.file.as_deref())?;
-    let displaced = set.fields.rule.displaced();
-    let by_call = set.fields.http.displaced();
+    let displaced = set.fields.rule.replaced_fields();
+    let by_call = set.fields.http.replaced_fields();
     let (gains_parents, gains_times) = (set.fields.chain.has_parents(), set.fields.rule.has_kind());
-    set.fields.lay_over(&mut patch)?;
+    set.fields.apply_to(&mut patch)?;
     if gains_parents && !patch.has("rule") {
         patch.set("rule", Some(Value::Null));
     }
@@ -255,9 +263,9 @@ fn show_written(
     is_dry: bool,
     output: &Output,
 ) {
-    output.answer(answer, |schedule| {
+    output.response(answer, |schedule| {
         let id = schedule.schedule_id.as_deref().unwrap_or_default();
-        changes::headline(answer.outcome.as_deref(), id, is_dry, output);
+        field_diff::headline(answer.outcome.as_deref(), id, is_dry, output);
         show_changes(before, answer, output);
         show_next(answer, schedule, output);
     });
@@ -275,7 +283,7 @@ fn show_changes(before: Option<&Answer<Schedule>>, after: &Answer<Schedule>, out
         before.value.incarnation == after.value.incarnation && next == after.value.generation
     };
     match before.filter(precedes) {
-        Some(before) => changes::show(&before.text, &after.text, READ_ONLY, output),
+        Some(before) => field_diff::show(&before.text, &after.text, READ_ONLY, output),
         None => output.note(
             "another client changed the schedule at the same time; `punctual schedule generations` lists each version",
         ),
@@ -289,7 +297,7 @@ fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {
     if let Some(next) = &status.next {
         output.line(&format!(
             "next {} ({})",
-            shown(Some(next.nominal_at)),
+            format_time(Some(next.nominal_at)),
             next.local
         ));
     }

@@ -3,7 +3,7 @@
 use super::{crontab, punctual};
 
 #[test]
-fn a_rule_is_compared_with_a_scheduler_inside_a_program_without_a_server() {
+fn a_rule_is_compared_with_the_cron_crate_without_a_server() {
     let cron = [
         "preview",
         "--cron",

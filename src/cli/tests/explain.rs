@@ -3,7 +3,7 @@
 use super::{punctual, serve};
 
 #[test]
-fn an_explanation_begins_with_the_answer_and_names_what_else_is_in_the_way() {
+fn an_explanation_shows_the_main_reason_and_then_other_blockers() {
     let explained = r#"{"summary":"queue mail is paused by ann since 2026-03-01T08:00:00.000Z: it moves","state":"ready",
         "since":"2026-03-01T08:05:00Z","at":"2026-03-01T08:07:00Z",
         "waiting_for":{"gate":"queue_pause","passed":false,"until":"2026-03-01T09:00:00Z",
@@ -28,7 +28,7 @@ passed  due, backoff
 }
 
 #[test]
-fn a_queue_shows_what_waits_by_what_it_needs() {
+fn a_queue_groups_waiting_jobs_by_requirement() {
     let explained = r#"{"summary":"at least 500 ready executions wait: no worker of queue mail takes kind fax","state":"active",
         "gates":[{"gate":"queue_pause","passed":true}],
         "waiting":[{"tenant":"default","kind":"fax","requires":{"line":"2"},"count":500,"at_least":true,

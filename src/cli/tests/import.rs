@@ -10,7 +10,7 @@ const NONE: &str = r#"{"items":[],"next_cursor":null}"#;
 const NOW: &str = r#"{"occurrences":[{"nominal_at":"2026-03-01T08:00:01.000Z"}]}"#;
 
 /// Builds a list response with schedules from an earlier import.
-fn left(schedules: &[(&str, &str, &str)]) -> String {
+fn existing_schedules(schedules: &[(&str, &str, &str)]) -> String {
     let items = schedules.iter().map(|(id, cron, shell)| {
         json!({"schedule_id": id, "queue": "default", "rule": {"cron": cron}, "payload": {"shell": shell, "env": {}},
             "labels": {"source": "crontab"}})
@@ -19,7 +19,7 @@ fn left(schedules: &[(&str, &str, &str)]) -> String {
 }
 
 #[test]
-fn a_crontab_is_shown_without_a_server_and_its_refusals_are_an_exit_code() {
+fn a_crontab_is_previewed_offline_and_rejected_lines_set_the_exit_code() {
     let (_dir, path) = crontab(
         "*/5 * * * * /usr/bin/poll\n61 * * * * bad\n@reboot x\nCRON_TZ=Mars/X\n0 1 * * * y\n",
     );
@@ -119,9 +119,9 @@ fn the_example_crontab_of_the_repository_is_taken_whole() {
 }
 
 #[test]
-fn what_the_file_no_longer_has_is_named_and_removed_when_wished() {
+fn removed_jobs_are_reported_and_pruned_on_request() {
     let (_dir, path) = crontab("0 4 * * * backup\n");
-    let known = left(&[
+    let known = existing_schedules(&[
         ("backup-1", "0 3 * * *", "backup"),
         ("old-1", "0 5 * * *", "old"),
     ]);
@@ -162,7 +162,7 @@ fn what_the_file_no_longer_has_is_named_and_removed_when_wished() {
 #[test]
 fn nothing_is_removed_while_a_line_cannot_be_read() {
     let (_dir, path) = crontab("0 4 * * * backup --all\n0 5x * * * old\n");
-    let known = left(&[("old-1", "0 5 * * *", "old")]);
+    let known = existing_schedules(&[("old-1", "0 5 * * *", "old")]);
     let created = r#"{"items":[{"schedule_id":"b","outcome":"created","result":{"status":201}}]}"#;
     let server = serve(&[(200, &known), (200, NOW), (200, NONE), (200, created)]);
     let words = [
@@ -181,7 +181,7 @@ fn nothing_is_removed_while_a_line_cannot_be_read() {
 #[test]
 fn an_origin_does_not_move_to_another_queue_unless_it_is_named() {
     let (_dir, path) = crontab("0 4 * * * /srv/backup\n");
-    let known = left(&[("backup-1", "0 4 * * *", "/srv/backup")]);
+    let known = existing_schedules(&[("backup-1", "0 4 * * *", "/srv/backup")]);
     let words = [
         "import",
         "crontab",

@@ -12,7 +12,7 @@ const LATENCY: Duration = Duration::from_millis(10);
 
 /// A fake server that stores submissions by idempotency key, and derives each execution id from the payload.
 #[derive(Default)]
-struct Server {
+struct FakeServer {
     is_old: bool,
     /// Number of upcoming batches that the server stores without delivering a response.
     lost_batches: Mutex<u32>,
@@ -20,7 +20,7 @@ struct Server {
     requests: Mutex<Vec<String>>,
 }
 
-impl Server {
+impl FakeServer {
     fn submit(&self, key: &str, item: &Value) -> (u16, Value) {
         if item["kind"] == "held" {
             return (409, json!({"status": 409, "code": "unique_key_held"}));
@@ -69,7 +69,7 @@ impl Server {
     }
 }
 
-impl Transport for Server {
+impl Transport for FakeServer {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         Box::pin(async move {
             self.requests.lock().push(request.url.clone());
@@ -86,7 +86,7 @@ impl Transport for Server {
     }
 }
 
-fn connect(server: Server) -> (Client, Arc<Server>) {
+fn connect(server: FakeServer) -> (Client, Arc<FakeServer>) {
     let server = Arc::new(server);
     let client = Client::with_transport(
         "a:1".parse().unwrap(),
@@ -98,7 +98,7 @@ fn connect(server: Server) -> (Client, Arc<Server>) {
 
 /// Submits 100 jobs concurrently. Job 50 has the kind given in `odd`, and its result is returned. All others must
 /// succeed.
-async fn hundred(client: &Client, odd: Value) -> Result<String, Error> {
+async fn submit_hundred(client: &Client, odd: Value) -> Result<String, Error> {
     let submit = async |n: usize| {
         let kind = if n == 50 { odd.clone() } else { json!("k") };
         let made = client
@@ -114,7 +114,7 @@ async fn hundred(client: &Client, odd: Value) -> Result<String, Error> {
     results.swap_remove(50)
 }
 
-fn batches(server: &Server) -> usize {
+fn batches(server: &FakeServer) -> usize {
     server
         .requests
         .lock()
@@ -125,14 +125,14 @@ fn batches(server: &Server) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_lone_submission_is_not_delayed_and_concurrent_ones_share_a_request() {
-    let (client, server) = connect(Server::default());
+    let (client, server) = connect(FakeServer::default());
     let began = Instant::now();
     client.submit_for_id(&json!({"kind": "k"})).await.unwrap();
     assert_eq!((began.elapsed(), batches(&server)), (LATENCY, 0));
-    let error = hundred(&client, json!("held")).await.unwrap_err();
+    let error = submit_hundred(&client, json!("held")).await.unwrap_err();
     assert_eq!(error.status(), Some(409));
-    assert_eq!(server.requests.lock().len(), 1 + LANES + 1);
-    hundred(&client.without_batching(), json!("k"))
+    assert_eq!(server.requests.lock().len(), 1 + REQUEST_SLOTS + 1);
+    submit_hundred(&client.without_batching(), json!("k"))
         .await
         .unwrap();
     assert_eq!(batches(&server), 1);
@@ -140,8 +140,8 @@ async fn a_lone_submission_is_not_delayed_and_concurrent_ones_share_a_request() 
 
 #[tokio::test(start_paused = true)]
 async fn a_malformed_item_fails_alone_with_its_own_pointer() {
-    let (client, server) = connect(Server::default());
-    let Err(Error::Problem(problem)) = hundred(&client, json!(1)).await else {
+    let (client, server) = connect(FakeServer::default());
+    let Err(Error::Problem(problem)) = submit_hundred(&client, json!(1)).await else {
         panic!("accepted");
     };
     assert_eq!(problem.errors[0].pointer, "/kind");
@@ -149,35 +149,35 @@ async fn a_malformed_item_fails_alone_with_its_own_pointer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_response_doubles_nothing() {
-    let (client, server) = connect(Server {
+async fn a_lost_response_creates_no_duplicates() {
+    let (client, server) = connect(FakeServer {
         lost_batches: Mutex::new(2),
-        ..Server::default()
+        ..FakeServer::default()
     });
-    hundred(&client, json!("k")).await.unwrap();
+    submit_hundred(&client, json!("k")).await.unwrap();
     assert_eq!(server.stored.lock().len(), 100);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_older_server_gets_single_requests() {
-    let (client, server) = connect(Server {
+    let (client, server) = connect(FakeServer {
         is_old: true,
-        ..Server::default()
+        ..FakeServer::default()
     });
     for _ in 0..2 {
-        hundred(&client, json!("k")).await.unwrap();
+        submit_hundred(&client, json!("k")).await.unwrap();
     }
     assert_eq!((batches(&server), server.stored.lock().len()), (1, 200));
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelled_callers_free_their_lanes_and_send_nothing_later() {
-    let (client, server) = connect(Server::default());
+async fn cancelled_callers_free_their_slots_and_send_nothing_later() {
+    let (client, server) = connect(FakeServer::default());
     assert!(
-        tokio::time::timeout(LATENCY / 2, hundred(&client, json!("k")))
+        tokio::time::timeout(LATENCY / 2, submit_hundred(&client, json!("k")))
             .await
             .is_err()
     );
-    hundred(&client, json!("k")).await.unwrap();
+    submit_hundred(&client, json!("k")).await.unwrap();
     assert_eq!(server.stored.lock().len(), 100);
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
-use crate::foreign::field_names;
+use crate::unexpected_json::field_names;
 use crate::{Answer, Client, Error, PutCondition};
 use punctual_wire::{Json, Schedule, ScheduleAdded, ScheduleBatchResult};
 

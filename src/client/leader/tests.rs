@@ -12,12 +12,12 @@ type Headers = Vec<(String, String)>;
 
 /// A fake network that records every request. A node that is not in `nodes` is unreachable.
 #[derive(Default)]
-struct Network {
+struct FakeNetwork {
     nodes: Mutex<BTreeMap<&'static str, Headers>>,
     seen: Mutex<Vec<Request>>,
 }
 
-impl Network {
+impl FakeNetwork {
     fn follower(&self, url: &'static str, leader: &str, id: Option<&str>) {
         let headers = [("x-leader", Some(leader)), ("x-leader-id", id)];
         let headers = headers.map(|(name, value)| Some((name.into(), value?.into())));
@@ -43,7 +43,7 @@ fn origin(request: &Request) -> &str {
     &request.url[..end]
 }
 
-impl Transport for Network {
+impl Transport for FakeNetwork {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         let headers = self.nodes.lock().get(origin(&request)).cloned();
         self.seen.lock().push(request);
@@ -57,13 +57,13 @@ impl Transport for Network {
     }
 }
 
-fn connect(servers: &str) -> (Client, Arc<Network>) {
-    let network = Arc::new(Network::default());
+fn connect(servers: &str) -> (Client, Arc<FakeNetwork>) {
+    let network = Arc::new(FakeNetwork::default());
     let options = Options {
         token: Some(ApiToken::read("secret").unwrap()),
         ..Options::default()
     };
-    let transport: Arc<dyn Transport> = Arc::<Network>::clone(&network);
+    let transport: Arc<dyn Transport> = Arc::<FakeNetwork>::clone(&network);
     let client = Client::with_transport(servers.parse().unwrap(), transport, options);
     (client.with_leader_discovery(), network)
 }

@@ -38,28 +38,28 @@ impl Bulk {
     }
 }
 
-type Function<A, R> =
+type BulkFunction<A, R> =
     Box<dyn Fn(Vec<(A, Work)>) -> BoxFuture<'static, Vec<Result<R, TaskError>>> + Send + Sync>;
-type Member<A, R> = ((A, Work), oneshot::Sender<Result<R, TaskError>>);
+type GroupMember<A, R> = ((A, Work), oneshot::Sender<Result<R, TaskError>>);
 
 /// The group that is still collecting jobs.
-struct Open<A, R> {
+struct PendingGroup<A, R> {
     number: u64,
-    members: Vec<Member<A, R>>,
+    members: Vec<GroupMember<A, R>>,
 }
 
-pub(super) struct Groups<A, R> {
+pub(super) struct JobGrouper<A, R> {
     bulk: Bulk,
-    function: Function<A, R>,
-    open: Mutex<Open<A, R>>,
+    function: BulkFunction<A, R>,
+    open: Mutex<PendingGroup<A, R>>,
 }
 
-impl<A: Send + 'static, R: Send + 'static> Groups<A, R> {
-    pub(super) fn new(bulk: Bulk, function: Function<A, R>) -> Self {
+impl<A: Send + 'static, R: Send + 'static> JobGrouper<A, R> {
+    pub(super) fn new(bulk: Bulk, function: BulkFunction<A, R>) -> Self {
         Self {
             bulk,
             function,
-            open: Mutex::new(Open {
+            open: Mutex::new(PendingGroup {
                 number: 0,
                 members: Vec::new(),
             }),
@@ -94,7 +94,7 @@ impl<A: Send + 'static, R: Send + 'static> Groups<A, R> {
         clippy::disallowed_methods,
         reason = "a worker runs on its program's tokio, outside the simulation"
     )]
-    fn start(self: &Arc<Self>, open: &mut Open<A, R>, group: u64) {
+    fn start(self: &Arc<Self>, open: &mut PendingGroup<A, R>, group: u64) {
         if open.number == group {
             open.number += 1;
             // Run the group in its own task, so that it outlives any single job and does not write to one job's log.
@@ -102,7 +102,7 @@ impl<A: Send + 'static, R: Send + 'static> Groups<A, R> {
         }
     }
 
-    async fn run(self: Arc<Self>, members: Vec<Member<A, R>>) {
+    async fn run(self: Arc<Self>, members: Vec<GroupMember<A, R>>) {
         let living = members
             .into_iter()
             .filter(|(_, sender)| !sender.is_closed());

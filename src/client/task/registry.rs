@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::bulk::{Bulk, Groups};
+use super::bulk::{Bulk, JobGrouper};
 use super::{Task, values};
 use crate::worker::{Handler, Outcome, Settings, Work};
 use punctual_wire::Json;
@@ -19,12 +19,12 @@ use punctual_wire::Json;
 /// Maximum length of a stack trace. Even with JSON escapes, it fits the size limit for error details.
 const STACK_CHARS_MAX: usize = 6_000;
 
-type Function = Box<dyn Fn(Work) -> BoxFuture<'static, Outcome> + Send + Sync>;
+type TaskFunction = Box<dyn Fn(Work) -> BoxFuture<'static, Outcome> + Send + Sync>;
 
 /// The tasks that a worker runs. Pass it to [`crate::worker::Worker::new`] as the handler.
 #[derive(Default)]
 pub struct Tasks {
-    functions: BTreeMap<&'static str, Function>,
+    functions: BTreeMap<&'static str, TaskFunction>,
     queues: Vec<&'static str>,
 }
 
@@ -79,7 +79,7 @@ impl Tasks {
         F: Fn(Vec<(A, Work)>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Vec<Result<R, TaskError>>> + Send + 'static,
     {
-        let groups = Arc::new(Groups::new(
+        let groups = Arc::new(JobGrouper::new(
             bulk,
             Box::new(move |jobs| function(jobs).boxed()),
         ));

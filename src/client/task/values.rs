@@ -15,11 +15,11 @@ use punctual_wire::Json;
 mod nulls;
 
 /// Checks that a value can be read back from its JSON.
-pub(super) type ReadBack<T> = fn(&T, &Json) -> Result<(), String>;
+pub(super) type RoundTripCheck<T> = fn(&T, &Json) -> Result<(), String>;
 
 pub(super) fn encode<T: Serialize>(
     value: &T,
-    read_back: Option<ReadBack<T>>,
+    read_back: Option<RoundTripCheck<T>>,
 ) -> Result<Json, String> {
     let json =
         Json::from_value(value).map_err(|why| format!("JSON cannot hold the value: {why}"))?;
@@ -39,7 +39,10 @@ pub(super) fn encode<T: Serialize>(
 
 /// Encodes a result. If JSON would change it, a note is stored instead, because failing a successful job would repeat
 /// its work.
-pub(super) fn encode_result<T: Serialize>(result: &T, read_back: Option<ReadBack<T>>) -> Json {
+pub(super) fn encode_result<T: Serialize>(
+    result: &T,
+    read_back: Option<RoundTripCheck<T>>,
+) -> Json {
     encode(result, read_back).unwrap_or_else(|why| {
         tracing::warn!(why, "a job's result was not stored");
         left_out(&why)
@@ -88,7 +91,7 @@ pub(super) fn read_back<T: DeserializeOwned + PartialEq + Debug>(
         .min_by_key(|path| path.len());
     Err(format!(
         "{} would arrive changed; {FIX}",
-        place(path.unwrap_or_default())
+        describe_path(path.unwrap_or_default())
     ))
 }
 
@@ -122,7 +125,7 @@ fn lines(value: &impl Debug) -> BTreeMap<(String, String), usize> {
     counts
 }
 
-fn place(path: &str) -> String {
+fn describe_path(path: &str) -> String {
     match path {
         "" => "the value".to_owned(),
         path => format!("the field `{path}`"),

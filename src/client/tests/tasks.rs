@@ -9,7 +9,7 @@ use punctual_wire::{OnConflict, RunIf};
 const INVOICE: Task<u32, Option<Value>> = Task::new("invoice");
 const SECOND: Duration = Duration::from_secs(1);
 
-fn body(script: &Script, index: usize) -> Value {
+fn body(script: &ScriptedTransport, index: usize) -> Value {
     serde_json::from_slice(script.seen.lock()[index].1.body.as_ref().unwrap()).unwrap()
 }
 
@@ -44,7 +44,7 @@ async fn a_unique_key_of_another_task_is_an_error_unless_the_caller_chose() {
 }
 
 #[test]
-fn the_key_of_unique_arguments_ignores_the_order_of_fields_and_no_digit() {
+fn the_unique_key_ignores_field_order_but_keeps_every_digit() {
     let key = |text: &str| {
         let job = Task::<wire::Json>::new("t")
             .unique_by_args()
@@ -69,7 +69,10 @@ fn the_key_of_unique_arguments_ignores_the_order_of_fields_and_no_digit() {
 async fn a_key_limit_is_stored_once_and_keeps_the_rate() {
     const LIMITED: Task<u32> = Task::new("t").key_limit(2).expires_after(SECOND);
     let key = || answer(200, r#"{"key":"k","rate":{"count":5,"per":"1s"}}"#);
-    let (client, script) = client("a:1", [key(), key(), made(), made()]);
+    let (client, script) = client(
+        "a:1",
+        [key(), key(), created_response(), created_response()],
+    );
     for _ in 0..2 {
         let job = LIMITED
             .with(&1)
@@ -104,7 +107,7 @@ async fn a_key_limit_is_stored_once_and_keeps_the_rate() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_for_a_result_keeps_its_timeout_while_the_server_is_down() {
-    let (client, _) = client("a:1", [made()]);
+    let (client, _) = client("a:1", [created_response()]);
     let job = INVOICE.enqueue(&client, &1).await.unwrap();
     let began = Instant::now();
     assert!(matches!(
@@ -123,7 +126,9 @@ async fn a_result_that_is_hidden_or_was_left_out_is_an_error() {
     ];
     let (client, _) = client(
         "a:1",
-        [made()].into_iter().chain(ends.map(|end| answer(200, end))),
+        [created_response()]
+            .into_iter()
+            .chain(ends.map(|end| answer(200, end))),
     );
     let job = INVOICE.enqueue(&client, &1).await.unwrap();
     assert_eq!(job.result(SECOND).await.unwrap(), None);

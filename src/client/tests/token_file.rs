@@ -7,14 +7,23 @@ async fn a_rejected_token_is_replaced_by_the_one_in_its_file() {
     let path = std::env::temp_dir().join(format!("punctual-{}", random_id()));
     std::fs::write(&path, "old\n").unwrap();
     let rejected = || problem(401, "unauthenticated", None);
-    let (_, script) = client("a:1", [rejected(), rejected(), rejected(), made(), made()]);
+    let (_, script) = client(
+        "a:1",
+        [
+            rejected(),
+            rejected(),
+            rejected(),
+            created_response(),
+            created_response(),
+        ],
+    );
     let options = Options {
         token: Some(ApiToken::from_file(&path).unwrap()),
         ..Options::default()
     };
     let client = Client::with_transport(
         "a:1".parse().unwrap(),
-        Arc::<Script>::clone(&script),
+        Arc::<ScriptedTransport>::clone(&script),
         options,
     );
     let job = SubmitExecution::default();

@@ -7,22 +7,22 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 
-use super::held::{Held, Stop};
+use super::active_leases::{ActiveLease, Stop};
 use super::{Handler, Outcome, Work};
 
 /// The message that tells the worker's main loop that a handler has ended.
-pub(super) struct Ended {
-    pub(super) held: Arc<Held>,
+pub(super) struct FinishedAttempt {
+    pub(super) held: Arc<ActiveLease>,
     /// The outcome to report. It is `None` if the lease has already ended, so that nothing can be reported.
     pub(super) outcome: Option<Outcome>,
     pub(super) took: std::time::Duration,
 }
 
 /// Runs the handler, and aborts it when its lease or time limit ends.
-pub(super) async fn attend<H: Handler>(
-    held: Arc<Held>,
+pub(super) async fn run_attempt<H: Handler>(
+    held: Arc<ActiveLease>,
     handler: Arc<H>,
-    ended: mpsc::UnboundedSender<Ended>,
+    ended: mpsc::UnboundedSender<FinishedAttempt>,
 ) {
     let is_confirmed = held.confirmed().await;
     let began = tokio::time::Instant::now();
@@ -52,14 +52,14 @@ pub(super) async fn attend<H: Handler>(
     }
     let took = began.elapsed();
     // Sending fails only if the worker has stopped, and then the outcome cannot be reported anyway.
-    let _worker_gone = ended.send(Ended {
+    let _worker_gone = ended.send(FinishedAttempt {
         held,
         outcome,
         took,
     });
 }
 
-async fn finish(mut task: AbortOnDrop, held: &Held) -> Option<Outcome> {
+async fn finish(mut task: AbortOnDrop, held: &ActiveLease) -> Option<Outcome> {
     let why = tokio::select! {
         biased;
         done = &mut task.0 => return Some(outcome_of(done)),

@@ -6,7 +6,7 @@
 //! 3. Output that is still unsent when a handler ends is sent with the job's outcome report.
 
 mod buffer;
-mod carried;
+mod final_output;
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Work;
-use super::calls::LeaseCalls;
-use super::held::{Held, Table};
+use super::active_leases::{ActiveLease, LeaseTable};
+use super::lease_api::LeaseCalls;
 use punctual_wire::{AppendLogs, LeaseRef, ReportStatus};
 
-pub(super) use buffer::Buffer;
-pub(super) use carried::{post_with_logs, size_of};
+pub(super) use buffer::LogBuffer;
+pub(super) use final_output::{post_with_logs, size_of};
 
 /// How long output is buffered, so that it can be sent with more output, or with the outcome of a short job.
-const GATHER: Duration = Duration::from_millis(400);
+const BATCH_DELAY: Duration = Duration::from_millis(400);
 /// Minimum delay between two append requests.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum bytes of output in one request. In Base64, this stays below nginx's default body limit of 1 MiB.
@@ -87,9 +87,13 @@ impl Write for LogWriter {
 }
 
 /// Sends the output of running jobs, for ever.
-pub(super) async fn send_all(table: Arc<Table>, calls: Arc<dyn LeaseCalls>, worker_id: String) {
+pub(super) async fn send_all(
+    table: Arc<LeaseTable>,
+    calls: Arc<dyn LeaseCalls>,
+    worker_id: String,
+) {
     loop {
-        let waiting = |held: Arc<Held>| {
+        let waiting = |held: Arc<ActiveLease>| {
             let (since, len) = held.log().pending()?;
             Some((len > SHARE_MIN, since, len, held))
         };
@@ -100,18 +104,18 @@ pub(super) async fn send_all(table: Arc<Table>, calls: Arc<dyn LeaseCalls>, work
             continue;
         }
         let now = Instant::now();
-        all.retain(|(_, since, len, _)| *since + GATHER <= now || *len >= REQUEST_BYTES / 2);
+        all.retain(|(_, since, len, _)| *since + BATCH_DELAY <= now || *len >= REQUEST_BYTES / 2);
         // Jobs that print little go first, so that a flood does not delay them.
         all.sort_by_key(|(is_large, since, ..)| (*is_large, *since));
         let mut body = AppendLogs::default();
         body.worker_id.clone_from(&worker_id);
-        let (mut room, count) = (REQUEST_BYTES, all.len().min(LEASES_MAX));
+        let (mut space_left, count) = (REQUEST_BYTES, all.len().min(LEASES_MAX));
         for (left, (_, _, len, held)) in (1..=count).rev().zip(all) {
-            let share = (room / left).max(SHARE_MIN).min(room).min(len);
+            let share = (space_left / left).max(SHARE_MIN).min(space_left).min(len);
             if share > 0 {
                 body.logs.extend(held.log().peek(held.reference(), share));
             }
-            room -= share;
+            space_left -= share;
         }
         let pause = match body.logs.is_empty() {
             true => PAUSE,
@@ -122,15 +126,15 @@ pub(super) async fn send_all(table: Arc<Table>, calls: Arc<dyn LeaseCalls>, work
 }
 
 /// Sends one request, and returns the pause before the next.
-async fn append(table: &Table, calls: &dyn LeaseCalls, body: AppendLogs) -> Duration {
+async fn append(table: &LeaseTable, calls: &dyn LeaseCalls, body: AppendLogs) -> Duration {
     let answer = match calls.append_logs(body).await {
         Ok(answer) => answer,
         Err(error) => {
             tracing::debug!(%error, "logs could not be sent; trying again");
             let usual = if error.is_transient() {
-                GATHER
+                BATCH_DELAY
             } else {
-                10 * GATHER
+                10 * BATCH_DELAY
             };
             return error.retry_after().unwrap_or(usual);
         }

@@ -67,22 +67,22 @@ use std::time::Duration;
 use crate::{Error, random_id};
 use punctual_wire::{Batch, Json, Lease, ParentResult, WorkerError, limits};
 
+mod active_leases;
 mod attempt;
-mod calls;
 mod health;
-mod held;
 pub mod http;
+mod lease_api;
 mod log;
+mod main_loop;
 mod prefetch;
 pub mod process;
 mod renew;
 mod report;
-mod run;
 mod shutdown;
 
-pub use calls::LeaseCalls;
-use held::Held;
-pub use held::Stop;
+use active_leases::ActiveLease;
+pub use active_leases::Stop;
+pub use lease_api::LeaseCalls;
 pub use log::{LogWriter, log_writer};
 pub(crate) use report::left_out;
 pub use shutdown::{Drain, Shutdown, drain_on_signals, shutdown};
@@ -194,7 +194,7 @@ where
 /// A handler's view of its running job. Cloning is cheap.
 #[derive(Clone)]
 pub struct Work {
-    held: Arc<Held>,
+    held: Arc<ActiveLease>,
 }
 
 impl Work {
@@ -430,7 +430,7 @@ impl<H: Handler> Worker<H> {
     /// leases dies; [`Error::Problem`] when the server permanently rejects the claims.
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
         check(&self.settings)?;
-        run::run(self, shutdown).await
+        main_loop::run(self, shutdown).await
     }
 }
 

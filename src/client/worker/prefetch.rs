@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::held::Held;
+use super::active_leases::ActiveLease;
 
 const STREAK: u32 = 16;
 /// Maximum duration of a job that counts as short.
@@ -26,7 +26,7 @@ const TIME_LEFT_MIN: Duration = Duration::from_secs(5);
 /// The claimed jobs that have not started, and the measurements that say how many there should be.
 #[derive(Default)]
 pub(super) struct Prefetch {
-    waiting: VecDeque<(Arc<Held>, Instant)>,
+    waiting: VecDeque<(Arc<ActiveLease>, Instant)>,
     streak: u32,
     /// Moving average of job durations. `claim_time` is the moving average for claim requests.
     job_time: Duration,
@@ -46,7 +46,7 @@ impl Prefetch {
             .min(slots * PER_SLOT)
     }
 
-    pub(super) fn job_ended(&mut self, held: &Held, took: Duration) {
+    pub(super) fn job_ended(&mut self, held: &ActiveLease, took: Duration) {
         if took > SHORT || !may_wait(held) {
             self.streak = 0;
         } else {
@@ -65,7 +65,7 @@ impl Prefetch {
         u32::try_from(self.waiting.len()).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn push(&mut self, held: Arc<Held>) {
+    pub(super) fn push(&mut self, held: Arc<ActiveLease>) {
         let mut until = Instant::now();
         if may_wait(&held) {
             until += WAIT_MAX;
@@ -75,7 +75,7 @@ impl Prefetch {
         self.waiting.push_back((held, until));
     }
 
-    pub(super) fn pop(&mut self) -> Option<Arc<Held>> {
+    pub(super) fn pop(&mut self) -> Option<Arc<ActiveLease>> {
         self.waiting.pop_front().map(|(held, _)| held)
     }
 
@@ -85,13 +85,13 @@ impl Prefetch {
     }
 
     /// Takes all waiting jobs, and stops prefetching until jobs have proved short again.
-    pub(super) fn give_up(&mut self) -> Vec<Arc<Held>> {
+    pub(super) fn give_up(&mut self) -> Vec<Arc<ActiveLease>> {
         self.streak = 0;
         self.waiting.drain(..).map(|(held, _)| held).collect()
     }
 }
 
-fn may_wait(held: &Held) -> bool {
+fn may_wait(held: &ActiveLease) -> bool {
     let lease = held.lease();
     let is_urgent = lease.deadline_at.is_some() && held.time_left() < TIME_LEFT_MIN;
     !held.is_last_attempt() && !is_urgent

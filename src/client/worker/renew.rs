@@ -8,18 +8,22 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::calls::LeaseCalls;
-use super::held::{DueRenewals, Phase, Stop, Table};
+use super::active_leases::{DueRenewals, LeasePhase, LeaseTable, Stop};
+use super::lease_api::LeaseCalls;
 use crate::{Backoff, Error};
 use punctual_wire::{RenewLeases, ReportStatus};
 
 /// Maximum number of renewals in one request. Even with 16 KiB of progress each, they fit into a request body.
 const BATCH_MAX: usize = 400;
 /// Minimum timeout of a renewal request.
-const CALL_MIN: Duration = Duration::from_millis(150);
+const TIMEOUT_MIN: Duration = Duration::from_millis(150);
 
 /// Renews leases as they become due. Never returns.
-pub(super) async fn renew_all(table: Arc<Table>, calls: Arc<dyn LeaseCalls>, worker_id: String) {
+pub(super) async fn renew_all(
+    table: Arc<LeaseTable>,
+    calls: Arc<dyn LeaseCalls>,
+    worker_id: String,
+) {
     let mut backoff = Backoff::default();
     loop {
         match table.next_renewal() {
@@ -44,7 +48,7 @@ async fn send(due: DueRenewals, calls: &dyn LeaseCalls, worker_id: &str, backoff
     };
     let progress: Vec<_> = body.leases.iter().map(|l| l.progress.clone()).collect();
     let sent = Instant::now();
-    match calls.renew(body, (due.shortest / 6).max(CALL_MIN)).await {
+    match calls.renew(body, (due.shortest / 6).max(TIMEOUT_MIN)).await {
         Ok(answer) => {
             backoff.reset();
             for (held, result) in due.leases.iter().zip(answer.results) {
@@ -94,14 +98,18 @@ fn may_be_about_progress(error: &Error, index: usize) -> bool {
 }
 
 /// Suspends (`on`) or resumes the renewal of the given leases. A lease is not renewed while its report is in flight.
-pub(super) fn reporting(
-    table: &Table,
+pub(super) fn set_reporting(
+    table: &LeaseTable,
     references: impl Iterator<Item = punctual_wire::LeaseRef>,
     on: bool,
 ) {
     for reference in references {
         if let Some(held) = table.get(&reference) {
-            held.set_phase(if on { Phase::Reporting } else { Phase::Ended });
+            held.set_phase(if on {
+                LeasePhase::Reporting
+            } else {
+                LeasePhase::Ended
+            });
         }
     }
     if !on {

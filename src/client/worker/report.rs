@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::held::Held;
+use super::active_leases::ActiveLease;
 use super::log::size_of;
 use super::{Outcome, RESULT_MAX, millis};
 use punctual_wire::limits::{self, Bound};
@@ -22,7 +22,7 @@ const BATCH_BYTES: usize = 2 << 20;
 /// with `ok`.
 const KEPT_AFTER: Duration = Duration::from_secs(60);
 
-struct Waiting {
+struct PendingReport {
     item: ReportItem,
     /// The job's log output that has not been sent yet.
     logs: Vec<LogItem>,
@@ -31,7 +31,7 @@ struct Waiting {
     is_stripped: bool,
 }
 
-impl Waiting {
+impl PendingReport {
     /// Removes the result or error details, so that the server can still accept the outcome. Returns `false` if there
     /// is nothing to remove.
     fn strip(&mut self) -> bool {
@@ -49,8 +49,8 @@ impl Waiting {
 
 /// The unsent reports, in the order in which their jobs ended.
 #[derive(Default)]
-pub(super) struct Reports {
-    waiting: VecDeque<Waiting>,
+pub(super) struct ReportQueue {
+    waiting: VecDeque<PendingReport>,
     /// Number of reports to send individually after a batch was rejected, so that one invalid report cannot block the
     /// others.
     one_by_one: usize,
@@ -58,9 +58,9 @@ pub(super) struct Reports {
 
 /// The reports in one request that is in flight.
 #[derive(Default)]
-pub(super) struct Sent(Vec<Waiting>);
+pub(super) struct ReportBatch(Vec<PendingReport>);
 
-impl Sent {
+impl ReportBatch {
     pub(super) fn items(&self) -> Vec<ReportItem> {
         self.0.iter().map(|w| w.item.clone()).collect()
     }
@@ -78,15 +78,15 @@ impl Sent {
     }
 }
 
-impl Reports {
+impl ReportQueue {
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    pub(super) fn push(&mut self, held: &Held, outcome: Outcome) {
+    pub(super) fn push(&mut self, held: &ActiveLease, outcome: Outcome) {
         let item = item(held.reference(), outcome);
         let logs = held.log().close(held.reference());
-        self.waiting.push_back(Waiting {
+        self.waiting.push_back(PendingReport {
             bytes: item.result.text().len()
                 + item.error.as_ref().map_or(0, error_bytes)
                 + size_of(&logs)
@@ -99,7 +99,7 @@ impl Reports {
     }
 
     /// Removes and returns as many reports as fit into one request.
-    pub(super) fn take(&mut self) -> Sent {
+    pub(super) fn take(&mut self) -> ReportBatch {
         let max = if self.one_by_one > 0 { 1 } else { BATCH_MAX };
         let mut sent = Vec::new();
         let mut bytes = 0;
@@ -115,11 +115,11 @@ impl Reports {
             sent.push(next);
         }
         self.one_by_one = self.one_by_one.saturating_sub(sent.len());
-        Sent(sent)
+        ReportBatch(sent)
     }
 
     /// Requeues reports after a failed request. Drops those that are too old to retry, and returns their leases.
-    pub(super) fn put_back(&mut self, sent: Sent, now: Instant) -> Vec<LeaseRef> {
+    pub(super) fn put_back(&mut self, sent: ReportBatch, now: Instant) -> Vec<LeaseRef> {
         let mut dropped = Vec::new();
         for waiting in sent.0.into_iter().rev() {
             if waiting.until > now {
@@ -133,7 +133,7 @@ impl Reports {
 
     /// Handles a request that the server rejected as invalid. Several reports are retried individually. A single report
     /// is retried without its result or error details, and then dropped. Returns the leases of dropped reports.
-    pub(super) fn refused(&mut self, mut sent: Sent, now: Instant) -> Vec<LeaseRef> {
+    pub(super) fn on_rejected(&mut self, mut sent: ReportBatch, now: Instant) -> Vec<LeaseRef> {
         if let [only] = sent.0.as_mut_slice() {
             if !only.strip() {
                 return sent.references().collect();
@@ -169,7 +169,7 @@ fn item(lease: &LeaseRef, outcome: Outcome) -> ReportItem {
     match outcome {
         Outcome::Success { result } => ReportItem {
             action: Some(ReportAction::Complete),
-            result: bounded(result),
+            result: limit_result(result),
             ..blank
         },
         Outcome::Failure {
@@ -178,7 +178,7 @@ fn item(lease: &LeaseRef, outcome: Outcome) -> ReportItem {
             retry_in,
         } => ReportItem {
             action: Some(ReportAction::Fail),
-            error: Some(bounded_error(error)),
+            error: Some(limit_error(error)),
             retryable: Some(retryable),
             retry_in_ms: retry_in.map(|d| millis(d).min(limits::BACKOFF_MS.max)),
             ..blank
@@ -186,14 +186,14 @@ fn item(lease: &LeaseRef, outcome: Outcome) -> ReportItem {
         Outcome::Release { delay, reason } => ReportItem {
             action: Some(ReportAction::Release),
             delay_ms: Some(millis(delay).min(limits::RELEASE_DELAY_MS.max)),
-            reason: Some(cut(reason, &limits::REASON_BYTES)),
+            reason: Some(truncate(reason, &limits::REASON_BYTES)),
             ..blank
         },
     }
 }
 
 /// Replaces an oversized result with a note, so that the finished job still counts as a success.
-fn bounded(result: Json) -> Json {
+fn limit_result(result: Json) -> Json {
     let bytes = result.text().len();
     if bytes <= RESULT_MAX {
         return result;
@@ -204,14 +204,14 @@ fn bounded(result: Json) -> Json {
 
 /// Builds the note that replaces a result that cannot be stored.
 pub(crate) fn left_out(reason: &str) -> Json {
-    let reason = cut(reason.to_owned(), &limits::REASON_BYTES);
+    let reason = truncate(reason.to_owned(), &limits::REASON_BYTES);
     let note = serde_json::json!({"result_left_out": true, "reason": reason});
     Json::from_value(&note).unwrap_or_default()
 }
 
 /// Truncates an error to the server's limits. A rejected report would let the lease expire, and the job would run again
 /// although its outcome is known.
-fn bounded_error(error: WorkerError) -> WorkerError {
+fn limit_error(error: WorkerError) -> WorkerError {
     let details = match fits(error.details.text(), &limits::ERROR_BYTES) {
         true => error.details,
         false => Json::null(),
@@ -220,10 +220,10 @@ fn bounded_error(error: WorkerError) -> WorkerError {
         kind: error
             .kind
             .filter(|kind| !kind.is_empty())
-            .map(|kind| cut(kind, &limits::ERROR_TYPE_BYTES)),
+            .map(|kind| truncate(kind, &limits::ERROR_TYPE_BYTES)),
         message: error
             .message
-            .map(|message| cut(message, &limits::ERROR_BYTES)),
+            .map(|message| truncate(message, &limits::ERROR_BYTES)),
         details,
     }
 }
@@ -233,7 +233,7 @@ fn fits(text: &str, bound: &Bound) -> bool {
 }
 
 /// Truncates `text` to the limit, and adds an ellipsis if anything was removed.
-fn cut(mut text: String, bound: &Bound) -> String {
+fn truncate(mut text: String, bound: &Bound) -> String {
     const MARK: &str = "…";
     if fits(&text, bound) {
         return text;

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use crate::Error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+pub(super) enum ShutdownLevel {
     Work,
     Drain,
     Stop,
@@ -16,16 +16,16 @@ pub(super) enum Level {
 
 /// A handle for shutting down a worker. Clones control the same worker.
 #[derive(Clone, Debug)]
-pub struct Shutdown(Arc<watch::Sender<Level>>);
+pub struct Shutdown(Arc<watch::Sender<ShutdownLevel>>);
 
 /// The receiving side of a [`Shutdown`], to pass to the worker.
 #[derive(Clone, Debug)]
-pub struct Drain(watch::Receiver<Level>);
+pub struct Drain(watch::Receiver<ShutdownLevel>);
 
 /// Creates a shutdown handle, and the receiver to pass to the worker.
 #[must_use]
 pub fn shutdown() -> (Shutdown, Drain) {
-    let (tx, rx) = watch::channel(Level::Work);
+    let (tx, rx) = watch::channel(ShutdownLevel::Work);
     (Shutdown(Arc::new(tx)), Drain(rx))
 }
 
@@ -47,7 +47,7 @@ pub fn drain_on_signals() -> Result<Drain, Error> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let (shutdown, drain) = shutdown();
     tokio::spawn(async move {
-        for level in [Level::Drain, Level::Stop] {
+        for level in [ShutdownLevel::Drain, ShutdownLevel::Stop] {
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
@@ -62,27 +62,27 @@ impl Drain {
     /// Whether the worker's [`Shutdown`] has asked it to end.
     #[must_use]
     pub fn is_requested(&self) -> bool {
-        *self.0.borrow() > Level::Work
+        *self.0.borrow() > ShutdownLevel::Work
     }
 
     /// Resolves when the worker's [`Shutdown`] asks it to end.
     pub async fn requested(&self) {
-        next_level(&mut self.clone(), Level::Work).await;
+        next_level(&mut self.clone(), ShutdownLevel::Work).await;
     }
 }
 
 impl Shutdown {
     /// Tells the worker to stop claiming jobs, finish the running ones, and deregister.
     pub fn drain(&self) {
-        self.raise(Level::Drain);
+        self.raise(ShutdownLevel::Drain);
     }
 
     /// Like [`Shutdown::drain`], but also stops running handlers and releases their leases.
     pub fn stop(&self) {
-        self.raise(Level::Stop);
+        self.raise(ShutdownLevel::Stop);
     }
 
-    fn raise(&self, to: Level) {
+    fn raise(&self, to: ShutdownLevel) {
         self.0.send_if_modified(|level| {
             let rises = to > *level;
             *level = to.max(*level);
@@ -91,7 +91,7 @@ impl Shutdown {
     }
 }
 
-pub(super) async fn next_level(shutdown: &mut Drain, seen: Level) -> Level {
+pub(super) async fn next_level(shutdown: &mut Drain, seen: ShutdownLevel) -> ShutdownLevel {
     let level = shutdown
         .0
         .wait_for(|level| *level > seen)

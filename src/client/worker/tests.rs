@@ -15,16 +15,16 @@ use super::*;
 use punctual_wire::{Problem, ReportAction};
 
 mod bulk;
-mod fake;
+mod fake_server;
 mod interruptions;
 mod isolation;
-mod limits;
 mod prefetch;
 mod progress;
 mod safety;
 mod tasks;
+mod time_limits;
 
-use fake::{Fake, Seen};
+use fake_server::{FakeServer, RecordedRequest};
 
 const fn secs(s: u64) -> Duration {
     Duration::from_secs(s)
@@ -35,7 +35,7 @@ fn settings() -> Settings {
 }
 
 /// Runs a worker until the fake server has no jobs left, then drains the worker.
-async fn until_idle<H: Handler>(fake: &Fake, settings: Settings, handler: H) -> Summary {
+async fn until_idle<H: Handler>(fake: &FakeServer, settings: Settings, handler: H) -> Summary {
     let (shutdown, drain) = shutdown();
     let worker = tokio::spawn(Worker::new(settings, fake.clone(), handler).run(drain));
     fake.idle().await;
@@ -45,19 +45,19 @@ async fn until_idle<H: Handler>(fake: &Fake, settings: Settings, handler: H) -> 
 
 #[tokio::test(start_paused = true)]
 async fn each_execution_costs_one_claim_that_carries_the_report_before_it() {
-    let fake = Fake::with_work(3);
+    let fake = FakeServer::with_work(3);
     let summary = until_idle(&fake, settings(), async |_: Work| Outcome::success()).await;
     assert_eq!((summary.claimed, summary.succeeded), (3, 3));
     let claims = fake.claims();
     let carried: Vec<_> = claims.iter().map(|c| c.reports.len()).collect();
     assert_eq!(carried[..4], [0, 1, 1, 1]);
-    assert_eq!(fake.count(|s| matches!(s, Seen::Report(_))), 0);
-    assert_eq!(fake.last(), Some(Seen::SignOff));
+    assert_eq!(fake.count(|s| matches!(s, RecordedRequest::Report(_))), 0);
+    assert_eq!(fake.last(), Some(RecordedRequest::SignOff));
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_more_handlers_run_than_there_are_slots() {
-    let fake = Fake::with_work(20);
+    let fake = FakeServer::with_work(20);
     let running = Arc::new(AtomicU32::new(0));
     let most = Arc::new(AtomicU32::new(0));
     let (r, m) = (Arc::clone(&running), Arc::clone(&most));
@@ -81,19 +81,22 @@ async fn no_more_handlers_run_than_there_are_slots() {
 
 #[tokio::test(start_paused = true)]
 async fn leases_are_renewed_every_third_while_the_handler_runs() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     let summary = until_idle(&fake, settings(), async |_: Work| {
         sleep(secs(35)).await;
         Outcome::success()
     })
     .await;
     assert_eq!(summary.succeeded, 1);
-    assert_eq!(fake.times(|s| matches!(s, Seen::Renew(_))), [10, 20, 30]);
+    assert_eq!(
+        fake.times(|s| matches!(s, RecordedRequest::Renew(_))),
+        [10, 20, 30]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_handler_is_told_and_then_dropped_before_a_lease_that_cannot_be_renewed_ends() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| s.renewals_fail = true);
     let told = Arc::new(Mutex::new(None));
     let dropped = Arc::new(Mutex::new(None));
@@ -102,7 +105,7 @@ async fn a_handler_is_told_and_then_dropped_before_a_lease_that_cannot_be_renewe
     let handler = move |work: Work| {
         let (t, d) = (Arc::clone(&t), Arc::clone(&d));
         async move {
-            let _at_drop = OnDrop(d, began);
+            let _at_drop = DropTimer(d, began);
             let why = work.stopped().await;
             *t.lock() = Some((began.elapsed(), why));
             std::future::pending::<()>().await;
@@ -118,20 +121,20 @@ async fn a_handler_is_told_and_then_dropped_before_a_lease_that_cannot_be_renewe
     assert_eq!(item.error.unwrap().kind.as_deref(), Some("Stopped"));
 }
 
-struct OnDrop(Arc<Mutex<Option<Duration>>>, Instant);
+struct DropTimer(Arc<Mutex<Option<Duration>>>, Instant);
 
-impl Drop for OnDrop {
+impl Drop for DropTimer {
     fn drop(&mut self) {
         *self.0.lock() = Some(self.1.elapsed());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_deadline_counts_from_when_the_claim_was_sent_not_answered() {
-    let fake = Fake::with_work(1);
+async fn the_deadline_counts_from_when_the_claim_was_sent() {
+    let fake = FakeServer::with_work(1);
     fake.set(|s| {
         s.renewals_fail = true;
-        s.claims_take = secs(6);
+        s.claim_delay = secs(6);
     });
     let left = Arc::new(Mutex::new(Duration::ZERO));
     let l = Arc::clone(&left);
@@ -146,7 +149,7 @@ async fn the_deadline_counts_from_when_the_claim_was_sent_not_answered() {
 #[tokio::test(start_paused = true)]
 async fn a_lease_that_came_late_in_a_poll_is_renewed_before_its_handler_starts() {
     // The lease is shorter than the long poll. Counted from when the claim was sent, it would already have expired.
-    let fake = Fake::with_work(0);
+    let fake = FakeServer::with_work(0);
     fake.set(|s| s.lease_ms = 6_000);
     let f = fake.clone();
     tokio::spawn(async move {
@@ -165,15 +168,15 @@ async fn a_lease_that_came_late_in_a_poll_is_renewed_before_its_handler_starts()
     shutdown.drain();
     let summary = worker.await.unwrap().unwrap();
     assert_eq!((summary.succeeded, summary.lost), (1, 0));
-    assert_eq!(fake.times(|s| matches!(s, Seen::Renew(_))), [15]);
+    assert_eq!(fake.times(|s| matches!(s, RecordedRequest::Renew(_))), [15]);
     assert_eq!(*left.lock(), Duration::from_millis(5_400));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_late_lease_that_cannot_be_confirmed_is_never_worked_on() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| {
-        s.claims_take = secs(11);
+        s.claim_delay = secs(11);
         s.renewals_fail = true;
     });
     let (shutdown, drain) = shutdown();
@@ -184,12 +187,12 @@ async fn a_late_lease_that_cannot_be_confirmed_is_never_worked_on() {
     let summary = worker.await.unwrap().unwrap();
     assert_eq!((summary.claimed, summary.lost), (1, 1));
     assert!(fake.reports().is_empty());
-    assert!(fake.count(|s| matches!(s, Seen::Renew(_))) > 3);
+    assert!(fake.count(|s| matches!(s, RecordedRequest::Renew(_))) > 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_that_fails_for_a_while_is_repeated_and_saves_the_lease() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| s.renewals_fail = true);
     let f = fake.clone();
     tokio::spawn(async move {
@@ -202,13 +205,13 @@ async fn a_renewal_that_fails_for_a_while_is_repeated_and_saves_the_lease() {
     })
     .await;
     assert_eq!(summary.succeeded, 1);
-    let times = fake.times(|s| matches!(s, Seen::Renew(_)));
+    let times = fake.times(|s| matches!(s, RecordedRequest::Renew(_)));
     assert!(times.len() >= 6 && times[0] == 10, "{times:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cancel_request_reaches_the_handler_with_the_next_renewal() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| s.cancel = true);
     let summary = until_idle(&fake, settings(), async |work: Work| {
         let began = Instant::now();
@@ -224,7 +227,7 @@ async fn a_cancel_request_reaches_the_handler_with_the_next_renewal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_lease_stops_the_handler_and_is_not_reported() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| s.lost = Some("revoked".into()));
     let stop = Arc::new(Mutex::new(None));
     let s = Arc::clone(&stop);
@@ -243,7 +246,7 @@ async fn a_lost_lease_stops_the_handler_and_is_not_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_claim_is_repeated_with_the_same_id_and_its_reports_go_on_their_own() {
-    let fake = Fake::with_work(2);
+    let fake = FakeServer::with_work(2);
     let f = fake.clone();
     let handler = move |_: Work| {
         f.set(|s| s.failing_claims = 3);
@@ -263,7 +266,7 @@ async fn a_failed_claim_is_repeated_with_the_same_id_and_its_reports_go_on_their
     assert!(ids[0] != ids[1] && ids[4] != ids[5]);
     // The report of the first execution did not wait for a claim to get through.
     assert_eq!(claims[1].reports.len(), 1);
-    assert_eq!(fake.count(|s| matches!(s, Seen::Report(_))), 2);
+    assert_eq!(fake.count(|s| matches!(s, RecordedRequest::Report(_))), 2);
     // The delays are 100 ms, 200 ms and 400 ms. Jitter shortens each by up to half.
     let waits = fake.claim_gaps();
     for (wait, base) in waits[1..4].iter().zip([100u64, 200, 400]) {
@@ -274,7 +277,7 @@ async fn a_failed_claim_is_repeated_with_the_same_id_and_its_reports_go_on_their
 
 #[tokio::test(start_paused = true)]
 async fn a_poll_is_much_shorter_than_the_lease_it_asks_for() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     let short = Settings {
         lease: secs(9),
         wait: secs(20),
@@ -285,8 +288,8 @@ async fn a_poll_is_much_shorter_than_the_lease_it_asks_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_server_asks_for_is_waited() {
-    let fake = Fake::with_work(1);
+async fn claims_honour_retry_after() {
+    let fake = FakeServer::with_work(1);
     fake.set(|s| {
         s.failing_claims = 1;
         s.retry_after = Some(secs(3));
@@ -298,7 +301,7 @@ async fn what_the_server_asks_for_is_waited() {
 
 #[tokio::test(start_paused = true)]
 async fn reports_wait_too_when_the_server_asks_for_it() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     let f = fake.clone();
     let handler = move |_: Work| {
         f.set(|s| (s.failing_claims, s.retry_after) = (1, Some(secs(3))));
@@ -306,13 +309,13 @@ async fn reports_wait_too_when_the_server_asks_for_it() {
     };
     until_idle(&fake, settings(), handler).await;
     // The claim with the report was rejected at once, and the report was not retried for three seconds.
-    let reports = fake.times(|s| matches!(s, Seen::Report(_)));
+    let reports = fake.times(|s| matches!(s, RecordedRequest::Report(_)));
     assert!(reports.iter().all(|at| *at >= 3), "{reports:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_a_poll_waits_reports_go_by_their_own_call_and_together() {
-    let fake = Fake::with_work(3);
+async fn during_a_long_poll_reports_are_batched_in_a_separate_request() {
+    let fake = FakeServer::with_work(3);
     let eight = Settings {
         slots: 8,
         ..settings()
@@ -323,13 +326,13 @@ async fn while_a_poll_waits_reports_go_by_their_own_call_and_together() {
     })
     .await;
     assert_eq!(summary.failed, 3);
-    assert_eq!(fake.times(|s| matches!(s, Seen::Report(_))), [2]);
+    assert_eq!(fake.times(|s| matches!(s, RecordedRequest::Report(_))), [2]);
     assert_eq!(fake.reports().len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_ended_handler_keeps_its_lease_until_its_report_has_arrived() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     let f = fake.clone();
     let handler = move |_: Work| {
         f.set(|s| (s.failing_claims, s.failing_reports) = (8, 8));
@@ -337,12 +340,12 @@ async fn an_ended_handler_keeps_its_lease_until_its_report_has_arrived() {
     };
     let summary = until_idle(&fake, settings(), handler).await;
     assert_eq!((summary.succeeded, summary.lost), (1, 0));
-    assert!(fake.count(|s| matches!(s, Seen::Renew(_))) >= 1);
+    assert!(fake.count(|s| matches!(s, RecordedRequest::Renew(_))) >= 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_finishes_what_is_held_claims_no_more_and_signs_off() {
-    let fake = Fake::with_work(5);
+async fn a_drain_finishes_running_jobs_and_deregisters() {
+    let fake = FakeServer::with_work(5);
     let (shutdown, drain) = shutdown();
     let two = Settings {
         slots: 3,
@@ -363,13 +366,13 @@ async fn a_drain_finishes_what_is_held_claims_no_more_and_signs_off() {
     let summary = worker.await.unwrap().unwrap();
     assert_eq!(fake.claims().len(), claims_before);
     assert_eq!((summary.claimed, summary.succeeded), (3, 3));
-    assert_eq!(fake.last(), Some(Seen::SignOff));
-    assert!(fake.count(|s| matches!(s, Seen::Renew(_))) > 0);
+    assert_eq!(fake.last(), Some(RecordedRequest::SignOff));
+    assert!(fake.count(|s| matches!(s, RecordedRequest::Renew(_))) > 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_ends_handlers_within_the_grace_and_gives_leases_back() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     let (shutdown, drain) = shutdown();
     let handler = async |work: Work| {
         assert_eq!(work.stopped().await, Stop::Shutdown);
@@ -390,7 +393,7 @@ async fn a_stop_ends_handlers_within_the_grace_and_gives_leases_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_time_out_stops_what_has_not_finished() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     let (shutdown, drain) = shutdown();
     let bounded = Settings {
         drain_timeout: Some(secs(60)),
@@ -414,7 +417,7 @@ async fn a_drain_time_out_stops_what_has_not_finished() {
 
 #[tokio::test(start_paused = true)]
 async fn an_operators_drain_ends_the_worker() {
-    let fake = Fake::with_work(0);
+    let fake = FakeServer::with_work(0);
     let f = fake.clone();
     tokio::spawn(async move {
         sleep(secs(7)).await;
@@ -427,12 +430,12 @@ async fn an_operators_drain_ends_the_worker() {
         .await
         .unwrap();
     assert_eq!(summary, Summary::default());
-    assert_eq!(fake.last(), Some(Seen::SignOff));
+    assert_eq!(fake.last(), Some(RecordedRequest::SignOff));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_is_one_failed_attempt() {
-    let fake = Fake::with_work(2);
+    let fake = FakeServer::with_work(2);
     let first = Arc::new(AtomicU32::new(0));
     let summary = until_idle(&fake, settings(), move |_: Work| {
         let n = first.fetch_add(1, Ordering::SeqCst);
@@ -449,10 +452,10 @@ async fn a_panic_is_one_failed_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_that_is_refused_for_good_ends_the_worker_with_the_problem() {
-    let fake = Fake::with_work(1);
+async fn a_permanently_rejected_claim_stops_the_worker_with_an_error() {
+    let fake = FakeServer::with_work(1);
     fake.set(|s| {
-        s.refuse_claims = Some(Problem {
+        s.reject_claims = Some(Problem {
             status: 422,
             code: "invalid".into(),
             ..Problem::default()
@@ -468,9 +471,9 @@ async fn a_claim_that_is_refused_for_good_ends_the_worker_with_the_problem() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_report_that_is_refused_does_not_hold_up_the_others() {
-    let fake = Fake::with_work(3);
-    fake.set(|s| s.refuse_report_of = Some("e2".into()));
+async fn one_rejected_report_does_not_block_the_others() {
+    let fake = FakeServer::with_work(3);
+    fake.set(|s| s.reject_report_of = Some("e2".into()));
     let eight = Settings {
         slots: 8,
         ..settings()
@@ -485,7 +488,7 @@ async fn one_report_that_is_refused_does_not_hold_up_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn progress_travels_with_the_next_renewal_and_survives_a_failed_one() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| s.renewals_fail = true);
     let f = fake.clone();
     tokio::spawn(async move {
@@ -508,7 +511,7 @@ async fn progress_travels_with_the_next_renewal_and_survives_a_failed_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn settings_out_of_range_are_refused_before_anything_is_sent() {
+async fn settings_out_of_range_are_rejected_before_anything_is_sent() {
     for (bad, what) in [
         (
             Settings {
@@ -539,7 +542,7 @@ async fn settings_out_of_range_are_refused_before_anything_is_sent() {
             "wait time",
         ),
     ] {
-        let fake = Fake::with_work(1);
+        let fake = FakeServer::with_work(1);
         let (_shutdown, drain) = shutdown();
         let handler = async |_: Work| Outcome::success();
         let error = Worker::new(bad, fake.clone(), handler)

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Key, Scope, key};
-use crate::typed::{list_of, path_of, quoted, span, span_of, tables_of, text};
+use crate::toml_values::{list_of, path_of, quoted, span, span_of, tables_of, text};
 
 const DAY_MS: u64 = 86_400_000;
 

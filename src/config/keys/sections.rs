@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Key, Scope, key};
-use crate::typed::{
+use crate::toml_values::{
     boolean, bytes, count, host_patterns, list, log_format, path_of, plain, quoted, size_of, span,
     span_of, text,
 };

@@ -1,6 +1,6 @@
 //! Defines the console's actions on batches and hosts.
 
-use super::{Action, CANCEL_MODE, REASON, Then, action};
+use super::{Action, CANCEL_MODE, NextPage, REASON, action};
 
 pub(super) const ACTIONS: &[Action] = &[
     action(
@@ -19,7 +19,7 @@ pub(super) const ACTIONS: &[Action] = &[
         )
     },
     Action {
-        then: Then::Batch,
+        then: NextPage::Batch,
         ..action(
             "retryBatch",
             "Retry failures",

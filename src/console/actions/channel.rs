@@ -1,10 +1,10 @@
 //! Defines the console's actions on notification channels.
 
-use super::{Action, REASON, Then, action};
+use super::{Action, NextPage, REASON, action};
 
 pub(super) const ACTIONS: &[Action] = &[
     Action {
-        then: Then::TestResult,
+        then: NextPage::TestResult,
         ..action(
             "testChannel",
             "Test",

@@ -1,7 +1,7 @@
 //! Defines the console's actions on plans and managed resources. The button's URL contains the plan hash or action, so
 //! the user confirms exactly what the page showed.
 
-use super::{Action, REASON, Then, action};
+use super::{Action, NextPage, REASON, action};
 
 pub(super) const ACTIONS: &[Action] = &[
     action(
@@ -27,7 +27,7 @@ pub(super) const ACTIONS: &[Action] = &[
         &[REASON],
     ),
     Action {
-        then: Then::Plan,
+        then: NextPage::Plan,
         ..action(
             "acceptDrift",
             "Accept",

@@ -1,15 +1,15 @@
 //! Defines the fields of the schedule form, in groups.
 
-use super::{ATTEMPTS, Field, Kind, LABELS, PAYLOAD, PRIORITY, QUEUE, REASON, field};
+use super::{ATTEMPTS, FieldKind, FormField, LABELS, PAYLOAD, PRIORITY, QUEUE, REASON, field};
 
 /// The fields for editing a schedule: all except the name, which cannot be changed.
-pub(super) const SCHEDULE: &[Field] = NEW_SCHEDULE.split_at(1).1;
+pub(super) const SCHEDULE: &[FormField] = NEW_SCHEDULE.split_at(1).1;
 
-const fn text(place: &'static str, label: &'static str, hint: &'static str) -> Field {
-    field(place, label, hint, Kind::Text)
+const fn text(place: &'static str, label: &'static str, hint: &'static str) -> FormField {
+    field(place, label, hint, FieldKind::Text)
 }
 
-pub(super) const NEW_SCHEDULE: &[Field] = &[
+pub(super) const NEW_SCHEDULE: &[FormField] = &[
     text(
         "/schedule_id",
         "Name",
@@ -38,7 +38,7 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/rule/rrule",
         "Recurrence rule (RFC 5545)",
         "For example FREQ=MONTHLY;BYDAY=-1FR.",
-        Kind::Lines,
+        FieldKind::Lines,
     ),
     text(
         "/rule/time_zone",
@@ -49,14 +49,14 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/after_schedules",
         "Parent schedules",
         "Names separated by commas. Leave the rule and time zone above empty.",
-        Kind::List,
+        FieldKind::List,
     )
     .starts("Or run after other schedules"),
     field(
         "/run_if",
         "Run if",
         "By default, all parents must succeed.",
-        Kind::Choice(&["succeeded", "failed", "ended"]),
+        FieldKind::Choice(&["succeeded", "failed", "ended"]),
     ),
     text(
         "/parents_within",
@@ -67,7 +67,7 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/include_upstream",
         "Include upstream",
         "If true, \"failed\" and \"ended\" count all schedules upstream, and a skipped parent does not prevent the run.",
-        Kind::Boolean,
+        FieldKind::Boolean,
     ),
     QUEUE.starts("Job for a worker"),
     text(
@@ -80,26 +80,26 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/requires",
         "Required worker labels",
         "One name=value per line. Only workers with these labels get the job.",
-        Kind::Pairs("="),
+        FieldKind::Pairs("="),
     )
     .starts("Where to run"),
     field(
         "/each",
         "Run on",
         "By default, one worker runs the job. To run it once on every host, give each worker the label \"host\".",
-        Kind::Choice(&["host"]),
+        FieldKind::Choice(&["host"]),
     ),
     field(
         "/max_parallel",
         "Maximum hosts at a time",
         "How many hosts run the job at the same time. No limit if empty.",
-        Kind::Number,
+        FieldKind::Number,
     ),
     field(
         "/max_failures",
         "Stop after failed hosts",
         "Once this many hosts have failed, the remaining hosts are skipped. No limit if empty.",
-        Kind::Number,
+        FieldKind::Number,
     ),
     text(
         "/http/url",
@@ -117,13 +117,13 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/http/headers",
         "Headers",
         "One name: value per line. ${NAME} inserts a secret.",
-        Kind::Pairs(": "),
+        FieldKind::Pairs(": "),
     ),
     field(
         "/http/body",
         "Body",
         "JSON. A string in double quotes is sent as plain text.",
-        Kind::Json,
+        FieldKind::Json,
     ),
     text(
         "/http/sign",
@@ -134,13 +134,13 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/http/expect",
         "Status codes that mean success",
         "For example 200, 404. If empty, 200 to 299.",
-        Kind::List,
+        FieldKind::List,
     ),
     field(
         "/http/retry_on",
         "Other status codes to retry",
         "408, 425, 429 and 500 to 599 are always retried.",
-        Kind::List,
+        FieldKind::List,
     ),
     ATTEMPTS.starts("Failures"),
     text(
@@ -152,7 +152,7 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/notify/channels",
         "Notification channels",
         "Names separated by commas. They are notified when a run fails or recovers.",
-        Kind::List,
+        FieldKind::List,
     ),
     text(
         "/notify/http/url",
@@ -163,20 +163,20 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "/pause_after_failures",
         "Pause after failures",
         "Pause the schedule after this many failed runs in a row. Never if empty.",
-        Kind::Number,
+        FieldKind::Number,
     ),
     field(
         "/misfire/policy",
         "Missed runs",
         "What to do with runs that were missed, for example during an outage.",
-        Kind::Choice(&["skip", "fire_latest", "fire_all"]),
+        FieldKind::Choice(&["skip", "fire_latest", "fire_all"]),
     )
     .starts("Policies"),
     field(
         "/overlap/policy",
         "Overlapping runs",
         "What to do with new runs while an earlier run has not finished.",
-        Kind::Choice(&["allow", "skip", "buffer_one", "buffer", "cancel_running"]),
+        FieldKind::Choice(&["allow", "skip", "buffer_one", "buffer", "cancel_running"]),
     ),
     PRIORITY,
     text(

@@ -6,24 +6,24 @@ use std::time::Duration;
 use punctual_api::reply::Reply;
 use punctual_wire::{FieldError, Json, Problem};
 
-use super::{BEFORE, Doing, Fields, KEY, REVISION, plain};
-use crate::actions::{Field, Then};
-use crate::pointers::{Node, at, replacement};
+use super::{ActionContext, BEFORE, FormValues, KEY, REVISION, plain};
+use crate::actions::{FormField, NextPage};
+use crate::json_pointers::{JsonNode, at, replacement};
 use crate::visitor::problem;
 
 /// The API validates in stages and stops after the first stage that fails. This many dry runs look for further errors.
 const DRY_RUNS: usize = 5;
 
 #[derive(Default)]
-struct Request {
-    body: BTreeMap<String, Node>,
+struct FormRequest {
+    body: BTreeMap<String, JsonNode>,
     query: Vec<(&'static str, String)>,
     /// Errors for the fields that could not be parsed. Those fields are not in the body.
     errors: Vec<FieldError>,
 }
 
-impl Doing<'_> {
-    pub(super) async fn send(&self, sent: &Fields, is_trial: bool) -> Result<Reply, Problem> {
+impl ActionContext<'_> {
+    pub(super) async fn send(&self, sent: &FormValues, is_trial: bool) -> Result<Reply, Problem> {
         let request = self.request(sent, &[]);
         let mut problem = match request.errors.is_empty() {
             true => match self.call(request, sent, is_trial).await {
@@ -35,16 +35,17 @@ impl Doing<'_> {
                 ..Problem::default()
             },
         };
-        if self.action.then == Then::Schedule {
+        if self.action.then == NextPage::Schedule {
             self.find_more_errors(sent, &mut problem.errors).await;
         }
         Err(problem)
     }
 
     /// Repeats the request as a dry run without the invalid fields, until no other field is rejected.
-    async fn find_more_errors(&self, sent: &Fields, errors: &mut Vec<FieldError>) {
+    async fn find_more_errors(&self, sent: &FormValues, errors: &mut Vec<FieldError>) {
         for _ in 0..DRY_RUNS {
-            let is_wrong = |field: &&Field| errors.iter().any(|error| field.has(&error.pointer));
+            let is_wrong =
+                |field: &&FormField| errors.iter().any(|error| field.has(&error.pointer));
             let (wrong, others): (Vec<_>, Vec<_>) = self.action.fields.iter().partition(is_wrong);
             if wrong.is_empty() {
                 return;
@@ -62,8 +63,8 @@ impl Doing<'_> {
     }
 
     /// The request for the form's changed fields, leaving out those in `without`.
-    fn request(&self, sent: &Fields, without: &[&Field]) -> Request {
-        let (mut body, mut request) = (self.preset_body(), Request::default());
+    fn request(&self, sent: &FormValues, without: &[&FormField]) -> FormRequest {
+        let (mut body, mut request) = (self.preset_body(), FormRequest::default());
         let mut removed = Vec::new();
         for field in self.action.fields {
             let text = plain(sent.get(field.place).unwrap_or_default());
@@ -103,14 +104,14 @@ impl Doing<'_> {
         for place in removed {
             body.set(place, Json::default());
         }
-        if let Node::Object(members) = body {
+        if let JsonNode::Object(members) = body {
             request.body = members;
         }
         request
     }
 
     /// The part of the object that clearing a field removes. An HTTP job needs its URL, and notifications need a recipient.
-    fn cleared(&self, place: &'static str, sent: &Fields) -> &'static str {
+    fn cleared(&self, place: &'static str, sent: &FormValues) -> &'static str {
         let is_set = |place| !sent.get(place).unwrap_or_default().trim().is_empty();
         // There may be a hidden recipient: the form does not show worker recipients, and the basic view hides the URL.
         let has = |place| at(&self.present, place).is_some_and(|value| !value.is_null());
@@ -133,14 +134,14 @@ impl Doing<'_> {
 
     /// The body before the form's fields are applied: the object that a `PUT` replaces, and the values preset in the
     /// URL.
-    fn preset_body(&self) -> Node {
+    fn preset_body(&self) -> JsonNode {
         let mut members = match self.target.method {
-            "PUT" => Node::opened(&self.begin),
+            "PUT" => JsonNode::opened(&self.begin),
             _ => BTreeMap::new(),
         };
         // The `If-Match` header carries the revision that the user saw instead.
         members.remove("revision");
-        let mut body = Node::Object(members);
+        let mut body = JsonNode::Object(members);
         for (place, text) in self.given() {
             let value = match place {
                 "/filter/state" => Json::from_value(&text.split(',').collect::<Vec<_>>()),
@@ -152,7 +153,7 @@ impl Doing<'_> {
         body
     }
 
-    fn value(&self, field: &Field, text: &str) -> Result<Json, String> {
+    fn value(&self, field: &FormField, text: &str) -> Result<Json, String> {
         let value = field.value_of(text)?;
         // The payload needs no merge patch, because the parameter `payload=replace` replaces it completely.
         match self.target.method == "PATCH" && field.place != "/payload" {
@@ -163,11 +164,11 @@ impl Doing<'_> {
 
     async fn call(
         &self,
-        request: Request,
-        sent: &Fields,
+        request: FormRequest,
+        sent: &FormValues,
         is_trial: bool,
     ) -> Result<Reply, Problem> {
-        let Request {
+        let FormRequest {
             body, mut query, ..
         } = request;
         if self.target.method == "PATCH" && body.contains_key("payload") {

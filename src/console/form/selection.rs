@@ -11,17 +11,17 @@ use punctual_wire::ExecutionState;
 use punctual_wire::v1::Execution;
 use serde_json::{Value, json};
 
-use super::{Fields, KEY, plain};
-use crate::frame::Frame;
-use crate::pages::drawn;
-use crate::show::{encoded, is_local};
-use crate::visitor::{Refused, Visitor, problem};
+use super::{FormValues, KEY, plain};
+use crate::formatting::{encoded, is_local};
+use crate::layout::Layout;
+use crate::pages::render;
+use crate::visitor::{PageError, Visitor, problem};
 
 /// Maximum number of selected executions, which equals the most rows in a list across tenants.
 const ROWS_MAX: usize = 500;
 const CONCURRENT_REQUESTS: usize = 16;
 
-struct Step {
+struct SelectionStep {
     /// The step's name in the form.
     name: &'static str,
     call: &'static str,
@@ -29,8 +29,12 @@ struct Step {
     done: &'static str,
 }
 
-const fn step(name: &'static str, call: &'static str, [planned, done]: [&'static str; 2]) -> Step {
-    Step {
+const fn step(
+    name: &'static str,
+    call: &'static str,
+    [planned, done]: [&'static str; 2],
+) -> SelectionStep {
+    SelectionStep {
         name,
         call,
         planned,
@@ -38,17 +42,17 @@ const fn step(name: &'static str, call: &'static str, [planned, done]: [&'static
     }
 }
 
-const REPLAY: Step = step("replay", "replayExecution", ["Replay", "Replayed"]);
-const RERUN: Step = step("rerun", "replayExecution", ["Run again", "Started again"]);
-const START: Step = step("start", "retryExecutionNow", ["Start now", "Ready to run"]);
-const CANCEL: Step = step(
+const REPLAY: SelectionStep = step("replay", "replayExecution", ["Replay", "Replayed"]);
+const RERUN: SelectionStep = step("rerun", "replayExecution", ["Run again", "Started again"]);
+const START: SelectionStep = step("start", "retryExecutionNow", ["Start now", "Ready to run"]);
+const CANCEL: SelectionStep = step(
     "cancel",
     "cancelExecution",
     ["Cancel", "Cancellation requested"],
 );
 
 #[derive(Default)]
-struct Row {
+struct SelectionRow {
     tenant: String,
     id: String,
     /// The execution, on the confirmation page.
@@ -60,7 +64,7 @@ struct Row {
     created: Option<String>,
 }
 
-impl Row {
+impl SelectionRow {
     /// Parses `tenant/id`.
     fn of(text: &str) -> Self {
         let (tenant, id) = text.split_once('/').unwrap_or_default();
@@ -87,7 +91,7 @@ impl Row {
                 .clone(),
             )
         };
-        let target = visitor.call_of(call, part).ok_or_else(String::new)?;
+        let target = visitor.endpoint(call, part).ok_or_else(String::new)?;
         // An idempotency key is scoped to its path, so all executions can use the same key.
         let key = key.filter(|_| target.is_keyed);
         let headers = Vec::from_iter(key.map(|key| ("idempotency-key", key.to_owned())));
@@ -101,10 +105,10 @@ impl Row {
 
 #[derive(Template)]
 #[template(path = "selection.html")]
-struct Page<'a> {
-    f: &'a Frame,
+struct SelectionPage<'a> {
+    f: &'a Layout,
     verb: &'a str,
-    rows: Vec<Row>,
+    rows: Vec<SelectionRow>,
     /// The number of rows that have a step.
     count: usize,
     is_done: bool,
@@ -120,21 +124,21 @@ impl Visitor {
     }
 }
 
-pub(super) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(super) async fn posted(visitor: &Visitor) -> Result<Reply, PageError> {
     if !visitor.has_token() && !visitor.may("getOwnToken") {
-        return Err(Refused::new(401, "", ""));
+        return Err(PageError::new(401, "", ""));
     }
     if visitor.selection_address().is_none() {
         let detail = "Your token's roles do not allow retrying or cancelling executions.";
-        return Err(Refused::new(403, "Permission denied", detail));
+        return Err(PageError::new(403, "Permission denied", detail));
     }
-    let sent = Fields::of(visitor.body());
+    let sent = FormValues::of(visitor.body());
     let (is_cancel, is_done) = (sent.get("verb") == Some("Cancel"), sent.get(KEY).is_some());
     let items = sent.0.iter().filter(|(name, _)| name == "item");
     let items: Vec<&str> = items.map(|(_, item)| item.as_str()).collect();
     if items.len() > ROWS_MAX {
         let detail = format!("Select at most {ROWS_MAX} executions, or use a bulk operation.");
-        return Err(Refused::new(422, "Too many executions", detail));
+        return Err(PageError::new(422, "Too many executions", detail));
     }
     let mut rows = Vec::with_capacity(items.len());
     for chunk in items.chunks(CONCURRENT_REQUESTS) {
@@ -143,7 +147,7 @@ pub(super) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
             let sent = &sent;
             pending.push(async move {
                 match is_done {
-                    true => carry_out(visitor, item, sent).await,
+                    true => run_step(visitor, item, sent).await,
                     false => plan(visitor, item, is_cancel).await,
                 }
             });
@@ -151,9 +155,9 @@ pub(super) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
         rows.extend(join_all(pending).await);
     }
     let verb = if is_cancel { "Cancel" } else { "Retry" };
-    let frame = Frame::new(visitor, "Executions", format!("{verb} executions")).await;
+    let frame = Layout::new(visitor, "Executions", format!("{verb} executions")).await;
     let back = visitor.param("back").filter(|back| is_local(back));
-    drawn(&Page {
+    render(&SelectionPage {
         f: &frame.every(0),
         verb,
         count: rows.iter().filter(|row| row.step.is_some()).count(),
@@ -165,7 +169,7 @@ pub(super) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
 }
 
 /// The step for an execution, or why it is skipped.
-fn choose(execution: &Execution, is_cancel: bool) -> Result<Step, &'static str> {
+fn choose(execution: &Execution, is_cancel: bool) -> Result<SelectionStep, &'static str> {
     match execution.state {
         state if is_cancel && state.is_final() => Err("it has already finished"),
         _ if is_cancel => Ok(CANCEL),
@@ -180,8 +184,8 @@ fn choose(execution: &Execution, is_cancel: bool) -> Result<Step, &'static str> 
     }
 }
 
-async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> Row {
-    let mut row = Row::of(item);
+async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> SelectionRow {
+    let mut row = SelectionRow::of(item);
     let read = row.request(visitor, "getExecution", (None, Bytes::new()));
     let read = read.await.and_then(|body| {
         serde_json::from_slice::<Execution>(&body).map_err(|error| error.to_string())
@@ -204,9 +208,9 @@ async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> Row {
 }
 
 /// Performs the step that `item` names, in the form `step/tenant/id`.
-async fn carry_out(visitor: &Visitor, item: &str, sent: &Fields) -> Row {
+async fn run_step(visitor: &Visitor, item: &str, sent: &FormValues) -> SelectionRow {
     let (name, item) = item.split_once('/').unwrap_or_default();
-    let mut row = Row::of(item);
+    let mut row = SelectionRow::of(item);
     let mut steps = [REPLAY, RERUN, START, CANCEL].into_iter();
     let Some(step) = steps.find(|step| step.name == name) else {
         row.text = "The form is invalid. Select the execution again.".to_owned();

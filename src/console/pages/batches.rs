@@ -4,11 +4,11 @@ use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::{Batch, BatchCounts, BatchMember};
 
-use super::across::{self, Part};
-use super::{List, drawn, list, of_tenant};
-use crate::frame::{Button, Frame};
-use crate::show::{Mark, encoded, grouped};
-use crate::visitor::{Refused, Visitor};
+use super::cross_tenant::{self, TenantRows};
+use super::{PagedList, list, of_tenant, render};
+use crate::formatting::{StatusBadge, encoded, grouped};
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 const STATES: [&str; 6] = [
     "open",
@@ -65,8 +65,8 @@ fn title(batch: &Batch) -> &str {
     }
 }
 
-pub(super) fn member_mark(member: &BatchMember) -> Mark {
-    Mark::named(match member.state.as_str() {
+pub(super) fn member_mark(member: &BatchMember) -> StatusBadge {
+    StatusBadge::named(match member.state.as_str() {
         "open" => "unfinished",
         "pending" => "waiting",
         state => state,
@@ -75,26 +75,26 @@ pub(super) fn member_mark(member: &BatchMember) -> Mark {
 
 #[derive(Template)]
 #[template(path = "batches.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<Part<Batch>>,
+struct BatchListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<TenantRows<Batch>>,
     invalid: Option<String>,
     state: &'a str,
     schedule: &'a str,
     label: &'a str,
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
+pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
     let filters = ["state", "schedule", "label"]
         .map(|name| (name, visitor.param(name).unwrap_or_default().trim()));
     let query: Vec<_> = filters
         .into_iter()
         .filter(|(_, value)| !value.is_empty())
         .collect();
-    let (list, invalid) = across::list(visitor, (tenant, "batches"), &query).await?;
+    let (list, invalid) = cross_tenant::list(visitor, (tenant, "batches"), &query).await?;
     let [state, schedule, label] = filters.map(|(_, value)| value);
-    drawn(&All {
-        f: &Frame::new(visitor, "Batches", "Batches").await.for_list(),
+    render(&BatchListPage {
+        f: &Layout::new(visitor, "Batches", "Batches").await.for_list(),
         list,
         invalid,
         state,
@@ -105,16 +105,16 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
 
 #[derive(Template)]
 #[template(path = "batch.html")]
-struct One<'a> {
-    f: &'a Frame,
+struct BatchPage<'a> {
+    f: &'a Layout,
     it: Batch,
-    list: List<BatchMember>,
+    list: PagedList<BatchMember>,
     /// The states that the members are filtered by.
     state: &'a str,
     actions: [Button; 3],
 }
 
-impl One<'_> {
+impl BatchPage<'_> {
     /// Each count with its name, and the filter that lists its members.
     fn tiles(&self) -> Vec<(&'static str, &'static str, u64)> {
         let counts = &self.it.counts;
@@ -139,7 +139,7 @@ impl One<'_> {
     }
 }
 
-pub(super) async fn one(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
+pub(super) async fn one(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("batches/{}", encoded(id)));
     let it: Batch = visitor.get(&path, &[]).await?;
     let list = list(visitor, &format!("{path}/members"), &["state"], &[]).await?;
@@ -158,8 +158,8 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, id: &str) -> Result<Rep
         true => visitor.button(call, &named),
         false => Button::none(),
     });
-    let frame = Frame::new(visitor, "Batches", format!("{} · {id}", title(&it))).await;
-    drawn(&One {
+    let frame = Layout::new(visitor, "Batches", format!("{} · {id}", title(&it))).await;
+    render(&BatchPage {
         f: &frame.every(if has_ended { 0 } else { 5 }),
         actions,
         state: visitor.param("state").unwrap_or_default(),

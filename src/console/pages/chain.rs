@@ -9,7 +9,7 @@ use punctual_wire::v1::{OccurrenceRecord, Schedule};
 use punctual_wire::{Chain, ChainedSchedule, Instant, Page};
 
 use super::of_tenant;
-use crate::show::{encoded, prose};
+use crate::formatting::{encoded, prose};
 use crate::visitor::Visitor;
 use crate::words;
 
@@ -22,7 +22,7 @@ const ROW_GAP: usize = 16;
 const RUNS: &str = "30";
 const MANUAL_RUNS: usize = 10;
 
-pub(super) struct Drawing {
+pub(super) struct ChainDiagram {
     /// The schedules by depth.
     pub(super) columns: Vec<Vec<ChainedSchedule>>,
     /// An SVG path with an arrow from each parent to its child.
@@ -37,7 +37,7 @@ pub(super) struct Drawing {
     pub(super) is_truncated: bool,
 }
 
-impl Drawing {
+impl ChainDiagram {
     /// Reads the chain for the run that the URL selects. Returns `None` if the schedule is not in a chain.
     pub(super) async fn read(visitor: &Visitor, tenant: &str, name: &str) -> Option<Self> {
         let path = |name: &str, rest: &str| {

@@ -4,19 +4,19 @@ use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::{Channel, ChannelStatus};
 
-use super::across::{self, Part};
-use super::{List, drawn};
-use crate::frame::{Button, Frame};
-use crate::visitor::{Refused, Visitor};
+use super::cross_tenant::{self, TenantRows};
+use super::{PagedList, render};
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 #[derive(Template)]
 #[template(path = "channels.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<Part<Row>>,
+struct ChannelListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<TenantRows<ChannelRow>>,
 }
 
-struct Row {
+struct ChannelRow {
     name: String,
     kind: String,
     /// The email recipients, or the URL's host. The rest of a URL is hidden, because it often contains a secret.
@@ -27,13 +27,13 @@ struct Row {
     delete: Button,
 }
 
-fn row(visitor: &Visitor, tenant: &str, channel: Channel) -> Row {
+fn row(visitor: &Visitor, tenant: &str, channel: Channel) -> ChannelRow {
     let name = channel.channel.unwrap_or_default();
     let status = channel.status.unwrap_or_default();
     let url = channel.url.unwrap_or_default();
     let host = url.split(['/', '?']).nth(2).unwrap_or(&url).to_owned();
     let named = [("tenant", tenant), ("channel", name.as_str())];
-    Row {
+    ChannelRow {
         kind: channel.kind.unwrap_or_default(),
         destination: channel.to.map_or(host, |to| to.join(", ")),
         state: match (status.failing_since, status.delivered_at) {
@@ -48,9 +48,9 @@ fn row(visitor: &Visitor, tenant: &str, channel: Channel) -> Row {
     }
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
-    let (list, _) = across::list::<Channel>(visitor, (tenant, "channels"), &[]).await?;
-    let rows = |part: Part<Channel>| Part {
+pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+    let (list, _) = cross_tenant::list::<Channel>(visitor, (tenant, "channels"), &[]).await?;
+    let rows = |part: TenantRows<Channel>| TenantRows {
         items: part
             .items
             .into_iter()
@@ -59,9 +59,9 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
         tenant: part.tenant,
         more: part.more,
     };
-    drawn(&All {
+    render(&ChannelListPage {
         // Disable refreshing: refreshed pages are cached across users, but the buttons depend on the user.
-        f: &Frame::new(visitor, "Channels", "Channels").await.every(0),
+        f: &Layout::new(visitor, "Channels", "Channels").await.every(0),
         list: list.map(rows),
     })
 }

@@ -5,14 +5,14 @@ use punctual_api::reply::Reply;
 use punctual_wire::v1::AuditRecord;
 use punctual_wire::{Cluster, Health, Member};
 
-use super::{List, drawn, list};
-use crate::frame::{Button, Frame};
-use crate::visitor::{Refused, Visitor, read};
+use super::{PagedList, list, render};
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor, read};
 
 #[derive(Template)]
 #[template(path = "cluster.html")]
-struct Shown<'a> {
-    f: &'a Frame,
+struct ClusterPage<'a> {
+    f: &'a Layout,
     it: &'a Cluster,
     /// A sentence that says how many node failures the cluster can tolerate.
     verdict: String,
@@ -51,7 +51,7 @@ fn removal(visitor: &Visitor, member: &Member) -> Button {
     visitor.button("removeMember", &[("node", &member.node.to_string())])
 }
 
-pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
     let it: &Cluster = &visitor.get("/v1/cluster", &[]).await?;
     let ready = visitor
         .call("GET", ("/readyz", &[]), &[], bytes::Bytes::new())
@@ -63,8 +63,8 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     let is_unsure = it.clock.as_ref().is_some_and(|clock| !clock.confirmed);
     let clock = is_unsure.then(|| visitor.button("acceptClock", &[]));
     let calls = ["transferLeadership", "takeSnapshot", hold];
-    drawn(&Shown {
-        f: &Frame::new(visitor, "Cluster", "Cluster").await.every(5),
+    render(&ClusterPage {
+        f: &Layout::new(visitor, "Cluster", "Cluster").await.every(5),
         it,
         verdict: verdict(it),
         // `/readyz` returns its checks even with an error status.
@@ -85,17 +85,17 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
 
 #[derive(Template)]
 #[template(path = "audit.html")]
-struct Audit<'a> {
-    f: &'a Frame,
-    list: List<AuditRecord>,
+struct AuditPage<'a> {
+    f: &'a Layout,
+    list: PagedList<AuditRecord>,
     filters: Vec<(&'static str, &'a str)>,
 }
 
-pub(super) async fn audit(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(super) async fn audit(visitor: &Visitor) -> Result<Reply, PageError> {
     let filters = ["tenant", "object", "id"];
-    drawn(&Audit {
+    render(&AuditPage {
         list: list(visitor, "/v1/audit", &filters, &[]).await?,
-        f: &Frame::new(visitor, "Audit", "Audit").await,
+        f: &Layout::new(visitor, "Audit", "Audit").await,
         filters: filters
             .map(|name| (name, visitor.param(name).unwrap_or_default()))
             .into(),

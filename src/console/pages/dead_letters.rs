@@ -5,14 +5,14 @@ use punctual_api::reply::Reply;
 use punctual_wire::v1::Execution;
 use punctual_wire::{DeadLetterGroup, DeadLetterGroups};
 
-use super::{List, across, drawn, list, of_tenant};
-use crate::frame::{Button, Frame};
-use crate::visitor::{Refused, Visitor};
+use super::{PagedList, cross_tenant, list, of_tenant, render};
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 #[derive(Template)]
 #[template(path = "dead_letters.html")]
-struct Groups<'a> {
-    f: &'a Frame,
+struct DeadLetterGroupListPage<'a> {
+    f: &'a Layout,
     /// Each group with its tenant, largest first.
     groups: Vec<(String, DeadLetterGroup)>,
     is_complete: bool,
@@ -22,8 +22,8 @@ struct Groups<'a> {
 /// Maximum number of groups on the page. The API has the same limit for one tenant.
 const GROUPS_MAX: usize = 1_000;
 
-pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
-    let (tenants, next) = across::tenants(visitor, tenant).await?;
+pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+    let (tenants, next) = cross_tenant::tenants(visitor, tenant).await?;
     let (mut groups, mut is_complete) = (Vec::new(), true);
     for name in tenants {
         let path = of_tenant(&name, "dead-letters/groups");
@@ -33,8 +33,8 @@ pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, Ref
         groups.sort_by_key(|(_, group)| std::cmp::Reverse(group.count));
         groups.truncate(GROUPS_MAX);
     }
-    drawn(&Groups {
-        f: &Frame::new(visitor, "Dead letters", "Dead letters")
+    render(&DeadLetterGroupListPage {
+        f: &Layout::new(visitor, "Dead letters", "Dead letters")
             .await
             .for_list(),
         groups,
@@ -45,20 +45,20 @@ pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, Ref
 
 #[derive(Template)]
 #[template(path = "dead_letter_group.html")]
-struct Group<'a> {
-    f: &'a Frame,
+struct DeadLetterGroupPage<'a> {
+    f: &'a Layout,
     group: Option<DeadLetterGroup>,
     /// Buttons that replay or discard the whole group.
     actions: [Button; 2],
-    list: List<(Execution, Button)>,
+    list: PagedList<(Execution, Button)>,
     selection: Option<String>,
 }
 
-pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, Refused> {
+pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, PageError> {
     let found: DeadLetterGroups = visitor
         .get(&of_tenant(tenant, "dead-letters/groups"), &[])
         .await?;
-    let list: List<Execution> = list(
+    let list: PagedList<Execution> = list(
         visitor,
         &of_tenant(tenant, "dead-letters"),
         &[],
@@ -73,8 +73,8 @@ pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result
         };
         (it, button)
     };
-    drawn(&Group {
-        f: &Frame::new(visitor, "Dead letters", "Dead letters with the same error").await,
+    render(&DeadLetterGroupPage {
+        f: &Layout::new(visitor, "Dead letters", "Dead letters with the same error").await,
         actions: [("replay", "Replay all"), ("discard", "Discard all")].map(|(action, verb)| {
             let mut on_all = vec![
                 ("/action", action),

@@ -5,10 +5,10 @@ use punctual_api::reply::Reply;
 use punctual_wire::v1::{AuditRecord, ControlSummary, ResourceHealth};
 use punctual_wire::{DriftKind, Page, StepStatus, SyncState, health_state};
 
-use super::{List, drawn, list};
-use crate::frame::{Button, Frame};
-use crate::show::encoded;
-use crate::visitor::{Refused, Visitor};
+use super::{PagedList, list, render};
+use crate::formatting::encoded;
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 /// The resource states, most severe first.
 const ORDER: [&str; SyncState::ALL.len() + health_state::ALL.len()] = [
@@ -31,21 +31,21 @@ const WORST: usize = 50;
 
 #[derive(Template)]
 #[template(path = "drift.html")]
-struct All<'a> {
-    f: &'a Frame,
+struct DriftListPage<'a> {
+    f: &'a Layout,
     summary: &'a ControlSummary,
     counts: Vec<(&'static str, u64)>,
-    list: List<ResourceHealth>,
+    list: PagedList<ResourceHealth>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
     let summary: &ControlSummary = &visitor.get("/v1/drift:summary", &[]).await?;
     let count = |state: &'static str| {
         let count = summary.resources.get(state).filter(|count| **count > 0)?;
         Some((state, *count))
     };
     let counts: Vec<_> = ORDER.into_iter().filter_map(count).collect();
-    let mut rows: List<ResourceHealth> = list(
+    let mut rows: PagedList<ResourceHealth> = list(
         visitor,
         "/v1/drift",
         &["sync", "provider", "collection"],
@@ -68,8 +68,8 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
     }
     rows.items
         .sort_by_key(|row| ORDER.iter().position(|state| *state == row.state()));
-    drawn(&All {
-        f: &Frame::new(visitor, "Drift", "Drift").await,
+    render(&DriftListPage {
+        f: &Layout::new(visitor, "Drift", "Drift").await,
         summary,
         counts,
         list: rows,
@@ -78,8 +78,8 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
 
 #[derive(Template)]
 #[template(path = "resource.html")]
-struct One<'a> {
-    f: &'a Frame,
+struct ResourcePage<'a> {
+    f: &'a Layout,
     it: &'a ResourceHealth,
     state: &'a str,
     evidence: Vec<AuditRecord>,
@@ -138,15 +138,15 @@ fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
         .collect()
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
+pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
     let it: &ResourceHealth = &visitor
         .get(&format!("/v1/resources/{}/health", encoded(name)), &[])
         .await?;
     let evidence: Option<Page<AuditRecord>> = visitor
         .try_get("/v1/audit", &[("id", name), ("page_size", "20")])
         .await;
-    drawn(&One {
-        f: &Frame::new(visitor, "Drift", name).await.every(5),
+    render(&ResourcePage {
+        f: &Layout::new(visitor, "Drift", name).await.every(5),
         evidence: evidence.map(|page| page.items).unwrap_or_default(),
         actions: actions(visitor, it),
         state: it.state(),

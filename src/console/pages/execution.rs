@@ -6,27 +6,27 @@ use punctual_wire::v1::Execution;
 use punctual_wire::{Attempt, ExecutionState, Explanation, Json};
 use serde_json::Value;
 
-use super::log::Log;
-use super::{drawn, of_tenant};
-use crate::frame::{Button, Frame};
-use crate::show::{Mark, encoded, measured};
-use crate::visitor::{Refused, Visitor};
+use super::log::LogFragment;
+use super::{of_tenant, render};
+use crate::formatting::{StatusBadge, encoded, measured};
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 #[derive(Template)]
 #[template(path = "execution.html")]
-struct Page<'a> {
-    f: &'a Frame,
+struct ExecutionPage<'a> {
+    f: &'a Layout,
     it: Execution,
     explained: Option<Explanation>,
     progress: Option<Progress>,
     /// `None` if the page has no log; otherwise the log, or why it cannot be read.
-    log: Option<Result<Log, String>>,
+    log: Option<Result<LogFragment, String>>,
     /// The attempt whose log the URL selects, or empty for the latest.
     attempt: &'a str,
     actions: Vec<Button>,
 }
 
-pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
+pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
     let it: Execution = visitor.get(&path, &[]).await?;
     let explained = match it.state.is_final() {
@@ -43,14 +43,14 @@ pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Re
     } else if it.view == Some(punctual_wire::View::Basic) {
         Some(Err("Your token cannot read logs or payloads.".to_owned()))
     } else {
-        match Log::first(visitor, tenant, id).await {
-            Err(Refused::Problem(problem)) => Some(Err(problem.detail)),
+        match LogFragment::first(visitor, tenant, id).await {
+            Err(PageError::Problem(problem)) => Some(Err(problem.detail)),
             read => Some(Ok(read?)),
         }
     };
     let name = it.schedule_id.as_ref().unwrap_or(&it.kind);
-    let frame = Frame::new(visitor, "Executions", format!("{name} · {id}")).await;
-    drawn(&Page {
+    let frame = Layout::new(visitor, "Executions", format!("{name} · {id}")).await;
+    render(&ExecutionPage {
         f: &frame.every(if it.state.is_final() { 0 } else { 5 }),
         actions: actions(visitor, it.state, [("tenant", tenant), ("execution", id)]),
         progress: Progress::of(&it.progress).filter(|_| it.state != ExecutionState::Succeeded),
@@ -80,9 +80,9 @@ fn actions(visitor: &Visitor, state: ExecutionState, named: [(&str, &str); 2]) -
 }
 
 /// An attempt in the timeline.
-struct Row<'a> {
+struct AttemptRow<'a> {
     attempt: &'a Attempt,
-    mark: Mark,
+    mark: StatusBadge,
     duration: String,
     /// The bar's start and length, in percent of the timeline.
     start: u64,
@@ -91,13 +91,13 @@ struct Row<'a> {
     has_earlier_error: bool,
 }
 
-impl Page<'_> {
+impl ExecutionPage<'_> {
     /// The latest attempt, if it has an error. Earlier errors are in the timeline.
     fn failure(&self) -> Option<&Attempt> {
         self.it.attempts.last().filter(|last| !last.error.is_null())
     }
 
-    fn timeline(&self) -> Vec<Row<'_>> {
+    fn timeline(&self) -> Vec<AttemptRow<'_>> {
         let ms =
             |at: Option<punctual_wire::Instant>| at.map_or(self.f.now_ms(), |at| at.0.millis());
         let span = |from: i64, to: i64| u64::try_from(to - from).unwrap_or(0);
@@ -109,9 +109,9 @@ impl Page<'_> {
         for attempt in attempts {
             let (from, to) = (ms(attempt.leased_at), ms(attempt.ended_at));
             let length = (100 * span(from, to) / total).clamp(1, 100);
-            rows.push(Row {
+            rows.push(AttemptRow {
                 attempt,
-                mark: Mark::named(attempt.outcome.as_deref().unwrap_or("running")),
+                mark: StatusBadge::named(attempt.outcome.as_deref().unwrap_or("running")),
                 duration: measured(span(from, to)),
                 start: (100 * span(begin, from) / total).min(100 - length),
                 length,

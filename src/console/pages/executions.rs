@@ -5,11 +5,11 @@ use punctual_api::reply::Reply;
 use punctual_base::time::{Timestamp, duration};
 use punctual_wire::v1::Execution;
 
-use super::across::{self, Part};
-use super::{List, drawn};
-use crate::frame::{Button, Frame};
+use super::cross_tenant::{self, TenantRows};
+use super::{PagedList, render};
+use crate::layout::{Button, Layout};
 use crate::navigation::Link;
-use crate::visitor::{Refused, Visitor};
+use crate::visitor::{PageError, Visitor};
 
 const TIME: &str = "24h or 2027-03-01 09:00";
 /// Text filters: the API's parameter, the label and an example. Those without an example appear only when they are set.
@@ -43,9 +43,9 @@ const STATES: [(&str, &str); 10] = [
 
 #[derive(Template)]
 #[template(path = "executions.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<Part<Execution>>,
+struct ExecutionListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<TenantRows<Execution>>,
     invalid: Option<String>,
     state: &'a str,
     states: Vec<(&'a str, &'a str)>,
@@ -58,7 +58,7 @@ struct All<'a> {
     selection: Option<String>,
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
+pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
     let param = |name| visitor.param(name).unwrap_or_default();
     let names = FILTERS.iter().map(|(name, ..)| *name).chain(["state"]);
     let values = names.filter_map(|name| Some((name, visitor.param(name)?.trim())));
@@ -74,7 +74,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
         .iter()
         .map(|(name, text)| (*name, text.as_str()))
         .collect();
-    let (list, invalid) = across::list(visitor, (tenant, "executions"), &query).await?;
+    let (list, invalid) = cross_tenant::list(visitor, (tenant, "executions"), &query).await?;
     let (state, mut states) = (param("state"), Vec::from(STATES));
     if !state.is_empty() && states.iter().all(|(value, _)| *value != state) {
         states.push((state, state));
@@ -82,12 +82,12 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     let filters = FILTERS
         .iter()
         .map(|(name, label, example)| (*name, *label, *example, param(name)));
-    let f = &Frame::new(visitor, "Executions", "Executions")
+    let f = &Layout::new(visitor, "Executions", "Executions")
         .await
         .for_list();
-    drawn(&All {
+    render(&ExecutionListPage {
         f,
-        new: across::in_each_tenant(visitor, f, "submitExecution"),
+        new: cross_tenant::in_each_tenant(visitor, f, "submitExecution"),
         selection: visitor.selection_address(),
         list,
         invalid,

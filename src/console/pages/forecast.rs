@@ -5,37 +5,37 @@ use punctual_api::reply::Reply;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_wire::Forecast;
 
-use super::drawn;
-use crate::frame::Frame;
-use crate::show::{encoded, grouped};
-use crate::visitor::{Refused, Visitor};
+use super::render;
+use crate::formatting::{encoded, grouped};
+use crate::layout::Layout;
+use crate::visitor::{PageError, Visitor};
 
 /// The number of colour shades for minutes that have runs.
 const SHADES: u32 = 4;
 
 #[derive(Template)]
 #[template(path = "forecast.html")]
-struct Page<'a> {
-    f: &'a Frame,
+struct ForecastPage<'a> {
+    f: &'a Layout,
     it: Forecast,
     /// Each filter's name and value, including empty filters.
     filters: [(&'static str, &'a str); 2],
 }
 
-struct Minute {
+struct ForecastMinute {
     at: Timestamp,
     count: u64,
     shade: u32,
 }
 
-impl Minute {
+impl ForecastMinute {
     fn clock(&self) -> String {
         self.at.to_rfc3339().chars().skip(11).take(5).collect()
     }
 }
 
 /// Shows 24 hours from the start of the current hour, or the single minute in the parameter `at`.
-pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
     let filters = ["tenant", "queue"].map(|name| (name, visitor.param(name).unwrap_or_default()));
     let now = visitor.now().millis();
     let hour = Timestamp::from_millis(now - now % 3_600_000).to_rfc3339();
@@ -46,22 +46,22 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     query.extend(filters.iter().filter(|(_, value)| !value.is_empty()));
     let it = visitor.get("/v1/forecast", &query).await?;
     // Disable refreshing, because a forecast reads many schedules and changes slowly.
-    let f = &Frame::new(visitor, "Forecast", "Forecast").await.every(0);
-    drawn(&Page { f, it, filters })
+    let f = &Layout::new(visitor, "Forecast", "Forecast").await.every(0);
+    render(&ForecastPage { f, it, filters })
 }
 
-impl Page<'_> {
+impl ForecastPage<'_> {
     fn most(&self) -> u64 {
         self.it.minutes.iter().copied().max().unwrap_or(0)
     }
 
-    fn minutes(&self) -> Vec<Minute> {
+    fn minutes(&self) -> Vec<ForecastMinute> {
         let most = self.most();
         // Use a logarithmic scale with base 3. On a linear scale, one peak would make all other minutes look alike.
         let shade = |count: u64| {
             (1..=SHADES).rfind(|shade| *shade == 1 || count * 3_u64.pow(SHADES + 1 - shade) > most)
         };
-        let one = |(n, &count)| Minute {
+        let one = |(n, &count)| ForecastMinute {
             at: self.it.start.0.plus(Millis::minutes(n)),
             count,
             shade: shade(count).unwrap_or(1),
@@ -69,7 +69,7 @@ impl Page<'_> {
         (0..).zip(&self.it.minutes).map(one).collect()
     }
 
-    fn peaks(&self) -> Vec<Minute> {
+    fn peaks(&self) -> Vec<ForecastMinute> {
         let mut all = self.minutes();
         all.sort_by_key(|minute| std::cmp::Reverse(minute.count));
         all.into_iter()
@@ -78,7 +78,7 @@ impl Page<'_> {
             .collect()
     }
 
-    fn amount(&self, minute: &Minute) -> String {
+    fn amount(&self, minute: &ForecastMinute) -> String {
         format!(
             "{}{}",
             if self.it.sampled { "about " } else { "" },

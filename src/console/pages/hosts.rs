@@ -7,10 +7,10 @@ use punctual_api::reply::Reply;
 use punctual_wire::v1::Token;
 use punctual_wire::{Batch, BatchMember, Host, Page};
 
-use super::across::{self, Part};
-use super::{List, drawn, of_tenant};
-use crate::frame::{Button, Frame};
-use crate::visitor::{Refused, Visitor};
+use super::cross_tenant::{self, TenantRows};
+use super::{PagedList, of_tenant, render};
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 /// The size of the grid. A run's own page lists all of its hosts.
 const GRID_RUNS: &str = "12";
@@ -18,13 +18,13 @@ const GRID_HOSTS: usize = 50;
 
 #[derive(Template)]
 #[template(path = "hosts.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<Part<(Host, Button)>>,
+struct HostListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<TenantRows<(Host, Button)>>,
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
-    let (list, _) = across::list::<Host>(visitor, (tenant, "hosts"), &[]).await?;
+pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+    let (list, _) = cross_tenant::list::<Host>(visitor, (tenant, "hosts"), &[]).await?;
     let own: Option<Token> = match visitor.has_token() {
         true => visitor.try_get("/v1/tokens:self", &[]).await,
         false => None,
@@ -32,7 +32,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     let has_all_tenants = own.is_none_or(|token| token.tenants.is_none());
     // Every tenant lists the shared hosts, but the page shows each once.
     let mut shared = BTreeSet::new();
-    let rows = |part: Part<Host>| {
+    let rows = |part: TenantRows<Host>| {
         let row = |host: Host| {
             let named = [
                 ("tenant", part.tenant.as_str()),
@@ -45,7 +45,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
             (host, retire)
         };
         let hosts = part.items.into_iter();
-        Part {
+        TenantRows {
             items: hosts
                 .filter(|it| !it.shared || shared.insert(it.host.clone()))
                 .map(row)
@@ -54,14 +54,14 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
             more: part.more,
         }
     };
-    drawn(&All {
-        f: &Frame::new(visitor, "Hosts", "Hosts").await.for_list(),
+    render(&HostListPage {
+        f: &Layout::new(visitor, "Hosts", "Hosts").await.for_list(),
         list: list.map(rows),
     })
 }
 
 /// The outcome on each host in the latest runs of a schedule.
-pub(super) struct Grid {
+pub(super) struct HostRunGrid {
     /// Newest first.
     pub(super) runs: Vec<Batch>,
     /// Each host with its member in each run. Hosts with recent problems come first.
@@ -70,7 +70,7 @@ pub(super) struct Grid {
     pub(super) left_out: usize,
 }
 
-impl Grid {
+impl HostRunGrid {
     pub(super) async fn read(visitor: &Visitor, tenant: &str, schedule: &str) -> Option<Self> {
         let query = [
             ("schedule", schedule),
@@ -133,7 +133,7 @@ mod tests {
             .collect();
         newest.push(member("z", "missed"));
         let runs = json!([{"hosts": newest}, {"hosts": [member("y", "failed")]}]);
-        let grid = Grid::of(serde_json::from_value(runs).unwrap());
+        let grid = HostRunGrid::of(serde_json::from_value(runs).unwrap());
         let names: Vec<_> = grid.rows.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names[..3], ["z", "y", "a00"]);
         assert_eq!((names.len(), grid.left_out), (50, 12));

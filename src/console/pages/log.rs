@@ -6,10 +6,10 @@ use bytes::Bytes;
 use punctual_api::reply::Reply;
 use punctual_wire::LogPage;
 
-use super::{drawn, of_tenant};
-use crate::show::encoded;
-use crate::terminal::Terminal;
-use crate::visitor::{Refused, Visitor, problem};
+use super::{of_tenant, render};
+use crate::formatting::encoded;
+use crate::terminal::TerminalRenderer;
+use crate::visitor::{PageError, Visitor, problem};
 
 /// The number of bytes from the end of the log that a page shows initially.
 const TAIL_BYTES: &str = "65536";
@@ -17,7 +17,7 @@ const TAIL_BYTES: &str = "65536";
 /// One page of the log as HTML.
 #[derive(Template)]
 #[template(path = "log.html")]
-pub(super) struct Log {
+pub(super) struct LogFragment {
     html: String,
     /// The address of the part that follows; `None` if the log is complete.
     next: Option<String>,
@@ -29,19 +29,24 @@ pub(super) struct Log {
     pub(super) download: String,
 }
 
-impl Log {
+impl LogFragment {
     /// The log as the execution's page shows it at first.
-    pub(super) async fn first(visitor: &Visitor, tenant: &str, id: &str) -> Result<Self, Refused> {
+    pub(super) async fn first(
+        visitor: &Visitor,
+        tenant: &str,
+        id: &str,
+    ) -> Result<Self, PageError> {
         let tail = [("tail_bytes", TAIL_BYTES)];
         let is_whole = visitor.param("log").is_some() || visitor.param("attempt") == Some("all");
-        Self::read(visitor, (tenant, id), if is_whole { &[] } else { &tail }).await
+        Self::read(visitor, tenant, id, if is_whole { &[] } else { &tail }).await
     }
 
     async fn read(
         visitor: &Visitor,
-        (tenant, id): (&str, &str),
+        tenant: &str,
+        id: &str,
         query: &[(&str, &str)],
-    ) -> Result<Self, Refused> {
+    ) -> Result<Self, PageError> {
         let attempt = visitor.param("attempt");
         let mut query = query.to_vec();
         query.extend(attempt.map(|attempt| ("attempt", attempt)));
@@ -49,7 +54,7 @@ impl Log {
 
         // The address of the next part carries the attempt and the colours that this part ends with.
         let mut shown = visitor.param("shown").and_then(|text| text.parse().ok());
-        let mut terminal = Terminal::resume(visitor.param("style").unwrap_or_default());
+        let mut terminal = TerminalRenderer::resume(visitor.param("style").unwrap_or_default());
         for entry in &page.entries {
             let is_only = shown.is_none() && entry.attempt == 1;
             if shown.replace(entry.attempt) != Some(entry.attempt) && !is_only {
@@ -57,7 +62,7 @@ impl Log {
                 terminal.mark(&format!("Attempt {}", entry.attempt));
             }
             if entry.dropped_bytes > 0 {
-                let bytes = crate::show::grouped(entry.dropped_bytes);
+                let bytes = crate::formatting::grouped(entry.dropped_bytes);
                 terminal.mark(&format!(
                     "{bytes} bytes were dropped because the log reached its size or rate limit"
                 ));
@@ -90,15 +95,15 @@ fn api_path(tenant: &str, id: &str) -> String {
 /// With a cursor, shows the output after it. Without one, downloads the raw log.
 ///
 /// It does not wait for output: a page that waits would take one of the server's slots for short requests.
-pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
+pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, PageError> {
     if let Some(cursor) = visitor.param("cursor") {
-        return drawn(&Log::read(visitor, (tenant, id), &[("cursor", cursor)]).await?);
+        return render(&LogFragment::read(visitor, tenant, id, &[("cursor", cursor)]).await?);
     }
     let path = api_path(tenant, id) + ":download";
     let query = Vec::from_iter(visitor.param("attempt").map(|it| ("attempt", it)));
     let reply = visitor.call("GET", (&path, &query), &[], Bytes::new());
     match reply.await {
         reply if reply.status < 300 => Ok(reply),
-        reply => Err(Refused::Problem(Box::new(problem(&reply)))),
+        reply => Err(PageError::Problem(Box::new(problem(&reply)))),
     }
 }

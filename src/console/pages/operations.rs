@@ -5,13 +5,13 @@ use punctual_api::reply::Reply;
 use punctual_wire::OperationState;
 use punctual_wire::v1::Operation;
 
-use super::{List, drawn, list};
-use crate::frame::{Button, Frame};
-use crate::show::{Mark, encoded};
-use crate::visitor::{Refused, Visitor};
+use super::{PagedList, list, render};
+use crate::formatting::{StatusBadge, encoded};
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
-fn mark(operation: &Operation) -> Mark {
-    Mark::named(match operation.state {
+fn mark(operation: &Operation) -> StatusBadge {
+    StatusBadge::named(match operation.state {
         OperationState::Running => "running",
         OperationState::Paused => "paused",
         OperationState::Done => "completed",
@@ -21,19 +21,19 @@ fn mark(operation: &Operation) -> Mark {
 
 #[derive(Template)]
 #[template(path = "operations.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<(Operation, Mark)>,
+struct OperationListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<(Operation, StatusBadge)>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
-    let found: List<Operation> = list(visitor, "/v1/operations", &["tenant"], &[]).await?;
+pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
+    let found: PagedList<Operation> = list(visitor, "/v1/operations", &["tenant"], &[]).await?;
     let row = |operation: Operation| {
         let mark = mark(&operation);
         (operation, mark)
     };
-    drawn(&All {
-        f: &Frame::new(visitor, "Operations", "Operations")
+    render(&OperationListPage {
+        f: &Layout::new(visitor, "Operations", "Operations")
             .await
             .every(5),
         list: found.map(row),
@@ -42,14 +42,14 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
 
 #[derive(Template)]
 #[template(path = "operation.html")]
-struct One<'a> {
-    f: &'a Frame,
+struct OperationPage<'a> {
+    f: &'a Layout,
     it: &'a Operation,
-    mark: Mark,
+    mark: StatusBadge,
     actions: Vec<Button>,
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
+pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
     let it: &Operation = &visitor
         .get(&format!("/v1/operations/{}", encoded(name)), &[])
         .await?;
@@ -59,8 +59,8 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
         OperationState::Done | OperationState::Aborted => &[],
     };
     let every = if calls.is_empty() { 0 } else { 5 };
-    drawn(&One {
-        f: &Frame::new(visitor, "Operations", name).await.every(every),
+    render(&OperationPage {
+        f: &Layout::new(visitor, "Operations", name).await.every(every),
         mark: mark(it),
         actions: calls
             .iter()

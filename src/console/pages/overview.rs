@@ -10,17 +10,17 @@ use punctual_wire::{
 };
 
 use super::executions::OPEN;
-use super::{drawn, of_tenant};
-use crate::frame::Frame;
+use super::{of_tenant, render};
+use crate::bar_chart::MinuteBarChart;
+use crate::formatting::{encoded, grouped, measured};
+use crate::layout::Layout;
 use crate::navigation::{Tenants, list_address};
-use crate::show::{encoded, grouped, measured};
-use crate::svg::Bars;
-use crate::visitor::{Refused, Visitor};
+use crate::visitor::{PageError, Visitor};
 
 #[derive(Template)]
 #[template(path = "overview.html")]
-struct Page<'a> {
-    f: &'a Frame,
+struct OverviewPage<'a> {
+    f: &'a Layout,
     /// `None` if no leader responded.
     overview: Option<Overview>,
     upcoming: Vec<Upcoming>,
@@ -30,7 +30,7 @@ struct Page<'a> {
     tiles: Vec<(&'static str, String, u64)>,
 }
 
-pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
     let tenants = Tenants::of(visitor).await;
     let tenant = tenants.select(visitor.param("tenant").unwrap_or_default());
     let scope = if tenants.names.len() > 1 {
@@ -71,8 +71,8 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     let tiles = lists.into_iter().zip(counts.into_iter().flatten());
     let tiles = tiles.map(|((name, list), count)| (name, list_address(&tenant, &list), count));
     let tiles = tiles.collect();
-    drawn(&Page {
-        f: &Frame::new(visitor, "Overview", "Overview").await.every(5),
+    render(&OverviewPage {
+        f: &Layout::new(visitor, "Overview", "Overview").await.every(5),
         overview,
         upcoming: upcoming.occurrences,
         scope,
@@ -99,7 +99,7 @@ async fn usage(visitor: &Visitor, tenants: &[String]) -> Option<[u64; 3]> {
     Some([schedules, open, running])
 }
 
-impl Page<'_> {
+impl OverviewPage<'_> {
     fn heading(&self) -> String {
         match self.overview.as_ref().map(|it| {
             width::to_u64(it.concerns.len()) + if self.scope.is_empty() { it.more } else { 0 }
@@ -152,8 +152,8 @@ impl Page<'_> {
         }
     }
 
-    fn load(&self, minutes: &[Activity]) -> Bars {
-        Bars {
+    fn load(&self, minutes: &[Activity]) -> MinuteBarChart {
+        MinuteBarChart {
             names: ["finished", "failed"],
             class: "bad",
             unit: grouped,
@@ -164,8 +164,8 @@ impl Page<'_> {
         }
     }
 
-    fn lateness(&self, minutes: &[Activity]) -> Bars {
-        Bars {
+    fn lateness(&self, minutes: &[Activity]) -> MinuteBarChart {
+        MinuteBarChart {
             names: ["99th percentile", "median"],
             class: "run",
             unit: measured,

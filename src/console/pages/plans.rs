@@ -5,10 +5,10 @@ use punctual_api::reply::Reply;
 use punctual_wire::v1::Plan;
 use punctual_wire::{PlanChange, PlanDecision, PlanStatus};
 
-use super::{List, drawn, list};
-use crate::frame::{Button, Frame};
-use crate::show::encoded;
-use crate::visitor::{Refused, Visitor};
+use super::{PagedList, list, render};
+use crate::formatting::encoded;
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 /// Returns the status to display. An applied plan is shown as `succeeded` only if all its resources are healthy.
 fn state(plan: &Plan) -> &str {
@@ -18,25 +18,25 @@ fn state(plan: &Plan) -> &str {
 
 #[derive(Template)]
 #[template(path = "plans.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<Plan>,
+struct PlanListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<Plan>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
-    drawn(&All {
+pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
+    render(&PlanListPage {
         list: list(visitor, "/v1/plans", &["collection"], &[]).await?,
-        f: &Frame::new(visitor, "Plans", "Plans").await,
+        f: &Layout::new(visitor, "Plans", "Plans").await,
     })
 }
 
 #[derive(Template)]
 #[template(path = "plan.html")]
-struct One<'a> {
-    f: &'a Frame,
+struct PlanPage<'a> {
+    f: &'a Layout,
     it: &'a Plan,
     state: &'a str,
-    list: List<PlanChange>,
+    list: PagedList<PlanChange>,
     actions: Vec<Button>,
     /// Whether the visitor is the plan's author and may not approve it.
     is_own: bool,
@@ -60,11 +60,11 @@ async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
             < 300
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
+pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
     let path = format!("/v1/plans/{}", encoded(name));
     let it: &Plan = &visitor.get(&path, &[]).await?;
     // Disable automatic refresh: refreshed pages are shared between visitors, but these buttons depend on the visitor.
-    let f = &Frame::new(visitor, "Plans", format!("Plan {}", it.plan_id))
+    let f = &Layout::new(visitor, "Plans", format!("Plan {}", it.plan_id))
         .await
         .every(0);
     let is_own = it.status == PlanStatus::AwaitingApproval
@@ -79,7 +79,7 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
         _ => &[],
     };
     let named = [("plan", it.plan_id.as_str()), ("/plan_hash", &it.plan_hash)];
-    drawn(&One {
+    render(&PlanPage {
         list: list(visitor, &format!("{path}/changes"), &[], &[]).await?,
         actions: calls
             .iter()

@@ -5,36 +5,36 @@ use punctual_api::reply::Reply;
 use punctual_wire::v1::QueueStats;
 use punctual_wire::{Explanation, Queue, QueueStatus, Tenant, TenantStatus, TenantUsage, Worker};
 
-use super::{List, drawn, list};
-use crate::frame::{Button, Frame};
-use crate::show::encoded;
-use crate::visitor::{Refused, Visitor};
+use super::{PagedList, list, render};
+use crate::formatting::encoded;
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, Visitor};
 
 #[derive(Template)]
 #[template(path = "queues.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<(String, QueueStatus)>,
+struct QueueListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<(String, QueueStatus)>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
-    let found: List<Queue> = list(visitor, "/v1/queues", &[], &[]).await?;
+pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
+    let found: PagedList<Queue> = list(visitor, "/v1/queues", &[], &[]).await?;
     let row = |queue: Queue| {
         (
             queue.queue.unwrap_or_default(),
             queue.status.unwrap_or_default(),
         )
     };
-    drawn(&All {
-        f: &Frame::new(visitor, "Queues", "Queues").await,
+    render(&QueueListPage {
+        f: &Layout::new(visitor, "Queues", "Queues").await,
         list: found.map(row),
     })
 }
 
 #[derive(Template)]
 #[template(path = "queue.html")]
-struct One<'a> {
-    f: &'a Frame,
+struct QueuePage<'a> {
+    f: &'a Layout,
     queue: Queue,
     status: QueueStatus,
     stats: QueueStats,
@@ -42,7 +42,7 @@ struct One<'a> {
     actions: Vec<Button>,
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
+pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
     let path = format!("/v1/queues/{}", encoded(name));
     let mut queue: Queue = visitor.get(&path, &[]).await?;
     let status = queue.status.take().unwrap_or_default();
@@ -50,8 +50,8 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
         Some(_) => "resumeQueue",
         None => "pauseQueue",
     };
-    drawn(&One {
-        f: &Frame::new(visitor, "Queues", name).await.every(5),
+    render(&QueuePage {
+        f: &Layout::new(visitor, "Queues", name).await.every(5),
         stats: visitor.get(&format!("{path}/stats"), &[]).await?,
         explained: visitor.try_get(&format!("{path}:explain"), &[]).await,
         queue,
@@ -64,7 +64,7 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
 
 /// A row of the tenant list, with the tenant's usage.
 #[derive(Default)]
-struct Owner {
+struct TenantListRow {
     name: String,
     tenant: Tenant,
     status: TenantStatus,
@@ -74,13 +74,13 @@ struct Owner {
 
 #[derive(Template)]
 #[template(path = "tenants.html")]
-struct Tenants<'a> {
-    f: &'a Frame,
-    list: List<Owner>,
+struct TenantListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<TenantListRow>,
 }
 
-pub(super) async fn tenants(visitor: &Visitor) -> Result<Reply, Refused> {
-    let mut found: List<Tenant> = list(visitor, "/v1/tenants", &[], &[]).await?;
+pub(super) async fn tenants(visitor: &Visitor) -> Result<Reply, PageError> {
+    let mut found: PagedList<Tenant> = list(visitor, "/v1/tenants", &[], &[]).await?;
     let mut owners = Vec::with_capacity(found.items.len());
     for mut tenant in std::mem::take(&mut found.items) {
         let name = tenant.tenant.take().unwrap_or_default();
@@ -92,7 +92,7 @@ pub(super) async fn tenants(visitor: &Visitor) -> Result<Reply, Refused> {
         let usage = visitor
             .try_get(&format!("/v1/tenants/{}/usage", encoded(&name)), &[])
             .await;
-        owners.push(Owner {
+        owners.push(TenantListRow {
             actions: [hold, "putTenant"]
                 .map(|call| visitor.button(call, &[("tenant", &name)]))
                 .into(),
@@ -102,31 +102,31 @@ pub(super) async fn tenants(visitor: &Visitor) -> Result<Reply, Refused> {
             status,
         });
     }
-    drawn(&Tenants {
-        f: &Frame::new(visitor, "Tenants", "Tenants").await,
-        list: List {
+    render(&TenantListPage {
+        f: &Layout::new(visitor, "Tenants", "Tenants").await,
+        list: PagedList {
             items: owners,
-            ..found.map(|_| Owner::default())
+            ..found.map(|_| TenantListRow::default())
         },
     })
 }
 
 #[derive(Template)]
 #[template(path = "workers.html")]
-struct Workers<'a> {
-    f: &'a Frame,
-    list: List<(Worker, Vec<Button>)>,
+struct WorkerListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<(Worker, Vec<Button>)>,
 }
 
-pub(super) async fn workers(visitor: &Visitor) -> Result<Reply, Refused> {
-    let found: List<Worker> = list(visitor, "/v1/workers", &[], &[]).await?;
+pub(super) async fn workers(visitor: &Visitor) -> Result<Reply, PageError> {
+    let found: PagedList<Worker> = list(visitor, "/v1/workers", &[], &[]).await?;
     let row = |worker: Worker| {
         let named = [("worker", worker.worker_id.as_str())];
         let buttons = ["drainWorker", "signOffWorker"].map(|call| visitor.button(call, &named));
         (worker, buttons.into())
     };
-    drawn(&Workers {
-        f: &Frame::new(visitor, "Workers", "Workers").await.every(5),
+    render(&WorkerListPage {
+        f: &Layout::new(visitor, "Workers", "Workers").await.every(5),
         list: found.map(row),
     })
 }

@@ -9,15 +9,15 @@ use punctual_wire::{
     ScheduleDays, ScheduleState,
 };
 
-use super::across::{self, Part};
-use super::chain::{Drawing, rule_in_short};
-use super::hosts::Grid;
-use super::{List, drawn, of_tenant};
-use crate::frame::{Button, Frame};
+use super::chain::{ChainDiagram, rule_in_short};
+use super::cross_tenant::{self, TenantRows};
+use super::hosts::HostRunGrid;
+use super::{PagedList, of_tenant, render};
+use crate::formatting::{StatusBadge, encoded, measured};
+use crate::layout::{Button, Layout};
 use crate::navigation::Link;
-use crate::plot::{self, Plot};
-use crate::show::{Mark, encoded, measured};
-use crate::visitor::{Refused, Visitor, read};
+use crate::run_chart::{self, RunChart};
+use crate::visitor::{PageError, Visitor, read};
 use crate::words;
 
 /// Number of history rows on a schedule's page.
@@ -26,15 +26,15 @@ const HISTORY: &str = "12";
 const TIMES: &str = "10";
 
 /// A schedule with the precomputed values for its table row.
-struct Row {
+struct ScheduleRow {
     schedule: Schedule,
     status: ScheduleStatus,
     name: String,
     rule: String,
-    mark: Mark,
+    mark: StatusBadge,
 }
 
-impl Row {
+impl ScheduleRow {
     /// Summarises the recent outcomes as text, for screen readers.
     fn lately(&self) -> String {
         let recent = &self.status.recent;
@@ -57,8 +57,8 @@ impl Row {
     }
 }
 
-fn mark(status: &ScheduleStatus) -> Mark {
-    Mark::named(match status.state {
+fn mark(status: &ScheduleStatus) -> StatusBadge {
+    StatusBadge::named(match status.state {
         ScheduleState::Active => "active",
         ScheduleState::Paused => "paused",
         ScheduleState::Completed => "completed",
@@ -67,9 +67,9 @@ fn mark(status: &ScheduleStatus) -> Mark {
 
 #[derive(Template)]
 #[template(path = "schedules.html")]
-struct All<'a> {
-    f: &'a Frame,
-    list: List<Part<Row>>,
+struct ScheduleListPage<'a> {
+    f: &'a Layout,
+    list: PagedList<TenantRows<ScheduleRow>>,
     invalid: Option<String>,
     /// The visible text filters: parameter, label and value.
     filters: Vec<(&'static str, &'static str, &'a str)>,
@@ -88,10 +88,10 @@ const FILTERS: [&str; 6] = [
     "last_outcome",
 ];
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
+pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
     let asked = FILTERS.map(|name| Some((name, visitor.param(name)?.trim())));
     let query: Vec<_> = asked.into_iter().flatten().collect();
-    let (found, invalid) = across::list(visitor, (tenant, "schedules"), &query).await?;
+    let (found, invalid) = cross_tenant::list(visitor, (tenant, "schedules"), &query).await?;
     let param = |name| visitor.param(name).unwrap_or_default();
     let filters = [
         ("contains", "Name contains"),
@@ -105,17 +105,17 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     let mut actions = Vec::new();
     if !tenant.is_empty() {
         actions.push(visitor.button("createSchedule", &[("tenant", tenant)]));
-        actions.extend(on_all(visitor, tenant, &query));
+        actions.extend(bulk_buttons(visitor, tenant, &query));
     }
-    let f = &Frame::new(visitor, "Schedules", "Schedules")
+    let f = &Layout::new(visitor, "Schedules", "Schedules")
         .await
         .for_list();
-    drawn(&All {
+    render(&ScheduleListPage {
         f,
-        new: across::in_each_tenant(visitor, f, "createSchedule"),
-        list: found.map(|part: Part<Schedule>| Part {
+        new: cross_tenant::in_each_tenant(visitor, f, "createSchedule"),
+        list: found.map(|part: TenantRows<Schedule>| TenantRows {
             tenant: part.tenant,
-            items: part.items.into_iter().map(Row::of).collect(),
+            items: part.items.into_iter().map(ScheduleRow::of).collect(),
             more: part.more,
         }),
         invalid,
@@ -130,7 +130,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
 
 /// Returns the buttons that pause or resume all listed schedules. They are omitted if a filter is not supported by bulk
 /// operations, because they would then affect more schedules than are listed.
-fn on_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Vec<Button> {
+fn bulk_buttons(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Vec<Button> {
     let filter = query.iter().map(|(name, value)| match *name {
         "queue" => Some(("/filter/queue", *value)),
         "label" => Some(("/filter/label", *value)),
@@ -159,7 +159,7 @@ fn on_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Vec<Button
 }
 
 /// Returns a badge for the day's worst outcome, and a text summary of the day.
-fn day_shown(day: &ScheduleDay) -> (Mark, String) {
+fn day_shown(day: &ScheduleDay) -> (StatusBadge, String) {
     const LATE_MS: u64 = 60_000;
     let ScheduleDay {
         date,
@@ -169,7 +169,12 @@ fn day_shown(day: &ScheduleDay) -> (Mark, String) {
         worst_lateness_ms,
     } = day;
     let word = match (failed, succeeded, cancelled) {
-        (0, 0, 0) => return (Mark::named("skipped"), format!("{date}: nothing finished")),
+        (0, 0, 0) => {
+            return (
+                StatusBadge::named("skipped"),
+                format!("{date}: nothing finished"),
+            );
+        }
         (1.., ..) => "dead_lettered",
         (0, 0, _) => "cancelled",
         _ if *worst_lateness_ms >= LATE_MS => "late",
@@ -177,7 +182,7 @@ fn day_shown(day: &ScheduleDay) -> (Mark, String) {
     };
     let late = measured(*worst_lateness_ms);
     (
-        Mark::named(word),
+        StatusBadge::named(word),
         format!(
             "{date}: {succeeded} succeeded, {failed} failed, {cancelled} cancelled; longest start delay {late}"
         ),
@@ -185,7 +190,7 @@ fn day_shown(day: &ScheduleDay) -> (Mark, String) {
 }
 
 /// An upcoming run of a schedule.
-struct Coming {
+struct UpcomingRun {
     at: punctual_wire::Instant,
     local: String,
     /// Explains an unusual time, such as one that a clock change moved. Otherwise empty.
@@ -194,35 +199,35 @@ struct Coming {
 
 #[derive(Template)]
 #[template(path = "schedule.html")]
-struct One<'a> {
-    f: &'a Frame,
-    row: Row,
+struct SchedulePage<'a> {
+    f: &'a Layout,
+    row: ScheduleRow,
     explained: Option<Explanation>,
     description: String,
-    coming: Vec<Coming>,
+    coming: Vec<UpcomingRun>,
     changes: Vec<punctual_wire::ZoneChange>,
     history: Page<OccurrenceRecord>,
     has_parents: bool,
-    chain: Option<Drawing>,
-    grid: Option<Grid>,
+    chain: Option<ChainDiagram>,
+    grid: Option<HostRunGrid>,
     days: Vec<ScheduleDay>,
-    plot: Plot,
+    plot: RunChart,
     settings: Vec<(&'static str, String)>,
     payload: Option<Json>,
     actions: Vec<Button>,
 }
 
 /// Returns the schedule's payload, or its request if it runs HTTP jobs.
-fn work_of(schedule: &Schedule) -> Option<Json> {
+fn payload_of(schedule: &Schedule) -> Option<Json> {
     let call = schedule.http.as_ref();
     let payload = schedule.payload.clone();
     payload.or_else(|| Json::from_value(call?).ok())
 }
 
-pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, Refused> {
+pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("schedules/{}", encoded(name)));
     let schedule: Schedule = visitor.get(&path, &[]).await?;
-    let payload = work_of(&schedule);
+    let payload = payload_of(&schedule);
     let settings = settings(&schedule);
     let (description, changes, coming) = match &schedule.after_schedules {
         Some(parents) => (
@@ -234,10 +239,10 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
     };
     let has_parents = schedule.after_schedules.is_some();
     let grid = match schedule.each {
-        Some(_) => Grid::read(visitor, tenant, name).await,
+        Some(_) => HostRunGrid::read(visitor, tenant, name).await,
         None => None,
     };
-    let row = Row::of(schedule);
+    let row = ScheduleRow::of(schedule);
     let named = [("tenant", tenant), ("schedule", name)];
     let hold = match row.status.state {
         ScheduleState::Paused => "resumeSchedule",
@@ -251,8 +256,8 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
         "deleteSchedule",
     ];
     let actions = actions.map(|call| visitor.button(call, &named));
-    drawn(&One {
-        f: &Frame::new(visitor, "Schedules", name).await,
+    render(&SchedulePage {
+        f: &Layout::new(visitor, "Schedules", name).await,
         explained: visitor.try_get(&format!("{path}:explain"), &[]).await,
         history: visitor
             .get(&format!("{path}/occurrences"), &[("page_size", HISTORY)])
@@ -262,10 +267,10 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
             .await?
             .days,
         plot: match &grid {
-            Some(grid) => Plot::of_batches(&grid.runs),
+            Some(grid) => RunChart::of_batches(&grid.runs),
             None => recent_runs(visitor, tenant, name).await,
         },
-        chain: Drawing::read(visitor, tenant, name).await,
+        chain: ChainDiagram::read(visitor, tenant, name).await,
         grid,
         has_parents,
         row,
@@ -278,15 +283,15 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
     })
 }
 
-async fn recent_runs(visitor: &Visitor, tenant: &str, name: &str) -> Plot {
-    let (path, count) = (of_tenant(tenant, "executions"), plot::RUNS.to_string());
+async fn recent_runs(visitor: &Visitor, tenant: &str, name: &str) -> RunChart {
+    let (path, count) = (of_tenant(tenant, "executions"), run_chart::RUNS.to_string());
     let query = [
         ("schedule", name),
         ("state", "succeeded,dead_lettered,expired,cancelled"),
         ("page_size", &count),
     ];
     let page: Option<Page<Execution>> = visitor.try_get(&path, &query).await;
-    Plot::of(&page.unwrap_or_default().items)
+    RunChart::of(&page.unwrap_or_default().items)
 }
 
 /// Returns a description of the rule, the upcoming clock changes and the upcoming runs.
@@ -294,7 +299,7 @@ async fn coming(
     visitor: &Visitor,
     schedule: &Schedule,
     path: &str,
-) -> (String, Vec<punctual_wire::ZoneChange>, Vec<Coming>) {
+) -> (String, Vec<punctual_wire::ZoneChange>, Vec<UpcomingRun>) {
     let planned: Option<NextOccurrences> = visitor
         .try_get(&format!("{path}/next"), &[("count", TIMES)])
         .await;
@@ -326,7 +331,7 @@ async fn coming(
         }
     };
     let times = planned.unwrap_or_default().occurrences.into_iter();
-    let times = times.map(|o| Coming {
+    let times = times.map(|o| UpcomingRun {
         at: o.due_at,
         note: note(o.nominal_at),
         local: o.local,
@@ -421,7 +426,7 @@ fn brief(json: &Json) -> String {
 }
 
 /// One version of a schedule, with the settings in which it differs from the current version.
-struct Version {
+struct ScheduleVersion {
     generation: Generation,
     differs: Vec<(&'static str, String)>,
     bring_back: Button,
@@ -429,17 +434,17 @@ struct Version {
 
 #[derive(Template)]
 #[template(path = "versions.html")]
-struct Versions<'a> {
-    f: &'a Frame,
+struct ScheduleVersionsPage<'a> {
+    f: &'a Layout,
     name: &'a str,
-    versions: Vec<Version>,
+    versions: Vec<ScheduleVersion>,
 }
 
 pub(super) async fn versions(
     visitor: &Visitor,
     tenant: &str,
     name: &str,
-) -> Result<Reply, Refused> {
+) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("schedules/{}/generations", encoded(name)));
     let page: Page<Generation> = visitor
         .get(&path, &[("view", "full"), ("page_size", "100")])
@@ -453,7 +458,7 @@ pub(super) async fn versions(
                 .clone()
                 .map(|text| ("description", text)),
         );
-        all.extend(work_of(schedule).map(|json| ("payload", json.text().to_owned())));
+        all.extend(payload_of(schedule).map(|json| ("payload", json.text().to_owned())));
         all
     };
     let now = page.items.first().map(with_payload).unwrap_or_default();
@@ -479,14 +484,14 @@ pub(super) async fn versions(
             true => Button::none(),
             false => visitor.button("putSchedule", &named),
         };
-        Version {
+        ScheduleVersion {
             generation: item,
             differs,
             bring_back,
         }
     };
-    drawn(&Versions {
-        f: &Frame::new(visitor, "Schedules", format!("Versions of {name}"))
+    render(&ScheduleVersionsPage {
+        f: &Layout::new(visitor, "Schedules", format!("Versions of {name}"))
             .await
             .every(0),
         name,

@@ -3,13 +3,13 @@
 //! The browser keeps the attempt's secret in a cookie, so the callback can arrive at any node, but only in the same
 //! browser.
 
-use super::{cookie_named, failed, name_of, pairs, signed_in, wanted};
-use crate::pages::see;
-use crate::show::{encoded, is_local};
-use crate::visitor::{Refused, Visitor, problem, read};
+use super::{cookie_named, failed, name_of, pairs, return_url, signed_in};
+use crate::formatting::{encoded, is_local};
+use crate::pages::redirect_to;
+use crate::visitor::{PageError, Visitor, problem, read};
 use punctual_api::access::Credential;
 use punctual_api::reply::Reply;
-use punctual_oidc::{Attempt, loopback_port};
+use punctual_oidc::{SignInAttempt, loopback_port};
 use punctual_validate::query::percent_decode;
 use punctual_wire::v1::NewToken;
 use punctual_wire::{RedeemCode, SsoProvider};
@@ -26,7 +26,7 @@ fn cookie_name(visitor: &Visitor, state: &str) -> String {
 }
 
 /// Sends the browser to the provider.
-pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, PageError> {
     let reply = visitor
         .call_as(
             Credential::None,
@@ -37,44 +37,44 @@ pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, Refused> {
         )
         .await;
     let Ok(provider) = read::<SsoProvider>(&reply) else {
-        return failed(visitor, wanted(visitor), &problem(&reply).detail);
+        return failed(visitor, return_url(visitor), &problem(&reply).detail);
     };
-    let Some(attempt) = visitor.api().runtime.secret().map(Attempt::new) else {
+    let Some(attempt) = visitor.api().runtime.secret().map(SignInAttempt::new) else {
         return failed(
             visitor,
-            wanted(visitor),
+            return_url(visitor),
             "the system's random number generator failed",
         );
     };
-    let to = Some(encoded(wanted(visitor))).filter(|to| to.len() <= RETURN_BYTES);
+    let to = Some(encoded(return_url(visitor))).filter(|to| to.len() <= RETURN_BYTES);
     let value = format!("{}.{}", attempt.verifier(), to.unwrap_or_default());
     let cookie = cookie_named(
         &cookie_name(visitor, &attempt.state(None)),
         &value,
         ATTEMPT_SECONDS,
     );
-    Ok(see(&attempt.url(&provider.authorization_url, None)).with("set-cookie", cookie))
+    Ok(redirect_to(&attempt.url(&provider.authorization_url, None)).with("set-cookie", cookie))
 }
 
 /// Reads the sign-in attempt that matches `state` from the browser's cookies, together with its return URL.
-fn attempt_of(visitor: &Visitor, state: &str) -> Option<(Attempt, String)> {
+fn attempt_of(visitor: &Visitor, state: &str) -> Option<(SignInAttempt, String)> {
     let name = cookie_name(visitor, state);
     let (_, value) = pairs(visitor.cookies()).find(|(other, _)| *other == name)?;
     let (verifier, to) = value.split_once('.')?;
-    let attempt = Attempt::resume(verifier);
+    let attempt = SignInAttempt::resume(verifier);
     let to = percent_decode(to).filter(|to| is_local(to));
     (attempt.state(None) == state).then(|| (attempt, to.unwrap_or_else(|| "/".to_owned())))
 }
 
 /// Handles the provider's response.
-pub(crate) async fn callback(visitor: &Visitor) -> Result<Reply, Refused> {
+pub(crate) async fn callback(visitor: &Visitor) -> Result<Reply, PageError> {
     let state = visitor.param("state").unwrap_or_default();
-    if let Some(port) = loopback_port(state).filter(|_| visitor.api().people().is_some()) {
+    if let Some(port) = loopback_port(state).filter(|_| visitor.api().login_issuer().is_some()) {
         // `punctual login` started this attempt. The code is useless without the verifier that it holds.
         let names = ["state", "code", "error", "error_description"];
         let pair = |name: &&str| Some(format!("{name}={}", encoded(visitor.param(name)?)));
         let query: Vec<String> = names.iter().filter_map(pair).collect();
-        return Ok(see(&format!(
+        return Ok(redirect_to(&format!(
             "http://127.0.0.1:{port}/callback?{}",
             query.join("&")
         )));
@@ -89,7 +89,7 @@ pub(crate) async fn callback(visitor: &Visitor) -> Result<Reply, Refused> {
         .with("set-cookie", spent))
 }
 
-async fn finish(visitor: &Visitor, attempt: &Attempt, to: &str) -> Result<Reply, Refused> {
+async fn finish(visitor: &Visitor, attempt: &SignInAttempt, to: &str) -> Result<Reply, PageError> {
     let Some(code) = visitor.param("code") else {
         let why = visitor
             .param("error_description")

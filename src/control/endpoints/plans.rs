@@ -3,19 +3,19 @@
 
 use std::sync::Arc;
 
-use crate::applying::Decision;
-use crate::planning::{Source, create_plan};
+use crate::apply_plan::PlanActionRequest;
+use crate::planning::{PlanSource, create_plan};
 use crate::summary::with_outcomes;
-use crate::{grants, shown};
+use crate::{grants, responses};
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::call::Call;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::http_jobs::manifest_warnings;
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_model::command::control::PlanReview;
-use punctual_state::control::Registry;
+use punctual_state::control::ResourceRegistry;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
@@ -30,7 +30,7 @@ fn write(
     Route {
         keyed: false,
         ..Route::new("POST", pattern, id, handler)
-            .says("plans", summary)
+            .summary("plans", summary)
             .writes()
             .needs(Right::Produce)
     }
@@ -40,40 +40,40 @@ pub(crate) fn routes() -> Vec<Route> {
     let plans = |route: Route| {
         route
             .adds_work()
-            .gives::<v1::Plan>(201, "The plan was stored; no object has changed.")
-            .gives::<v1::Plan>(
+            .response::<v1::Plan>(201, "The plan was stored; no object has changed.")
+            .response::<v1::Plan>(
                 200,
                 "The plan is empty or this is a dry run, so it was not stored.",
             )
     };
     let read = |pattern, id, handler: Handler, summary| {
         Route::new("GET", pattern, id, handler)
-            .says("plans", summary)
+            .summary("plans", summary)
             .reads()
     };
     let mut rows = vec![
         plans(write("/v1/plans", "createPlan", handler!(create), "Plans the changes that make a collection match its manifests, and checks them against policies."))
-            .takes::<wire::CreatePlan>()
-            .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
+            .request::<wire::CreatePlan>()
+            .errors(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
         plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions. To apply a rolled-back change again later, a plan must set `unpin`."))
-            .takes::<wire::CreateRollback>()
-            .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
+            .request::<wire::CreateRollback>()
+            .errors(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
         plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."))
-            .refuses(&[Code::ResourceNotFound, Code::ResourceBusy]),
+            .errors(&[Code::ResourceNotFound, Code::ResourceBusy]),
         plans(write("/v1/drift:fix", "fixDrift", handler!(fix), "Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out."))
-            .takes::<wire::FixDrift>()
-            .refuses(&[Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
+            .request::<wire::FixDrift>()
+            .errors(&[Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
         read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
             .lists()
             .param("collection", "string", "Only items of this collection.")
-            .gives_page::<v1::Plan>("A page."),
+            .page_response::<v1::Plan>("A page."),
         read("/v1/plans/{plan}", "getPlan", handler!(get), "Reads a plan by its id or hash.")
-            .gives::<v1::Plan>(200, "The plan, without its changes.")
-            .refuses(&[Code::PlanNotFound]),
+            .response::<v1::Plan>(200, "The plan, without its changes.")
+            .errors(&[Code::PlanNotFound]),
         read("/v1/plans/{plan}/changes", "listPlanChanges", handler!(changes), "Lists the changes of a plan, in the order in which they are applied.")
             .lists()
-            .gives_page::<wire::PlanChange>("A page.")
-            .refuses(&[Code::PlanNotFound]),
+            .page_response::<wire::PlanChange>("A page.")
+            .errors(&[Code::PlanNotFound]),
     ];
     rows.extend(decisions());
     rows
@@ -88,7 +88,7 @@ fn reopening() -> Route {
         summary,
     )
     .needs(Right::Operate)
-    .refuses(&[Code::PlanNotFound, Code::PlanHashMismatch])
+    .errors(&[Code::PlanNotFound, Code::PlanHashMismatch])
 }
 
 fn decisions() -> [Route; 4] {
@@ -104,7 +104,7 @@ fn decisions() -> [Route; 4] {
             "Adds the caller's approval of the plan's hash.",
         )
         .needs(Right::Operate)
-        .refuses(&[
+        .errors(&[
             PlanNotFound,
             PlanHashMismatch,
             PlanEnded,
@@ -119,7 +119,7 @@ fn decisions() -> [Route; 4] {
             "Rejects a plan. New plans with the same changes are rejected too, until somebody reopens this one. Changes already applied are not undone.",
         )
         .needs(Right::Operate)
-        .refuses(&[PlanNotFound, PlanHashMismatch, PlanEnded]),
+        .errors(&[PlanNotFound, PlanHashMismatch, PlanEnded]),
         reopening(),
         write(
             "/v1/plans/{plan}:apply",
@@ -128,7 +128,7 @@ fn decisions() -> [Route; 4] {
             "Applies changes for up to five seconds. Repeat the request while the status is `applying`.",
         )
         .adds_work()
-        .refuses(&[
+        .errors(&[
             PlanNotFound,
             PlanHashMismatch,
             PlanEnded,
@@ -140,8 +140,8 @@ fn decisions() -> [Route; 4] {
         ]),
     ];
     rows.map(|row| {
-        row.takes::<wire::PlanDecision>()
-            .gives::<v1::Plan>(200, "The plan.")
+        row.request::<wire::PlanDecision>()
+            .response::<v1::Plan>(200, "The plan.")
     })
 }
 
@@ -155,26 +155,26 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .iter()
         .any(has_children)
         .then(|| body.manifests.clone());
-    let plan = create_plan(&api, &call, Source::Manifests(body)).await?;
+    let plan = create_plan(&api, &call, PlanSource::Manifests(body)).await?;
     // Compute these warnings after planning, which has checked the size of each manifest.
     if let Some(manifests) = chained {
         let look = move |api: &Api| crate::chains::warnings(api, &call.rights, &manifests);
         warnings.extend(api.long_read(look).await?);
     }
-    Ok(created(&plan)?.warning_of(&warnings))
+    Ok(created(&plan)?.with_warnings(&warnings))
 }
 
 async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    created(&create_plan(&api, &call, Source::History(call.body()?)).await?)
+    created(&create_plan(&api, &call, PlanSource::History(call.body()?)).await?)
 }
 
 async fn accept(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let source = Source::Drift(call.part("resource").to_owned());
+    let source = PlanSource::Drift(call.part("resource").to_owned());
     created(&create_plan(&api, &call, source).await?)
 }
 
 async fn fix(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let source = Source::Repairs(call.body()?);
+    let source = PlanSource::Repairs(call.body()?);
     created(&create_plan(&api, &call, source).await?)
 }
 
@@ -183,17 +183,17 @@ fn created(plan: &v1::Plan) -> Result<Reply, Error> {
 }
 
 async fn approve(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Decision::of(&api, &call)?.approve().await?;
+    PlanActionRequest::of(&api, &call)?.approve().await?;
     get(api, call).await
 }
 
 async fn reopen(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Decision::of(&api, &call)?.reopen().await?;
+    PlanActionRequest::of(&api, &call)?.reopen().await?;
     get(api, call).await
 }
 
 async fn reject(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let decision = Decision::of(&api, &call)?;
+    let decision = PlanActionRequest::of(&api, &call)?;
     if decision.plan()?.rejected.is_none() {
         decision.record(PlanReview::Reject).await?;
     }
@@ -201,13 +201,13 @@ async fn reject(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Decision::of(&api, &call)?.apply().await?;
+    PlanActionRequest::of(&api, &call)?.apply().await?;
     get(api, call).await
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let plan = shown::plan_row(api.state(&call).registry(), call.part("plan"))?;
-    let plan = shown::plan(&plan, api.leader.now());
+    let plan = responses::plan_row(api.state(&call).registry(), call.part("plan"))?;
+    let plan = responses::plan(&plan, api.leader.now());
     let shown = api.long_read(move |api| with_outcomes(api, &call, vec![plan]));
     Reply::json(200, &shown.await?.first())
 }
@@ -217,9 +217,9 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let rights = Arc::clone(&call.rights);
     let plans = api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        let (registry, mut plans) = (Registry(view.as_ref()), Vec::new());
+        let (registry, mut plans) = (ResourceRegistry(view.as_ref()), Vec::new());
         for plan in registry.plans()? {
-            plans.extend(grants::reaches_plan(&rights, registry, &plan)?.then_some(plan));
+            plans.extend(grants::can_access_plan(&rights, registry, &plan)?.then_some(plan));
         }
         Ok(plans)
     });
@@ -235,7 +235,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (keys, page): (Vec<_>, Vec<_>) = keyed
         .filter(|(key, _)| key.as_bytes() > start)
         .take(query.page_size + 1)
-        .map(|(key, plan)| (key, shown::plan(plan, now)))
+        .map(|(key, plan)| (key, responses::plan(plan, now)))
         .unzip();
     let page = api.long_read(move |api| with_outcomes(api, &call, page));
     page_of(&query, keys.into_iter().zip(page.await?))
@@ -255,9 +255,9 @@ async fn changes(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .and_then(<[u8]>::first_chunk)
         .map_or(0, |bytes| u32::from_be_bytes(*bytes));
     let (view, ..) = api.replica.view();
-    let registry = Registry(view.as_ref());
-    let plan = shown::plan_row(registry, call.part("plan"))?;
-    let items = shown::changes(
+    let registry = ResourceRegistry(view.as_ref());
+    let plan = responses::plan_row(registry, call.part("plan"))?;
+    let items = responses::changes(
         &call.rights,
         &registry.part_from(&plan, from)?,
         query.page_size,

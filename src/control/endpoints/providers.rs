@@ -4,31 +4,31 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::resources::{position, sortable};
-use crate::health::Onlooker;
+use crate::health::HealthReader;
+use crate::provider_scans::{self, report_scan};
 use crate::repairs::{self, evaluate_operation};
-use crate::reporting::report_step;
-use crate::scanning::{self, report_scan};
+use crate::step_reports::report_step;
 use crate::summary::{control_summary, health_states};
-use crate::{grants, hidden_from_approver, shown};
+use crate::{grants, hidden_from_approver, responses};
 use punctual_api::Api;
-use punctual_api::access::{Right, person};
-use punctual_api::call::Call;
+use punctual_api::access::{Right, principal_name};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_base::time::Millis;
 use punctual_model::command::provider::SteerResource;
-use punctual_state::control::Registry;
-use punctual_validate::issues::{At, Issues};
+use punctual_state::control::ResourceRegistry;
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, Json, ResourceAction, SyncState, v1};
 
 pub(crate) fn routes() -> Vec<Route> {
     let report = |pattern, id, handler: Handler, summary| {
         Route::new("POST", pattern, id, handler)
-            .says("plans", summary)
+            .summary("plans", summary)
             .asks_leader()
-            .narrows()
+            .scoped()
             .needs(Right::Work)
     };
     let mut rows = vec![
@@ -38,39 +38,39 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(step),
             "Used by a provider's worker to report a job's current state, and to learn what it must write next.",
         )
-        .takes::<v1::StepReport>()
-        .gives::<wire::StepAnswer>(200, "The request to send to the provider, if any."),
+        .request::<v1::StepReport>()
+        .response::<wire::StepAnswer>(200, "The request to send to the provider, if any."),
         report(
             "/v1/queues/{queue}/scans:report",
             "reportScan",
             handler!(scan),
             "Used by a provider's worker to report all of the provider's jobs.",
         )
-        .takes::<v1::ScanReport>()
-        .gives::<wire::ScanAnswer>(200, "The report was accepted, which completes the worker's lease."),
+        .request::<v1::ScanReport>()
+        .response::<wire::ScanAnswer>(200, "The report was accepted, which completes the worker's lease."),
         report(
             "/v1/queues/{queue}/scans:request",
             "requestScan",
             handler!(request_scan),
             "Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting.",
         )
-        .gives_bare(204, "A scan is queued, and starts when a worker claims it.", "")
-        .refuses(&[Code::ResourceNotFound]),
+        .raw_response(204, "A scan is queued, and starts when a worker claims it.", "")
+        .errors(&[Code::ResourceNotFound]),
         Route::new(
             "POST",
             "/v1/resources/{resource}:steer",
             "steerResource",
             handler!(steer),
         )
-        .says(
+        .summary(
             "plans",
             "Rereads, repairs, pauses or resumes an external job, or approves, undoes or abandons its current operation.",
         )
         .writes()
         .needs(Right::Operate)
-        .takes::<wire::SteerResource>()
-        .gives::<v1::ResourceHealth>(200, "Its health.")
-        .refuses(&[
+        .request::<wire::SteerResource>()
+        .response::<v1::ResourceHealth>(200, "Its health.")
+        .errors(&[
             Code::ResourceNotFound,
             Code::ResourceBusy,
             Code::ApprovalSelf,
@@ -83,7 +83,7 @@ pub(crate) fn routes() -> Vec<Route> {
 fn reads() -> [Route; 5] {
     let read = |pattern, id, handler: Handler, summary| {
         Route::new("GET", pattern, id, handler)
-            .says("plans", summary)
+            .summary("plans", summary)
             .reads()
     };
     [
@@ -94,7 +94,7 @@ fn reads() -> [Route; 5] {
             "Lists providers.",
         )
         .lists()
-        .gives_page::<wire::ProviderInstance>("A page."),
+        .page_response::<wire::ProviderInstance>("A page."),
         read(
             "/v1/providers/{provider}/unmanaged",
             "listUnmanagedJobs",
@@ -102,8 +102,8 @@ fn reads() -> [Route; 5] {
             "Lists the jobs without a manifest that the last complete scan found.",
         )
         .lists()
-        .gives_page::<v1::ProviderJob>("A page.")
-        .refuses(&[Code::ResourceNotFound]),
+        .page_response::<v1::ProviderJob>("A page.")
+        .errors(&[Code::ResourceNotFound]),
         read(
             "/v1/drift",
             "listDrift",
@@ -118,22 +118,22 @@ fn reads() -> [Route; 5] {
             "string",
             "One value of `health`, or `all`. Default: every resource whose `health` is not `in_sync`.",
         )
-        .gives_page::<v1::ResourceHealth>("A page."),
+        .page_response::<v1::ResourceHealth>("A page."),
         read(
             "/v1/drift:summary",
             "getControlSummary",
             handler!(summary),
             "Shows counts of drifted resources, pending operations and plans that are waiting for approval.",
         )
-        .gives::<v1::ControlSummary>(200, "The counts."),
+        .response::<v1::ControlSummary>(200, "The counts."),
         read(
             "/v1/resources/{resource}/health",
             "getResourceHealth",
             handler!(health),
             "Shows whether a resource matches its manifest.",
         )
-        .gives::<v1::ResourceHealth>(200, "Its health.")
-        .refuses(&[Code::ResourceNotFound]),
+        .response::<v1::ResourceHealth>(200, "Its health.")
+        .errors(&[Code::ResourceNotFound]),
     ]
 }
 
@@ -146,17 +146,17 @@ async fn scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn request_scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    scanning::request_scan(&api, &call)
+    provider_scans::request_scan(&api, &call)
         .await
         .map(|()| Reply::empty())
 }
 
 async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (body, mut issues, now): (wire::SteerResource, _, _) =
-        (call.body()?, Issues::default(), api.leader.now());
+        (call.body()?, ValidationErrors::default(), api.leader.now());
     if body.action.is_none() {
         issues.add(
-            &At::Root.key("action"),
+            &FieldPath::Root.key("action"),
             "required",
             format!("is required: one of {}", ResourceAction::words()),
         );
@@ -166,16 +166,16 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .map_or(now.plus(Millis::days(1)), |at| at.0.logged());
     if body.until.is_some() && (until <= now || body.action != Some(ResourceAction::Pause)) {
         issues.add(
-            &At::Root.key("until"),
+            &FieldPath::Root.key("until"),
             "invalid",
             "is only for a pause, and must be in the future",
         );
     }
     let (action, purpose) = (
         issues.finish_with(body.action)?,
-        api.purpose(&call, body.reason)?,
+        api.write_context(&call, body.reason)?,
     );
-    let before = shown::resource_row(api.state(&call).registry(), call.part("resource"))?;
+    let before = responses::resource_row(api.state(&call).registry(), call.part("resource"))?;
     if action == ResourceAction::Approve
         && before.held_until.is_none()
         && !call.rights.sees_payloads()
@@ -185,10 +185,10 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let command = SteerResource {
         resource: before.name.clone(),
         action,
-        by: person(&call),
+        by: principal_name(&call),
         until,
     };
-    let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
+    let done = api.submit_or_fail(&call, &purpose, command.into()).await?;
     let evaluated = match action {
         ResourceAction::Repair => evaluate_operation(&api, &call, &before.name).await?,
         _ => None,
@@ -196,7 +196,7 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let reader = &api.state(&call);
     // An abandoned deletion leaves no resource.
     let spec = reader.registry().resource(&before.name)?.unwrap_or(before);
-    let mut health = Onlooker {
+    let mut health = HealthReader {
         reader,
         rights: &call.rights,
         now,
@@ -212,10 +212,10 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn health(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (now, reader) = (api.leader.now(), &api.state(&call));
-    let spec = shown::resource_row(reader.registry(), call.part("resource"))?;
+    let spec = responses::resource_row(reader.registry(), call.part("resource"))?;
     Reply::json(
         200,
-        &Onlooker {
+        &HealthReader {
             reader,
             rights: &call.rights,
             now,
@@ -227,7 +227,7 @@ async fn health(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (query, now, reader) = (ListQuery::of(&call)?, api.leader.now(), &api.state(&call));
     let (onlooker, rows) = (
-        Onlooker {
+        HealthReader {
             reader,
             rights: &call.rights,
             now,
@@ -237,7 +237,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     page_of(
         &query,
         rows.iter()
-            .filter(|row| grants::reaches_provider(&call.rights, &row.name))
+            .filter(|row| grants::can_access_provider(&call.rights, &row.name))
             .map(|row| (&row.name, onlooker.provider(row))),
     )
 }
@@ -246,7 +246,7 @@ async fn unmanaged(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        let (registry, provider) = (Registry(view.as_ref()), call.part("provider"));
+        let (registry, provider) = (ResourceRegistry(view.as_ref()), call.part("provider"));
         if registry.provider(provider)?.is_none() {
             return Err(Error::new(
                 Code::ResourceNotFound,
@@ -297,8 +297,8 @@ async fn drift(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         ));
     }
     api.long_read(move |api| {
-        let (now, copy, mut rows) = (api.leader.now(), api.replica.rehearsal()?, Vec::new());
-        let onlooker = Onlooker {
+        let (now, copy, mut rows) = (api.leader.now(), api.replica.dry_run()?, Vec::new());
+        let onlooker = HealthReader {
             reader: &copy.read(),
             rights: &call.rights,
             now,

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use super::plans::descending;
-use crate::health::Onlooker;
-use crate::native::{self, active_zones};
-use crate::{grants, repairs, shown};
+use crate::health::HealthReader;
+use crate::native_resources::{self, active_zones};
+use crate::{grants, repairs, responses};
 use punctual_api::Api;
 use punctual_api::access::Right;
-use punctual_api::call::Call;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_manifest::policy;
 use punctual_model::control::{ControlState, PolicyStatus, ResourceName, plan_id};
 use punctual_model::provider::{PastOperation, StepStatus};
-use punctual_state::control::Registry;
-use punctual_state::desired::rules::in_effect;
-use punctual_validate::issues::{At, Issues};
+use punctual_state::control::ResourceRegistry;
+use punctual_state::desired_state::rules::in_effect;
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
@@ -28,7 +28,7 @@ const ARCHIVED_SHOWN: usize = 100;
 pub(crate) fn routes() -> Vec<Route> {
     let read = |pattern, id, handler: Handler, summary| {
         Route::new("GET", pattern, id, handler)
-            .says("plans", summary)
+            .summary("plans", summary)
             .reads()
     };
     vec![
@@ -40,15 +40,15 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .lists()
         .param("collection", "string", "Only items of this collection.")
-        .gives_page::<wire::ResourceSpec>("A page."),
+        .page_response::<wire::ResourceSpec>("A page."),
         read(
             "/v1/resources/{resource}",
             "getResource",
             handler!(get),
             "Reads a managed resource, such as `Queue%2Fmail`.",
         )
-        .gives::<wire::ResourceSpec>(200, "The resource's newest version.")
-        .refuses(&[Code::ResourceNotFound]),
+        .response::<wire::ResourceSpec>(200, "The resource's newest version.")
+        .errors(&[Code::ResourceNotFound]),
         read(
             "/v1/resources/{resource}/history",
             "listResourceVersions",
@@ -56,8 +56,8 @@ pub(crate) fn routes() -> Vec<Route> {
             "Lists the kept versions of a resource, newest first, also after it was deleted.",
         )
         .lists()
-        .gives_page::<wire::ResourceSpec>("A page.")
-        .refuses(&[Code::ResourceNotFound]),
+        .page_response::<wire::ResourceSpec>("A page.")
+        .errors(&[Code::ResourceNotFound]),
         operations_route(),
         read(
             "/v1/policies",
@@ -66,17 +66,17 @@ pub(crate) fn routes() -> Vec<Route> {
             "Lists policies, including versions that take effect later.",
         )
         .lists()
-        .gives_page::<v1::PolicyVersion>("A page."),
+        .page_response::<v1::PolicyVersion>("A page."),
         // Only admins may test policies, because command patterns would let other users guess payloads.
         Route::new("POST", "/v1/policies:test", "testPolicy", handler!(test))
-            .says(
+            .summary(
                 "plans",
                 "Tests a policy against the latest plans, without storing anything.",
             )
             .reads()
             .needs(Right::Administer)
-            .takes::<v1::TestPolicy>()
-            .gives::<wire::TestedPlans>(200, "The policy's findings for each plan."),
+            .request::<v1::TestPolicy>()
+            .response::<wire::TestedPlans>(200, "The policy's findings for each plan."),
     ]
 }
 
@@ -87,14 +87,14 @@ fn operations_route() -> Route {
         "listResourceOperations",
         handler!(operations),
     )
-    .says(
+    .summary(
         "plans",
         "Lists the latest operations of a schedule at a provider, newest first.",
     )
     .reads()
     .lists()
-    .gives_page::<wire::OperationRecord>("A page.")
-    .refuses(&[Code::ResourceNotFound])
+    .page_response::<wire::OperationRecord>("A page.")
+    .errors(&[Code::ResourceNotFound])
 }
 
 /// Prefixes a name with its kind's number, so that names sort in the same order as their storage keys.
@@ -116,7 +116,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let (view, ..) = api.replica.view();
         let (mut after, mut rows) = (position(&query), Vec::new());
         while rows.len() <= query.page_size {
-            let page = Registry(view.as_ref()).resources(
+            let page = ResourceRegistry(view.as_ref()).resources(
                 query.filter("collection"),
                 after.as_ref(),
                 query.page_size + 1,
@@ -125,42 +125,42 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             after = Some(last.name.clone());
             rows.extend(
                 page.into_iter()
-                    .filter(|row| grants::reaches_resource(&call.rights, row)),
+                    .filter(|row| grants::can_access_resource(&call.rights, row)),
             );
         }
         page_of(
             &query,
             rows.iter()
-                .map(|row| (sortable(&row.name), shown::resource(&call.rights, row))),
+                .map(|row| (sortable(&row.name), responses::resource(&call.rights, row))),
         )
     })
     .await
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let row = shown::resource_row(api.state(&call).registry(), call.part("resource"))?;
-    Reply::json(200, &shown::resource(&call.rights, &row))
+    let row = responses::resource_row(api.state(&call).registry(), call.part("resource"))?;
+    Reply::json(200, &responses::resource(&call.rights, &row))
 }
 
 async fn history(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let (view, ..) = api.replica.view();
-    let registry = Registry(view.as_ref());
-    let name = ResourceName::parse(call.part("resource")).ok_or_else(shown::no_resource)?;
+    let registry = ResourceRegistry(view.as_ref());
+    let name = ResourceName::parse(call.part("resource")).ok_or_else(responses::no_resource)?;
     let mut all = Vec::from_iter(registry.resource(&name)?);
     if let Some(earlier) = all.first().map(|row| registry.history(row)) {
         all.extend(earlier?);
     }
     all.extend(registry.archived(&name, ARCHIVED_SHOWN)?);
-    all.retain(|row| grants::reaches_resource(&call.rights, row));
+    all.retain(|row| grants::can_access_resource(&call.rights, row));
     if all.is_empty() {
-        return Err(shown::no_resource());
+        return Err(responses::no_resource());
     }
     // A resource that was deleted and created again repeats its version numbers, but not its revisions.
     let keyed = all.iter().map(|row| {
         (
             descending(row.revision.number()),
-            shown::resource(&call.rights, row),
+            responses::resource(&call.rights, row),
         )
     });
     page_of(&query, keyed)
@@ -168,12 +168,12 @@ async fn history(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn operations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (query, now, reader) = (ListQuery::of(&call)?, api.leader.now(), &api.state(&call));
-    let spec = shown::resource_row(reader.registry(), call.part("resource"))?;
+    let spec = responses::resource_row(reader.registry(), call.part("resource"))?;
     let row = reader
         .registry()
         .reconciliation(&spec.name)?
         .unwrap_or_default();
-    let onlooker = Onlooker {
+    let onlooker = HealthReader {
         reader,
         rights: &call.rights,
         now,
@@ -237,33 +237,33 @@ async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 /// of its collection.
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::TestPolicy = call.body()?;
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     let last = issues.count(
-        &At::Root.key("last"),
+        &FieldPath::Root.key("last"),
         body.last.unwrap_or(TESTED_PLANS),
         &limits::TESTED_PLANS,
     );
     issues.finish()?;
     let mut spec = body.spec;
     (spec.status, spec.effective_at) = (None, None);
-    let version = policy::version(&At::Root.key("spec"), "", spec, &active_zones(&api))?;
+    let version = policy::version(&FieldPath::Root.key("spec"), "", spec, &active_zones(&api))?;
     let state = ControlState {
         policies: [(String::new(), vec![version])].into(),
         ..ControlState::default()
     };
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        let (registry, mut plans) = (Registry(view.as_ref()), Vec::new());
+        let (registry, mut plans) = (ResourceRegistry(view.as_ref()), Vec::new());
         for plan in registry.plans()?.iter().rev().take(last as usize) {
             let collection = plan.frozen.collection.clone();
             let evaluation = repairs::evaluate(
-                &native::checker(api, plan.author.at)?,
+                &native_resources::checker(api, plan.author.at)?,
                 registry,
                 &state,
                 &collection,
                 &registry.changes(plan)?,
             )?;
-            let findings = evaluation.findings.iter().map(shown::finding).collect();
+            let findings = evaluation.findings.iter().map(responses::finding).collect();
             plans.push(wire::TestedPlan {
                 plan_id: plan_id(&plan.frozen.hash).to_owned(),
                 collection,

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::super::*;
 use punctual_base::rule::{RuleSpec, When};
-use punctual_calendar::{Compiled, ZoneData};
+use punctual_calendar::{CompiledRule, ZoneData};
 
 const ZONE: &str = "Europe/Berlin";
 
@@ -30,7 +30,7 @@ fn with_calendar<T>(read: impl FnOnce(&Check<'_>) -> T) -> T {
     read(&|cron, zone| {
         let mut rule = RuleSpec::new(When::Cron(cron.to_owned()));
         rule.time_zone = Some(zone.to_owned());
-        let compiled = Compiled::new(&rule, &zones, "default/crontab");
+        let compiled = CompiledRule::new(&rule, &zones, "default/crontab");
         compiled
             .map(drop)
             .map_err(|errors| errors.iter().map(|e| format!("{} ", e.detail)).collect())
@@ -139,7 +139,7 @@ fn differences(case: &Value, plan: &Plan) -> Vec<String> {
 }
 
 #[test]
-fn every_line_of_every_crontab_becomes_what_it_means() {
+fn every_fixture_crontab_parses_as_expected() {
     let wrong: Vec<String> = with_calendar(|check| {
         let of = |case: &Value| differences(case, &read_case(case, check));
         let named = |case: &Value| {
@@ -152,7 +152,7 @@ fn every_line_of_every_crontab_becomes_what_it_means() {
 }
 
 #[test]
-fn what_is_no_crontab_is_refused() {
+fn other_file_formats_are_rejected() {
     let texts = [
         "[Unit]\nDescription=Nightly\n[Timer]\nOnCalendar=*-*-* 03:00:00\nPersistent=true\n",
         "apiVersion: batch/v1\nkind: CronJob\nspec:\n  schedule: \"0 3 * * *\"\n",

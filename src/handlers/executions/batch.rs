@@ -7,29 +7,29 @@ mod compact;
 
 use std::sync::Arc;
 
-use self::compact::{Runs, alike};
+use self::compact::{SimilarItems, alike};
 use super::{shown_after, submitted};
 use punctual_api::Api;
-use punctual_api::actions::{self, Done};
-use punctual_api::call::Call;
-use punctual_api::http_jobs::{Requests, warnings_about_items};
+use punctual_api::actions::{self, WriteResult};
+use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
 use punctual_api::idempotency::keys_of_items;
 use punctual_api::reads::tenant_no;
-use punctual_api::reply::{Reply, written_word};
+use punctual_api::reply::{Reply, outcome_name};
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::TenantId;
 use punctual_model::command::outcome::{Refusal, Written};
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 /// Reading more executions back than this would hold up the other requests of a serving thread.
 const INLINE_READS_MAX: usize = 100;
 
-type ItemResult = Result<Option<Done>, Error>;
+type ItemResult = Result<Option<WriteResult>, Error>;
 
 /// The optional parts of each item's result.
-struct Shown {
+struct ResultOptions {
     executions: bool,
     /// For each item, whether it was submitted with the settings of the previous one. Empty without `Prefer: compact`.
     alike: Vec<bool>,
@@ -45,22 +45,22 @@ pub(super) fn route() -> Route {
         "submitExecutions",
         handler!(submit),
     )
-    .says(
+    .summary(
         "executions",
         "Submits up to 1,000 executions. Each is accepted or rejected on its own.",
     )
     .writes()
     .adds_work()
-    .takes::<v1::SubmitBatch>()
-    .gives::<v1::SubmitBatchResult>(200, "One result for each item, in request order.")
-    .refuses(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])
+    .request::<v1::SubmitBatch>()
+    .response::<v1::SubmitBatchResult>(200, "One result for each item, in request order.")
+    .errors(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])
 }
 
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: v1::SubmitBatch = call.body()?;
     let count = body.items.len();
     check_lengths(&body)?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let tenant = call.tenant()?;
     let purposes = match &body.idempotency_keys {
         Some(keys) => {
@@ -77,12 +77,12 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         body.items
             .iter()
             .enumerate()
-            .map(|(i, item)| (tenant.as_str(), i, Requests::of_submission(item))),
+            .map(|(i, item)| (tenant.as_str(), i, HttpJobRequests::of_submission(item))),
     );
     let is_full = call.request.prefers("return=representation");
     let traceparents = body.traceparents.unwrap_or_default();
     // A dry run shows no ids, so its items could not be told apart.
-    let alike = match is_full && call.request.prefers("compact") && call.rehearsal.is_none() {
+    let alike = match is_full && call.request.prefers("compact") && call.dry_run.is_none() {
         true => alike(&mut body.items, &traceparents),
         false => Vec::new(),
     };
@@ -90,18 +90,19 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &api,
         &call,
         &tenant,
-        (body.items, &traceparents),
+        body.items,
+        &traceparents,
         &purposes,
     )
     .await?;
     // Checked only now, because reading the state waits for any entry that is being applied.
     if results.iter().all(Result::is_err) {
-        tenant_no(&api.replica.resident(), &tenant)?;
+        tenant_no(&api.replica.memory(), &tenant)?;
     }
     check_batch_is_open(&results)?;
     let done = results.iter().flatten().flatten();
     let index = done.map(|done| done.index).max();
-    let shown = Shown {
+    let shown = ResultOptions {
         executions: is_full,
         alike,
         replays: body.idempotency_keys.is_some(),
@@ -111,7 +112,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         true => api.long_read(respond).await?,
         false => respond(&api)?,
     };
-    let reply = reply.warning_of(&warnings);
+    let reply = reply.with_warnings(&warnings);
     Ok(match index {
         Some(index) => reply.at_index(index),
         None => reply,
@@ -120,14 +121,14 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 fn check_lengths(body: &v1::SubmitBatch) -> Result<(), Error> {
     let count = body.items.len();
-    let mut issues = Issues::default();
-    issues.length(&At::Root.key("items"), count, &limits::BATCH_ITEMS);
+    let mut issues = ValidationErrors::default();
+    issues.length(&FieldPath::Root.key("items"), count, &limits::BATCH_ITEMS);
     if let Some(keys) = &body.idempotency_keys {
-        let place = At::Root.key("idempotency_keys");
+        let place = FieldPath::Root.key("idempotency_keys");
         issues.length(&place, keys.len(), &limits::BATCH_ITEMS);
     }
     if let Some(traceparents) = &body.traceparents {
-        let (root, entries) = (At::Root, traceparents.len());
+        let (root, entries) = (FieldPath::Root, traceparents.len());
         let place = root.key("traceparents");
         issues.length(&place, entries, &limits::BATCH_ITEMS);
         if entries != count {
@@ -155,15 +156,15 @@ fn response(
     call: &Call,
     tenant: &TenantId,
     results: &[ItemResult],
-    shown: &Shown,
+    shown: &ResultOptions,
 ) -> Result<Reply, Error> {
-    let read = |done: &Done| shown_after(api, call, (tenant, &submitted(done)?.1), done);
-    let mut runs = Runs::new(results, &shown.alike);
-    let mut accepted = |at: usize, done: &Done| -> Result<v1::SubmitResult, Error> {
+    let read = |done: &WriteResult| shown_after(api, call, tenant, &submitted(done)?.1, done);
+    let mut runs = SimilarItems::new(results, &shown.alike);
+    let mut accepted = |at: usize, done: &WriteResult| -> Result<v1::SubmitResult, Error> {
         let (written, id) = submitted(done)?;
         let mut item = v1::SubmitResult::default();
-        item.execution_id = call.told_id(&id);
-        item.outcome = Some(written_word(written).to_owned());
+        item.execution_id = call.shown_id(&id);
+        item.outcome = Some(outcome_name(written).to_owned());
         item.result.status = match written {
             Written::Existing => 200,
             _ => 201,
@@ -173,7 +174,7 @@ fn response(
             let (execution, revision) = read(done)?;
             item.execution = Some(execution);
             item.etag = Some(format!("\"{revision}\""));
-            let next = runs.after((at, revision), |done| Some(read(done).ok()?.1));
+            let next = runs.after(at, revision, |done| Some(read(done).ok()?.1));
             (item.next_ids, item.next_revisions) = next.unzip();
         }
         Ok(item)

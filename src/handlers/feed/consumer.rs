@@ -10,24 +10,24 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use punctual_api::Api;
 use punctual_api::access::Rights;
-use punctual_api::call::Call;
-use punctual_api::shares::Slot;
+use punctual_api::request::Call;
+use punctual_api::tenant_shares::PoolPermit;
 use punctual_base::time::corrections::Corrections;
 use punctual_base::width;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::feed::{FeedEvent, FeedPosition};
-use punctual_state::feed::{self, Missed};
-use punctual_state::reader::lists::Size;
-use punctual_validate::convert::audit::{OBJECTS, event_out, parts_of};
+use punctual_state::feed::{self, FeedUnavailable};
+use punctual_state::reader::lists::PageLimits;
+use punctual_validate::convert::audit::{OBJECTS, audit_target, event_out};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
 /// Delay before checking for new events, so that a consumer of a busy log reads many entries at once.
-const GATHER: Duration = Duration::from_millis(25);
+const BATCH_DELAY: Duration = Duration::from_millis(25);
 const ANEW: &str = "to start again, take `next` from GET /v1/events:poll, read the current state from the list endpoints, and \
  follow the feed from that position";
 
-struct Filter {
+struct EventFilter {
     tenant: Option<String>,
     /// The actions or object types to include. Empty means all.
     actions: Vec<String>,
@@ -36,7 +36,7 @@ struct Filter {
     rights: Arc<Rights>,
 }
 
-impl Filter {
+impl EventFilter {
     fn of(call: &Call) -> Result<Self, Error> {
         let text = |name| call.param(name).map(|text| text.map(str::to_owned));
         let actions = call
@@ -53,7 +53,7 @@ impl Filter {
         let tenant = text("tenant")?;
         if tenant
             .as_ref()
-            .is_some_and(|name| !call.rights.reaches_tenant(name))
+            .is_some_and(|name| !call.rights.allows_tenant(name))
         {
             return Err(Refusal::TenantNotFound.into());
         }
@@ -67,15 +67,15 @@ impl Filter {
     }
 
     fn keeps(&self, event: &FeedEvent) -> bool {
-        let (parts, work) = (parts_of(&event.record), event.work.as_ref());
+        let (parts, work) = (audit_target(&event.record), event.work.as_ref());
         let queue = work.and_then(|work| Some(work.queue.as_ref()?.as_str()));
         let kind = work.and_then(|work| Some(work.kind.as_ref()?.as_str()));
         let fits = |wanted: &Option<String>, found: Option<&str>| {
             wanted.is_none() || wanted.as_deref() == found
         };
         let is_it = |action: &String| action == parts.object || *action == event.record.action;
-        self.rights.reads_about(&parts)
-            && queue.is_none_or(|name| self.rights.reaches_queue(name))
+        self.rights.allows_audit_record(&parts)
+            && queue.is_none_or(|name| self.rights.allows_queue(name))
             && (self.actions.is_empty() || self.actions.iter().any(is_it))
             && fits(&self.tenant, parts.tenant)
             && fits(&self.queue, queue)
@@ -83,26 +83,26 @@ impl Filter {
     }
 }
 
-pub(super) struct Consumer {
+pub(super) struct FeedConsumer {
     api: Arc<Api>,
     call: Call,
-    filter: Arc<Filter>,
-    size: Size,
+    filter: Arc<EventFilter>,
+    size: PageLimits,
     position: FeedPosition,
     /// The last page reached the end of the feed.
     is_at_end: bool,
-    _place: Slot,
+    _place: PoolPermit,
 }
 
-impl Consumer {
+impl FeedConsumer {
     pub(super) fn new(api: Arc<Api>, call: Call, page_size: u64) -> Result<Self, Error> {
         let (pointer, after) = match call.request.header("last-event-id")? {
             None => ("query:after", call.param("after")?),
             header => ("header:last-event-id", header),
         };
         let position = match after {
-            None | Some("now") => FeedPosition::after(api.replica.read().token()),
-            Some("oldest") => FeedPosition::after(feed::horizon(&api.replica.resident())),
+            None | Some("now") => FeedPosition::after(api.replica.read().log_index()),
+            Some("oldest") => FeedPosition::after(feed::horizon(&api.replica.memory())),
             Some(text) => text.parse().map_err(|_| {
                 let detail =
                     format!("{text:?} is not a valid position; write 8123, 8123.4, oldest or now");
@@ -111,8 +111,8 @@ impl Consumer {
         };
         let place = api.shares.consumers.take(call.rights.share.as_ref())?;
         Ok(Self {
-            filter: Arc::new(Filter::of(&call)?),
-            size: Size::of(width::to_usize(page_size)),
+            filter: Arc::new(EventFilter::of(&call)?),
+            size: PageLimits::of(width::to_usize(page_size)),
             position,
             is_at_end: false,
             _place: place,
@@ -126,7 +126,7 @@ impl Consumer {
         let deadline = Instant::now() + wait;
         loop {
             if self.is_at_end
-                && let Ok(moved) = timeout_at(deadline, self.log_moves()).await
+                && let Ok(moved) = timeout_at(deadline, self.wait_for_entry()).await
             {
                 moved?;
             }
@@ -137,48 +137,52 @@ impl Consumer {
                 })?)
             });
             let page = read.await?.map_err(|why| self.missed(why))?;
-            self.api.still_admits(&self.call)?;
-            (self.position, self.is_at_end) = (page.next, !page.is_cut);
-            if page.is_cut || !page.events.is_empty() || Instant::now() >= deadline {
+            self.api.recheck_token(&self.call)?;
+            (self.position, self.is_at_end) = (page.next, !page.is_truncated);
+            if page.is_truncated || !page.events.is_empty() || Instant::now() >= deadline {
                 return Ok(wire::FeedEvents {
                     events: Corrections::during(self.api.leader.corrections().as_ref(), || {
                         page.events.into_iter().map(event_out).collect()
                     }),
                     next: page.next.to_string(),
-                    more: page.is_cut,
+                    more: page.is_truncated,
                 });
             }
         }
     }
 
-    async fn log_moves(&self) -> Result<u64, Error> {
-        sleep(GATHER).await;
-        let base = self.api.replica.resident().cluster.index_base;
-        let next = self.position.token.saturating_sub(base).saturating_add(1);
+    async fn wait_for_entry(&self) -> Result<u64, Error> {
+        sleep(BATCH_DELAY).await;
+        let base = self.api.replica.memory().cluster.index_base;
+        let next = self
+            .position
+            .log_index
+            .saturating_sub(base)
+            .saturating_add(1);
         Ok(self.api.consensus.applied(next).await?)
     }
 
-    fn missed(&self, why: Missed) -> Error {
+    fn missed(&self, why: FeedUnavailable) -> Error {
         let position = self.position;
         let is_stale = matches!(self.call.param("consistency"), Ok(Some("stale")));
         let (code, detail) = match why {
-            Missed::Off => (
+            FeedUnavailable::Off => (
                 Code::FeedDisabled,
                 "the change feed is off; run `punctual feed enable`, or PUT /v1/feed".to_owned(),
             ),
-            Missed::Before(oldest) => (
+            FeedUnavailable::Before(oldest) => (
                 Code::EventsGone,
                 format!(
                     "the feed begins after {oldest}, but the request asks for position {position}; {ANEW}"
                 ),
             ),
-            Missed::Beyond(newest) if is_stale => (
+            FeedUnavailable::Beyond(newest) if is_stale => (
                 Code::IndexNotReached,
                 format!(
                     "this node is behind: it has reached position {newest}, but the request asks for {position}; retry, or ask another node"
                 ),
             ),
-            Missed::Beyond(newest) => (
+            FeedUnavailable::Beyond(newest) => (
                 Code::EventsGone,
                 format!(
                     "the log ends at {newest}, so position {position} belongs to another cluster; {ANEW}"

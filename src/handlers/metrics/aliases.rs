@@ -2,8 +2,8 @@
 //! Each alias is derived from the series that replaced it.
 
 use punctual_api::metrics::NodeMetric;
-use punctual_leader::figures::LeaderMetric;
-use punctual_leader::metric::{Figure, Value};
+use punctual_leader::metric::{MetricSample, Value};
+use punctual_leader::metrics::LeaderMetric;
 
 punctual_leader::metrics! {
     /// Metrics under their former names.
@@ -24,8 +24,8 @@ punctual_leader::metrics! {
 }
 
 /// Derives the alias samples from the current metric samples.
-pub(crate) fn of(figures: &[Figure]) -> Vec<Figure> {
-    let named = |name: &'static str| figures.iter().filter(move |it| it.metric.name == name);
+pub(crate) fn of(metrics: &[MetricSample]) -> Vec<MetricSample> {
+    let named = |name: &'static str| metrics.iter().filter(move |it| it.metric.name == name);
     let mut all = Vec::new();
     for (alias, present) in [
         (AliasMetric::QuorumAckAge, NodeMetric::QuorumAckAge.metric()),
@@ -33,11 +33,11 @@ pub(crate) fn of(figures: &[Figure]) -> Vec<Figure> {
         (AliasMetric::LogTimeAge, NodeMetric::LogTimeAge.metric()),
         (AliasMetric::ClockBehind, LeaderMetric::ClockBehind.metric()),
     ] {
-        all.extend(named(present.name).filter_map(|figure| {
-            Some(Figure {
+        all.extend(named(present.name).filter_map(|metric| {
+            Some(MetricSample {
                 metric: alias.metric(),
-                labels: figure.labels.clone(),
-                value: Value::Real((figure.value.number()? * 1_000.0).round()),
+                labels: metric.labels.clone(),
+                value: Value::Real((metric.value.number()? * 1_000.0).round()),
             })
         }));
     }
@@ -45,13 +45,13 @@ pub(crate) fn of(figures: &[Figure]) -> Vec<Figure> {
         (AliasMetric::Expired, "lease_expired"),
         (AliasMetric::Undelivered, "undelivered"),
     ] {
-        let counts = named(LeaderMetric::AttemptsEnded.metric().name).filter_map(|figure| {
-            match (figure.labels.as_slice(), &figure.value) {
+        let counts = named(LeaderMetric::AttemptsEnded.metric().name).filter_map(|metric| {
+            match (metric.labels.as_slice(), &metric.value) {
                 ([_queue, of], Value::Whole(count)) if of == outcome => Some(*count),
                 _ => None,
             }
         });
-        all.push(alias.figure(&[], Value::Whole(counts.fold(0, u64::saturating_add))));
+        all.push(alias.sample(&[], Value::Whole(counts.fold(0, u64::saturating_add))));
     }
     all
 }
@@ -62,15 +62,15 @@ mod tests {
 
     #[test]
     fn aliases_have_the_old_units_and_no_new_labels() {
-        let ended = |labels, count| LeaderMetric::AttemptsEnded.figure(labels, Value::Whole(count));
-        let figures = [
-            NodeMetric::ClockAhead.figure(&["2"], Value::Real(-0.25)),
-            NodeMetric::LogTimeAge.figure(&[], Value::seconds(1_001)),
+        let ended = |labels, count| LeaderMetric::AttemptsEnded.sample(labels, Value::Whole(count));
+        let metrics = [
+            NodeMetric::ClockAhead.sample(&["2"], Value::Real(-0.25)),
+            NodeMetric::LogTimeAge.sample(&[], Value::seconds(1_001)),
             ended(&["a", "lease_expired"], 2),
             ended(&["b", "lease_expired"], 3),
             ended(&["lease_expired", "failed"], 7),
         ];
-        let shown = |it: &Figure| {
+        let shown = |it: &MetricSample| {
             format!(
                 "{}{:?} {}",
                 it.metric.name,
@@ -79,7 +79,7 @@ mod tests {
             )
         };
         assert_eq!(
-            of(&figures).iter().map(shown).collect::<Vec<_>>(),
+            of(&metrics).iter().map(shown).collect::<Vec<_>>(),
             [
                 r#"peer_clock_ahead_milliseconds["2"] -250"#,
                 "log_time_age_milliseconds[] 1001",

@@ -3,19 +3,18 @@
 use punctual_base::ids::QueueNo;
 use punctual_base::time::Timestamp;
 use punctual_model::policy::PauseInfo;
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
 
 /// Running executions, plus the ready ones that no pause or `max_leased` of the queue, a tenant or the cluster holds back.
-pub(super) fn slots_wanted(resident: &Resident, no: QueueNo, now: Timestamp) -> u64 {
-    let Some(queue) = resident.queues.get(&no) else {
+pub(super) fn slots_wanted(memory: &MemoryState, no: QueueNo, now: Timestamp) -> u64 {
+    let Some(queue) = memory.queues.get(&no) else {
         return 0;
     };
-    let is_paused = |pause: Option<&PauseInfo>| pause.is_some_and(|pause| pause.holds_at(now));
-    let is_stopped =
-        is_paused(resident.cluster.paused.as_ref()) || is_paused(queue.paused.as_ref());
+    let is_paused = |pause: Option<&PauseInfo>| pause.is_some_and(|pause| pause.is_active_at(now));
+    let is_stopped = is_paused(memory.cluster.paused.as_ref()) || is_paused(queue.paused.as_ref());
     let (mut running, mut wanted) = (0_u64, 0_u64);
-    for (tenant, counts) in resident.lines_of(no) {
-        let limit = match resident.tenants.get(&tenant) {
+    for (tenant, counts) in memory.tenant_counts(no) {
+        let limit = match memory.tenants.get(&tenant) {
             Some(row) if !is_stopped && !is_paused(row.paused.as_ref()) => {
                 row.spec.max_leased.unwrap_or(u64::MAX)
             }

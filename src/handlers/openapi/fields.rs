@@ -1,6 +1,6 @@
 //! Adds the limits and defaults of request fields to the OpenAPI schemas.
 //!
-//! Limits come from `wire::limits` and defaults from `validate::defaults`. The types of `wire` declare neither, so each
+//! Limits come from `forwarder::limits` and defaults from `validate::defaults`. The types of `wire` declare neither, so each
 //! number is defined once.
 
 use serde_json::{Map, Value};
@@ -45,13 +45,13 @@ pub(super) fn pattern(name: &str) -> Option<&'static str> {
 pub(super) fn fill(schemas: &mut Map<String, Value>) {
     for (schema, name, row) in limits::FIELDS {
         if let Some(field) = field_of(schemas, schema, name) {
-            bound(field, row);
+            add_limit(field, row);
             if let Some(pattern) = pattern(name.trim_end_matches("_id")) {
                 field.insert("pattern".to_owned(), pattern.into());
             }
         }
     }
-    for (name, filled) in defaults::filled() {
+    for (name, filled) in defaults::by_type() {
         for (field, value) in filled.as_object().into_iter().flatten() {
             let is_plain = value.is_string() || value.is_number() || value.is_boolean();
             if let Some(field) = field_of(schemas, name, field).filter(|_| is_plain) {
@@ -70,9 +70,9 @@ fn field_of<'s>(
     fields.get_mut(field)?.as_object_mut()
 }
 
-fn bound(field: &mut Map<String, Value>, row: &Bound) {
+fn add_limit(field: &mut Map<String, Value>, row: &Bound) {
     if let Some(Value::Object(values)) = field.get_mut("additionalProperties") {
-        return bound(values, row);
+        return add_limit(values, row);
     }
     let is = |wanted: &str| match field.get("type") {
         Some(Value::Array(all)) => all.iter().any(|one| one == wanted),

@@ -81,11 +81,11 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
 
 /// Names of the schemas that routes use directly.
 #[derive(Debug, Default)]
-pub(super) struct Uses {
+pub(super) struct SchemaUsage {
     /// Schemas of request bodies.
-    pub sent: BTreeSet<String>,
+    pub requests: BTreeSet<String>,
     /// Schemas of response bodies.
-    pub answered: BTreeSet<String>,
+    pub responses: BTreeSet<String>,
     /// Schemas of objects that accept a merge patch.
     pub patched: BTreeSet<String>,
 }
@@ -96,9 +96,9 @@ pub(super) fn patch_of(name: &str) -> String {
 }
 
 /// Rewrites the schemas so that the invariants in the module documentation hold.
-pub(super) fn settle(schemas: &mut Map<String, Value>, uses: &Uses) {
+pub(super) fn normalize(schemas: &mut Map<String, Value>, uses: &SchemaUsage) {
     for (name, schema) in schemas.iter_mut() {
-        walk(schema, &mut plain);
+        walk(schema, &mut unwrap_single_member);
         mark_status(name, schema);
     }
     fields::fill(schemas);
@@ -110,17 +110,17 @@ pub(super) fn settle(schemas: &mut Map<String, Value>, uses: &Uses) {
             schemas.insert(patch_of(name), patch.into());
         }
     }
-    let sent = reached(schemas, &uses.sent, |field| {
+    let sent = referenced(schemas, &uses.requests, |field| {
         field.get("readOnly") != Some(&Value::Bool(true))
     });
-    let answered = reached(schemas, &uses.answered, |_| true);
+    let answered = referenced(schemas, &uses.responses, |_| true);
     for (name, schema) in schemas.iter_mut() {
         match (sent.contains(name), answered.contains(name)) {
-            (true, false) => close(schema),
+            (true, false) => deny_unknown_fields(schema),
             (false, true) => require_all(name, schema),
             _ => {}
         }
-        walk(schema, &mut tell_default);
+        walk(schema, &mut describe_default);
     }
     add_warnings(schemas);
 }
@@ -170,7 +170,7 @@ fn walk(schema: &mut Value, visit: &mut dyn FnMut(&mut Map<String, Value>)) {
 }
 
 /// Replaces a `oneOf`, `anyOf` or `allOf` that has a single member with that member.
-fn plain(schema: &mut Map<String, Value>) {
+fn unwrap_single_member(schema: &mut Map<String, Value>) {
     for key in ["oneOf", "anyOf", "allOf"] {
         let Some(Value::Array(members)) = schema.get_mut(key) else {
             continue;
@@ -204,7 +204,7 @@ fn mark_status(name: &str, schema: &mut Value) {
 
 /// Returns `roots` and all schemas that they reference, directly or indirectly. Skips the parts for which `counts` is
 /// false.
-fn reached(
+fn referenced(
     schemas: &Map<String, Value>,
     roots: &BTreeSet<String>,
     counts: fn(&Map<String, Value>) -> bool,
@@ -234,7 +234,7 @@ fn reached(
 }
 
 /// Forbids additional properties, because the server rejects unknown fields.
-fn close(schema: &mut Value) {
+fn deny_unknown_fields(schema: &mut Value) {
     if let Value::Object(map) = schema
         && map.contains_key("properties")
     {
@@ -258,7 +258,7 @@ fn require_all(name: &str, schema: &mut Value) {
 }
 
 /// Removes unused defaults. Moves object and list defaults into the description, because client generators reject them.
-fn tell_default(schema: &mut Map<String, Value>) {
+fn describe_default(schema: &mut Map<String, Value>) {
     let required = schema.get("required").cloned().unwrap_or_default();
     if let Some(Value::Object(fields)) = schema.get_mut("properties") {
         for (name, field) in fields.iter_mut() {
@@ -303,7 +303,7 @@ mod tests {
     use punctual_api::routes::Routes;
 
     #[test]
-    fn what_answers_may_lack_exists() {
+    fn optional_response_fields_exist_in_their_schemas() {
         let text = crate::openapi::document(&Routes::new(crate::all()), "1");
         let document: Value = serde_json::from_str(&text).unwrap();
         for (name, fields) in MAY_LACK {

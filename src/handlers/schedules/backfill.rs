@@ -3,24 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::operations::began_reply;
+use crate::operations::started_reply;
 use punctual_api::Api;
 use punctual_api::actions;
-use punctual_api::call::Call;
 use punctual_api::reads::{self, schedule_rows};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
-use punctual_calendar::Compiled;
-use punctual_leader::operations::{Count, count_times};
+use punctual_calendar::CompiledRule;
+use punctual_leader::bulk_steps::{MatchCount, count_times};
 use punctual_model::operation::{BackfillRange, OperationAction, Selection};
 use punctual_model::schedule::Schedule;
 use punctual_state::history::class_for;
-use punctual_state::reader::lists::Listing;
-use punctual_state::resident::Resident;
-use punctual_validate::convert::operation::{Care, spec};
+use punctual_state::memory::MemoryState;
+use punctual_state::reader::lists::ListReader;
+use punctual_validate::convert::operation::{OperationLimits, spec};
 use punctual_validate::convert::policy::overlap_kind;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
@@ -36,8 +36,8 @@ pub(super) async fn start(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         canary,
         max_failed,
     } = call.body::<v1::Backfill>()?.into();
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let (from, to) = (from.0, to.0);
     let now = api.leader.now().shown();
     if to > now {
@@ -48,7 +48,7 @@ pub(super) async fn start(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if from >= to {
         issues.add(&root.key("from"), "invalid", "is not before /to");
     }
-    let care = Care {
+    let care = OperationLimits {
         rate,
         ramp,
         canary,
@@ -85,12 +85,11 @@ pub(super) async fn start(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let detail = "the schedule has no times, because a first parent above it does not exist; create that parent";
     let (source, status) = source.ok_or_else(|| Error::new(Code::InvalidRequest, detail))?;
     let rule = reads::compile(&api, &call, &tenant, (&source, &status))?;
-    let found = api.long_read(move |api| count_backfill(api, (no, &id), &rule, range));
+    let found = api.long_read(move |api| count_backfill(api, no, &id, &rule, range));
     let found = found.await?;
-    let purpose = api.purpose(&call, reason)?;
-    let done =
-        actions::operations::begin_operation(&api, &call, &tenant, (wanted, &found), &purpose);
-    began_reply(&api, &call, &done.await?, found)
+    let purpose = api.write_context(&call, reason)?;
+    let done = actions::operations::begin_operation(&api, &call, &tenant, wanted, &found, &purpose);
+    started_reply(&api, &call, &done.await?, found)
 }
 
 /// Rejects a backfill of a chained schedule without its parents.
@@ -123,7 +122,7 @@ fn chain_of(api: &Api, call: &Call, named: Schedule) -> Result<Vec<Schedule>, Er
                 let Some((row, _)) = row.filter(|_| !found.contains_key(&id)) else {
                     continue;
                 };
-                if !call.rights.reaches_work_in(&reader, row.queue) {
+                if !call.rights.allows_work_in(&reader, row.queue) {
                     let detail = "the chain has a schedule in a queue that the token cannot access; use a token for all its queues";
                     return Err(Error::new(Code::QueueNotAllowed, detail));
                 }
@@ -145,26 +144,27 @@ fn chain_of(api: &Api, call: &Call, named: Schedule) -> Result<Vec<Schedule>, Er
 /// Rejects a `skip_succeeded` range that is older than the retained history, because its successful times would run
 /// again.
 fn check_successes_are_kept(
-    resident: &Resident,
+    memory: &MemoryState,
     row: &Schedule,
     from: Timestamp,
     now: Timestamp,
 ) -> Result<(), Error> {
     let kept = class_for(
-        resident,
-        (row.tenant, row.queue),
+        memory,
+        row.tenant,
+        row.queue,
         wire::ExecutionState::Succeeded,
     )
     .span();
     let earliest = now.minus(kept);
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     if from.max(row.created_at.shown()) < earliest {
         let detail = format!(
             "is too early for skip_succeeded: successful executions are kept for {}, so it is not known which times before \
              {earliest} succeeded; start later than that, or backfill the older times without skip_succeeded",
             wire::Span::from(kept)
         );
-        issues.add(&At::Root.key("from"), "invalid", detail);
+        issues.add(&FieldPath::Root.key("from"), "invalid", detail);
     }
     issues.finish()
 }
@@ -172,18 +172,19 @@ fn check_successes_are_kept(
 /// Counts the times that a backfill would run. Blocks on the disk.
 fn count_backfill(
     api: &Api,
-    (tenant, id): (TenantNo, &ScheduleId),
-    rule: &Compiled,
+    tenant: TenantNo,
+    id: &ScheduleId,
+    rule: &CompiledRule,
     range: BackfillRange,
-) -> Result<Count, Error> {
+) -> Result<MatchCount, Error> {
     let most = limits::BACKFILL_TIMES.max;
     let all = count_times(rule, range, &BTreeSet::new(), most);
-    let mut issues = Issues::default();
+    let mut issues = ValidationErrors::default();
     if all.matched > most {
         let detail = format!(
             "is too early: the range has more than {most} scheduled times; split it into several backfills"
         );
-        issues.add(&At::Root.key("from"), "too_long", detail);
+        issues.add(&FieldPath::Root.key("from"), "too_long", detail);
     }
     issues.finish()?;
     // In a chain, count a time even if this schedule succeeded, because other schedules may not have.
@@ -191,6 +192,6 @@ fn count_backfill(
         return Ok(all);
     }
     let left_out =
-        Listing::of(&api.replica).succeeded_or_open(tenant, id, &(range.from..range.to))?;
+        ListReader::of(&api.replica).succeeded_or_open(tenant, id, &(range.from..range.to))?;
     Ok(count_times(rule, range, &left_out, most))
 }

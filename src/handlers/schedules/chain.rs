@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use punctual_api::Api;
-use punctual_api::call::Call;
 use punctual_api::chains::{depths, visible};
 use punctual_api::reads::{execution_rows, schedule_rows};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_model::chain::{ChainRun, Join, ParentReason, ParentState};
 use punctual_model::command::outcome::Refusal;
 use punctual_model::execution::ExecutionState;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
-use punctual_state::reader::Found;
-use punctual_state::reader::lists::Listing;
-use punctual_validate::convert::schedule::ledger_out;
+use punctual_state::reader::StoredExecution;
+use punctual_state::reader::lists::ListReader;
+use punctual_validate::convert::schedule::occurrence_row_out;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
@@ -25,7 +25,7 @@ const OPEN_SEARCHED: usize = 100;
 
 pub(super) fn route() -> Route {
     Route::new("GET", "/v1/tenants/{tenant}/schedules/{schedule}/chain", "getChain", handler!(get))
-        .says(
+        .summary(
             "schedules",
             "Shows this schedule with all schedules that run before or after it, and the state of each for one scheduled time (by default the latest).",
         )
@@ -36,14 +36,14 @@ pub(super) fn route() -> Route {
             "string",
             "Show the chain's run that includes this execution. A manually triggered run must be among each schedule's last ten runs.",
         )
-        .gives::<wire::Chain>(200, "The chain.")
-        .refuses(&[Code::TenantNotFound, Code::ScheduleNotFound, Code::ExecutionNotFound])
+        .response::<wire::Chain>(200, "The chain.")
+        .errors(&[Code::TenantNotFound, Code::ScheduleNotFound, Code::ExecutionNotFound])
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let chain = api.long_read(move |api| {
         let (row, _) = schedule_rows(&api.replica.read(), &call.tenant()?, &call.schedule()?)?;
-        let walk = Walk {
+        let walk = ChainReader {
             api,
             call: &call,
             tenant: row.tenant,
@@ -58,13 +58,13 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 /// Traverses a chain. It takes the state lock for one schedule at a time, because that lock blocks the state machine.
-struct Walk<'a> {
+struct ChainReader<'a> {
     api: &'a Api,
     call: &'a Call,
     tenant: TenantNo,
 }
 
-impl Walk<'_> {
+impl ChainReader<'_> {
     fn schedule(&self, id: &ScheduleId) -> Result<Option<(Schedule, ScheduleStatus)>, Error> {
         Ok(visible(
             &self.api.replica.read(),
@@ -74,7 +74,7 @@ impl Walk<'_> {
         )?)
     }
 
-    fn execution(&self, id: &ExecutionId) -> Result<Option<Found>, Error> {
+    fn execution(&self, id: &ExecutionId) -> Result<Option<StoredExecution>, Error> {
         Ok(self.api.replica.read().execution(self.tenant, id)?)
     }
 
@@ -94,10 +94,7 @@ impl Walk<'_> {
             .map_err(|why| Error::parameter(place, format!("the name {why}")))?;
         let reader = self.api.replica.read();
         let found = execution_rows(&reader, &call.tenant()?, &id)?;
-        match call
-            .rights
-            .reaches_work_in(&reader, found.execution().queue)
-        {
+        match call.rights.allows_work_in(&reader, found.execution().queue) {
             true => Ok(Some(ChainRun::of(found.execution()))),
             false => Err(Refusal::ExecutionNotFound.into()),
         }
@@ -142,7 +139,7 @@ impl Walk<'_> {
                 node.run_if = row.spec.rule.parents().map(|(_, run_if)| run_if);
                 super::read::state_word(&status.state).clone_into(&mut node.schedule_state);
                 if let Some(run) = run {
-                    self.fill_state(&mut node, (&id, &status), run)?;
+                    self.fill_state(&mut node, &id, &status, run)?;
                 }
             }
             left.extend(neighbours.into_iter().filter(|id| seen.insert(id.clone())));
@@ -164,10 +161,10 @@ impl Walk<'_> {
         id: &ScheduleId,
         seen: &BTreeSet<ScheduleId>,
     ) -> Result<Vec<ScheduleId>, Error> {
-        let all = self.api.replica.resident().followers_of(self.tenant, id);
+        let all = self.api.replica.memory().followers_of(self.tenant, id);
         let mut children = Vec::new();
         for child in all.into_iter().filter(|child| !seen.contains(child)) {
-            if self.call.rights.reaches_all_queues() || self.schedule(&child)?.is_some() {
+            if self.call.rights.allows_all_queues() || self.schedule(&child)?.is_some() {
                 children.push(child);
             }
         }
@@ -177,7 +174,8 @@ impl Walk<'_> {
     fn fill_state(
         &self,
         node: &mut wire::ChainedSchedule,
-        (id, status): (&ScheduleId, &ScheduleStatus),
+        id: &ScheduleId,
+        status: &ScheduleStatus,
         run: &ChainRun,
     ) -> Result<(), Error> {
         let open = status.open.iter().rev().take(OPEN_SEARCHED);
@@ -193,7 +191,7 @@ impl Walk<'_> {
             if let Some(found) = found.filter(|found| ChainRun::of(found.execution()) == *run) {
                 node.state = Some(found.state().as_str().to_owned());
                 node.execution_id = Some(execution.to_string());
-                if let Found::Final(done) = found {
+                if let StoredExecution::Final(done) = found {
                     node.reason = Some(done.reason.as_str().to_owned());
                 }
                 return Ok(());
@@ -214,8 +212,8 @@ impl Walk<'_> {
             }
             return Ok(());
         };
-        if let Some(row) = Listing::of(&self.api.replica).ledger_at(self.tenant, id, at)? {
-            let record = ledger_out(&row);
+        if let Some(row) = ListReader::of(&self.api.replica).occurrence_at(self.tenant, id, at)? {
+            let record = occurrence_row_out(&row);
             node.state = Some(
                 record
                     .state

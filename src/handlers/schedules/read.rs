@@ -6,13 +6,13 @@ use crate::words;
 use punctual_api::Api;
 use punctual_api::access::Right;
 use punctual_api::actions::schedules::upcoming;
-use punctual_api::call::Call;
 use punctual_api::cursor::ListQuery;
 use punctual_api::leases::queue_name_of;
 use punctual_api::reads::{
     self, read_schedule, schedule_rows, tenant_no, total_open, view_schedule,
 };
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::date::civil_from_days;
 use punctual_base::width;
@@ -20,13 +20,13 @@ use punctual_calendar::Preview;
 use punctual_calendar::planner::identity;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{DayTally, Schedule, ScheduleState, ScheduleStatus};
-use punctual_state::reader::lists::{Listing, Size, has_label};
+use punctual_state::reader::lists::{ListReader, PageLimits, has_label};
 use punctual_validate::convert::filters::{label_of, state_filter};
 use punctual_validate::convert::rule::{RuleContext, preview_out, rule, warnings};
-use punctual_validate::convert::schedule::{created_out, definition_out, ledger_out};
+use punctual_validate::convert::schedule::{created_out, definition_out, occurrence_row_out};
 use punctual_validate::convert::{schedule_name, tenant as tenant_name};
 use punctual_validate::defaults;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits, v1};
 
@@ -50,15 +50,15 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         |w| state_filter(w).filter(|s| s.is_final()),
     )?;
     let label = query.filter("label").map(label_of);
-    let reached = call.rights.queues_of(&api.replica.resident());
+    let reached = call.rights.queues_of(&api.replica.memory());
     let page = api.long_read(move |api| {
-        let no = tenant_no(&api.replica.resident(), &tenant)?;
-        let listing = Listing::of(&api.replica);
+        let no = tenant_no(&api.replica.memory(), &tenant)?;
+        let listing = ListReader::of(&api.replica);
         let queue = query.filter("queue").map(str::to_owned);
         let kind = query.filter("kind").map(str::to_owned);
         let calendar = query.filter("calendar");
         let part = query.filter("contains").map(str::to_lowercase);
-        let numbers = api.replica.resident().queue_numbers.clone();
+        let numbers = api.replica.memory().queue_numbers.clone();
         let queue = queue.map(|name| numbers.get(name.as_str()).copied());
         let keep = |row: &Schedule, status: &ScheduleStatus| {
             let template = &row.spec.template;
@@ -84,9 +84,9 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         };
         let start = query.position.as_deref();
         let beginning = query.filter("prefix").unwrap_or_default();
-        let found = listing.schedules((no, beginning), start, query.size(), keep)?;
+        let found = listing.schedules(no, beginning, start, query.size(), keep)?;
         let items = found.items.iter().map(|(row, status)| {
-            let view = view_schedule(api, &call, &tenant, (row, status));
+            let view = view_schedule(api, &call, &tenant, row, status);
             view.show(status, total_open(status), !query.is_full)
         });
         Ok(wire::Page {
@@ -97,7 +97,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &page.await?)
 }
 
-pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+pub(super) async fn list_upcoming(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let count = call.number("count", &limits::PREVIEW_COUNT)?;
     let count = width::to_usize(count.unwrap_or(u64::from(defaults::OCCURRENCES)));
     let found = api.long_read(move |api| {
@@ -122,12 +122,12 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             let Some(((row, status), owner)) = row.flatten().zip(owner) else {
                 continue;
             };
-            if !call.rights.reaches_work_in(&reader, row.queue) {
+            if !call.rights.allows_work_in(&reader, row.queue) {
                 continue;
             }
             let tenant = owner.id.clone();
             drop(reader);
-            let view = view_schedule(api, &call, &tenant, (&row, &status));
+            let view = view_schedule(api, &call, &tenant, &row, &status);
             let shown = view.show(&status, total_open(&status), true);
             occurrences.extend(shown.status.and_then(|status| status.next).map(|next| {
                 wire::Upcoming {
@@ -176,12 +176,12 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let tenant = call.tenant()?;
     let (row, status) = schedule_rows(&api.replica.read(), &tenant, &call.schedule()?)?;
     let compiled = reads::compile(&api, &call, &tenant, (&row, &status))?;
-    let zones = api.compiler.zones(&api.replica.resident().almanac);
+    let zones = api.compiler.zones(&api.replica.memory().calendar_data);
     // A paused schedule shows what it would do if it were resumed now.
     let now = api.leader.now().shown();
     let next = match status.state {
         ScheduleState::Active => status.next,
-        _ => punctual_calendar::planner::follow(&compiled, status.cursor.max(now)).next,
+        _ => punctual_calendar::planner::plan_after(&compiled, status.cursor.max(now)).next,
     };
     let mut occurrences = upcoming(next, &compiled, count + 1);
     let left = row
@@ -220,10 +220,10 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     let page = api.long_read(move |api| {
         let (row, status) = schedule_rows(&api.replica.read(), &name, &id)?;
         let now = api.leader.now();
-        let view = view_schedule(api, &call, &name, (&row, &status));
+        let view = view_schedule(api, &call, &name, &row, &status);
         let lapsed = view.lapsed(&status, now);
         let tenant = row.tenant;
-        let listing = Listing::of(&api.replica);
+        let listing = ListReader::of(&api.replica);
         let position = query.position.as_deref().and_then(|p| p.split_first());
         let (is_open, place) = match position {
             None => (true, None),
@@ -231,7 +231,7 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
         };
         let mut items = Vec::new();
         if is_open {
-            let size = Size::of(query.page_size);
+            let size = PageLimits::of(query.page_size);
             let page = listing.open_executions_of(tenant, &id, place, size, |_| true)?;
             items.extend(page.items.iter().filter_map(open_record));
             if page.next.is_some() || items.len() >= query.page_size {
@@ -243,11 +243,11 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
                 return Ok(wire::Page { items, next_cursor });
             }
         }
-        let size = Size::of(query.page_size - items.len());
+        let size = PageLimits::of(query.page_size - items.len());
         let start = place.filter(|_| !is_open);
         let lapsed = (row.incarnation, lapsed.as_slice());
-        let found = listing.ledger((tenant, &id), lapsed, start, size)?;
-        items.extend(found.items.iter().map(ledger_out));
+        let found = listing.occurrence_history((tenant, &id), lapsed, start, size)?;
+        items.extend(found.items.iter().map(occurrence_row_out));
         let next = found.next.map(|next| [&[ENDED], next.as_slice()].concat());
         Ok(wire::Page {
             items,
@@ -261,15 +261,15 @@ pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     let query = ListQuery::of(&call)?;
     let (tenant, id) = (call.tenant()?, call.schedule()?);
     let page = api.long_read(move |api| {
-        let no = tenant_no(&api.replica.resident(), &tenant)?;
-        let listing = Listing::of(&api.replica);
+        let no = tenant_no(&api.replica.memory(), &tenant)?;
+        let listing = ListReader::of(&api.replica);
         let start = query.position.as_deref();
         let found = listing.generations(no, &id, start, query.size())?;
         let found = found.ok_or(Refusal::ScheduleNotFound)?;
-        let resident = api.replica.resident();
+        let memory = api.replica.memory();
         let is_first = query.position.is_none();
         let items = found.items.iter().enumerate().map(|(i, row)| {
-            let queue = queue_name_of(&resident, row.queue);
+            let queue = queue_name_of(&memory, row.queue);
             v1::Generation::from(wire::Fields::<v1::Generation> {
                 generation: row.generation,
                 current: is_first && i == 0,
@@ -291,7 +291,7 @@ const OPEN: u8 = b'o';
 /// The first byte of a cursor position in the occurrence history.
 const ENDED: u8 = b'f';
 
-fn open_record(found: &punctual_state::reader::Found) -> Option<v1::OccurrenceRecord> {
+fn open_record(found: &punctual_state::reader::StoredExecution) -> Option<v1::OccurrenceRecord> {
     let row = found.execution();
     let occurrence = row.occurrence.as_ref()?;
     let at = occurrence.nominal_at.unwrap_or(row.created_at);
@@ -303,8 +303,8 @@ fn open_record(found: &punctual_state::reader::Found) -> Option<v1::OccurrenceRe
 
 pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Preview = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     let count = body.count.unwrap_or(defaults::OCCURRENCES);
     let count = issues.count(&root.key("count"), count, &limits::PREVIEW_COUNT);
     let owner = match &body.tenant {
@@ -330,15 +330,15 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let reached = owner
         .as_ref()
-        .filter(|id| call.rights.may(Right::Read) && call.rights.reaches_tenant(id.as_str()));
-    let no = reached.and_then(|id| tenant_no(&api.replica.resident(), id).ok());
-    let almanac = Arc::clone(&api.replica.resident().almanac);
-    let zones = api.compiler.zones(&almanac);
+        .filter(|id| call.rights.may(Right::Read) && call.rights.allows_tenant(id.as_str()));
+    let no = reached.and_then(|id| tenant_no(&api.replica.memory(), id).ok());
+    let calendars = Arc::clone(&api.replica.memory().calendar_data);
+    let zones = api.compiler.zones(&calendars);
     let identity = owner.zip(name).map(|(owner, id)| identity(&owner, &id));
     let now = api.runtime.clock().wall();
     let context = RuleContext {
         zones: &zones,
-        calendars: &|name| api.compiler.calendar(&almanac, no?, name),
+        calendars: &|name| api.compiler.calendar(&calendars, no?, name),
         now,
         previous: None,
         identity: identity.as_deref().unwrap_or("default/preview"),

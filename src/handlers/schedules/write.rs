@@ -4,28 +4,29 @@ use std::sync::Arc;
 
 use crate::{precondition, written_reply};
 use punctual_api::Api;
-use punctual_api::actions::schedule_batch::Batch;
-use punctual_api::actions::schedule_patch::Patch;
-use punctual_api::actions::schedules::{Body, Put};
-use punctual_api::actions::{self, Done, Purpose};
-use punctual_api::call::Call;
-use punctual_api::http_jobs::{Requests, warnings_about_items};
+use punctual_api::actions::schedule_batch::BatchContext;
+use punctual_api::actions::schedule_patch::SchedulePatch;
+use punctual_api::actions::schedules::{PutRequest, ScheduleBody};
+use punctual_api::actions::{self, WriteContext, WriteResult};
+use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
 use punctual_api::reads::{read_schedule_of, tenant_no};
 use punctual_api::reply::Reply;
+use punctual_api::request::Call;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Outcome;
-use punctual_validate::issues::{At, Issues};
+use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 /// Collects the parameters of a `PUT` or `PATCH`. `of_body` is true if `expect` comes only from the body's `revision`.
 fn put_of(
     call: &Call,
-    body: Body,
-    (expect, of_body): (Expect, bool),
-    purpose: Purpose,
-) -> Result<Put, Error> {
+    body: ScheduleBody,
+    expect: Expect,
+    of_body: bool,
+    purpose: WriteContext,
+) -> Result<PutRequest, Error> {
     let drops_pending = match call.param("pending")? {
         None | Some("keep") => false,
         Some("drop") => true,
@@ -34,7 +35,7 @@ fn put_of(
             return Err(Error::parameter("query:pending", detail));
         }
     };
-    Ok(Put {
+    Ok(PutRequest {
         tenant: call.tenant()?,
         id: call.schedule()?,
         body,
@@ -50,9 +51,9 @@ pub(super) async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::Schedule = call.body()?;
     let expect = call.expect(body.revision.as_deref())?;
     let of_body = body.revision.is_some() && call.expect(None)? == Expect::Any;
-    let purpose = api.purpose(&call, None)?;
-    let body = Body::Whole(Box::new(body));
-    let put = put_of(&call, body, (expect, of_body), purpose)?;
+    let purpose = api.write_context(&call, None)?;
+    let body = ScheduleBody::Whole(Box::new(body));
+    let put = put_of(&call, body, expect, of_body, purpose)?;
     write(&api, &call, put).await
 }
 
@@ -65,21 +66,21 @@ pub(super) async fn patch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             return Err(Error::parameter("query:payload", detail));
         }
     };
-    let patch = Patch {
+    let patch = SchedulePatch {
         text: call.request.body.clone(),
         replaces_payload,
     };
     let expect = call.expect(patch.revision().as_deref())?;
-    let purpose = api.purpose(&call, None)?;
-    let put = put_of(&call, Body::Patched(patch), (expect, false), purpose)?;
+    let purpose = api.write_context(&call, None)?;
+    let put = put_of(&call, ScheduleBody::Patched(patch), expect, false, purpose)?;
     write(&api, &call, put).await
 }
 
-async fn write(api: &Arc<Api>, call: &Call, put: Put) -> Result<Reply, Error> {
+async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Error> {
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
     let done = actions::schedules::put_schedule(api, call, put).await;
     let done = done.map_err(|e| precondition(call, e))?;
-    written_reply(&done, &shown_after(api, call, (&tenant, &id), &done)?)
+    written_reply(&done, &shown_after(api, call, &tenant, &id, &done)?)
 }
 
 /// The schedule to show in the response to a write. A replayed request gets the definition that it wrote, even if that
@@ -87,8 +88,9 @@ async fn write(api: &Arc<Api>, call: &Call, put: Put) -> Result<Reply, Error> {
 pub(super) fn shown_after(
     api: &Api,
     call: &Call,
-    (tenant, id): (&TenantId, &ScheduleId),
-    done: &Done,
+    tenant: &TenantId,
+    id: &ScheduleId,
+    done: &WriteResult,
 ) -> Result<(v1::Schedule, Revision), Error> {
     let written = match done.outcome {
         Outcome::Schedule {
@@ -116,8 +118,8 @@ pub(super) fn shown_after(
 
 pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error> {
     let body: v1::Schedule = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     if body.revision.is_some() {
         let detail = "a new schedule has no revision yet; use PUT to change an existing schedule";
         issues.add(&root.key("revision"), "invalid", detail);
@@ -126,7 +128,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
         punctual_validate::convert::schedule_name(&mut issues, &root.key("schedule_id"), id);
     }
     issues.finish()?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let id = match &body.schedule_id {
         Some(id) => id.clone(),
         // Derive the name from the idempotency key, so that a retry refers to the same schedule.
@@ -141,12 +143,12 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     };
     call.path.insert("schedule", id);
     let is_drawn = body.schedule_id.is_none() && purpose.key.is_none();
-    let body = Body::Whole(Box::new(body));
-    let put = put_of(&call, body, (Expect::Absent, false), purpose)?;
+    let body = ScheduleBody::Whole(Box::new(body));
+    let put = put_of(&call, body, Expect::Absent, false, purpose)?;
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
     let done = actions::schedules::put_schedule(&api, &call, put).await?;
-    let mut shown = shown_after(&api, &call, (&tenant, &id), &done)?;
-    if is_drawn && call.rehearsal.is_some() {
+    let mut shown = shown_after(&api, &call, &tenant, &id, &done)?;
+    if is_drawn && call.dry_run.is_some() {
         // Omit the random name, because the real write will generate a different one.
         shown.0.schedule_id = None;
     }
@@ -155,26 +157,26 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
 
 pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::ScheduleBatch = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
+    let mut issues = ValidationErrors::default();
+    let root = FieldPath::Root;
     issues.length(&root.key("items"), body.items.len(), &limits::BATCH_ITEMS);
     issues.finish()?;
-    let purpose = api.purpose(&call, None)?;
+    let purpose = api.write_context(&call, None)?;
     let tenant = call.tenant()?;
-    tenant_no(&api.replica.resident(), &tenant)?;
+    tenant_no(&api.replica.memory(), &tenant)?;
     api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
     let warnings = warnings_about_items(
         &api,
         body.items.iter().map(|item| {
             let name = item.schedule_id.as_deref().unwrap_or_default();
-            (tenant.as_str(), name, Requests::of_schedule(item))
+            (tenant.as_str(), name, HttpJobRequests::of_schedule(item))
         }),
     );
-    let batch = Batch {
+    let batch = BatchContext {
         call: &call,
         tenant,
         purpose: &purpose,
     };
     let items = actions::schedule_batch::put_schedules(&api, &batch, body.items).await?;
-    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.warning_of(&warnings))
+    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.with_warnings(&warnings))
 }

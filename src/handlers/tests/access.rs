@@ -8,11 +8,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::nodes::following_with;
-use super::whole::Nodes;
-use crate::testing::answers::answer;
-use crate::testing::{Answered, Node, each, request};
-use punctual_api::access::{FirstToken, Login};
+use super::forwarding::following_with;
+use super::two_nodes::TwoNodes;
+use crate::testing::schema_check::send_checked;
+use crate::testing::{TestNode, TestResponse, each, request};
+use punctual_api::access::{AuthMode, FirstToken};
 use punctual_api::routes::Route;
 
 /// Roles allowed per route: v(iewer), p(roducer), w(orker), o(perator), a(dmin); `*` any token; `-` no token needed.
@@ -216,8 +216,8 @@ const MATRIX: &[(&str, &str)] = &[
 const ROLES: [&str; 5] = ["viewer", "producer", "worker", "operator", "admin"];
 
 /// Returns a node that requires tokens, and its admin token.
-pub(super) async fn guarded() -> (Node, String) {
-    let node = Node::with_login(Login::Required);
+pub(super) async fn guarded() -> (TestNode, String) {
+    let node = TestNode::with_login(AuthMode::Required);
     let root = node.first_token().await;
     for tenant in ["a-1", "b-1"] {
         let path = format!("/v1/tenants/{tenant}");
@@ -227,19 +227,19 @@ pub(super) async fn guarded() -> (Node, String) {
 }
 
 pub(super) async fn ask(
-    node: &Node,
+    node: &TestNode,
     token: &str,
     method: &str,
     target: &str,
     body: &str,
-) -> Answered {
+) -> TestResponse {
     let bearer = format!("Bearer {token}");
     let headers = [("authorization", bearer.as_str())];
     node.ask_with(method, target, body, &headers).await
 }
 
 /// Creates a token and returns its secret.
-pub(super) async fn created(node: &Node, root: &str, body: &str) -> String {
+pub(super) async fn created(node: &TestNode, root: &str, body: &str) -> String {
     let made = ask(node, root, "POST", "/v1/tokens", body).await.must(201);
     made.body["secret"].as_str().unwrap().to_owned()
 }
@@ -267,7 +267,7 @@ fn target(route: &Route, tenant: &str, queue: &str) -> String {
 }
 
 /// The response's permission error code, or "let in" if it has none.
-fn verdict(answer: &Answered) -> &str {
+fn verdict(answer: &TestResponse) -> &str {
     match answer.code() {
         code @ ("unauthenticated" | "forbidden") => code,
         _ => "let in",
@@ -275,7 +275,7 @@ fn verdict(answer: &Answered) -> &str {
 }
 
 #[tokio::test]
-async fn every_call_is_let_in_or_denied_by_role_and_reach() {
+async fn every_route_is_allowed_or_denied_by_role_and_scope() {
     let (node, root) = guarded().await;
     let matrix: BTreeMap<_, _> = MATRIX.iter().copied().collect();
     let routed: BTreeSet<_> = node.api.routes().iter().map(|route| route.id).collect();
@@ -341,7 +341,7 @@ async fn every_call_is_let_in_or_denied_by_role_and_reach() {
 }
 
 #[tokio::test]
-async fn a_token_holds_until_it_is_revoked_or_over() {
+async fn a_token_is_valid_until_it_is_revoked_or_expires() {
     let (node, root) = guarded().await;
     let short = created(
         &node,
@@ -372,7 +372,7 @@ async fn a_token_holds_until_it_is_revoked_or_over() {
 }
 
 #[tokio::test]
-async fn what_is_minted_may_no_more_than_its_parent_and_ends_with_it() {
+async fn a_derived_token_cannot_exceed_or_outlive_its_parent() {
     let (node, root) = guarded().await;
     let parent = r#"{"token": "p", "roles": ["producer", "viewer"], "tenants": ["a-*"], "expires_in": "1h"}"#;
     let parent = created(&node, &root, parent).await;
@@ -412,7 +412,7 @@ async fn what_is_minted_may_no_more_than_its_parent_and_ends_with_it() {
 }
 
 #[tokio::test]
-async fn what_a_body_names_is_held_to_the_reach_too() {
+async fn token_scope_also_applies_to_names_in_the_body() {
     let (node, root) = guarded().await;
     let bound = r#"{"token": "t", "roles": ["producer", "worker", "operator"], "tenants": ["a-*"], "queues": ["a-*"]}"#;
     let token = created(&node, &root, bound).await;
@@ -463,7 +463,7 @@ async fn what_a_body_names_is_held_to_the_reach_too() {
 }
 
 #[tokio::test]
-async fn lists_show_what_the_token_reaches() {
+async fn lists_show_only_accessible_items() {
     let (node, root) = guarded().await;
     for queue in ["a-q", "b-q"] {
         let path = format!("/v1/queues/{queue}");
@@ -486,7 +486,7 @@ async fn lists_show_what_the_token_reaches() {
 
 /// The author and reason of a pause are shown only to callers who may read the paused object.
 #[tokio::test]
-async fn an_explanation_tells_no_more_than_other_calls() {
+async fn an_explanation_reveals_no_more_than_other_endpoints() {
     let (node, root) = guarded().await;
     let bound = r#"{"token": "t", "roles": ["viewer"], "tenants": ["a-*"], "queues": ["a-*"]}"#;
     let token = created(&node, &root, bound).await;
@@ -499,10 +499,10 @@ async fn an_explanation_tells_no_more_than_other_calls() {
     let why = async |token: &str| {
         let path = format!("{executions}/a-q:explain");
         let answer = ask(&node, token, "GET", &path, "").await.must(200);
-        let gates = answer.body["gates"].as_array().unwrap().clone();
-        gates
+        let conditions = answer.body["gates"].as_array().unwrap().clone();
+        conditions
             .into_iter()
-            .filter(|gate| gate["by"].is_string() && gate["reason"] == "s3cret")
+            .filter(|condition| condition["by"].is_string() && condition["reason"] == "s3cret")
             .count()
     };
     for (pause, seen) in [
@@ -576,8 +576,8 @@ async fn payloads_are_shown_only_where_the_token_says_so() {
 }
 
 #[tokio::test]
-async fn a_node_that_trusts_its_callers_still_holds_tokens_to_their_rights() {
-    let node = Node::with_login(Login::Optional);
+async fn tokens_are_still_checked_when_authentication_is_optional() {
+    let node = TestNode::with_login(AuthMode::Optional);
     node.ask("PUT", "/v1/tenants/a-1", "{}").await.must(201);
     let made = node
         .ask(

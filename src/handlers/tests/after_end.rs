@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::Node;
+use crate::testing::TestNode;
 use punctual_base::time::Millis;
 
 const POLL: &str = "/v1/tenants/default/schedules/poll";
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
-async fn put(node: &Node, extra: Value) -> Value {
+async fn put(node: &TestNode, extra: Value) -> Value {
     let mut body = json!({"rule": {"after_end": "10m"}});
     let fields = extra.as_object().unwrap().clone();
     body.as_object_mut().unwrap().extend(fields);
@@ -17,26 +17,26 @@ async fn put(node: &Node, extra: Value) -> Value {
     answer.body
 }
 
-async fn get(node: &Node) -> Value {
+async fn get(node: &TestNode) -> Value {
     node.ask("GET", POLL, "").await.must(200).body
 }
 
 /// The open execution of the schedule.
-async fn open(node: &Node) -> String {
+async fn open(node: &TestNode) -> String {
     let list = format!("{EXECUTIONS}?schedule=poll&state=ready");
     let answer = node.ask("GET", &list, "").await.must(200);
     let id = &answer.body["items"][0]["execution_id"];
     id.as_str().expect("one is open").to_owned()
 }
 
-async fn end(node: &Node, id: &str) {
+async fn end(node: &TestNode, id: &str) {
     let cancel = format!("{EXECUTIONS}/{id}:cancel");
     node.ask("POST", &cancel, "").await.must(200);
 }
 
 #[tokio::test]
 async fn each_occurrence_follows_the_end_of_the_one_before() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let made = put(&node, json!({})).await;
     assert_eq!(made["rule"]["after_end"], "10m");
     assert_eq!(
@@ -73,7 +73,7 @@ async fn each_occurrence_follows_the_end_of_the_one_before() {
 
 #[tokio::test]
 async fn a_preview_says_that_its_times_depend_on_executions() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let body = r#"{"rule":{"after_end":"90s"}}"#;
     let preview = node.ask("POST", "/v1/schedules:preview", body).await;
     let preview = preview.must(200).body;
@@ -96,8 +96,8 @@ async fn a_preview_says_that_its_times_depend_on_executions() {
 }
 
 #[tokio::test]
-async fn a_pause_skips_one_occurrence_at_most_and_goes_on_from_its_end() {
-    let node = Node::leading();
+async fn a_pause_skips_at_most_one_occurrence_and_the_interval_restarts_on_resume() {
+    let node = TestNode::leading();
     put(&node, json!({})).await;
     node.ask("POST", &format!("{POLL}:pause"), "")
         .await
@@ -130,8 +130,8 @@ async fn a_pause_skips_one_occurrence_at_most_and_goes_on_from_its_end() {
 }
 
 #[tokio::test]
-async fn one_fired_by_hand_is_waited_for_and_meets_the_overlap_policy() {
-    let node = Node::leading();
+async fn the_rule_waits_for_a_manual_run_and_the_overlap_policy_applies() {
+    let node = TestNode::leading();
     put(&node, json!({"overlap": {"policy": "skip"}})).await;
     node.wait(Millis::minutes(9));
     let trigger = node.ask("POST", &format!("{POLL}:trigger"), "").await;

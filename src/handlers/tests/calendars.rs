@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::whole::{EXECUTIONS, Nodes};
-use crate::testing::{Node, each};
+use super::two_nodes::{EXECUTIONS, TwoNodes};
+use crate::testing::{TestNode, each};
 use punctual_base::time::Timestamp;
 
 const BANK: &str = "/v1/tenants/default/calendars/bank";
@@ -11,13 +11,13 @@ pub(super) const SCHEDULES: &str = "/v1/tenants/default/schedules";
 pub(super) const BERLIN_AS_UTC: &str = r#"{"release": "2099a", "zones": {"Europe/Berlin":
     "VFppZjIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAQAAAAQAAAAAAABVVEMAVFppZjIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAQAAAAQAAAAAAABVVEMAClVUQzAK"}}"#;
 
-pub(super) async fn good(node: &Node, method: &str, target: &str, body: &str) -> Value {
+pub(super) async fn good(node: &TestNode, method: &str, target: &str, body: &str) -> Value {
     let answer = node.ask(method, target, body).await;
     assert!(answer.status < 300, "{method} {target}: {:#}", answer.body);
     answer.body
 }
 
-pub(super) async fn put(node: &Node, name: &str, rule: Value) {
+pub(super) async fn put(node: &TestNode, name: &str, rule: Value) {
     good(
         node,
         "PUT",
@@ -27,7 +27,7 @@ pub(super) async fn put(node: &Node, name: &str, rule: Value) {
     .await;
 }
 
-async fn exclude(node: &Node, days: &[u8]) {
+async fn exclude(node: &TestNode, days: &[u8]) {
     let dates: Vec<_> = days.iter().map(|day| format!("2026-03-{day:02}")).collect();
     good(
         node,
@@ -39,24 +39,24 @@ async fn exclude(node: &Node, days: &[u8]) {
 }
 
 /// Sets the clock to a day and time in March, such as `02T09:00`, and waits until everything is planned and fired.
-async fn go_to(node: &Node, time: &str) {
+async fn go_to(node: &TestNode, time: &str) {
     let at = Timestamp::parse_rfc3339(&format!("2026-03-{time}:00Z")).unwrap();
     node.wait(at.since(node.api.leader.now()));
     node.api.leader.caught_up(at).await.unwrap();
 }
 
-async fn status(node: &Node, name: &str) -> Value {
+async fn status(node: &TestNode, name: &str) -> Value {
     good(node, "GET", &format!("{SCHEDULES}/{name}"), "").await["status"].take()
 }
 
-async fn next(node: &Node, name: &str) -> String {
+async fn next(node: &TestNode, name: &str) -> String {
     status(node, name).await["next"]["nominal_at"]
         .as_str()
         .map_or("", |at| &at[5..16])
         .to_owned()
 }
 
-async fn runs(node: &Node) -> Vec<String> {
+async fn runs(node: &TestNode) -> Vec<String> {
     let all = node.pages(EXECUTIONS, 100).await;
     let mut times: Vec<_> = each(&all, "nominal_at")
         .iter()
@@ -66,8 +66,8 @@ async fn runs(node: &Node) -> Vec<String> {
     times
 }
 
-async fn with_schedule(cron: &str, roll: Option<&str>, days: &[u8]) -> Node {
-    let node = Node::leading();
+async fn with_schedule(cron: &str, roll: Option<&str>, days: &[u8]) -> TestNode {
+    let node = TestNode::leading();
     exclude(&node, days).await;
     put(
         &node,
@@ -153,7 +153,7 @@ async fn a_run_that_a_change_moves_across_the_present_happens_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_schedule_that_a_calendar_left_without_a_future_comes_back_and_a_paused_one_follows() {
+async fn a_calendar_change_revives_a_completed_schedule_and_applies_to_a_paused_one() {
     let node = with_schedule("0 9 * * *", None, &[]).await;
     put(
         &node,
@@ -173,7 +173,7 @@ async fn a_schedule_that_a_calendar_left_without_a_future_comes_back_and_a_pause
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_calendar_keeps_its_last_definitions_and_stays_while_it_is_named() {
+async fn a_calendar_keeps_its_last_definitions_and_cannot_be_deleted_while_in_use() {
     let node = with_schedule("0 9 * * *", None, &[]).await;
     let first = good(&node, "GET", BANK, "").await.to_string();
     assert_eq!(
@@ -209,7 +209,7 @@ async fn a_calendar_keeps_its_last_definitions_and_stays_while_it_is_named() {
 
 #[tokio::test(start_paused = true)]
 async fn zone_data_is_previewed_then_activated_and_the_day_of_the_change_has_one_run() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     put(
         &node,
         "berlin",
@@ -254,8 +254,8 @@ async fn zone_data_is_previewed_then_activated_and_the_day_of_the_change_has_one
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dry_run_goes_on_at_its_cursor() {
-    let node = Node::leading();
+async fn a_dry_run_continues_at_its_cursor() {
+    let node = TestNode::leading();
     for n in 0..110 {
         good(&node, "PUT", &format!("/v1/tenants/t{n}"), "{}").await;
         let body = r#"{"rule": {"cron": "0 12 * * *", "time_zone": "Europe/Berlin"}}"#;
@@ -278,7 +278,7 @@ async fn a_dry_run_goes_on_at_its_cursor() {
 
 #[tokio::test(start_paused = true)]
 async fn replanning_is_paced_and_the_next_leader_ends_it_with_the_replicated_release() {
-    let nodes = Nodes::two(1).await;
+    let nodes = TwoNodes::two(1).await;
     let item = |n| json!({"schedule_id": format!("s{n}"), "rule": {"cron": "0 12 1 2 *", "time_zone": "Europe/Berlin"}});
     let batch = json!({"items": (0..400).map(item).collect::<Vec<_>>()});
     nodes.good(&format!("POST {SCHEDULES}:batch"), &batch).await;
@@ -315,7 +315,7 @@ async fn replanning_is_paced_and_the_next_leader_ends_it_with_the_replicated_rel
 #[tokio::test(start_paused = true)]
 async fn a_node_without_the_active_release_does_not_lead() {
     use punctual_model::command::{Envelope, admin::PutSettings};
-    let nodes = Nodes::two(2).await;
+    let nodes = TwoNodes::two(2).await;
     let named = PutSettings {
         zone_release: Some("2099z".into()),
         index_base: None,
@@ -328,7 +328,7 @@ async fn a_node_without_the_active_release_does_not_lead() {
     nodes.cluster.depose();
     nodes.cluster.elect(1);
     nodes.cluster.pass(3_000).await;
-    assert!(nodes.apis.iter().all(|api| !api.leader.in_office()));
+    assert!(nodes.apis.iter().all(|api| !api.leader.is_leading()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use crate::testing::Node;
+use crate::testing::TestNode;
 
 const OPS: &str = "/v1/tenants/default/channels/ops";
 const NOTIFY: &str = "/v1/tenants/default/notify";
@@ -11,7 +11,7 @@ const SLACK: &str = r#"{"type":"slack","url":"https://chat.example/s3cret"}"#;
 
 #[tokio::test]
 async fn a_channel_reads_back_as_it_was_written_until_it_is_deleted() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let made = node.ask("PUT", OPS, SLACK).await.must(201).body;
     assert_eq!(node.ask("GET", OPS, "").await.must(200).body, made);
     let again = node.ask("PUT", OPS, &made.to_string()).await.must(200);
@@ -31,7 +31,7 @@ async fn a_channel_reads_back_as_it_was_written_until_it_is_deleted() {
 
 #[tokio::test]
 async fn a_wrong_definition_is_rejected_with_its_field_and_without_its_secrets() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let email = |field: &str, value: Value| {
         let mut body = json!({"type": "email", "url": "smtp://mail.example", "from": "a@example.com", "to": ["b@example.com"]});
         body[field] = value;
@@ -81,7 +81,7 @@ async fn a_wrong_definition_is_rejected_with_its_field_and_without_its_secrets()
 
 #[tokio::test]
 async fn a_schedule_names_channels_and_is_warned_about_a_missing_one() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let target = "/v1/tenants/default/schedules/billing";
     let body = r#"{"rule":{"every":"1d"},"notify":{"channels":["ops"]}}"#;
     let made = node.ask("PUT", target, body).await.must(201).body;
@@ -106,7 +106,7 @@ async fn a_schedule_names_channels_and_is_warned_about_a_missing_one() {
 
 #[tokio::test]
 async fn the_settings_of_a_tenant_or_queue_outlive_a_put_of_it() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     node.ask("PUT", OPS, SLACK).await.must(201);
     for object in ["/v1/tenants/default", "/v1/queues/default"] {
         let target = format!("{object}/notify");
@@ -168,7 +168,7 @@ async fn a_token_without_payloads_neither_sees_a_url_nor_sets_one() {
 
 #[tokio::test]
 async fn a_dry_run_of_a_test_submits_nothing() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     node.ask("PUT", OPS, SLACK).await.must(201);
     let target = format!("{OPS}:test?dry_run=true");
     assert_eq!(
@@ -184,7 +184,7 @@ async fn a_dry_run_of_a_test_submits_nothing() {
 
 #[tokio::test]
 async fn the_overview_shows_a_deleted_channel_that_a_tenant_still_names() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     node.ask("PUT", OPS, SLACK).await.must(201);
     node.ask("PUT", NOTIFY, r#"{"channels":["ops"]}"#)
         .await

@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::Node;
+use crate::testing::TestNode;
 use punctual_base::time::Millis;
 
 const HOUR: i64 = 3_600_000;
 const TENANT: &str = "/v1/tenants/default";
 
 /// Shifts the wall clock by `by` milliseconds, accepts it, and waits until the cluster has adopted it.
-pub(super) async fn set_clock(node: &Node, by: i64) {
+pub(super) async fn set_clock(node: &TestNode, by: i64) {
     node.settled().await;
-    let cluster = || node.api.replica.resident().cluster.clone();
+    let cluster = || node.api.replica.memory().cluster.clone();
     let wanted = cluster().corrections.offset() - by;
     node.clock.jump(by);
     node.api.leader.accept_clock();
@@ -22,21 +22,21 @@ pub(super) async fn set_clock(node: &Node, by: i64) {
     );
 }
 
-async fn pass(node: &Node, minutes: u64) {
+async fn pass(node: &TestNode, minutes: u64) {
     for _ in 0..minutes {
         node.wait(Millis::minutes(1));
         node.settled().await;
     }
 }
 
-async fn get(node: &Node, path: &str) -> Value {
+async fn get(node: &TestNode, path: &str) -> Value {
     node.ask("GET", &format!("{TENANT}/{path}"), "")
         .await
         .must(200)
         .body
 }
 
-async fn put(node: &Node, name: &str, rule: Value, misfire: &str) {
+async fn put(node: &TestNode, name: &str, rule: Value, misfire: &str) {
     let body =
         json!({"rule": rule, "overlap": {"policy": "allow"}, "misfire": {"policy": misfire}});
     node.ask(
@@ -48,7 +48,7 @@ async fn put(node: &Node, name: &str, rule: Value, misfire: &str) {
     .must(201);
 }
 
-async fn submit(node: &Node, name: &str, field: &str, when: &str) {
+async fn submit(node: &TestNode, name: &str, field: &str, when: &str) {
     let body = json!({"execution_id": name, "kind": "k", "queue": name, field: when});
     node.ask("POST", &format!("{TENANT}/executions"), &body.to_string())
         .await
@@ -60,7 +60,7 @@ fn time(instant: &Value) -> &str {
 }
 
 /// The scheduled times of a schedule's executions, in ascending order.
-async fn ran(node: &Node, name: &str) -> String {
+async fn ran(node: &TestNode, name: &str) -> String {
     let all = node
         .pages(&format!("{TENANT}/executions?schedule={name}"), 100)
         .await;
@@ -69,7 +69,7 @@ async fn ran(node: &Node, name: &str) -> String {
     times.join(" ")
 }
 
-async fn due(node: &Node, name: &str) -> String {
+async fn due(node: &TestNode, name: &str) -> String {
     let one = get(node, &format!("executions/{name}")).await;
     format!(
         "{} {}",
@@ -79,8 +79,8 @@ async fn due(node: &Node, name: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_set_back_durations_keep_their_length_and_times_of_day_their_time() {
-    let node = Node::leading();
+async fn setting_the_clock_back_preserves_durations_and_times_of_day() {
+    let node = TestNode::leading();
     put(&node, "daily", json!({"cron": "10 6 * * *"}), "skip").await;
     put(
         &node,
@@ -132,7 +132,7 @@ async fn after_a_set_back_durations_keep_their_length_and_times_of_day_their_tim
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_was_ahead_for_a_while_loses_and_doubles_nothing() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     put(
         &node,
         "quarter",
@@ -160,8 +160,8 @@ async fn a_clock_that_was_ahead_for_a_while_loses_and_doubles_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_than_a_page_is_planned_anew() {
-    let node = Node::leading();
+async fn a_clock_change_replans_more_than_one_page_of_schedules() {
+    let node = TestNode::leading();
     for n in 100..230 {
         put(
             &node,

@@ -3,25 +3,25 @@
 use punctual_base::feature;
 use serde_json::{Value, json};
 
-use super::whole::{EXECUTIONS, Nodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
 
 const GROUPS: &str = "GET /v1/tenants/default/dead-letters/groups";
 
-async fn die(nodes: &Nodes, id: &str, message: &str) {
+async fn die(nodes: &TwoNodes, id: &str, message: &str) {
     let body = json!({"execution_id": id, "kind": "a", "queue": "q", "retry": {"max_attempts": 1}});
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
     let mut item = reference(&nodes.claim(0, "w", 1, 1_000).await[0]);
     item["error"] = json!({"type": "Smtp", "message": message});
-    nodes.say("w", "fail", &[item]).await;
+    nodes.report("w", "fail", &[item]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_read_says_how_many_failed_alike_and_a_list_shows_them() {
-    let nodes = Nodes::two(630).await;
+    let nodes = TwoNodes::two(630).await;
     while !nodes
         .cluster
         .replica()
-        .resident()
+        .memory()
         .cluster
         .has(feature::DEAD_LETTER_GROUPS)
     {

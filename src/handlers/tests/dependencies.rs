@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
 use super::operations::example;
-use super::whole::{EXECUTIONS, Nodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
 use crate::testing::each;
 
-async fn as_the_page_shows() -> Nodes {
-    let nodes = Nodes::two(700).await;
+async fn submit_docs_example() -> TwoNodes {
+    let nodes = TwoNodes::two(700).await;
     let batch = example(
         include_str!("../../../docs/guides/dependencies.md"),
         "executions:batch",
@@ -20,7 +20,7 @@ async fn as_the_page_shows() -> Nodes {
 }
 
 /// Asserts that exactly one job, of `kind`, can be claimed. Then reports it with the action `what`.
-async fn only(nodes: &Nodes, kind: &str, what: &str) {
+async fn only(nodes: &TwoNodes, kind: &str, what: &str) {
     let claim = json!({"worker_id": "w", "queues": ["default"], "max": 9, "wait_ms": 1_000});
     let claimed = nodes.good("POST /v1/leases:claim", &claim).await;
     let leases = claimed["leases"].as_array().unwrap();
@@ -29,13 +29,13 @@ async fn only(nodes: &Nodes, kind: &str, what: &str) {
     if what == "fail" {
         item["retryable"] = json!(false);
     }
-    nodes.say("w", what, &[item]).await;
+    nodes.report("w", what, &[item]).await;
     nodes.cluster.pass(200).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_success_lets_the_next_one_run_under_another_leader() {
-    let nodes = as_the_page_shows().await;
+    let nodes = submit_docs_example().await;
     let ship = nodes.execution("ship-17").await;
     assert_eq!(
         (&ship["after"], &ship["cause"]),
@@ -57,7 +57,7 @@ async fn a_success_lets_the_next_one_run_under_another_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failure_runs_the_other_branch_and_replays_keep_the_order() {
-    let nodes = as_the_page_shows().await;
+    let nodes = submit_docs_example().await;
     let post = async |rest| {
         nodes
             .ask(0, "POST", &format!("{EXECUTIONS}/{rest}"), &json!({}))
@@ -88,8 +88,8 @@ async fn a_failure_runs_the_other_branch_and_replays_keep_the_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_waited_for_is_refused() {
-    let nodes = as_the_page_shows().await;
+async fn invalid_dependencies_are_rejected() {
+    let nodes = submit_docs_example().await;
     let submit = async |mut body: Value| {
         body["kind"] = json!("a");
         nodes.ask(0, "POST", EXECUTIONS, &body).await
@@ -118,7 +118,7 @@ async fn what_cannot_be_waited_for_is_refused() {
 }
 
 #[tokio::test]
-async fn what_a_token_does_not_reach_is_not_there_to_wait_for() {
+async fn an_inaccessible_dependency_is_not_found() {
     let (node, root) = guarded().await;
     let token = created(
         &node,

@@ -2,19 +2,19 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::{Answered, Node, each};
+use crate::testing::{TestNode, TestResponse, each};
 use punctual_base::time::Millis;
 
 const COLLECTION: &str = "/v1/tenants/default/executions";
 const BATCH: &str = "/v1/tenants/default/executions:batch";
 
-fn ids(list: &Answered) -> Vec<&str> {
+fn ids(list: &TestResponse) -> Vec<&str> {
     each(list.body["items"].as_array().unwrap(), "execution_id")
 }
 
 #[tokio::test]
-async fn who_prefers_a_minimal_answer_gets_the_id_alone() {
-    let node = Node::leading();
+async fn a_minimal_response_contains_only_the_id() {
+    let node = TestNode::leading();
     let headers = [
         ("prefer", "wait=3, return=minimal"),
         ("idempotency-key", "k"),
@@ -28,8 +28,8 @@ async fn who_prefers_a_minimal_answer_gets_the_id_alone() {
 }
 
 #[tokio::test]
-async fn a_submission_is_created_with_a_minted_id_and_read_back() {
-    let node = Node::leading();
+async fn a_submission_is_created_with_a_generated_id_and_read_back() {
+    let node = TestNode::leading();
     let body = r#"{"kind":"mail","queue":"email","payload":{"n":1.50},"delay":"5m","priority":9}"#;
     let headers = [(
         "traceparent",
@@ -69,7 +69,7 @@ async fn a_submission_is_created_with_a_minted_id_and_read_back() {
 
 #[tokio::test]
 async fn an_idempotency_key_replays_one_body_in_one_scope() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     node.ask("PUT", "/v1/tenants/other", "{}").await.must(201);
     let key = [("idempotency-key", "K-1")];
     let body = r#"{"kind":"mail","payload":{"a":1,"b":[1,2]}}"#;
@@ -124,8 +124,8 @@ async fn an_idempotency_key_replays_one_body_in_one_scope() {
 }
 
 #[tokio::test]
-async fn a_repeat_is_answered_although_its_time_has_passed_meanwhile() {
-    let node = Node::leading();
+async fn a_retry_succeeds_although_its_due_time_has_passed() {
+    let node = TestNode::leading();
     let key = [("idempotency-key", "K-2")];
     let body = r#"{"kind":"mail","due_at":"2026-03-01T08:00:10Z","past":"reject"}"#;
     let first = node
@@ -143,27 +143,27 @@ async fn a_repeat_is_answered_although_its_time_has_passed_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_key_under_way_is_told_to_come_back() {
-    let node = Node::leading();
+async fn a_request_whose_key_is_in_progress_must_retry() {
+    let node = TestNode::leading();
     let request = crate::testing::request("POST", COLLECTION, b"{}", &[("idempotency-key", "K")]);
-    let call = punctual_api::call::Call {
+    let call = punctual_api::request::Call {
         request,
         path: std::collections::BTreeMap::new(),
         query: Vec::new(),
         actor: punctual_model::command::Actor::Anonymous,
         rights: std::sync::Arc::new(punctual_api::access::Rights::everything()),
-        rehearsal: None,
+        dry_run: None,
     };
-    let held = node.api.keyed(&call).unwrap();
-    let error = node.api.keyed(&call).unwrap_err();
+    let held = node.api.reserve_key(&call).unwrap();
+    let error = node.api.reserve_key(&call).unwrap_err();
     assert_eq!(error.code.as_str(), "idempotency_in_progress");
     drop(held);
-    assert!(node.api.keyed(&call).is_ok());
+    assert!(node.api.reserve_key(&call).is_ok());
 }
 
 #[tokio::test]
-async fn a_batch_repeated_under_its_key_answers_the_first_results() {
-    let node = Node::leading();
+async fn a_batch_retried_with_its_key_returns_the_first_results() {
+    let node = TestNode::leading();
     let key = [("idempotency-key", "B")];
     let body = json!({"items": [{"kind": "a"}, {"kind": "b c"}, {"kind": "d"}]}).to_string();
     let first = node.ask_with("POST", BATCH, &body, &key).await.must(200);
@@ -182,8 +182,8 @@ async fn a_batch_repeated_under_its_key_answers_the_first_results() {
 }
 
 #[tokio::test]
-async fn batches_have_a_stated_limit_and_answer_duplicates() {
-    let node = Node::leading();
+async fn batches_have_a_stated_limit_and_report_duplicates() {
+    let node = TestNode::leading();
     let items = |n: usize| json!({"items": vec![json!({"kind": "a"}); n]}).to_string();
     for n in [999, 1_000] {
         let answer = node.ask("POST", BATCH, &items(n)).await.must(200);
@@ -231,7 +231,7 @@ async fn batches_have_a_stated_limit_and_answer_duplicates() {
 
 #[tokio::test]
 async fn a_unique_key_is_held_and_named() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let body = |conflict: &str| {
         format!(r#"{{"kind":"a","unique":{{"key":"u","on_conflict":"{conflict}"}}}}"#)
     };
@@ -254,7 +254,7 @@ async fn a_unique_key_is_held_and_named() {
 
 #[tokio::test(start_paused = true)]
 async fn waiting_for_a_result_ends_with_the_present_state() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let made = node
         .ask("POST", COLLECTION, r#"{"execution_id":"e","kind":"a"}"#)
         .await
@@ -274,7 +274,7 @@ async fn waiting_for_a_result_ends_with_the_present_state() {
 
 #[tokio::test]
 async fn open_executions_are_listed_newest_first_with_filters_bound_into_the_cursor() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let items: Vec<Value> = (0..30)
         .map(|i| {
             json!({
@@ -338,8 +338,8 @@ async fn open_executions_are_listed_newest_first_with_filters_bound_into_the_cur
 }
 
 #[tokio::test]
-async fn oversized_payloads_are_refused_with_the_limit() {
-    let node = Node::leading();
+async fn oversized_payloads_are_rejected_with_the_limit() {
+    let node = TestNode::leading();
     let body = json!({"kind": "a", "payload": "x".repeat(262_143)}).to_string();
     let answer = node.ask("POST", COLLECTION, &body).await.must(413);
     assert_eq!(
@@ -352,8 +352,8 @@ async fn oversized_payloads_are_refused_with_the_limit() {
 }
 
 #[tokio::test]
-async fn what_is_open_cannot_be_deleted() {
-    let node = Node::leading();
+async fn an_open_execution_cannot_be_deleted() {
+    let node = TestNode::leading();
     node.ask("POST", COLLECTION, r#"{"execution_id":"e","kind":"a"}"#)
         .await
         .must(201);
@@ -376,7 +376,7 @@ async fn what_is_open_cannot_be_deleted() {
 
 #[tokio::test]
 async fn final_executions_are_listed_newest_first_over_their_buckets_and_deleted() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let cancel = |id: String| format!("{COLLECTION}/{id}:cancel");
     for i in 0..40 {
         let body = json!({"execution_id": format!("e{i:02}"), "kind": "a", "delay": "5d"});
@@ -420,7 +420,7 @@ async fn final_executions_are_listed_newest_first_over_their_buckets_and_deleted
 
 #[tokio::test]
 async fn a_schedule_finds_its_own_executions_open_and_final() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let schedule = "/v1/tenants/default/schedules/tick";
     node.ask("PUT", schedule, r#"{"rule":{"every":"10s"}}"#)
         .await
@@ -442,8 +442,8 @@ async fn a_schedule_finds_its_own_executions_open_and_final() {
         .must(200);
     let states = ["ready", "ready", "cancelled"];
     assert_eq!(each(&node.pages(&list, 10).await, "state"), states);
-    let ledger = format!("{schedule}/occurrences");
-    assert_eq!(each(&node.pages(&ledger, 10).await, "state"), states);
+    let occurrences = format!("{schedule}/occurrences");
+    assert_eq!(each(&node.pages(&occurrences, 10).await, "state"), states);
     let shown = node.ask("GET", schedule, "").await.must(200);
     assert_eq!(shown.body["status"]["last"]["execution_id"], first);
     assert_eq!(shown.body["status"]["totals"]["cancelled"], 1);

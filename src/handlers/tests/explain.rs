@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::cases_waiting::GATES;
-use super::whole::{CLAIM, EXECUTIONS, Nodes};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes};
+use super::waiting_requests::BLOCKERS;
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-async fn why(nodes: &Nodes, id: &str) -> Value {
+async fn why(nodes: &TwoNodes, id: &str) -> Value {
     // Send the request to the follower, which forwards it to the leader.
     let target = format!("{EXECUTIONS}/{id}:explain");
     nodes
@@ -20,14 +20,14 @@ async fn why(nodes: &Nodes, id: &str) -> Value {
 }
 
 /// The names of the unmet conditions in an explanation.
-fn shut(explained: &Value) -> BTreeSet<String> {
-    let gates = explained["gates"].as_array().unwrap().iter();
-    let shut = gates.filter(|gate| gate["passed"] == false);
-    shut.map(|gate| gate["gate"].as_str().unwrap().to_owned())
+fn unmet(explained: &Value) -> BTreeSet<String> {
+    let conditions = explained["gates"].as_array().unwrap().iter();
+    let shut = conditions.filter(|condition| condition["passed"] == false);
+    shut.map(|condition| condition["gate"].as_str().unwrap().to_owned())
         .collect()
 }
 
-async fn submit(nodes: &Nodes, id: &str, more: Value) {
+async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
     let mut body = json!({"execution_id": id, "kind": "a", "queue": "q"});
     for (name, value) in more.as_object().unwrap() {
         body[name] = value.clone();
@@ -38,20 +38,20 @@ async fn submit(nodes: &Nodes, id: &str, more: Value) {
 /// Blocks a job in random ways, then unblocks it step by step. A claim must get the job exactly when the explanation
 /// names no blocking condition.
 #[tokio::test(start_paused = true)]
-async fn a_claim_gets_what_an_explanation_says_can_go_and_nothing_else() {
+async fn claims_agree_with_explanations() {
     let parse = |text: &str| serde_json::from_str(text).unwrap_or(Value::Null);
     for seed in 0..12 {
-        let nodes = Nodes::two(600 + seed).await;
+        let nodes = TwoNodes::two(600 + seed).await;
         submit(&nodes, "e", json!({"concurrency_key": "k"})).await;
         let mut closed: Vec<_> = Vec::new();
-        for gate in GATES {
+        for condition in BLOCKERS {
             // Use each endpoint only once, because a second `PUT` would replace the first one's limit.
             let is_new = closed
                 .iter()
-                .all(|(call, ..): &&(&str, &str, &str, &str, &str)| *call != gate.0);
-            if is_new && nodes.cluster.dice.below(3) == 0 {
-                nodes.good(gate.0, &parse(gate.1)).await;
-                closed.push(gate);
+                .all(|(call, ..): &&(&str, &str, &str, &str, &str)| *call != condition.0);
+            if is_new && nodes.cluster.rng.below(3) == 0 {
+                nodes.good(condition.0, &parse(condition.1)).await;
+                closed.push(condition);
             }
         }
         loop {
@@ -61,21 +61,23 @@ async fn a_claim_gets_what_an_explanation_says_can_go_and_nothing_else() {
             let leases = nodes.claim(0, "w", 1, wait).await;
             if closed.is_empty() {
                 assert!(
-                    shut(&explained).iter().all(|gate| gate == "worker"),
+                    unmet(&explained)
+                        .iter()
+                        .all(|condition| condition == "worker"),
                     "{explained:#}"
                 );
                 assert_eq!(leases.len(), 1, "seed {seed}");
                 break;
             }
             assert_eq!(leases.len(), 0, "seed {seed}: {explained:#}");
-            let mut found = shut(&explained);
+            let mut found = unmet(&explained);
             found.remove("worker");
             assert_eq!(found, expected, "seed {seed}");
             let first = explained["waiting_for"]["gate"].as_str().unwrap();
             assert!(expected.remove(first), "{first}");
-            let next = usize::try_from(nodes.cluster.dice.below(closed.len() as u64)).unwrap();
-            let gate = closed.remove(next);
-            nodes.good(gate.2, &parse(gate.3)).await;
+            let next = usize::try_from(nodes.cluster.rng.below(closed.len() as u64)).unwrap();
+            let condition = closed.remove(next);
+            nodes.good(condition.2, &parse(condition.3)).await;
         }
         let explained = why(&nodes, "e").await;
         assert!(
@@ -89,8 +91,8 @@ async fn a_claim_gets_what_an_explanation_says_can_go_and_nothing_else() {
 
 /// Jobs in the state `ready` can wait for many reasons, and each reason has its own message.
 #[tokio::test(start_paused = true)]
-async fn each_cause_has_its_sentence() {
-    let nodes = Nodes::two(620).await;
+async fn each_cause_has_its_own_message() {
+    let nodes = TwoNodes::two(620).await;
     let told = async |id: &str| -> String {
         let explained = why(&nodes, id).await;
         explained["summary"].as_str().unwrap().to_owned()
@@ -129,21 +131,21 @@ async fn each_cause_has_its_sentence() {
     let pause = json!({"reason": "the mail server moves"});
     nodes.good("POST /v1/queues/q:pause", &pause).await;
     let explained = why(&nodes, "second").await;
-    let gate = &explained["waiting_for"];
-    assert_eq!(gate["gate"], "queue_pause");
+    let condition = &explained["waiting_for"];
+    assert_eq!(condition["gate"], "queue_pause");
     assert_eq!(
-        (&gate["by"], &gate["reason"]),
+        (&condition["by"], &condition["reason"]),
         (&json!("anonymous"), &pause["reason"])
     );
-    assert!(gate["since"].is_string(), "{gate}");
+    assert!(condition["since"].is_string(), "{condition}");
     assert_eq!(
-        shut(&explained),
+        unmet(&explained),
         BTreeSet::from(["queue_pause", "key_limit", "worker"].map(String::from))
     );
     submit(&nodes, "later", json!({"delay": "2h"})).await;
-    let gate = why(&nodes, "later").await["waiting_for"].take();
+    let condition = why(&nodes, "later").await["waiting_for"].take();
     assert_eq!(
-        (&gate["gate"], gate["until"].is_string()),
+        (&condition["gate"], condition["until"].is_string()),
         (&json!("due"), true)
     );
     // A new leader does not know which workers polled the previous leader.
@@ -159,7 +161,7 @@ async fn each_cause_has_its_sentence() {
 /// A run that waits for earlier runs of its schedule is overdue, and its explanation names those runs.
 #[tokio::test(start_paused = true)]
 async fn a_buffered_execution_names_what_it_waits_for() {
-    let nodes = Nodes::two(621).await;
+    let nodes = TwoNodes::two(621).await;
     let body = json!({"rule": {"every": "10s"}, "queue": "q", "overlap": {"policy": "buffer", "buffer": 5}});
     nodes.good(&format!("PUT {SCHEDULES}/s"), &body).await;
     let lease = &nodes.claim(0, "w", 1, 20_000).await[0];
@@ -176,16 +178,16 @@ async fn a_buffered_execution_names_what_it_waits_for() {
     for one in waiting {
         assert_eq!(one["waiting_for"], "the execution before it", "{one}");
         let explained = why(&nodes, one["execution_id"].as_str().unwrap()).await;
-        let gate = &explained["waiting_for"];
+        let condition = &explained["waiting_for"];
         assert_eq!(
-            (&gate["gate"], &gate["blockers"]),
+            (&condition["gate"], &condition["blockers"]),
             (&json!("overlap"), &json!([running]))
         );
     }
     let target = format!("GET {SCHEDULES}/s:explain");
     let explained = nodes.good(&target, &Value::Null).await;
     assert_eq!(explained["waiting_for"]["gate"], "due", "{explained:#}");
-    assert!(shut(&explained).contains("overlap"));
+    assert!(unmet(&explained).contains("overlap"));
     assert_eq!(
         explained["waiting"].as_array().unwrap().len(),
         waiting.len() + 1
@@ -194,7 +196,7 @@ async fn a_buffered_execution_names_what_it_waits_for() {
 
 #[tokio::test(start_paused = true)]
 async fn a_schedule_says_why_it_does_not_fire() {
-    let nodes = Nodes::two(622).await;
+    let nodes = TwoNodes::two(622).await;
     let put = format!("PUT {SCHEDULES}/s");
     let body = json!({"rule": {"every": "1h"}, "queue": "q", "overlap": {"policy": "skip"}});
     nodes.good(&put, &body).await;
@@ -202,17 +204,17 @@ async fn a_schedule_says_why_it_does_not_fire() {
         let target = format!("POST {SCHEDULES}/s:explain");
         nodes.good(&target, &Value::Null).await
     };
-    assert_eq!(shut(&explain().await), BTreeSet::from(["due".to_owned()]));
+    assert_eq!(unmet(&explain().await), BTreeSet::from(["due".to_owned()]));
     nodes
         .good(&format!("POST {SCHEDULES}/s:trigger"), &Value::Null)
         .await;
     let blocked = explain().await;
-    assert!(shut(&blocked).contains("overlap"), "{blocked:#}");
+    assert!(unmet(&blocked).contains("overlap"), "{blocked:#}");
     assert_eq!(blocked["waiting"][0]["waiting_for"]["gate"], "worker");
     nodes
         .good("PUT /v1/queues/q", &json!({"max_pending": 1}))
         .await;
-    assert!(shut(&explain().await).contains("quota"));
+    assert!(unmet(&explain().await).contains("quota"));
     let pause = json!({"reason": "no invoices in August"});
     nodes
         .good(&format!("POST {SCHEDULES}/s:pause"), &pause)
@@ -232,7 +234,7 @@ async fn a_schedule_says_why_it_does_not_fire() {
 
 #[tokio::test(start_paused = true)]
 async fn a_queue_groups_its_ready_work_by_what_holds_it() {
-    let nodes = Nodes::two(623).await;
+    let nodes = TwoNodes::two(623).await;
     nodes.good("POST /v1/kinds/fax:pause", &Value::Null).await;
     let key = json!({"max_leased": 0});
     nodes.good("PUT /v1/tenants/default/keys/db", &key).await;
@@ -246,11 +248,11 @@ async fn a_queue_groups_its_ready_work_by_what_holds_it() {
     let explained = nodes.good("GET /v1/queues/q:explain", &Value::Null).await;
     let groups: Vec<_> = explained["waiting"].as_array().unwrap().iter().collect();
     let shown = |group: &&Value| {
-        let gate = group["waiting_for"]["gate"].as_str().unwrap().to_owned();
-        (group["count"].as_u64().unwrap(), gate)
+        let condition = group["waiting_for"]["gate"].as_str().unwrap().to_owned();
+        (group["count"].as_u64().unwrap(), condition)
     };
     let expected = [(7, "kind_pause"), (3, "key_limit"), (1, "worker")];
-    let expected = expected.map(|(count, gate)| (count, gate.to_owned()));
+    let expected = expected.map(|(count, condition)| (count, condition.to_owned()));
     assert_eq!(
         groups.iter().map(shown).collect::<Vec<_>>(),
         expected,
@@ -263,8 +265,8 @@ async fn a_queue_groups_its_ready_work_by_what_holds_it() {
 
 /// When one concurrency key blocks jobs of several queues, each queue's explanation shows only its own jobs.
 #[tokio::test(start_paused = true)]
-async fn parked_work_is_shown_by_the_queue_that_it_is_of() {
-    let nodes = Nodes::two(624).await;
+async fn parked_jobs_are_shown_by_their_own_queue() {
+    let nodes = TwoNodes::two(624).await;
     let key = json!({"max_leased": 0});
     nodes.good("PUT /v1/tenants/default/keys/db", &key).await;
     for (queue, count) in [("q", 2), ("other", 4)] {
@@ -286,13 +288,13 @@ async fn parked_work_is_shown_by_the_queue_that_it_is_of() {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_only_renews_after_an_election_serves_only_the_queues_of_its_leases() {
-    let nodes = super::whole::Nodes::two(3340).await;
+    let nodes = super::two_nodes::TwoNodes::two(3340).await;
     nodes.submit("running").await;
     let leases = nodes.claim(0, "w", 1, 1_000).await;
     nodes.cluster.elect(1);
     nodes.cluster.leader().await;
     nodes
-        .say("w", "renew", &[super::whole::reference(&leases[0])])
+        .report("w", "renew", &[super::two_nodes::reference(&leases[0])])
         .await;
     for (queue, summary) in [
         ("q", "the worker that can run it is busy"),

@@ -3,26 +3,26 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use super::whole::{EXECUTIONS, Nodes, reference};
-use crate::testing::{Node, each, request};
+use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use crate::testing::{TestNode, each, request};
 use punctual_base::time::Millis;
 use punctual_wire::limits;
 
-async fn fed(seed: u64) -> Nodes {
-    let nodes = Nodes::two(seed).await;
+async fn with_feed(seed: u64) -> TwoNodes {
+    let nodes = TwoNodes::two(seed).await;
     let off = nodes.ask(0, "GET", "/v1/events", &Value::Null).await;
     assert_eq!(off.must(409).code(), "feed_disabled");
     nodes.good("PUT /v1/feed", &json!({})).await;
     nodes
 }
 
-async fn poll(nodes: &Nodes, query: &str) -> Value {
+async fn poll(nodes: &TwoNodes, query: &str) -> Value {
     nodes
         .good(&format!("GET /v1/events:poll?{query}"), &Value::Null)
         .await
 }
 
-fn told(page: &Value, fields: &[&str]) -> Vec<String> {
+fn summaries(page: &Value, fields: &[&str]) -> Vec<String> {
     let words = |event: &Value| {
         let words: Vec<_> = fields
             .iter()
@@ -39,12 +39,12 @@ fn told(page: &Value, fields: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_life_of_work_is_told_in_order_and_filtered() {
-    let nodes = fed(1).await;
+async fn job_events_are_ordered_and_filtered() {
+    let nodes = with_feed(1).await;
     nodes.submit("e").await;
     for word in ["fail", "complete"] {
         let lease = reference(&nodes.claim(0, "w", 1, 1_000).await[0]);
-        nodes.say("w", word, &[lease.clone(), lease]).await;
+        nodes.report("w", word, &[lease.clone(), lease]).await;
     }
     nodes.good("PUT /v1/tenants/t", &json!({})).await;
     nodes
@@ -84,7 +84,7 @@ async fn the_life_of_work_is_told_in_order_and_filtered() {
     ] {
         let page = poll(&nodes, &format!("after=oldest&{filter}")).await;
         assert_eq!(
-            told(&page, &["action", "id", "cause", "worker_id"]),
+            summaries(&page, &["action", "id", "cause", "worker_id"]),
             all[wanted],
             "{filter}"
         );
@@ -99,7 +99,7 @@ async fn the_life_of_work_is_told_in_order_and_filtered() {
 
 #[tokio::test(start_paused = true)]
 async fn each_end_is_one_event_with_cause_and_actor() {
-    let nodes = fed(2).await;
+    let nodes = with_feed(2).await;
     for (id, queue, timeouts) in [
         ("asked", "q", json!({})),
         ("bad", "q", json!({})),
@@ -131,8 +131,8 @@ async fn each_end_is_one_event_with_cause_and_actor() {
             &json!({"mode": "now"}),
         )
         .await;
-    nodes.say("w", "fail", &leases[..2]).await;
-    nodes.say("w", "complete", &leases[3..5]).await;
+    nodes.report("w", "fail", &leases[..2]).await;
+    nodes.report("w", "complete", &leases[3..5]).await;
     nodes
         .good(&format!("DELETE {EXECUTIONS}/good"), &Value::Null)
         .await;
@@ -146,7 +146,7 @@ async fn each_end_is_one_event_with_cause_and_actor() {
     nodes.cluster.pass(30_000).await;
     let ends =
         "action=execution.succeeded,execution.cancelled,execution.dead_lettered,execution.expired";
-    let mut found = told(
+    let mut found = summaries(
         &poll(&nodes, &format!("after=oldest&{ends}")).await,
         &["id", "cause", "actor", "reason"],
     );
@@ -169,7 +169,7 @@ async fn each_end_is_one_event_with_cause_and_actor() {
 /// Each replacement adds a cancel event, so the batch's events fill several stored rows for one log entry.
 #[tokio::test(start_paused = true)]
 async fn pages_end_inside_an_entry_and_go_on_over_changes_of_retention() {
-    let nodes = fed(3).await;
+    let nodes = with_feed(3).await;
     for retention in ["1h", "1d", "1h"] {
         let items =
             vec![json!({"kind": "a", "unique": {"key": "k", "on_conflict": "replace"}}); 150];
@@ -183,7 +183,7 @@ async fn pages_end_inside_an_entry_and_go_on_over_changes_of_retention() {
             .good("PUT /v1/feed", &json!({"retention": retention}))
             .await;
     }
-    let all = told(
+    let all = summaries(
         &poll(&nodes, "after=oldest&page_size=1000").await,
         &["event_id"],
     );
@@ -196,22 +196,22 @@ async fn pages_end_inside_an_entry_and_go_on_over_changes_of_retention() {
             &format!("page_size=32&after={}", page["next"].as_str().unwrap()),
         )
         .await;
-        paged.extend(told(&page, &["event_id"]));
+        paged.extend(summaries(&page, &["event_id"]));
     }
     assert_eq!(paged, all);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_waits_and_a_stream_resumes_beats_and_says_why_it_ends() {
-    let nodes = fed(4).await;
+async fn a_poll_waits_and_a_stream_resumes_sends_heartbeats_and_says_why_it_ends() {
+    let nodes = with_feed(4).await;
     let submitting = async {
         nodes.cluster.pass(500).await;
         nodes.submit("first").await;
     };
     let (page, ()) = tokio::join!(poll(&nodes, "wait_ms=5000"), submitting);
-    assert_eq!(told(&page, &["id"]), ["first"]);
+    assert_eq!(summaries(&page, &["id"]), ["first"]);
     nodes.submit("second").await;
-    let last = told(&page, &["event_id"]).remove(0);
+    let last = summaries(&page, &["event_id"]).remove(0);
     let stream = nodes
         .raw(request(
             "GET",
@@ -220,7 +220,7 @@ async fn a_poll_waits_and_a_stream_resumes_beats_and_says_why_it_ends() {
             &[("last-event-id", &last)],
         ))
         .await;
-    let mut source = stream.must(200).reply.pieces.unwrap().take().unwrap();
+    let mut source = stream.must(200).reply.stream.unwrap().take().unwrap();
     let mut next =
         async || Some(String::from_utf8(source.recv().await?.unwrap().to_vec()).unwrap());
     let text = next().await.unwrap();
@@ -240,8 +240,8 @@ async fn a_poll_waits_and_a_stream_resumes_beats_and_says_why_it_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn consumers_are_bounded_and_one_that_hangs_up_frees_its_place() {
-    let nodes = fed(5).await;
+async fn consumers_are_limited_and_a_disconnect_frees_a_slot() {
+    let nodes = with_feed(5).await;
     let open = async || nodes.ask(0, "GET", "/v1/events", &Value::Null).await;
     let mut streams = Vec::new();
     for _ in 0..limits::FEED_CONSUMERS.max {
@@ -254,8 +254,8 @@ async fn consumers_are_bounded_and_one_that_hangs_up_frees_its_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_comes_too_late_is_told_how_to_begin_anew() {
-    let node = Node::leading();
+async fn the_error_for_an_expired_position_explains_how_to_restart() {
+    let node = TestNode::leading();
     let on = node
         .ask("PUT", "/v1/feed", r#"{"retention":"1h"}"#)
         .await
@@ -283,13 +283,13 @@ async fn who_comes_too_late_is_told_how_to_begin_anew() {
     );
     // A client that had read all events has missed none, so its position stays valid however old it is.
     assert_eq!(
-        told(&after(made.header("x-log-index")).await.body, &["id"]),
+        summaries(&after(made.header("x-log-index")).await.body, &["id"]),
         ["new"]
     );
 }
 
 #[tokio::test]
-async fn a_token_gets_the_events_that_it_reaches_until_it_is_revoked() {
+async fn a_token_gets_the_events_in_its_scope_until_it_is_revoked() {
     let (node, root) = guarded().await;
     ask(&node, &root, "PUT", "/v1/feed", "{}").await.must(200);
     let token = created(
@@ -322,7 +322,7 @@ async fn a_token_gets_the_events_that_it_reaches_until_it_is_revoked() {
         ["mine"]
     );
     let stream = ask(&node, &token, "GET", "/v1/events", "").await.must(200);
-    let mut source = stream.reply.pieces.unwrap().take().unwrap();
+    let mut source = stream.reply.stream.unwrap().take().unwrap();
     ask(&node, &root, "DELETE", "/v1/tokens/t", "")
         .await
         .must(204);

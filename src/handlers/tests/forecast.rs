@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
 use super::calendars::{SCHEDULES, good, put};
-use crate::testing::{Node, START, each};
+use crate::testing::{START, TestNode, each};
 use punctual_base::time::{Millis, Timestamp};
 
 #[tokio::test(start_paused = true)]
-async fn it_counts_what_then_becomes_due() {
-    let node = Node::leading();
+async fn the_forecast_matches_the_occurrences_that_become_due() {
+    let node = TestNode::leading();
     for (name, rule) in [
         ("dense", json!({"every": "25s", "jitter": "25s"})),
         ("spread", json!({"cron": "*/4 * * * *", "jitter": "4m"})),
@@ -68,8 +68,8 @@ async fn it_counts_what_then_becomes_due() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_many_schedules_it_takes_a_fair_sample_and_says_so() {
-    let node = Node::leading();
+async fn the_forecast_samples_many_schedules_fairly_and_says_so() {
+    let node = TestNode::leading();
     for batch in 0..12 {
         let item = |n| json!({"schedule_id": format!("s{batch:02}-{n}"), "rule": {"cron": format!("{batch} 9 * * *")}});
         let body = json!({"items": (0..1_000).map(item).collect::<Vec<_>>()});

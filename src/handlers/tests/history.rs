@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::{Answered, Node, each};
+use crate::testing::{TestNode, TestResponse, each};
 use punctual_base::time::Millis;
 
 const DAILY: &str = "/v1/tenants/default/schedules/daily";
 
-async fn put(node: &Node, priority: u8, payload: Value) -> Answered {
+async fn put(node: &TestNode, priority: u8, payload: Value) -> TestResponse {
     let rule = json!({"cron": "0 9 * * *"});
     let body = json!({"rule": rule, "priority": priority, "payload": payload});
     node.ask("PUT", DAILY, &body.to_string()).await
@@ -20,7 +20,7 @@ fn numbers(items: &[Value]) -> Vec<u64> {
 
 #[tokio::test]
 async fn earlier_definitions_are_listed_and_can_be_brought_back() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     for priority in 1..=4 {
         put(&node, priority, json!({"n": priority})).await;
         node.wait(Millis::secs(1));
@@ -53,7 +53,7 @@ async fn earlier_definitions_are_listed_and_can_be_brought_back() {
 
 #[tokio::test]
 async fn the_last_hundred_definitions_are_kept_as_long_as_the_schedule() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     for n in 0..105 {
         put(&node, 5, json!(n)).await;
     }
@@ -83,8 +83,8 @@ fn actions(items: &[Value]) -> Vec<String> {
 }
 
 /// A node with several weeks of audit records, about two tenants and several types of objects.
-async fn busy() -> Node {
-    let node = Node::leading();
+async fn busy() -> TestNode {
+    let node = TestNode::leading();
     node.ask("PUT", "/v1/tenants/other", "{}").await.must(201);
     let schedule = r#"{"rule":{"every":"1h"}}"#;
     let create = format!("{DAILY}?reason=asked+for");
@@ -140,7 +140,7 @@ async fn the_audit_log_lists_who_did_what_and_why_newest_first() {
 
 #[tokio::test]
 async fn the_audit_log_is_filtered_by_owner_object_name_and_time() {
-    async fn found(node: &Node, query: &str) -> Vec<String> {
+    async fn found(node: &TestNode, query: &str) -> Vec<String> {
         actions(&node.pages(&format!("{AUDIT}?{query}"), 1).await)
     }
     let node = &busy().await;
@@ -179,7 +179,7 @@ async fn the_audit_log_is_filtered_by_owner_object_name_and_time() {
 
 #[tokio::test]
 async fn schedules_written_by_one_entry_have_revisions_of_their_own() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let item = |n| json!({"schedule_id": format!("s{n}"), "rule": {"every": "1h"}});
     let body = json!({"items": [item(0), item(1), item(2)]}).to_string();
     let batch = node.ask("POST", "/v1/tenants/default/schedules:batch", &body);
@@ -199,7 +199,7 @@ const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
 #[tokio::test]
 async fn an_execution_keeps_the_name_of_its_queue_when_that_is_deleted() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let body = |id| json!({"kind": "k", "queue": "mail", "execution_id": id}).to_string();
     node.ask("POST", EXECUTIONS, &body("old")).await.must(201);
     node.ask("POST", &format!("{EXECUTIONS}/old:cancel"), "")
@@ -228,7 +228,7 @@ async fn an_execution_keeps_the_name_of_its_queue_when_that_is_deleted() {
 
 #[tokio::test]
 async fn executions_fired_by_hand_are_shown_as_such_before_and_after_their_end() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let rule = json!({"cron": "0 9 * * *", "max_occurrences": 1});
     let body = json!({"rule": rule}).to_string();
     node.ask("PUT", DAILY, &body).await.must(201);
@@ -236,15 +236,15 @@ async fn executions_fired_by_hand_are_shown_as_such_before_and_after_their_end()
     let first = node.ask("POST", &trigger, "").await.must(201);
     let second = node.ask("POST", &trigger, "").await.must(201);
     let ids = [first, second].map(|made| made.body["execution_id"].clone());
-    let ledger = format!("{DAILY}/occurrences");
-    let open = node.pages(&ledger, 10).await;
+    let occurrences = format!("{DAILY}/occurrences");
+    let open = node.pages(&occurrences, 10).await;
     assert_eq!(open.len(), 2);
     assert!(open.iter().all(|o| o["state"] == "ready"));
     for id in &ids {
         let cancel = format!("{EXECUTIONS}/{}:cancel", id.as_str().unwrap());
         node.ask("POST", &cancel, "").await.must(200);
     }
-    let ended = node.pages(&ledger, 10).await;
+    let ended = node.pages(&occurrences, 10).await;
     assert_eq!(ended.len(), 2);
     for record in open.iter().chain(&ended) {
         assert_eq!(record["kind"], "execution");
@@ -262,14 +262,17 @@ async fn executions_fired_by_hand_are_shown_as_such_before_and_after_their_end()
 }
 
 #[tokio::test]
-async fn the_ledger_names_the_wall_times_that_a_clock_change_removed() {
-    let node = Node::leading();
+async fn the_history_names_the_wall_times_that_a_clock_change_removed() {
+    let node = TestNode::leading();
     let rule = json!({"cron": "0,30 2 * * *", "time_zone": "Europe/Berlin", "dst_gap": "skip"});
     let body = json!({"rule": rule, "misfire": {"policy": "skip"}}).to_string();
     node.ask("PUT", DAILY, &body).await.must(201);
     node.wait(Millis::days(30));
-    let ledger = node.pages(&format!("{DAILY}/occurrences"), 100).await;
-    let lost: Vec<_> = ledger.iter().filter(|o| o["reason"] == "dst_gap").collect();
+    let occurrences = node.pages(&format!("{DAILY}/occurrences"), 100).await;
+    let lost: Vec<_> = occurrences
+        .iter()
+        .filter(|o| o["reason"] == "dst_gap")
+        .collect();
     assert_eq!(lost.len(), 1);
     assert_eq!(lost[0]["count"], 2);
     assert_eq!(lost[0]["local"], "2026-03-29T02:00:00");
@@ -278,8 +281,8 @@ async fn the_ledger_names_the_wall_times_that_a_clock_change_removed() {
 
 /// A skipped time appears in the history as soon as it has passed, not only when the next occurrence fires.
 #[tokio::test]
-async fn a_time_that_nothing_runs_is_in_the_ledger_when_it_has_passed() {
-    let node = Node::leading();
+async fn a_skipped_time_is_in_the_history_once_it_has_passed() {
+    let node = TestNode::leading();
     let rule = json!({"cron": "30 2 * * *", "time_zone": "Europe/Berlin", "dst_gap": "skip", "exclude_dates": ["2026-03-28"]});
     node.ask("PUT", DAILY, &json!({"rule": rule}).to_string())
         .await
@@ -289,12 +292,12 @@ async fn a_time_that_nothing_runs_is_in_the_ledger_when_it_has_passed() {
     node.wait(Millis::days(2));
     for is_written in [false, true] {
         for size in 1..=4 {
-            let ledger = node.pages(&format!("{DAILY}/occurrences"), size).await;
-            let reasons: Vec<_> = ledger.iter().map(|o| o["reason"].as_str()).collect();
+            let occurrences = node.pages(&format!("{DAILY}/occurrences"), size).await;
+            let reasons: Vec<_> = occurrences.iter().map(|o| o["reason"].as_str()).collect();
             let skips: Vec<_> = reasons.iter().flatten().collect();
             assert_eq!(skips[..2], [&"dst_gap", &"calendar"], "pages of {size}");
             let all = runs + 2 + usize::from(is_written);
-            assert_eq!(ledger.len(), all, "pages of {size}");
+            assert_eq!(occurrences.len(), all, "pages of {size}");
         }
         let shown = node.ask("GET", DAILY, "").await.must(200);
         let skipped = &shown.body["status"]["totals"]["skipped"];
@@ -308,7 +311,7 @@ async fn a_time_that_nothing_runs_is_in_the_ledger_when_it_has_passed() {
 
 #[tokio::test]
 async fn open_executions_of_a_deleted_schedule_are_found_by_its_name() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let schedule = json!({"rule": {"cron": "0 9 * * *"}}).to_string();
     let other = "/v1/tenants/default/schedules/other";
     let trigger = format!("{DAILY}:trigger");
@@ -347,7 +350,7 @@ async fn open_executions_of_a_deleted_schedule_are_found_by_its_name() {
     for size in 1..=6 {
         let items = node.pages(&list, size).await;
         assert_eq!(each(&items, "execution_id"), made, "pages of {size}");
-        let ledger = node.pages(&format!("{DAILY}/occurrences"), size).await;
-        assert_eq!(each(&ledger, "execution_id"), made, "pages of {size}");
+        let occurrences = node.pages(&format!("{DAILY}/occurrences"), size).await;
+        assert_eq!(each(&occurrences, "execution_id"), made, "pages of {size}");
     }
 }

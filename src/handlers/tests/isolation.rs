@@ -1,6 +1,6 @@
 //! Tests that one tenant's token cannot affect another tenant's workers, tokens, secrets or share of the node.
 
-mod hidden;
+mod hidden_payloads;
 mod load;
 mod tokens;
 mod workers;
@@ -8,15 +8,15 @@ mod workers;
 use serde_json::{Value, json};
 
 use super::access::{ask, created};
-use crate::testing::{Answered, Node};
+use crate::testing::{TestNode, TestResponse};
 
 /// Creates a token that is limited to one tenant and named after it. Returns its secret.
-async fn tenant_token(node: &Node, root: &str, tenant: &str) -> String {
+async fn tenant_token(node: &TestNode, root: &str, tenant: &str) -> String {
     let roles = ["producer", "worker", "operator"];
     let body = json!({"token": tenant, "roles": roles, "tenants": [tenant]});
     created(node, root, &body.to_string()).await
 }
 
-async fn post(node: &Node, token: &str, path: &str, body: Value) -> Answered {
+async fn post(node: &TestNode, token: &str, path: &str, body: Value) -> TestResponse {
     ask(node, token, "POST", path, &body.to_string()).await
 }

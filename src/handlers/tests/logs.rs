@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use crate::testing::{Answered, Node};
+use crate::testing::{TestNode, TestResponse};
 use punctual_base::feature;
 use punctual_wire::limits;
 
@@ -11,17 +11,17 @@ const EXECUTIONS: &str = "/v1/tenants/default/executions";
 const LOGS: &str = "/v1/tenants/default/executions/e/logs";
 
 /// A node that stores logs, with the execution `e` leased to worker `w`.
-struct Job {
-    node: Node,
+struct LeasedJob {
+    node: TestNode,
     lease: Value,
 }
 
-impl Job {
+impl LeasedJob {
     async fn start() -> Self {
-        let node = Node::leading();
+        let node = TestNode::leading();
         let body = r#"{"execution_id":"e","kind":"k","retry":{"initial_backoff":"0s"}}"#;
         node.ask("POST", EXECUTIONS, body).await.must(201);
-        while !node.api.replica.resident().cluster.has(feature::JOB_LOGS) {
+        while !node.api.replica.memory().cluster.has(feature::JOB_LOGS) {
             node.cluster.pass(100).await;
         }
         let mut job = Self {
@@ -32,7 +32,7 @@ impl Job {
         job
     }
 
-    async fn post(&self, verb: &str, mut body: Value) -> Answered {
+    async fn post(&self, verb: &str, mut body: Value) -> TestResponse {
         body["worker_id"] = json!("w");
         self.node
             .ask("POST", &format!("/v1/leases:{verb}"), &body.to_string())
@@ -106,7 +106,7 @@ impl Job {
             .must(200)
             .reply;
         assert_eq!(reply.header("x-accel-buffering"), Some("no"));
-        let (mut pieces, mut all) = (reply.pieces.unwrap().take().unwrap(), Vec::new());
+        let (mut pieces, mut all) = (reply.stream.unwrap().take().unwrap(), Vec::new());
         while let Some(piece) = pieces.recv().await {
             all.extend(piece.unwrap());
         }
@@ -132,7 +132,7 @@ fn shown(page: &Value) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_cursor_continues_without_a_gap_or_a_repeat_even_inside_a_character() {
-    let job = Job::start().await;
+    let job = LeasedJob::start().await;
     // The data is "ab" and the first byte of "é", in base64.
     assert_eq!(
         job.append(json!({"offset": 0, "data": "YWLD"})).await["results"][0]["next_offset"],
@@ -161,7 +161,7 @@ async fn a_cursor_continues_without_a_gap_or_a_repeat_even_inside_a_character() 
 
 #[tokio::test(start_paused = true)]
 async fn a_short_job_logs_in_the_entry_of_its_report_and_each_attempt_has_its_own_log() {
-    let mut job = Job::start().await;
+    let mut job = LeasedJob::start().await;
     let logs = [job.with(json!({"offset": 0, "text": "first\n"}))];
     let answer = job
         .claim(json!({"reports": [job.with(json!({"action": "fail"}))], "logs": logs}))
@@ -171,9 +171,9 @@ async fn a_short_job_logs_in_the_entry_of_its_report_and_each_attempt_has_its_ow
         job.claim(json!({})).await;
     }
     assert_eq!(job.page("attempt=1").await["finished"], true);
-    let before = job.node.api.replica.read().token();
+    let before = job.node.api.replica.read().log_index();
     job.complete(0, "second\n").await;
-    assert_eq!(job.node.api.replica.read().token(), before + 1);
+    assert_eq!(job.node.api.replica.read().log_index(), before + 1);
     assert_eq!(job.read("").await, "second\n");
     assert_eq!(job.read("attempt=1").await, "first\n");
     assert_eq!(job.read("attempt=all").await, "first\nsecond\n");
@@ -198,7 +198,7 @@ async fn a_short_job_logs_in_the_entry_of_its_report_and_each_attempt_has_its_ow
 
 #[tokio::test(start_paused = true)]
 async fn a_queue_limit_keeps_head_and_tail_around_a_marker() {
-    let job = Job::start().await;
+    let job = LeasedJob::start().await;
     let limit = "/v1/queues/default/log-limit";
     job.node
         .ask("PUT", limit, r#"{"max_bytes":4096}"#)
@@ -220,7 +220,7 @@ async fn a_queue_limit_keeps_head_and_tail_around_a_marker() {
 
 #[tokio::test(start_paused = true)]
 async fn over_the_rate_an_append_takes_a_prefix_and_a_report_keeps_the_end() {
-    let job = Job::start().await;
+    let job = LeasedJob::start().await;
     let text = "x".repeat(12 * limits::LOG_TENANT_RATE.longest());
     let answer = job.append(json!({"offset": 0, "text": text})).await;
     let taken = answer["results"][0]["next_offset"].as_u64().unwrap() as usize;
@@ -237,7 +237,7 @@ async fn over_the_rate_an_append_takes_a_prefix_and_a_report_keeps_the_end() {
 
 #[tokio::test(start_paused = true)]
 async fn on_a_nearly_full_disk_the_log_becomes_a_marker_and_the_report_counts() {
-    let job = Job::start().await;
+    let job = LeasedJob::start().await;
     job.node.free.store(0, std::sync::atomic::Ordering::SeqCst);
     job.complete(0, "hello\n").await;
     assert_eq!(job.read("").await, "[6]");
@@ -245,13 +245,13 @@ async fn on_a_nearly_full_disk_the_log_becomes_a_marker_and_the_report_counts() 
 
 #[tokio::test(start_paused = true)]
 async fn before_the_upgrade_is_complete_the_log_is_dropped_and_the_report_counts() {
-    let node = Node::leading();
-    node.cluster.others_read(&[2]);
+    let node = TestNode::leading();
+    node.cluster.set_peer_levels(&[2]);
     node.ask("POST", EXECUTIONS, r#"{"execution_id":"e","kind":"k"}"#)
         .await
         .must(201);
     let lease = json!({"execution_id": "e", "attempt": 1, "fencing_token": node.lease("e").await});
-    let job = Job { node, lease };
+    let job = LeasedJob { node, lease };
     let claimed = job
         .post("claim", json!({"queues": ["default"], "wait_ms": 0}))
         .await
@@ -267,7 +267,7 @@ async fn before_the_upgrade_is_complete_the_log_is_dropped_and_the_report_counts
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_deletes_the_log_of_a_deleted_execution() {
-    let job = Job::start().await;
+    let job = LeasedJob::start().await;
     job.complete(0, "secret\n").await;
     job.node
         .ask("DELETE", &format!("{EXECUTIONS}/e"), "")
@@ -286,7 +286,7 @@ async fn the_leader_deletes_the_log_of_a_deleted_execution() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_items_and_parameters_are_named() {
-    let job = Job::start().await;
+    let job = LeasedJob::start().await;
     for (fields, pointer) in [
         (json!({"text": "a"}), "/logs/0/offset"),
         (json!({"offset": 0}), "/logs/0/data"),

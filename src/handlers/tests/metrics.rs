@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::metrics::aliases::AliasMetric;
-use crate::tests::whole::{Nodes, reference};
+use crate::tests::two_nodes::{TwoNodes, reference};
 use punctual_api::metrics::NodeMetric;
 use punctual_control::metrics::ControlMetric;
-use punctual_leader::figures::LeaderMetric;
 use punctual_leader::metric::{Kind, Metric, Unit};
+use punctual_leader::metrics::LeaderMetric;
 
 const HEAD: &str = "\
 # Metrics reference
 
-<!-- Generated from src/leader/figures.rs, src/api/metrics.rs and src/control/metrics.rs. Do not edit by hand. -->
+<!-- Generated from src/leader/metrics.rs, src/api/metrics.rs and src/control/metrics.rs. Do not edit by hand. -->
 
 Every node serves `GET /metrics` in the Prometheus text format. [Monitor](../guides/monitoring.md) shows how to set up
 scraping, alerts and a dashboard.
@@ -161,7 +161,7 @@ const ENDS: &[(&str, f64)] = &[
 
 #[tokio::test(start_paused = true)]
 async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
-    let nodes = Nodes::two(7).await;
+    let nodes = TwoNodes::two(7).await;
     for id in ["good", "bad", "back", "gone"] {
         nodes.submit(id).await;
     }
@@ -170,14 +170,14 @@ async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
         let lease = leases.iter().find(|lease| lease["execution_id"] == id);
         reference(lease.expect("it was leased"))
     };
-    nodes.say("w", "complete", &[of("good")]).await;
+    nodes.report("w", "complete", &[of("good")]).await;
     let mut bad = of("bad");
     bad["error"] = json!({"message": "no"});
     bad["retryable"] = json!(false);
-    nodes.say("w", "fail", &[bad]).await;
+    nodes.report("w", "fail", &[bad]).await;
     let mut back = of("back");
     back["delay_ms"] = json!(3_600_000);
-    nodes.say("w", "release", &[back]).await;
+    nodes.report("w", "release", &[back]).await;
     // The lease of `gone` runs out.
     nodes.cluster.pass(15_000).await;
     let page = async |node| {
@@ -204,7 +204,7 @@ async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn the_backlog_counts_only_work_that_more_workers_could_take() {
-    let nodes = Nodes::two(7).await;
+    let nodes = TwoNodes::two(7).await;
     for id in ["a", "b", "c", "d", "e"] {
         nodes.submit(id).await;
     }

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use super::whole::{EXECUTIONS, Nodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
 use crate::testing::each;
 
 const OPERATIONS: &str = "/v1/operations";
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
 /// Submits executions to queue `q` and fails them permanently.
-async fn dead(nodes: &Nodes, ids: &[&str]) {
+async fn dead(nodes: &TwoNodes, ids: &[&str]) {
     for id in ids {
         let body =
             json!({"execution_id": id, "kind": "a", "queue": "q", "retry": {"max_attempts": 1}});
@@ -19,10 +19,10 @@ async fn dead(nodes: &Nodes, ids: &[&str]) {
     let leases = nodes.claim(0, "w", 10, 1_000).await;
     let items: Vec<Value> = leases.iter().map(reference).collect();
     assert_eq!(items.len(), ids.len());
-    nodes.say("w", "fail", &items).await;
+    nodes.report("w", "fail", &items).await;
 }
 
-async fn begin(nodes: &Nodes, body: &Value) -> Value {
+async fn begin(nodes: &TwoNodes, body: &Value) -> Value {
     nodes.good(&format!("POST {OPERATIONS}"), body).await
 }
 
@@ -32,7 +32,7 @@ fn path(operation: &Value) -> String {
 }
 
 /// Waits until the operation stops running, and returns it.
-async fn ended(nodes: &Nodes, operation: &Value) -> Value {
+async fn ended(nodes: &TwoNodes, operation: &Value) -> Value {
     let call = format!("GET {}", path(operation));
     for _ in 0..100 {
         let now = nodes.good(&call, &Value::Null).await;
@@ -44,7 +44,7 @@ async fn ended(nodes: &Nodes, operation: &Value) -> Value {
     panic!("it goes on: {:#}", nodes.good(&call, &Value::Null).await);
 }
 
-fn of_the_page(mark: &str) -> Value {
+fn docs_example(mark: &str) -> Value {
     example(
         include_str!("../../../docs/guides/bulk-operations.md"),
         mark,
@@ -61,10 +61,10 @@ pub(super) fn example(page: &str, mark: &str) -> Value {
 
 /// The example of docs/guides/bulk-operations.md.
 #[tokio::test(start_paused = true)]
-async fn dead_letters_are_replayed_as_the_page_shows() {
-    let nodes = Nodes::two(600).await;
+async fn dead_letters_are_replayed_as_the_docs_show() {
+    let nodes = TwoNodes::two(600).await;
     dead(&nodes, &["d1", "d2", "d3"]).await;
-    let mut body = of_the_page("POST /v1/operations");
+    let mut body = docs_example("POST /v1/operations");
     body["filter"] = json!({"queue": "q"});
     let dry = format!("{OPERATIONS}?dry_run=true");
     let would = nodes.ask(1, "POST", &dry, &body).await.must(200).body;
@@ -83,10 +83,10 @@ async fn dead_letters_are_replayed_as_the_page_shows() {
     let canaries = nodes.claim(0, "w", 10, 2_000).await;
     assert_eq!(canaries.len(), 2, "the canaries of the page");
     let items: Vec<Value> = canaries.iter().map(reference).collect();
-    nodes.say("w", "complete", &items).await;
+    nodes.report("w", "complete", &items).await;
     let last = nodes.claim(0, "w", 10, 2_000).await;
     let items: Vec<Value> = last.iter().map(reference).collect();
-    nodes.say("w", "fail", &items).await;
+    nodes.report("w", "fail", &items).await;
     let done = ended(&nodes, &made).await;
     assert_eq!(
         (
@@ -110,7 +110,7 @@ async fn dead_letters_are_replayed_as_the_page_shows() {
     // The operation does not replay a job that failed a second time.
     nodes.cluster.pass(3_000).await;
     assert!(nodes.claim(0, "w", 10, 1_000).await.is_empty());
-    let shown = of_the_page("returns the progress");
+    let shown = docs_example("returns the progress");
     let names = |value: &Value| -> Vec<String> {
         value
             .as_object()
@@ -126,7 +126,7 @@ async fn dead_letters_are_replayed_as_the_page_shows() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_says_that_it_waits_for_workers() {
-    let nodes = Nodes::two(601).await;
+    let nodes = TwoNodes::two(601).await;
     dead(&nodes, &["d1", "d2"]).await;
     let body = json!({"action": "replay", "filter": {"queue": "q"}, "canary": 1});
     let made = begin(&nodes, &body).await;
@@ -135,13 +135,13 @@ async fn a_replay_says_that_it_waits_for_workers() {
     let why = nodes.good(&call, &Value::Null).await["waits_for"].take();
     assert_eq!(why["code"], "executions_open");
     let canary = reference(&nodes.claim(0, "w", 10, 2_000).await[0]);
-    nodes.say("w", "complete", &[canary]).await;
+    nodes.report("w", "complete", &[canary]).await;
     assert_eq!(ended(&nodes, &made).await["waits_for"], Value::Null);
 }
 
 #[tokio::test(start_paused = true)]
 async fn schedules_are_paused_resumed_and_deleted_together() {
-    let nodes = Nodes::two(601).await;
+    let nodes = TwoNodes::two(601).await;
     for (name, team) in [("a", "x"), ("b", "x"), ("c", "y")] {
         let body = json!({"rule": {"every": "1h"}, "labels": {"team": team}});
         nodes.good(&format!("PUT {SCHEDULES}/{name}"), &body).await;
@@ -167,8 +167,8 @@ async fn schedules_are_paused_resumed_and_deleted_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_past_range_runs_one_after_the_other_and_both_runs_are_told() {
-    let nodes = Nodes::two(602).await;
+async fn a_backfill_runs_its_times_in_sequence_and_rejects_invalid_ranges() {
+    let nodes = TwoNodes::two(602).await;
     let schedule =
         json!({"rule": {"cron": "0 * * * *"}, "queue": "q", "overlap": {"policy": "skip"}});
     nodes.good(&format!("PUT {SCHEDULES}/s"), &schedule).await;
@@ -189,7 +189,9 @@ async fn a_past_range_runs_one_after_the_other_and_both_runs_are_told() {
             (&row["cause"], &row["nominal_at"], &row["operation"]),
             (&json!("backfill"), &json!(nominal), &made["operation"])
         );
-        nodes.say("w", "complete", &[reference(&leases[0])]).await;
+        nodes
+            .report("w", "complete", &[reference(&leases[0])])
+            .await;
     }
     assert_eq!(ended(&nodes, &made).await["done"], 3);
     for (body, place) in [
@@ -213,8 +215,8 @@ async fn a_past_range_runs_one_after_the_other_and_both_runs_are_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn open_executions_are_cancelled_by_state_and_an_operation_is_steered() {
-    let nodes = Nodes::two(603).await;
+async fn open_executions_are_cancelled_by_state_and_an_operation_can_be_controlled() {
+    let nodes = TwoNodes::two(603).await;
     for id in ["r1", "r2"] {
         nodes.submit(id).await;
     }
@@ -261,8 +263,8 @@ async fn open_executions_are_cancelled_by_state_and_an_operation_is_steered() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_with_its_place() {
-    let nodes = Nodes::two(604).await;
+async fn an_invalid_operation_is_rejected_with_its_field() {
+    let nodes = TwoNodes::two(604).await;
     for (body, place) in [
         (json!({"action": "replay"}), "/filter"),
         (json!({"action": "fly", "filter": {}}), "/action"),
@@ -340,15 +342,15 @@ async fn a_token_for_some_queues_names_one_and_sees_its_own_operations() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn schedules_are_updated_as_the_page_shows_and_keep_their_times() {
-    let nodes = Nodes::two(620).await;
+async fn schedules_are_updated_as_the_docs_show_and_keep_their_times() {
+    let nodes = TwoNodes::two(620).await;
     let mut before = Vec::new();
     for n in 0..25 {
         let team = if n == 0 { "mail" } else { "billing" };
         let body = json!({"rule": {"every": "1h"}, "payload": n, "labels": {"team": team}});
         before.push(nodes.good(&format!("PUT {SCHEDULES}/s{n}"), &body).await);
     }
-    let mut body = of_the_page("## Changing many schedules");
+    let mut body = docs_example("## Changing many schedules");
     let done = ended(&nodes, &begin(&nodes, &body).await).await;
     assert_eq!((&done["done"], &done["refused"]), (&json!(24), &json!(0)));
     for (n, before) in before.iter().enumerate() {

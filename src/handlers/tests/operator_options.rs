@@ -4,17 +4,17 @@
 use punctual_base::feature;
 use serde_json::{Value, json};
 
-use super::whole::{EXECUTIONS, Nodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
 use crate::testing::each;
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
-async fn upgraded(seed: u64) -> Nodes {
-    let nodes = Nodes::two(seed).await;
+async fn upgraded(seed: u64) -> TwoNodes {
+    let nodes = TwoNodes::two(seed).await;
     while !nodes
         .cluster
         .replica()
-        .resident()
+        .memory()
         .cluster
         .has(feature::FORCED_REPLAYS)
     {
@@ -23,11 +23,11 @@ async fn upgraded(seed: u64) -> Nodes {
     nodes
 }
 
-async fn get(nodes: &Nodes, path: &str) -> Value {
+async fn get(nodes: &TwoNodes, path: &str) -> Value {
     nodes.good(&format!("GET {path}"), &Value::Null).await
 }
 
-async fn put_daily(nodes: &Nodes) {
+async fn put_daily(nodes: &TwoNodes) {
     let body = json!({
         "rule": {"cron": "0 0 * * *"}, "queue": "q", "kind": "a",
         "overlap": {"policy": "allow"}, "retry": {"max_attempts": 1},
@@ -36,7 +36,7 @@ async fn put_daily(nodes: &Nodes) {
 }
 
 /// Backfills a range of days in February. Returns the operation, and the leases of all jobs that are then ready.
-async fn backfill(nodes: &Nodes, query: &str, (from, to): (u8, u8)) -> (Value, Vec<Value>) {
+async fn backfill(nodes: &TwoNodes, query: &str, from: u8, to: u8) -> (Value, Vec<Value>) {
     let day = |day| format!("2026-02-{day:02}T00:00:00Z");
     let range = json!({"from": day(from), "to": day(to), "max_failed": 100});
     let begun = nodes
@@ -53,11 +53,13 @@ async fn backfill(nodes: &Nodes, query: &str, (from, to): (u8, u8)) -> (Value, V
 async fn a_backfill_with_skip_succeeded_runs_only_the_failed_and_the_missing_times() {
     let nodes = upgraded(900).await;
     put_daily(&nodes).await;
-    let (_, leases) = backfill(&nodes, "", (2, 5)).await;
-    nodes.say("w", "complete", &[reference(&leases[0])]).await;
-    nodes.say("w", "fail", &[reference(&leases[1])]).await;
+    let (_, leases) = backfill(&nodes, "", 2, 5).await;
+    nodes
+        .report("w", "complete", &[reference(&leases[0])])
+        .await;
+    nodes.report("w", "fail", &[reference(&leases[1])]).await;
     // The run for 2 February succeeded, the 3rd failed, and the 4th is still running.
-    let (operation, leases) = backfill(&nodes, "?skip_succeeded=true", (1, 6)).await;
+    let (operation, leases) = backfill(&nodes, "?skip_succeeded=true", 1, 6).await;
     let days: Vec<_> = leases
         .iter()
         .map(|it| &it["nominal_at"].as_str().unwrap()[8..10])
@@ -67,9 +69,9 @@ async fn a_backfill_with_skip_succeeded_runs_only_the_failed_and_the_missing_tim
         (&operation["state"], &operation["matched"]),
         (&json!("done"), &json!(3))
     );
-    let (operation, leases) = backfill(&nodes, "?skip_succeeded=true", (1, 6)).await;
+    let (operation, leases) = backfill(&nodes, "?skip_succeeded=true", 1, 6).await;
     assert_eq!((&operation["state"], leases.len()), (&json!("done"), 0));
-    let (_, leases) = backfill(&nodes, "", (2, 3)).await;
+    let (_, leases) = backfill(&nodes, "", 2, 3).await;
     assert_eq!(leases.len(), 1, "by default a time runs again");
 }
 
@@ -151,7 +153,7 @@ async fn a_dead_letter_limit_holds_for_each_tenant_and_shows_on_the_queue() {
             .good(&format!("POST /v1/tenants/{tenant}/executions"), &body)
             .await;
         let lease = reference(&nodes.claim(0, "w", 1, 1_000).await[0]);
-        nodes.say("w", "fail", &[lease]).await;
+        nodes.report("w", "fail", &[lease]).await;
         nodes.cluster.pass(100).await;
     }
     nodes
@@ -194,7 +196,7 @@ async fn with_keep_latest_the_latest_payload_runs_after_the_holder() {
         nodes.claim(0, "w", 9, 1_000).await.is_empty(),
         "the holder runs"
     );
-    nodes.say("w", "complete", &[holder]).await;
+    nodes.report("w", "complete", &[holder]).await;
     let next = nodes.claim(0, "w", 9, 1_000).await;
     assert_eq!((next.len(), &next[0]["payload"]), (1, &json!(4)));
 }

@@ -2,30 +2,30 @@
 
 use serde_json::{Value, json};
 
-use super::whole::{EXECUTIONS, Nodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
 /// Creates a schedule that fires every ten seconds, and keeps its first run leased for 35 s. Returns that lease.
-async fn busy(nodes: &Nodes, overlap: Value) -> Value {
+async fn busy(nodes: &TwoNodes, overlap: Value) -> Value {
     let body = json!({"rule": {"every": "10s"}, "queue": "q", "overlap": overlap});
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await;
     let lease = nodes.claim(0, "w", 1, 20_000).await[0].clone();
     for _ in 0..7 {
         nodes.cluster.pass(5_000).await;
-        nodes.say("w", "renew", &[reference(&lease)]).await;
+        nodes.report("w", "renew", &[reference(&lease)]).await;
     }
     lease
 }
 
-async fn skips(nodes: &Nodes) -> Value {
+async fn skips(nodes: &TwoNodes) -> Value {
     let shown = nodes.good(&format!("GET {SCHEDULE}"), &Value::Null).await;
     shown["status"]["totals"]["skipped"]["overlap"].clone()
 }
 
 #[tokio::test(start_paused = true)]
 async fn buffered_occurrences_run_one_after_the_other() {
-    let nodes = Nodes::two(510).await;
+    let nodes = TwoNodes::two(510).await;
     let overlap = json!({"policy": "buffer", "buffer": 2, "drop": "oldest"});
     let first = busy(&nodes, overlap.clone()).await;
     let shown = nodes.good(&format!("GET {SCHEDULE}"), &Value::Null).await;
@@ -34,7 +34,7 @@ async fn buffered_occurrences_run_one_after_the_other() {
     }
     assert_eq!(skips(&nodes).await, 1, "three came, two wait");
     assert!(nodes.claim(0, "w", 5, 0).await.is_empty());
-    nodes.say("w", "complete", &[reference(&first)]).await;
+    nodes.report("w", "complete", &[reference(&first)]).await;
     let second = nodes.claim(0, "w", 5, 1_000).await;
     assert_eq!(second.len(), 1, "one after the other");
     assert!(second[0]["nominal_at"].as_str() > first["nominal_at"].as_str());
@@ -52,13 +52,13 @@ async fn buffered_occurrences_run_one_after_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_newest_occurrence_takes_the_place_of_what_runs() {
-    let nodes = Nodes::two(511).await;
+async fn the_newest_occurrence_replaces_the_running_execution() {
+    let nodes = TwoNodes::two(511).await;
     let first = busy(&nodes, json!({"policy": "cancel_running"})).await;
-    let told = nodes.say("w", "renew", &[reference(&first)]).await;
+    let told = nodes.report("w", "renew", &[reference(&first)]).await;
     assert_eq!(told[0]["cancel_requested"], true);
     assert_eq!(skips(&nodes).await, 2, "only the newest waits");
-    nodes.say("w", "fail", &[reference(&first)]).await;
+    nodes.report("w", "fail", &[reference(&first)]).await;
     let id = first["execution_id"].as_str().unwrap();
     let ended = nodes.execution(id).await;
     assert_eq!(
@@ -72,8 +72,8 @@ async fn the_newest_occurrence_takes_the_place_of_what_runs() {
 /// Unclaimed executions move with their schedule to a new queue. Otherwise one left in a queue without workers would
 /// block later runs.
 #[tokio::test(start_paused = true)]
-async fn what_no_worker_has_goes_to_the_new_queue_with_its_schedule() {
-    let nodes = Nodes::two(512).await;
+async fn unclaimed_executions_move_to_a_new_queue_with_their_schedule() {
+    let nodes = TwoNodes::two(512).await;
     let put = format!("PUT {SCHEDULE}");
     let skipping = json!({"policy": "skip"});
     let mut body = json!({"rule": {"every": "10s"}, "queue": "deserted", "overlap": skipping});
@@ -93,7 +93,7 @@ async fn what_no_worker_has_goes_to_the_new_queue_with_its_schedule() {
     nodes.good(&put, &body).await;
     let id = moved[0]["execution_id"].as_str().unwrap();
     assert_eq!(nodes.execution(id).await["queue"], "q");
-    let done = nodes.say("w", "complete", &[reference(&moved[0])]).await;
+    let done = nodes.report("w", "complete", &[reference(&moved[0])]).await;
     assert_eq!(done[0]["state"], "succeeded");
     nodes.cluster.check();
 }
@@ -101,7 +101,7 @@ async fn what_no_worker_has_goes_to_the_new_queue_with_its_schedule() {
 /// With `buffer_one`, one occurrence waits and the others are skipped, even during a long run and a leader change.
 #[tokio::test(start_paused = true)]
 async fn one_occurrence_waits_for_the_one_that_runs_and_no_more() {
-    let nodes = Nodes::two(513).await;
+    let nodes = TwoNodes::two(513).await;
     let body = json!({"rule": {"every": "2s"}, "queue": "q", "overlap": {"policy": "buffer_one"}});
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await;
     let first = nodes.claim(0, "w", 5, 3_000).await;
@@ -113,10 +113,10 @@ async fn one_occurrence_waits_for_the_one_that_runs_and_no_more() {
         nodes.cluster.pass(3_000).await;
         let shown = nodes.good(&format!("GET {SCHEDULE}"), &Value::Null).await;
         assert_eq!(shown["status"]["open"]["total"], 2, "{shown:#}");
-        nodes.say("w", "renew", &[reference(&first[0])]).await;
+        nodes.report("w", "renew", &[reference(&first[0])]).await;
     }
     assert!(skips(&nodes).await.as_u64() >= Some(9));
-    nodes.say("w", "complete", &[reference(&first[0])]).await;
+    nodes.report("w", "complete", &[reference(&first[0])]).await;
     let second = nodes.claim(0, "w", 5, 0).await;
     assert_eq!(second.len(), 1);
     let at = |lease: &Value| {
@@ -125,14 +125,16 @@ async fn one_occurrence_waits_for_the_one_that_runs_and_no_more() {
     };
     let apart = at(&second[0]).since(at(&first[0]));
     assert_eq!(apart.0, 2_000, "it is the first that came");
-    nodes.say("w", "complete", &[reference(&second[0])]).await;
+    nodes
+        .report("w", "complete", &[reference(&second[0])])
+        .await;
     assert_eq!(nodes.claim(0, "w", 5, 2_100).await.len(), 1);
     nodes.cluster.check();
 }
 
 #[tokio::test]
-async fn the_policies_of_the_page_are_taken() {
-    let node = crate::testing::Node::leading();
+async fn the_documented_policies_are_accepted() {
+    let node = crate::testing::TestNode::leading();
     let path = "/v1/tenants/default/schedules/s";
     node.ask("PUT", path, r#"{"rule":{"every":"1h"}}"#)
         .await

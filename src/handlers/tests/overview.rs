@@ -3,16 +3,16 @@
 use punctual_base::feature;
 use serde_json::{Value, json};
 
-use super::whole::{Nodes, reference};
+use super::two_nodes::{TwoNodes, reference};
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
-async fn with_schedule(seed: u64, body: Value) -> Nodes {
-    let nodes = Nodes::two(seed).await;
+async fn with_schedule(seed: u64, body: Value) -> TwoNodes {
+    let nodes = TwoNodes::two(seed).await;
     while !nodes
         .cluster
         .replica()
-        .resident()
+        .memory()
         .cluster
         .has(feature::DEAD_LETTER_GROUPS)
     {
@@ -23,7 +23,7 @@ async fn with_schedule(seed: u64, body: Value) -> Nodes {
 }
 
 /// Triggers the schedule, lets its execution wait for `late_ms`, and reports `how` it ended.
-async fn run(nodes: &Nodes, late_ms: u64, how: &str) {
+async fn run(nodes: &TwoNodes, late_ms: u64, how: &str) {
     nodes
         .good(&format!("POST {SCHEDULE}:trigger"), &json!({}))
         .await;
@@ -32,10 +32,10 @@ async fn run(nodes: &Nodes, late_ms: u64, how: &str) {
     if how == "fail" {
         item["error"] = json!({"type": "Smtp", "message": "550 'ann' refused\nsecond line"});
     }
-    nodes.say("w", how, &[item]).await;
+    nodes.report("w", how, &[item]).await;
 }
 
-async fn concerns(nodes: &Nodes) -> Vec<String> {
+async fn concerns(nodes: &TwoNodes) -> Vec<String> {
     let overview = nodes.good("GET /v1/overview", &Value::Null).await;
     let all = overview["concerns"].as_array().unwrap().iter();
     let of_work = all.filter(|c| c["object"] != "cluster");
@@ -121,7 +121,7 @@ async fn outcomes_and_lateness_are_counted_by_minute_by_day_and_for_prometheus()
 
 #[tokio::test(start_paused = true)]
 async fn retries_that_would_hold_up_the_next_occurrence_are_warned_of() {
-    let nodes = Nodes::two(704).await;
+    let nodes = TwoNodes::two(704).await;
     for (every, overlap, retry, warns) in [
         ("1m", "skip", json!({}), true),
         ("1d", "skip", json!({}), false),
@@ -139,7 +139,7 @@ async fn retries_that_would_hold_up_the_next_occurrence_are_warned_of() {
 
 #[tokio::test]
 async fn a_disk_that_runs_low_is_a_concern_before_work_is_rejected() {
-    let node = crate::testing::Node::leading();
+    let node = crate::testing::TestNode::leading();
     // The test node's `disk_reserve` is 1 MiB.
     for (free, expected) in [
         (3 << 19, None),

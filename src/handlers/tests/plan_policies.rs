@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::plans::{Person, job, jobs, with};
+use super::plans::{TestUser, job, jobs, with};
 use crate::testing::each;
 use punctual_base::time::Millis;
 
-async fn policy(admin: &Person, name: &str, spec: Value) -> Value {
+async fn policy(admin: &TestUser, name: &str, spec: Value) -> Value {
     let body = json!({"collection": "policies", "manifests": [{"kind": "Policy", "name": name, "spec": spec}]});
     let plan = admin.ask("POST", "/v1/plans", body).await.body;
     assert_eq!(admin.decide("apply", &plan).await, "succeeded");
@@ -15,7 +15,7 @@ async fn policy(admin: &Person, name: &str, spec: Value) -> Value {
 
 #[tokio::test]
 async fn each_rule_denies_what_breaks_it_and_nothing_else() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let manifest = with(
         job("a", 0),
         "spec",
@@ -58,7 +58,7 @@ async fn each_rule_denies_what_breaks_it_and_nothing_else() {
 
 #[tokio::test]
 async fn each_selector_narrows_a_policy_and_a_test_stores_nothing() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let manifest = with(
         with(job("a", 0), "class", json!("prod")),
         "region",
@@ -104,7 +104,7 @@ async fn each_selector_narrows_a_policy_and_a_test_stores_nothing() {
 
 #[tokio::test]
 async fn only_an_active_version_that_has_taken_effect_is_enforced() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let strict = json!({"rules": {"max_changes": 0}});
     let first = policy(&admin, "undone", strict.clone()).await;
     admin.roll_back(json!({"plan": first["plan_id"]})).await;
@@ -135,8 +135,8 @@ async fn only_an_active_version_that_has_taken_effect_is_enforced() {
 }
 
 #[tokio::test]
-async fn a_policy_that_nobody_could_satisfy_is_refused() {
-    let admin = Person::admin().await;
+async fn an_unsatisfiable_policy_is_rejected() {
+    let admin = TestUser::admin().await;
     for (rules, place) in [
         (
             json!({"approvers": {"group": ["Ada Lovelace"]}}),
@@ -167,7 +167,7 @@ async fn a_policy_that_nobody_could_satisfy_is_refused() {
 
 #[tokio::test]
 async fn changes_wait_for_their_window() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     policy(&admin, "p", json!({"rules": {"windows": [{"cron": "0 10 * * *", "time_zone": "Europe/Berlin", "duration": "1h"}]}})).await;
     let early = admin.plan(json!([job("a", 1)]), &[]).await;
     assert!(
@@ -187,7 +187,7 @@ async fn changes_wait_for_their_window() {
 
 #[tokio::test]
 async fn a_large_blast_radius_needs_approval() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     policy(&admin, "p", json!({"rules": {"max_percent": 30, "max_deletes": 3, "approvers": {"only_over_limits": true}}})).await;
     admin.apply(jobs(10, 1), &[]).await;
     assert_eq!(
@@ -202,7 +202,7 @@ async fn a_large_blast_radius_needs_approval() {
     assert_eq!(admin.decide("apply", &plan).await, "approval_required");
     assert_eq!(
         admin
-            .hire("ada", "operator")
+            .add_user("ada", "operator")
             .await
             .decide("approve", &plan)
             .await,
@@ -212,9 +212,9 @@ async fn a_large_blast_radius_needs_approval() {
 }
 
 #[tokio::test]
-async fn approvals_are_of_other_people_of_one_hash_and_for_a_time() {
-    let admin = Person::admin().await;
-    let hire = |name| admin.hire(name, "operator");
+async fn approvals_must_come_from_others_cover_one_hash_and_expire() {
+    let admin = TestUser::admin().await;
+    let hire = |name| admin.add_user(name, "operator");
     let (ada, bob, cy, eve) = (
         hire("sre-ada").await,
         hire("sre-bob").await,
@@ -233,16 +233,19 @@ async fn approvals_are_of_other_people_of_one_hash_and_for_a_time() {
         (&eve, "sre-2", "forbidden"),
         (&bob, "sre-3", "awaiting_approval"),
     ] {
-        let minted = person
+        let generated = person
             .ask("POST", "/v1/tokens:mint", json!({"token": alias}))
             .await
             .must(201)
             .body;
         assert_eq!(person.decide("approve", &plan).await, answer);
         assert_eq!(
-            Person(admin.0.clone(), minted["secret"].as_str().unwrap().into())
-                .decide("approve", &plan)
-                .await,
+            TestUser(
+                admin.0.clone(),
+                generated["secret"].as_str().unwrap().into()
+            )
+            .decide("approve", &plan)
+            .await,
             answer
         );
     }
@@ -270,10 +273,10 @@ async fn approvals_are_of_other_people_of_one_hash_and_for_a_time() {
 
 #[tokio::test]
 async fn an_approval_outlives_a_moved_base_if_the_diff_is_the_same_and_is_spent_once() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let (ada, bob) = (
-        admin.hire("ada", "operator").await,
-        admin.hire("bob", "operator").await,
+        admin.add_user("ada", "operator").await,
+        admin.add_user("bob", "operator").await,
     );
     admin.apply(jobs(1, 1), &[]).await;
     let asking = |name: &str| json!({"scope": {"kinds": ["Schedule"]}, "rules": {"approvers": {"group": [name]}}});

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use crate::testing::{Answered, Node, each};
+use crate::testing::{TestNode, TestResponse, each};
 use punctual_base::time::Millis;
 
 pub(super) const JOBS: &str = "/v1/tenants/default/schedules";
 
 /// A node, and the token with which to send it requests.
 #[derive(Clone)]
-pub(super) struct Person(pub(super) std::sync::Arc<Node>, pub(super) String);
+pub(super) struct TestUser(pub(super) std::sync::Arc<TestNode>, pub(super) String);
 
 pub(super) fn job(name: &str, hour: u32) -> Value {
     json!({"kind": "Schedule", "name": format!("default/{name}"), "spec": {"rule": {"cron": format!("0 {hour} * * *")}}})
@@ -27,18 +27,18 @@ pub(super) fn with(mut object: Value, field: &str, value: Value) -> Value {
     object
 }
 
-impl Person {
+impl TestUser {
     pub(super) async fn admin() -> Self {
         let (node, root) = guarded().await;
         Self(node.into(), root)
     }
 
-    pub(super) async fn hire(&self, name: &str, role: &str) -> Self {
+    pub(super) async fn add_user(&self, name: &str, role: &str) -> Self {
         let body = json!({"token": name, "roles": [role]}).to_string();
         Self(self.0.clone(), created(&self.0, &self.1, &body).await)
     }
 
-    pub(super) async fn ask(&self, method: &str, target: &str, body: Value) -> Answered {
+    pub(super) async fn ask(&self, method: &str, target: &str, body: Value) -> TestResponse {
         let body = if body.is_null() {
             String::new()
         } else {
@@ -105,8 +105,8 @@ impl Person {
 }
 
 #[tokio::test]
-async fn what_is_applied_plans_to_nothing_and_that_writes_nothing() {
-    let admin = Person::admin().await;
+async fn applied_manifests_give_an_empty_plan_that_writes_nothing() {
+    let admin = TestUser::admin().await;
     let manifests = json!([
         {"kind": "Schedule", "name": "t/s", "spec": {"queue": "q", "rule": {"every": "60m"}, "payload": {"b": null, "a": 1}}},
         {"kind": "Schedule", "name": "t/u", "spec": {"rule": {"cron": "@daily"}, "http": {"url": "https://example.com/"}}},
@@ -131,7 +131,7 @@ async fn what_is_applied_plans_to_nothing_and_that_writes_nothing() {
     let mut same = manifests;
     same[0]["spec"]["rule"] = json!({"every": "1h", "jitter": "0s"});
     same.as_array_mut().unwrap().reverse();
-    let other = Person::admin().await;
+    let other = TestUser::admin().await;
     other.0.wait(Millis::hours(5));
     assert_eq!(
         other.plan(same.clone(), &[]).await["plan_hash"],
@@ -143,8 +143,8 @@ async fn what_is_applied_plans_to_nothing_and_that_writes_nothing() {
 }
 
 #[tokio::test]
-async fn what_could_not_be_applied_is_refused_in_the_plan_with_its_place() {
-    let admin = Person::admin().await;
+async fn planning_rejects_an_invalid_manifest_with_its_field() {
+    let admin = TestUser::admin().await;
     admin
         .ask("PUT", "/v1/tenants/full", json!({"schedules_max": 0}))
         .await
@@ -181,7 +181,7 @@ async fn what_could_not_be_applied_is_refused_in_the_plan_with_its_place() {
 
 #[tokio::test]
 async fn an_object_is_adopted_only_when_asked_and_is_not_touched() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let spec =
         json!({"rule": {"every": "7m"}, "retry": {"initial_backoff": "2h", "max_backoff": "3h"}});
     let before = admin
@@ -211,11 +211,11 @@ async fn an_object_is_adopted_only_when_asked_and_is_not_touched() {
 
 #[tokio::test]
 async fn a_managed_object_is_edited_only_by_force_which_the_next_plan_undoes() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let manifests =
         json!([job("a", 1), {"kind": "Queue", "name": "q"}, {"kind": "Tenant", "name": "t"}]);
     admin.apply(manifests.clone(), &[]).await;
-    let (path, operator) = (format!("{JOBS}/a"), admin.hire("op", "operator").await);
+    let (path, operator) = (format!("{JOBS}/a"), admin.add_user("op", "operator").await);
     for (method, target, body) in [
         ("PUT", path.as_str(), job("a", 2)["spec"].clone()),
         ("PATCH", &path, json!({"priority": 9})),
@@ -256,7 +256,7 @@ async fn a_managed_object_is_edited_only_by_force_which_the_next_plan_undoes() {
 
 #[tokio::test]
 async fn a_held_deletion_is_taken_back_by_a_rollback_or_a_manifest() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     admin.apply(jobs(4, 1), &[]).await;
     admin
         .ask("POST", &format!("{JOBS}/j0002:pause"), Value::Null)
@@ -287,8 +287,8 @@ async fn a_held_deletion_is_taken_back_by_a_rollback_or_a_manifest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_leader_ends_holds_and_spares_what_is_in_use() {
-    let admin = Person::admin().await;
+async fn the_leader_deletes_pruned_objects_after_the_hold_unless_they_are_in_use() {
+    let admin = TestUser::admin().await;
     let manifests = json!([with(job("a", 1), "spec.queue", json!("q")), job("b", 1), with(job("c", 1), "orphan", json!(true)),
         {"kind": "Queue", "name": "q"}, {"kind": "Calendar", "name": "default/off"}]);
     admin.apply(manifests, &[]).await;
@@ -323,7 +323,7 @@ async fn the_leader_ends_holds_and_spares_what_is_in_use() {
 
 #[tokio::test]
 async fn a_rollback_is_a_new_version_that_pins_the_bad_one() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     admin.apply(jobs(1, 0), &[]).await;
     let bad = admin.apply(jobs(1, 1), &[]).await;
     let hash = admin.resource("j0000").await["spec_hash"].clone();
@@ -368,7 +368,7 @@ async fn a_rollback_is_a_new_version_that_pins_the_bad_one() {
 
 #[tokio::test]
 async fn a_large_plan_has_children_and_goes_on_where_it_stopped() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let body = json!({"collection": "c", "manifests": jobs(1_001, 1)}).to_string();
     let plan = node.ask("POST", "/v1/plans", &body).await.must(201).body;
     assert_eq!(plan["children"][1]["change_count"], 1);
@@ -402,7 +402,7 @@ async fn a_large_plan_has_children_and_goes_on_where_it_stopped() {
 
 #[tokio::test]
 async fn a_plan_whose_last_base_moved_changes_nothing() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let plan = admin.plan(jobs(101, 1), &[]).await;
     admin
         .ask("PUT", &format!("{JOBS}/j0100"), job("", 2)["spec"].clone())
@@ -414,8 +414,8 @@ async fn a_plan_whose_last_base_moved_changes_nothing() {
 
 #[tokio::test]
 async fn a_plan_gives_a_token_no_right_that_it_lacks() {
-    let admin = Person::admin().await;
-    let producer = admin.hire("ci", "producer").await;
+    let admin = TestUser::admin().await;
+    let producer = admin.add_user("ci", "producer").await;
     for kind in ["Queue", "Tenant", "Policy"] {
         let plan = producer
             .plan(json!([{"kind": kind, "name": "x"}]), &[])
@@ -448,7 +448,7 @@ async fn a_plan_gives_a_token_no_right_that_it_lacks() {
 
 #[tokio::test]
 async fn a_tenant_is_either_deleted_or_has_managed_resources() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let of = |tenant: &str| json!([with(job("", 1), "name", json!(format!("{tenant}/s")))]);
     admin.apply(of("a-1"), &[]).await;
     let plan = admin.plan(of("b-1"), &[]).await;
@@ -471,7 +471,7 @@ async fn a_tenant_is_either_deleted_or_has_managed_resources() {
 
 #[tokio::test]
 async fn a_calendar_comes_before_the_schedule_that_names_it() {
-    let admin = Person::admin().await;
+    let admin = TestUser::admin().await;
     let calendar = json!({"kind": "Calendar", "name": "default/off", "spec": {"exclude_dates": ["2026-03-02", "2026-03-01"]}});
     let schedule = with(job("a", 9), "spec.rule.calendars", json!(["off"]));
     assert_eq!(

@@ -2,17 +2,17 @@
 //! steps, and the conditions that block steps.
 
 mod drift;
-mod gate;
 mod health;
-mod moves;
+mod health_under_faults;
+mod job_migration;
+mod policy_checks;
 mod teams;
-mod truth;
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::plans::{Person, with};
+use super::plans::{TestUser, with};
 use crate::testing::each;
 use punctual_base::time::Millis;
 
@@ -31,13 +31,13 @@ fn policy(rules: Value) -> Value {
 }
 
 /// An in-memory provider, and the worker that applies steps to it.
-struct Site {
-    admin: Person,
+struct FakeProvider {
+    admin: TestUser,
     name: &'static str,
     jobs: BTreeMap<String, Value>,
 }
 
-impl Drop for Site {
+impl Drop for FakeProvider {
     fn drop(&mut self) {
         let report =
             punctual_state::verify::verify(self.admin.0.api.replica.view().0.as_ref()).unwrap();
@@ -48,8 +48,8 @@ impl Drop for Site {
     }
 }
 
-impl Site {
-    async fn of(admin: Person, name: &'static str) -> Self {
+impl FakeProvider {
+    async fn of(admin: TestUser, name: &'static str) -> Self {
         admin.apply(json!([provider(name)]), &[]).await;
         Self {
             admin,
@@ -60,7 +60,7 @@ impl Site {
 
     /// Creates a provider and applies these manifests, without running any step.
     async fn with(manifests: Value) -> Self {
-        let site = Self::of(Person::admin().await, "pg").await;
+        let site = Self::of(TestUser::admin().await, "pg").await;
         site.admin.apply(manifests, &[]).await;
         site
     }
@@ -92,7 +92,7 @@ impl Site {
         claimed["leases"].get(0).cloned()
     }
 
-    async fn say(&self, call: &str, lease: &Value, mut body: Value) -> Value {
+    async fn send(&self, call: &str, lease: &Value, mut body: Value) -> Value {
         for field in ["execution_id", "attempt", "fencing_token"] {
             body["lease"][field] = lease[field].clone();
         }
@@ -102,7 +102,7 @@ impl Site {
     /// Reports the job's observed state, and returns the write that the worker should send to the provider.
     async fn report(&self, lease: &Value, sent: Value) -> Value {
         let job = self.jobs.get(lease["payload"]["name"].as_str().unwrap());
-        self.say(
+        self.send(
             "steps:report",
             lease,
             json!({"job": job, "absent": job.is_none(), "sent": sent}),
@@ -180,8 +180,8 @@ impl Site {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_is_created_changed_held_and_gone_only_when_that_was_seen() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+async fn a_job_counts_as_created_changed_held_or_deleted_only_once_observed() {
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     assert_eq!(site.health().await["sync"], "pending");
     site.work(0).await;
     assert_eq!(site.health().await["sync"], "in_sync");
@@ -234,8 +234,8 @@ async fn a_job_is_created_changed_held_and_gone_only_when_that_was_seen() {
 }
 
 #[tokio::test]
-async fn what_a_provider_cannot_do_is_refused_in_the_plan() {
-    let site = Site::with(json!([
+async fn planning_rejects_what_a_provider_does_not_support() {
+    let site = FakeProvider::with(json!([
         job("b", "x"),
         policy(json!({"denied_commands": ["drop*"]}))
     ]))
@@ -268,8 +268,8 @@ async fn what_a_provider_cannot_do_is_refused_in_the_plan() {
 }
 
 #[tokio::test]
-async fn a_lost_call_is_repeated_with_its_token_and_a_lost_answer_is_observed() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+async fn a_lost_write_is_resent_with_its_token_and_a_lost_response_is_resolved_by_reading() {
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     let (late, first) = site.begin().await;
     site.lose_lease(7).await;
     assert_eq!(site.health().await["sync"], "unknown");
@@ -290,8 +290,8 @@ async fn a_lost_call_is_repeated_with_its_token_and_a_lost_answer_is_observed() 
 }
 
 #[tokio::test]
-async fn a_newer_version_takes_the_place_of_a_step_and_waits_for_a_call() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+async fn a_newer_version_replaces_a_step_but_waits_for_a_write_in_progress() {
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     let old = site.claim("sys.step").await.unwrap();
     site.admin.apply(json!([job("a", "two")]), &[]).await;
     assert!(site.report(&old, Value::Null).await.is_null());
@@ -306,16 +306,16 @@ async fn a_newer_version_takes_the_place_of_a_step_and_waits_for_a_call() {
 }
 
 #[tokio::test]
-async fn what_stays_unknown_or_outlives_its_token_is_quarantined() {
+async fn a_step_that_stays_unknown_or_outlives_its_token_is_quarantined() {
     for seen in [json!({"error": "down"}), json!({"absent": true})] {
-        let mut site = Site::with(json!([
+        let mut site = FakeProvider::with(json!([
             with(provider("pg"), "spec.token_ttl", json!("1m")),
             job("a", "one")
         ]))
         .await;
         site.begin().await;
         site.lose_lease(1_900).await;
-        site.say("steps:report", &site.claim("sys.step").await.unwrap(), seen)
+        site.send("steps:report", &site.claim("sys.step").await.unwrap(), seen)
             .await;
         site.work(60).await;
         assert_eq!(site.health().await["quarantine"], "unresolved");
@@ -327,7 +327,7 @@ async fn what_stays_unknown_or_outlives_its_token_is_quarantined() {
 
 #[tokio::test]
 async fn a_throttled_provider_rests_and_a_rejected_step_can_be_replayed() {
-    let mut site = Site::with(json!([job("a", "one"), job("b", "one")])).await;
+    let mut site = FakeProvider::with(json!([job("a", "one"), job("b", "one")])).await;
     site.report(
         &site.begin().await.0,
         json!({"outcome": "throttled", "retry_after_ms": 3_000}),
@@ -352,7 +352,7 @@ async fn a_throttled_provider_rests_and_a_rejected_step_can_be_replayed() {
 
 #[tokio::test]
 async fn a_job_whose_newest_version_was_rejected_is_pruned_as_it_is() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     site.work(0).await;
     let before = site.jobs["a"]["spec"].clone();
     site.admin.apply(json!([job("a", "two")]), &[]).await;
@@ -367,8 +367,8 @@ async fn a_job_whose_newest_version_was_rejected_is_pruned_as_it_is() {
 }
 
 #[tokio::test]
-async fn a_policy_that_comes_after_the_plan_is_asked_before_the_call() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+async fn a_policy_added_after_planning_is_checked_before_the_write() {
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     for (rules, blocked) in [
         (json!({"min_interval": "5m"}), "policy_recheck"),
         (json!({"approvers": {}}), "approval"),
@@ -400,9 +400,10 @@ async fn a_policy_that_comes_after_the_plan_is_asked_before_the_call() {
 
 #[tokio::test]
 async fn a_cap_spans_providers_and_outlasts_a_lease() {
-    for dimension in punctual_state::desired::steps::DIMENSIONS {
-        let site = Site::with(json!([policy(json!({"max_in_flight": {dimension: 1}}))])).await;
-        let mut other = Site::of(site.admin.clone(), "other").await;
+    for dimension in punctual_state::desired_state::steps::DIMENSIONS {
+        let site =
+            FakeProvider::with(json!([policy(json!({"max_in_flight": {dimension: 1}}))])).await;
+        let mut other = FakeProvider::of(site.admin.clone(), "other").await;
         let both = [
             with(job("a", "x"), "provider", json!("other")),
             job("b", "x"),
@@ -425,9 +426,10 @@ async fn a_cap_spans_providers_and_outlasts_a_lease() {
 #[tokio::test]
 async fn many_resources_that_fail_engage_the_breaker_and_one_does_not() {
     for (count, state) in [(1, "released"), (12, "engaged")] {
-        let site = Site::with((0..count).map(|i| job(&format!("j{i}"), "x")).collect()).await;
+        let site =
+            FakeProvider::with((0..count).map(|i| job(&format!("j{i}"), "x")).collect()).await;
         for _ in 0..12 {
-            site.say(
+            site.send(
                 "steps:report",
                 &site.claim("sys.step").await.unwrap(),
                 json!({"error": "down"}),
@@ -443,8 +445,9 @@ async fn many_resources_that_fail_engage_the_breaker_and_one_does_not() {
 }
 
 #[tokio::test]
-async fn evidence_is_for_its_tenant_and_definitions_for_who_sees_payloads() {
-    let mut site = Site::with(json!([{"kind": "Tenant", "name": "b"}, job("a", "one")])).await;
+async fn step_audit_records_need_tenant_access_and_definitions_need_payload_access() {
+    let mut site =
+        FakeProvider::with(json!([{"kind": "Tenant", "name": "b"}, job("a", "one")])).await;
     site.work(0).await;
     for (tenant, actions) in [
         (
@@ -454,7 +457,7 @@ async fn evidence_is_for_its_tenant_and_definitions_for_who_sees_payloads() {
         ("b", vec![]),
     ] {
         let body = json!({"token": tenant, "roles": ["viewer"], "tenants": [tenant]}).to_string();
-        let viewer = Person(
+        let viewer = TestUser(
             site.admin.0.clone(),
             super::access::created(&site.admin.0, &site.admin.1, &body).await,
         );
@@ -470,7 +473,7 @@ async fn evidence_is_for_its_tenant_and_definitions_for_who_sees_payloads() {
     }
     let plan = site
         .admin
-        .hire("ci", "producer")
+        .add_user("ci", "producer")
         .await
         .plan(json!([job("a", "two")]), &[])
         .await;
@@ -483,14 +486,14 @@ async fn evidence_is_for_its_tenant_and_definitions_for_who_sees_payloads() {
 #[tokio::test]
 async fn a_later_cluster_gets_past_the_fences_of_an_earlier_one() {
     let (earlier, later) = (
-        Site::with(json!([job("a", "x")])).await,
-        Person::admin().await,
+        FakeProvider::with(json!([job("a", "x")])).await,
+        TestUser::admin().await,
     );
     later.0.wait(Millis::hours(1));
     later
         .apply(json!([provider("pg"), job("a", "x")]), &[])
         .await;
-    let later = Site {
+    let later = FakeProvider {
         admin: later,
         name: "pg",
         jobs: BTreeMap::new(),

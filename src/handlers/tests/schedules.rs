@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::answers::answer;
-use crate::testing::{Answered, Node, request};
+use crate::testing::schema_check::send_checked;
+use crate::testing::{TestNode, TestResponse, request};
 use punctual_base::time::Millis;
 
 const DAILY: &str = "/v1/tenants/default/schedules/daily";
@@ -11,21 +11,21 @@ const COLLECTION: &str = "/v1/tenants/default/schedules";
 const BODY: &str =
     r#"{"rule":{"cron":"0 9 * * MON-FRI","time_zone":"Europe/Berlin"},"payload":{"b":1.0,"a":[]}}"#;
 
-async fn created(node: &Node) -> Answered {
+async fn created(node: &TestNode) -> TestResponse {
     node.ask("PUT", DAILY, BODY).await.must(201)
 }
 
 /// Sends a `PUT` without first waiting for the leader to fire due occurrences.
-async fn at_once(node: &Node, target: &str, body: &str) -> Answered {
-    answer(&node.api, request("PUT", target, body.as_bytes(), &[])).await
+async fn at_once(node: &TestNode, target: &str, body: &str) -> TestResponse {
+    send_checked(&node.api, request("PUT", target, body.as_bytes(), &[])).await
 }
 
 #[tokio::test]
 async fn a_created_schedule_shows_every_default_as_a_value() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let put = created(&node).await;
     assert_eq!(put.header("x-outcome"), "created");
-    let index = node.api.replica.read().token().to_string();
+    let index = node.api.replica.read().log_index().to_string();
     assert_eq!(put.header("x-log-index"), index);
     let get = node.ask("GET", DAILY, "").await.must(200);
     assert_eq!(get.header("etag"), put.header("etag"));
@@ -65,8 +65,8 @@ async fn a_created_schedule_shows_every_default_as_a_value() {
 }
 
 #[tokio::test]
-async fn a_put_of_what_a_get_answered_is_unchanged_and_resumes_nothing() {
-    let node = Node::leading();
+async fn writing_back_a_schedule_changes_nothing_and_does_not_resume_it() {
+    let node = TestNode::leading();
     created(&node).await;
     let get = String::from_utf8(node.ask("GET", DAILY, "").await.reply.body.to_vec()).unwrap();
     let again = node.ask("PUT", DAILY, &get).await.must(200);
@@ -90,7 +90,7 @@ async fn a_put_of_what_a_get_answered_is_unchanged_and_resumes_nothing() {
 
 #[tokio::test]
 async fn conditions_protect_from_lost_updates() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let etag = created(&node).await.header("etag").to_owned();
     let other = BODY.replace("0 9", "0 10");
     let a = node
@@ -126,7 +126,7 @@ async fn conditions_protect_from_lost_updates() {
 
 #[tokio::test]
 async fn a_merge_patch_changes_what_it_names() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     created(&node).await;
     let patch =
         r#"{"priority":7,"rule":{"jitter":"30s"},"labels":{"team":"x"},"payload":{"a":null}}"#;
@@ -162,7 +162,7 @@ async fn a_merge_patch_changes_what_it_names() {
 
 #[tokio::test]
 async fn a_dry_run_validates_shows_what_would_happen_and_changes_nothing() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let dry = format!("{DAILY}?dry_run=true");
     let would = node.ask("PUT", &dry, BODY).await.must(200);
     assert_eq!(
@@ -198,8 +198,8 @@ async fn a_dry_run_validates_shows_what_would_happen_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_schedule_fires_in_the_settling_before_an_edit_and_loses_nothing() {
-    let node = Node::leading();
+async fn due_occurrences_fire_before_an_edit_and_none_is_lost() {
+    let node = TestNode::leading();
     let every = r#"{"rule":{"every":"10s"}}"#;
     node.ask("PUT", DAILY, every).await.must(201);
     node.wait(Millis::secs(25));
@@ -224,11 +224,11 @@ async fn a_schedule_fires_in_the_settling_before_an_edit_and_loses_nothing() {
         drop.body["status"]["totals"]["skipped"],
         json!({"superseded": 1})
     );
-    let ledger = node
+    let occurrences = node
         .ask("GET", &format!("{DAILY}/occurrences"), "")
         .await
         .must(200);
-    let kinds: Vec<_> = ledger.body["items"]
+    let kinds: Vec<_> = occurrences.body["items"]
         .as_array()
         .unwrap()
         .iter()
@@ -251,7 +251,7 @@ async fn a_schedule_fires_in_the_settling_before_an_edit_and_loses_nothing() {
 
 #[tokio::test]
 async fn a_trigger_against_overlap_skip_names_the_blocker() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let body = r#"{"rule":{"every":"1h"},"overlap":{"policy":"skip"}}"#;
     node.ask("PUT", DAILY, body).await.must(201);
     let trigger = format!("{DAILY}:trigger");
@@ -285,10 +285,10 @@ async fn a_trigger_against_overlap_skip_names_the_blocker() {
 }
 
 #[tokio::test]
-async fn a_post_mints_a_name_or_conflicts() {
-    let node = Node::leading();
-    let minted = node.ask("POST", COLLECTION, BODY).await.must(201);
-    let id = minted.body["schedule_id"].as_str().unwrap();
+async fn a_post_generates_a_name_or_conflicts() {
+    let node = TestNode::leading();
+    let generated = node.ask("POST", COLLECTION, BODY).await.must(201);
+    let id = generated.body["schedule_id"].as_str().unwrap();
     assert!(id.starts_with("s-"), "{id}");
     let named = r#"{"schedule_id":"daily","rule":{"every":"1h"}}"#;
     node.ask("POST", COLLECTION, named).await.must(201);
@@ -308,8 +308,8 @@ async fn a_post_mints_a_name_or_conflicts() {
 }
 
 #[tokio::test]
-async fn a_batch_answers_every_item_by_itself() {
-    let node = Node::leading();
+async fn a_batch_returns_a_separate_result_for_every_item() {
+    let node = TestNode::leading();
     created(&node).await;
     let body = json!({"items": [
         {"schedule_id": "a", "rule": {"every": "1h"}},
@@ -363,7 +363,7 @@ async fn a_batch_answers_every_item_by_itself() {
 
 #[tokio::test]
 async fn pages_cover_every_schedule_once_and_filters_hold() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let items: Vec<Value> = (0..250).map(|i| json!({
         "schedule_id": format!("s{i:03}"), "rule": {"every": "1h"}, "queue": if i % 2 == 0 { "even" } else { "odd" },
         "labels": {"n": (i % 5).to_string()},
@@ -419,8 +419,8 @@ async fn pages_cover_every_schedule_once_and_filters_hold() {
 }
 
 #[tokio::test]
-async fn next_and_preview_tell_the_same_times() {
-    let node = Node::leading();
+async fn next_and_preview_return_the_same_times() {
+    let node = TestNode::leading();
     created(&node).await;
     let next = node
         .ask("GET", &format!("{DAILY}/next?count=3"), "")
@@ -431,7 +431,7 @@ async fn next_and_preview_tell_the_same_times() {
         .ask("POST", "/v1/schedules:preview", body)
         .await
         .must(200);
-    let times = |answer: &Answered| -> Vec<String> {
+    let times = |answer: &TestResponse| -> Vec<String> {
         let items = answer.body["occurrences"].as_array().unwrap().iter();
         items
             .map(|o| o["nominal_at"].as_str().unwrap().to_owned())
@@ -479,16 +479,16 @@ async fn next_and_preview_tell_the_same_times() {
 }
 
 #[tokio::test]
-async fn an_action_plans_again_when_it_was_superseded_and_gives_up_politely() {
-    let node = Node::leading();
+async fn a_write_replans_after_a_conflict_and_eventually_gives_up() {
+    let node = TestNode::leading();
     created(&node).await;
     // The second API shares no locks with the node, and its write always lands first.
-    let rival = node.rival();
+    let rival = node.second_api();
     let edits = async |count: u8| {
         for n in 0..count {
             let body = json!({"rule": {"every": "1h"}, "payload": n}).to_string();
             let put = request("PUT", DAILY, body.as_bytes(), &[]);
-            answer(&rival, put).await.must(200);
+            send_checked(&rival, put).await.must(200);
         }
     };
     let (_, late) = tokio::join!(biased; edits(2), at_once(&node, DAILY, BODY));
@@ -503,8 +503,8 @@ async fn an_action_plans_again_when_it_was_superseded_and_gives_up_politely() {
 }
 
 #[tokio::test]
-async fn what_does_not_exist_is_said_precisely() {
-    let node = Node::leading();
+async fn missing_objects_get_specific_errors() {
+    let node = TestNode::leading();
     for (method, path) in [
         ("GET", DAILY.to_owned()),
         ("DELETE", DAILY.to_owned()),

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::whole::EXECUTIONS;
-use crate::testing::{Node, each};
+use super::two_nodes::EXECUTIONS;
+use crate::testing::{TestNode, each};
 use punctual_base::time::Millis;
 
-async fn submit(node: &Node, id: &str, queue: &str, cancels: bool) {
+async fn submit(node: &TestNode, id: &str, queue: &str, cancels: bool) {
     let body = json!({"execution_id": id, "kind": "a", "queue": queue});
     node.ask("POST", EXECUTIONS, &body.to_string())
         .await
@@ -18,7 +18,7 @@ async fn submit(node: &Node, id: &str, queue: &str, cancels: bool) {
     }
 }
 
-async fn found(node: &Node, query: &str) -> String {
+async fn found(node: &TestNode, query: &str) -> String {
     each(
         &node.pages(&format!("{EXECUTIONS}?{query}"), 1).await,
         "execution_id",
@@ -28,7 +28,7 @@ async fn found(node: &Node, query: &str) -> String {
 
 #[tokio::test]
 async fn executions_are_found_by_prefix_and_by_their_end() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     for (id, cancels) in [
         ("inv-1", true),
         ("inv-2", true),
@@ -67,7 +67,7 @@ async fn executions_are_found_by_prefix_and_by_their_end() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tenants_retention_holds_where_the_queue_has_none() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let put = node
         .ask(
             "PUT",
@@ -88,8 +88,8 @@ async fn a_tenants_retention_holds_where_the_queue_has_none() {
 }
 
 #[tokio::test]
-async fn defaults_are_served_beside_the_bounds() {
-    let limits = Node::leading()
+async fn defaults_are_served_with_the_limits() {
+    let limits = TestNode::leading()
         .ask("GET", "/v1/limits", "")
         .await
         .must(200)

@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::access::{ask, guarded};
 use crate::sso::start_session;
-use crate::testing::Node;
+use crate::testing::TestNode;
 use punctual_api::access::Rights;
-use punctual_api::access::first::has_admin;
-use punctual_api::call::{Call, Request};
+use punctual_api::access::first_token::has_admin;
+use punctual_api::request::{Call, Request};
 use punctual_base::ids::TokenId;
 use punctual_base::time::Millis;
 use punctual_model::access::Role;
@@ -20,14 +20,14 @@ use punctual_oidc::{Grant, Identity};
 const NAME: &str = "ci:repo:acme/app";
 const PATH: &str = "/v1/tokens/ci%3Arepo%3Aacme%2Fapp";
 
-async fn session(node: &Node, role: Role, hours: u64) -> String {
+async fn session(node: &TestNode, role: Role, hours: u64) -> String {
     let call = Call {
         request: Request::default(),
         path: Default::default(),
         query: Vec::new(),
         actor: Actor::Named(NAME.to_owned()),
         rights: Arc::new(Rights::everything()),
-        rehearsal: None,
+        dry_run: None,
     };
     let identity = Identity {
         name: TokenId::of_identity(NAME).unwrap(),
@@ -46,7 +46,7 @@ async fn session(node: &Node, role: Role, hours: u64) -> String {
     body["secret"].as_str().unwrap().to_owned()
 }
 
-async fn status(node: &Node, secret: &str) -> u16 {
+async fn status(node: &TestNode, secret: &str) -> u16 {
     ask(node, secret, "GET", "/v1/tokens:self", "").await.status
 }
 

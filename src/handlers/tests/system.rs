@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use crate::testing::Node;
+use crate::testing::TestNode;
 
 #[tokio::test]
 async fn a_queue_is_made_changed_paused_and_deleted() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let path = "/v1/queues/email";
     let made = node.ask("PUT", path, r#"{"max_leased":5}"#).await.must(201);
     assert_eq!(made.body["max_leased"], 5);
@@ -56,7 +56,7 @@ async fn a_queue_is_made_changed_paused_and_deleted() {
 
 #[tokio::test]
 async fn a_queue_in_use_stays() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let body = r#"{"kind":"a","queue":"busy"}"#;
     node.ask("POST", "/v1/tenants/default/executions", body)
         .await
@@ -82,7 +82,7 @@ async fn a_queue_in_use_stays() {
 
 #[tokio::test]
 async fn statistics_name_the_oldest_due_time() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     for due in ["2026-03-01T07:00:00Z", "2026-03-01T06:00:00Z"] {
         let body =
             json!({"kind": "a", "due_at": due, "priority": if due.contains("06") { 1 } else { 9 }});
@@ -101,8 +101,8 @@ async fn statistics_name_the_oldest_due_time() {
 }
 
 #[tokio::test]
-async fn quotas_are_refused_by_name_with_the_present_use() {
-    let node = Node::leading();
+async fn quota_errors_name_the_quota_and_the_current_usage() {
+    let node = TestNode::leading();
     node.ask("PUT", "/v1/queues/small", r#"{"max_pending":1}"#)
         .await
         .must(201);
@@ -150,7 +150,7 @@ async fn quotas_are_refused_by_name_with_the_present_use() {
 
 #[tokio::test]
 async fn tenants_are_made_paused_listed_and_measured() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let made = node
         .ask("PUT", "/v1/tenants/acme", r#"{"weight":3}"#)
         .await
@@ -201,7 +201,7 @@ async fn tenants_are_made_paused_listed_and_measured() {
 
 #[tokio::test]
 async fn keys_have_limits_and_usage() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let path = "/v1/tenants/default/keys/customer%2F7:a";
     assert_eq!(
         node.ask("GET", path, "").await.must(404).code(),
@@ -219,8 +219,8 @@ async fn keys_have_limits_and_usage() {
 }
 
 #[tokio::test]
-async fn a_key_without_limits_tells_of_its_ready_work() {
-    let node = Node::leading();
+async fn a_key_without_limits_shows_its_ready_jobs() {
+    let node = TestNode::leading();
     let path = "/v1/tenants/default/keys/k";
     for key in ["k", "k", "other"] {
         let body = json!({"kind": "a", "concurrency_key": key}).to_string();
@@ -243,8 +243,8 @@ async fn a_key_without_limits_tells_of_its_ready_work() {
 
 /// HTTP clients normalise paths like `/keys/..`, so a key or worker with such a name could not be addressed.
 #[tokio::test]
-async fn names_that_no_address_can_hold_are_refused_where_they_are_given() {
-    let node = Node::leading();
+async fn names_that_cannot_appear_in_a_url_are_rejected() {
+    let node = TestNode::leading();
     for name in [".", ".."] {
         for (call, body, pointer) in [
             (
@@ -274,8 +274,8 @@ async fn names_that_no_address_can_hold_are_refused_where_they_are_given() {
 }
 
 #[tokio::test]
-async fn worker_calls_answer_every_item_in_order() {
-    let node = Node::leading();
+async fn worker_requests_return_a_result_for_every_item_in_order() {
+    let node = TestNode::leading();
     let item = |i: u64| json!({"execution_id": "e", "attempt": 1, "fencing_token": i});
     let leases: Vec<Value> = (1..=600).map(item).collect();
     let body = json!({"worker_id": "w", "leases": leases}).to_string();
@@ -309,7 +309,7 @@ async fn worker_calls_answer_every_item_in_order() {
 
 #[tokio::test]
 async fn a_revoked_lease_says_why_in_its_attempt_and_in_the_audit_log() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let execution = "/v1/tenants/default/executions/e";
     let submit = r#"{"kind":"k","execution_id":"e"}"#;
     node.ask("POST", "/v1/tenants/default/executions", submit)
@@ -345,7 +345,7 @@ async fn a_revoked_lease_says_why_in_its_attempt_and_in_the_audit_log() {
 
 #[tokio::test]
 async fn the_cluster_shows_its_members_and_changes_them() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let shown = node.ask("GET", "/v1/cluster", "").await.must(200);
     assert_eq!(
         (&shown.body["leader"], &shown.body["in_office"]),
@@ -353,10 +353,12 @@ async fn the_cluster_shows_its_members_and_changes_them() {
     );
     assert_eq!(shown.body["feature_level"], punctual_base::record::level());
     assert_eq!(shown.body["totals"]["tenants"], 1);
-    let figures = shown.body["figures"].as_array().unwrap();
+    let measurements = shown.body["figures"].as_array().unwrap();
     assert!(
-        figures.iter().any(|f| f["name"] == "leader_offices_total"),
-        "{figures:#?}"
+        measurements
+            .iter()
+            .any(|f| f["name"] == "leader_offices_total"),
+        "{measurements:#?}"
     );
     let add = r#"{"node":2,"peer":"b:7071","api":"http://b:7070"}"#;
     node.ask("POST", "/v1/cluster/members", add).await.must(200);
@@ -397,7 +399,7 @@ async fn the_cluster_shows_its_members_and_changes_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_nobody_confirms_is_shown_until_an_operator_accepts_it() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let confirmed = async || {
         let shown = node.ask("GET", "/v1/cluster", "").await.must(200);
         shown.body["clock"]["confirmed"].clone()
@@ -417,8 +419,8 @@ async fn a_clock_that_nobody_confirms_is_shown_until_an_operator_accepts_it() {
 }
 
 #[tokio::test]
-async fn health_readiness_and_figures_are_served() {
-    let node = Node::leading();
+async fn health_readiness_and_metrics_are_served() {
+    let node = TestNode::leading();
     let work = r#"{"kind":"k","execution_id":"e","due_at":"2026-03-01T07:59:58Z"}"#;
     node.ask("POST", "/v1/tenants/default/executions", work)
         .await
@@ -434,8 +436,9 @@ async fn health_readiness_and_figures_are_served() {
         "ok"
     );
     node.ask("GET", "/readyz", "").await.must(200);
-    let text =
-        |answer: crate::testing::Answered| String::from_utf8(answer.reply.body.to_vec()).unwrap();
+    let text = |answer: crate::testing::TestResponse| {
+        String::from_utf8(answer.reply.body.to_vec()).unwrap()
+    };
     let metrics = text(node.ask("GET", "/metrics", "").await.must(200));
     for line in [
         "punctual_executions_finished_total{queue=\"default\",state=\"succeeded\",reason=\"completed\"} 1",
@@ -469,7 +472,7 @@ async fn health_readiness_and_figures_are_served() {
 
 #[tokio::test]
 async fn a_nearly_full_disk_takes_no_new_work_and_lets_the_rest_end() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let (executions, schedule) = (
         "/v1/tenants/default/executions",
         "/v1/tenants/default/schedules/s",
@@ -522,7 +525,7 @@ async fn a_nearly_full_disk_takes_no_new_work_and_lets_the_rest_end() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_node_serves_no_stale_read_before_it_has_caught_up() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let stale = "/v1/queues?consistency=stale";
     node.ask("GET", stale, "").await.must(200);
     node.consensus.status.lock().recovered = false;
@@ -537,7 +540,7 @@ async fn a_restarted_node_serves_no_stale_read_before_it_has_caught_up() {
 
 #[tokio::test]
 async fn retries_are_previewed_with_their_jitter() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     let body =
         r#"{"retry":{"max_attempts":4,"initial_backoff":"10s","jitter":0.1,"max_backoff":"30s"}}"#;
     let answer = node
@@ -566,8 +569,8 @@ async fn retries_are_previewed_with_their_jitter() {
 }
 
 #[tokio::test]
-async fn the_development_clock_moves_only_forward_and_bounded() {
-    let node = Node::leading();
+async fn the_development_clock_moves_only_forward_and_within_limits() {
+    let node = TestNode::leading();
     let moved = node
         .ask("POST", "/v1/dev/clock:advance", r#"{"by":"3d"}"#)
         .await

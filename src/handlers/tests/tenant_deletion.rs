@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use super::whole::{Nodes, reference};
+use super::two_nodes::{TwoNodes, reference};
 use crate::testing::each;
 use punctual_store::{Direction, Family, KeyRange};
 
 const T: &str = "/v1/tenants/t";
 
 /// Tenant `t` with a schedule, a key, a dead letter, a lease and 150 executions that are ready.
-async fn furnished(seed: u64) -> Nodes {
-    let nodes = Nodes::two(seed).await;
+async fn with_tenant(seed: u64) -> TwoNodes {
+    let nodes = TwoNodes::two(seed).await;
     let item = |n| json!({"execution_id": format!("e{n}"), "kind": "a", "queue": "q", "payload": "private", "retry": {"max_attempts": 1}});
     let items: Vec<_> = (0..152).map(item).collect();
     for (method, rest, body) in [
@@ -29,11 +29,11 @@ async fn furnished(seed: u64) -> Nodes {
     }
     let mut lease = reference(&nodes.claim(0, "w", 2, 1_000).await[0]);
     lease["error"] = json!({"type": "private"});
-    nodes.say("w", "fail", &[lease]).await;
+    nodes.report("w", "fail", &[lease]).await;
     nodes
 }
 
-async fn delete(nodes: &Nodes, hold: &str) -> String {
+async fn delete(nodes: &TwoNodes, hold: &str) -> String {
     let begun = nodes
         .ask(1, "DELETE", &format!("{T}?hold={hold}"), &Value::Null)
         .await
@@ -46,7 +46,7 @@ async fn delete(nodes: &Nodes, hold: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn during_the_hold_nothing_changes_and_an_abort_brings_the_tenant_back() {
-    let nodes = furnished(1).await;
+    let nodes = with_tenant(1).await;
     nodes
         .ask(0, "DELETE", "/v1/tenants/default", &Value::Null)
         .await
@@ -78,8 +78,8 @@ async fn during_the_hold_nothing_changes_and_an_abort_brings_the_tenant_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_the_hold_all_but_the_audit_log_goes_also_over_a_change_of_leader() {
-    let nodes = furnished(2).await;
+async fn after_the_hold_all_but_the_audit_log_is_deleted_despite_a_leader_change() {
+    let nodes = with_tenant(2).await;
     nodes.submit("e0").await;
     let operation = format!("GET {}", delete(&nodes, "6s").await);
     let read = async |call: &str| nodes.good(call, &Value::Null).await;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::admission::{KEY, of_the_page};
-use super::crew::{Crew, Habits};
-use super::whole::{EXECUTIONS, Nodes, reference};
-use crate::testing::Node;
+use super::job_selection::{KEY, docs_example};
+use super::simulated_workers::{WorkerPool, WorkerSettings};
+use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use crate::testing::TestNode;
 
 const LEVELS: [(&str, &str); 5] = [
     ("cluster", "/v1/cluster"),
@@ -20,35 +20,35 @@ const LEVELS: [(&str, &str); 5] = [
 #[tokio::test(start_paused = true)]
 async fn a_throttle_ends_by_itself_and_the_standing_limit_holds_again() {
     for (level, path) in &LEVELS[..4] {
-        let nodes = Nodes::two(920).await;
+        let nodes = TwoNodes::two(920).await;
         nodes
             .good("PUT /v1/queues/q", &json!({"max_leased": 4}))
             .await;
         nodes.add("e", 9, &json!({"concurrency_key": "db"})).await;
-        let mut throttle = of_the_page("Throttles");
+        let mut throttle = docs_example("Throttles");
         throttle["until"] = json!(nodes.in_secs(30));
         nodes.good(&format!("PUT {path}/throttle"), &throttle).await;
         nodes.fail_over().await;
-        let held = nodes.gives(&["e-0", "e-1"]).await;
-        assert_eq!(nodes.gate_of("e-2").await, format!("{level}_throttle"));
-        nodes.say("w", "complete", &held[..1]).await;
-        nodes.gives(&["e-2"]).await;
+        let held = nodes.expect_claims(&["e-0", "e-1"]).await;
+        assert_eq!(nodes.waiting_for("e-2").await, format!("{level}_throttle"));
+        nodes.report("w", "complete", &held[..1]).await;
+        nodes.expect_claims(&["e-2"]).await;
         let listed = async || nodes.good("GET /v1/throttles", &Value::Null).await["items"].clone();
         assert_eq!(listed().await[0]["status"]["scope"], *level);
         let rest = nodes.claim(0, "w", 9, 60_000).await;
         assert_eq!(rest.len(), 2, "{level}");
         assert!((30_000..30_100).contains(&rest[0]["lateness_ms"].as_u64().unwrap()));
         assert_eq!(listed().await, json!([]));
-        assert_eq!(nodes.refused_grants(), 0.0, "{level}");
+        assert_eq!(nodes.rejected_grants(), 0.0, "{level}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_ramp_doubles_its_rate_after_a_resume_and_after_a_timed_pause() {
     for (n, (level, path)) in LEVELS.into_iter().enumerate() {
-        let nodes = Arc::new(Nodes::two(921).await);
+        let nodes = Arc::new(TwoNodes::two(921).await);
         nodes.add("e", 150, &json!({"concurrency_key": "db"})).await;
-        let mut ramp = of_the_page("Resuming slowly");
+        let mut ramp = docs_example("Resuming slowly");
         if n % 2 == 0 {
             ramp["until"] = json!(nodes.in_secs(60));
             nodes.good(&format!("POST {path}:pause"), &ramp).await;
@@ -59,12 +59,14 @@ async fn a_ramp_doubles_its_rate_after_a_resume_and_after_a_timed_pause() {
                 .await;
             nodes.good(&format!("POST {path}:resume"), &ramp).await;
         }
-        let habits = Habits {
+        let habits = WorkerSettings {
             slots: 20,
             max: 20,
-            ..Habits::taking(|_| 1)
+            ..WorkerSettings::taking(|_| 1)
         };
-        let done = Crew::start(&nodes, 3, habits).until_done(150, 42_000).await;
+        let done = WorkerPool::start(&nodes, 3, habits)
+            .until_done(150, 42_000)
+            .await;
         for (step, wanted) in (0..).zip([10, 20, 40]) {
             let count = done
                 .iter()
@@ -72,14 +74,14 @@ async fn a_ramp_doubles_its_rate_after_a_resume_and_after_a_timed_pause() {
                 .count();
             assert!(count.abs_diff(wanted) <= 1, "{level}, step {step}: {count}");
         }
-        assert_eq!(nodes.refused_grants(), 0.0, "{level}");
+        assert_eq!(nodes.rejected_grants(), 0.0, "{level}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn queues_take_turns_at_a_slot_that_they_share() {
     for path in ["/v1/cluster/throttle", "/v1/tenants/default"] {
-        let nodes = Nodes::two(922).await;
+        let nodes = TwoNodes::two(922).await;
         nodes
             .good(&format!("PUT {path}"), &json!({"max_leased": 1}))
             .await;
@@ -97,7 +99,7 @@ async fn queues_take_turns_at_a_slot_that_they_share() {
             order.lock().push_str(queue);
             nodes.cluster.pass(100).await;
             nodes
-                .say("w", "complete", &[reference(&claimed["leases"][0])])
+                .report("w", "complete", &[reference(&claimed["leases"][0])])
                 .await;
         };
         futures::future::join_all(["q", "q", "q", "r", "r", "r"].map(work)).await;
@@ -106,8 +108,8 @@ async fn queues_take_turns_at_a_slot_that_they_share() {
 }
 
 #[tokio::test]
-async fn what_cannot_hold_is_refused_at_its_field() {
-    let node = Node::leading();
+async fn invalid_settings_are_rejected_with_their_field() {
+    let node = TestNode::leading();
     let behind = r#"{"kind":"a","after":["x"],"unique":{"key":"k","on_conflict":"buffer_one"}}"#;
     for (method, path, body, pointer) in [
         (
@@ -157,8 +159,8 @@ async fn what_cannot_hold_is_refused_at_its_field() {
 }
 
 #[tokio::test]
-async fn throttles_are_bounded_and_those_that_ended_make_room() {
-    let node = Node::leading();
+async fn throttles_are_limited_in_number_and_expired_ones_do_not_count() {
+    let node = TestNode::leading();
     let timed = r#"{"rate":{"count":1,"per":"1s"},"until":"2026-03-01T09:00:00Z"}"#;
     for n in 0..1_000 {
         node.ask("PUT", &format!("/v1/kinds/k{n}/throttle"), timed)

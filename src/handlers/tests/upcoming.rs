@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::testing::Node;
+use crate::testing::TestNode;
 
-async fn put(node: &Node, name: &str, rule: &str) {
+async fn put(node: &TestNode, name: &str, rule: &str) {
     let path = format!("/v1/tenants/default/schedules/{name}");
     node.ask("PUT", &path, &format!(r#"{{"rule":{{{rule}}}}}"#))
         .await
@@ -20,7 +20,7 @@ fn names(items: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn the_next_occurrences_come_by_time_from_every_level_of_the_due_index() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     for (name, rule) in [
         ("far", r#""cron":"0 0 1 1 *""#),
         ("soon", r#""every":"90s""#),
@@ -52,7 +52,7 @@ async fn the_next_occurrences_come_by_time_from_every_level_of_the_due_index() {
 
 #[tokio::test]
 async fn schedules_are_found_by_how_their_names_begin_page_by_page() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     for name in ["bill", "billing.close", "billing.open", "book", "bill-2"] {
         put(&node, name, r#""every":"1h""#).await;
     }

@@ -2,72 +2,75 @@
 
 use super::*;
 
-fn exchange(all: &Arc<Connections>) -> (Opened, Exchange) {
+fn exchange(all: &Arc<Connections>) -> (ConnectionGuard, ActiveRequest) {
     let opened = all.open();
-    let exchange = Exchange::new(Arc::clone(&opened), Arc::clone(all));
+    let exchange = ActiveRequest::new(Arc::clone(&opened), Arc::clone(all));
     (opened, exchange)
 }
 
-async fn is_cut(opened: &Opened) -> bool {
+async fn is_cut(opened: &ConnectionGuard) -> bool {
     let soon = Duration::from_millis(1);
     tokio::time::timeout(soon, opened.until_cut()).await.is_ok()
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_largest_slow_transfer_gives_way_when_there_is_no_room() {
+async fn the_largest_slow_transfer_is_aborted_when_the_buffers_are_full() {
     let all = Arc::new(Connections::default());
     let (slow, leaving) = exchange(&all);
-    leaving.holds(ROOM_BYTES / 2);
+    leaving.set_buffered(BUFFER_BYTES_MAX / 2);
     let (worked_on, made) = exchange(&all);
-    made.holds(ROOM_BYTES / 2);
-    made.work(Work::Answers);
+    made.set_buffered(BUFFER_BYTES_MAX / 2);
+    made.work(HandlingMode::Immediate);
     let (new, next) = exchange(&all);
     drop(leaving);
     let dropping = async move { slow.until_cut().await };
     let began = Instant::now();
-    let (room, ()) = tokio::join!(next.waits_to_hold(1 << 20), dropping);
-    assert!(room.is_ok() && began.elapsed() >= PATIENCE, "{room:?}");
+    let (reserved, ()) = tokio::join!(next.reserve_buffer(1 << 20), dropping);
+    assert!(
+        reserved.is_ok() && began.elapsed() >= SLOW_AFTER,
+        "{reserved:?}"
+    );
     assert!(!is_cut(&worked_on).await);
-    next.holds(ROOM_BYTES / 2);
-    let refused = exchange(&all).1.waits_to_hold(1 << 20).await;
+    next.set_buffered(BUFFER_BYTES_MAX / 2);
+    let refused = exchange(&all).1.reserve_buffer(1 << 20).await;
     assert_eq!(refused.unwrap_err().code, Code::TooManyRequests);
     drop((worked_on, new));
-    assert_eq!(all.room.held.load(Ordering::Relaxed), 0);
+    assert_eq!(all.buffers.held.load(Ordering::Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_gives_way_without_the_connection_that_carries_it() {
+async fn a_stream_is_aborted_without_closing_its_connection() {
     let all = Arc::new(Connections::default());
     let carrier = all.open();
     let stream = |bytes| {
         let stream = all.open_stream(&carrier);
-        let exchange = Exchange::new(Arc::clone(&stream), Arc::clone(&all));
-        exchange.work(Work::Answers);
+        let exchange = ActiveRequest::new(Arc::clone(&stream), Arc::clone(&all));
+        exchange.work(HandlingMode::Immediate);
         assert_eq!(carrier.quiet_for(), Duration::ZERO);
-        exchange.answers(Bytes::from(vec![0; bytes]));
+        exchange.set_response(Bytes::from(vec![0; bytes]));
         stream
     };
-    let (unread, read) = (stream(ROOM_BYTES / 2), stream(PIECE + 1));
-    tokio::time::advance(PATIENCE).await;
-    assert!(carrier.quiet_for() >= PATIENCE);
-    let sizes = std::iter::from_fn(|| read.piece()).map(|piece| piece.unwrap().len());
-    assert_eq!(sizes.collect::<Vec<_>>(), [PIECE, 1]);
+    let (unread, read) = (stream(BUFFER_BYTES_MAX / 2), stream(CHUNK_BYTES + 1));
+    tokio::time::advance(SLOW_AFTER).await;
+    assert!(carrier.quiet_for() >= SLOW_AFTER);
+    let sizes = std::iter::from_fn(|| read.next_chunk()).map(|piece| piece.unwrap().len());
+    assert_eq!(sizes.collect::<Vec<_>>(), [CHUNK_BYTES, 1]);
     assert_eq!(carrier.quiet_for(), Duration::ZERO);
-    assert_eq!(unread.piece().unwrap().unwrap().len(), PIECE);
+    assert_eq!(unread.next_chunk().unwrap().unwrap().len(), CHUNK_BYTES);
     let (_new, next) = exchange(&all);
-    assert!(next.waits_to_hold(ROOM_BYTES * 3 / 4).await.is_ok());
+    assert!(next.reserve_buffer(BUFFER_BYTES_MAX * 3 / 4).await.is_ok());
     assert!(
-        unread.piece().unwrap().is_err(),
+        unread.next_chunk().unwrap().is_err(),
         "not the end of the answer"
     );
     assert!(!is_cut(&carrier).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_quietest_connection_is_closed_unless_it_is_owed_an_answer() {
+async fn the_longest_idle_connection_is_closed_unless_it_awaits_a_response() {
     let all = Arc::new(Connections::default());
     let (owed, first) = exchange(&all);
-    first.work(Work::Waits);
+    first.work(HandlingMode::LongPoll);
     let mut idle = Vec::new();
     for _ in 0..3 {
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -6,7 +6,12 @@ use super::*;
 const REQUESTS: u64 = 100;
 
 /// The mean number of allocations per request. The counter sees only this thread, which runs the whole node.
-fn allocations(runtime: &tokio::runtime::Runtime, server: &Running, path: &str, body: &str) -> u64 {
+fn allocations(
+    runtime: &tokio::runtime::Runtime,
+    server: &TestServer,
+    path: &str,
+    body: &str,
+) -> u64 {
     let length = body.len();
     let post = format!(
         "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n{body}"
@@ -29,7 +34,7 @@ fn submitting_and_claiming_stay_within_their_allocations() {
         .enable_all()
         .build()
         .unwrap();
-    let node = runtime.block_on(async { Node::leading() });
+    let node = runtime.block_on(async { TestNode::leading() });
     runtime.block_on(node.settled());
     let server = runtime.block_on(running(&node, ServerConfig::default()));
     let counts = [

@@ -57,12 +57,12 @@ pub(super) fn mutual(
 }
 
 impl PeerTls for Tls {
-    fn answer(&self, stream: Stream) -> BoxFuture<'static, io::Result<Stream>> {
+    fn accept(&self, stream: Stream) -> BoxFuture<'static, io::Result<Stream>> {
         let accepting = self.loaded.read().acceptor.accept(stream);
         Box::pin(async move { accepting.await.map(stream_of) })
     }
 
-    fn call(&self, address: &str, stream: Stream) -> BoxFuture<'static, io::Result<Stream>> {
+    fn connect(&self, address: &str, stream: Stream) -> BoxFuture<'static, io::Result<Stream>> {
         let connector = self.loaded.read().connector.clone();
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
@@ -81,7 +81,7 @@ mod tests {
         IsCa, KeyPair,
     };
 
-    use super::super::testing::{Made, shake};
+    use super::super::testing::{TestCertificate, tls_connect};
     use super::*;
 
     type Authority = CertifiedIssuer<'static, KeyPair>;
@@ -97,7 +97,12 @@ mod tests {
         CertificateParams::new(["localhost", "::1"].map(str::to_owned)).unwrap()
     }
 
-    fn issue(made: &mut Made, params: &CertificateParams, by: &Authority, trusts: &[&Authority]) {
+    fn issue(
+        made: &mut TestCertificate,
+        params: &CertificateParams,
+        by: &Authority,
+        trusts: &[&Authority],
+    ) {
         let (key, files) = (KeyPair::generate().unwrap(), &mut made.files);
         let authority = files.authority.insert(files.key.with_file_name("ca.pem"));
         let trusted: String = trusts.iter().map(|one| one.pem()).collect();
@@ -115,15 +120,15 @@ mod tests {
         by: &Authority,
         trusts: &[&Authority],
     ) -> Result<Tls, String> {
-        let mut made = Made::new();
+        let mut made = TestCertificate::new();
         issue(&mut made, params, by, trusts);
         Tls::open(made.files)
     }
 
     async fn reaches(caller: &Tls, listener: &Tls, address: &str) -> bool {
         let (near, far) = tokio::io::duplex(64 * 1024);
-        let called = caller.call(address, stream_of(near));
-        let (called, answered) = tokio::join!(called, listener.answer(stream_of(far)));
+        let called = caller.connect(address, stream_of(near));
+        let (called, answered) = tokio::join!(called, listener.accept(stream_of(far)));
         called.is_ok() && answered.is_ok()
     }
 
@@ -147,13 +152,13 @@ mod tests {
         let mut trust = RootCertStore::empty();
         trust.add(ours.der().clone()).unwrap();
         let (near, far) = tokio::io::duplex(64 * 1024);
-        let without_any = shake(near, &trust, &TLS13, &[]);
-        let (shaken, answered) = tokio::join!(without_any, own.answer(stream_of(far)));
+        let without_any = tls_connect(near, &trust, &TLS13, &[]);
+        let (shaken, answered) = tokio::join!(without_any, own.accept(stream_of(far)));
         assert!(shaken.is_ok() && answered.is_err());
     }
 
     #[test]
-    fn a_certificate_that_the_others_would_refuse_is_refused_at_the_start() {
+    fn a_certificate_that_peers_would_reject_is_rejected_at_startup() {
         let (ours, theirs) = (authority("ours"), authority("theirs"));
         let mut for_servers = usual();
         for_servers.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -169,7 +174,7 @@ mod tests {
     async fn the_authority_is_changed_without_a_restart() {
         let (old, new) = (authority("old"), authority("new"));
         let others = [&old, &new].map(|by| node(&usual(), by, &[&old, &new]).unwrap());
-        let mut made = Made::new();
+        let mut made = TestCertificate::new();
         issue(&mut made, &usual(), &old, &[&old]);
         let own = Tls::open(made.files.clone()).unwrap();
         let steps: [(_, &[_], _); 4] = [
@@ -181,7 +186,7 @@ mod tests {
         ];
         for (by, trusts, talks) in steps {
             issue(&mut made, &usual(), by, trusts);
-            own.look();
+            own.reload();
             for (other, talks) in others.iter().zip(talks) {
                 assert_eq!(reaches(&own, other, "localhost:1").await, talks);
                 assert_eq!(reaches(other, &own, "localhost:1").await, talks);

@@ -17,7 +17,7 @@ const TYPES: [&str; 8] = [
 
 /// The text of a systemd unit, including its drop-in files.
 #[derive(Default)]
-pub(super) struct Unit<'a> {
+pub(super) struct SystemdUnit<'a> {
     pub(super) path: Option<&'a str>,
     /// The unit's lines, each with its line number in the file.
     pub(super) lines: Vec<(usize, &'a str)>,
@@ -25,7 +25,7 @@ pub(super) struct Unit<'a> {
     pub(super) is_ambiguous: bool,
 }
 
-impl Unit<'_> {
+impl SystemdUnit<'_> {
     /// Whether the unit is not a timer, but for example a service.
     pub(super) fn is_other(&self) -> bool {
         let is_timer = |(_, line): &(usize, &str)| line.trim_ascii() == "[Timer]";
@@ -36,7 +36,7 @@ impl Unit<'_> {
 
 /// A summary of the text that follows a line.
 #[derive(Clone, Copy, Default)]
-struct Ahead<'a> {
+struct Lookahead<'a> {
     /// The next line that is not blank or a comment.
     content: &'a str,
     /// The unit type of the next type-specific section, such as `[Timer]` or `[Service]`.
@@ -48,7 +48,7 @@ struct Ahead<'a> {
 
 /// The parser's state within the current unit.
 #[derive(Default)]
-struct Seen {
+struct UnitParseState {
     has_content: bool,
     /// Whether the unit's type-specific section has been read, so that the unit may end here.
     is_complete: bool,
@@ -58,9 +58,9 @@ struct Seen {
     follows_drop_in: bool,
 }
 
-impl Seen {
+impl UnitParseState {
     /// Whether a `# PATH` comment for a unit of type `kind` starts a new unit here.
-    fn ends_before(&self, kind: &str, ahead: Ahead<'_>) -> bool {
+    fn ends_before(&self, kind: &str, ahead: Lookahead<'_>) -> bool {
         if !self.is_complete || self.follows_drop_in {
             return false;
         }
@@ -75,12 +75,12 @@ impl Seen {
 
 /// Splits `text` into units. If the file's own `path` ends in `.timer`, the file is one timer, whatever its comments
 /// say.
-pub(super) fn split<'a>(text: &'a str, path: Option<&'a str>) -> Vec<Unit<'a>> {
+pub(super) fn split<'a>(text: &'a str, path: Option<&'a str>) -> Vec<SystemdUnit<'a>> {
     let is_named = path.and_then(type_of) == Some("timer");
-    let (mut units, mut seen) = (Vec::new(), Seen::default());
-    let mut unit = Unit {
+    let (mut units, mut seen) = (Vec::new(), UnitParseState::default());
+    let mut unit = SystemdUnit {
         path: path.filter(|path| type_of(path).is_some()),
-        ..Unit::default()
+        ..SystemdUnit::default()
     };
     for ((number, raw), ahead) in (1..).zip(text.lines()).zip(look_ahead(text)) {
         let line = raw.trim_ascii();
@@ -95,7 +95,7 @@ pub(super) fn split<'a>(text: &'a str, path: Option<&'a str>) -> Vec<Unit<'a>> {
                 units.push(std::mem::take(&mut unit));
                 unit.path = named;
                 unit.is_ambiguous = seen.is_in_drop_in && ahead.content == "[Timer]";
-                seen = Seen::default();
+                seen = UnitParseState::default();
             }
             _ if is_content(line) => {
                 let has_type = section_type(line).is_some();
@@ -114,8 +114,8 @@ pub(super) fn split<'a>(text: &'a str, path: Option<&'a str>) -> Vec<Unit<'a>> {
     units
 }
 
-fn look_ahead(text: &str) -> Vec<Ahead<'_>> {
-    let (mut ahead, mut sets_time) = (Ahead::default(), false);
+fn look_ahead(text: &str) -> Vec<Lookahead<'_>> {
+    let (mut ahead, mut sets_time) = (Lookahead::default(), false);
     let lines = text.lines().rev().map(str::trim_ascii).map(|line| {
         if is_content(line) {
             ahead.content = line;

@@ -14,9 +14,9 @@ use punctual_crontab::{self as crontab, Dialect, Flavour, Options, UserColumn};
 const PIECES: &str = "\n¦\r¦\r\n¦\0¦\t¦ ¦  ¦\u{feff}¦\u{85}¦\u{2028}¦é¦#¦;¦\\¦\\\n¦%¦=¦\"¦'¦:¦: ¦,¦-¦- ¦..¦/¦~¦*¦?¦@¦[¦]¦{¦}¦|¦>¦&a ¦*a¦<<: ¦!!str ¦\
     \n---\n¦\n...\n¦null¦0¦7¦60¦65535¦99999999999999999999¦-n ¦root ¦[Timer]\n¦OnCalendar=\n¦# /a.timer\n¦items:\n¦[]¦{}";
 
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct SeededRng(pub(super) u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = xxh3_64(&self.0.to_le_bytes());
         self.0 as usize % bound
@@ -43,8 +43,8 @@ fn corpus() -> [Vec<(String, String)>; 2] {
 }
 
 fn damaged(seed: u64, corpus: &[Vec<(String, String)>; 2]) -> (&str, Vec<u8>) {
-    let mut dice = Dice(seed);
-    let any = |dice: &mut Dice| {
+    let mut dice = SeededRng(seed);
+    let any = |dice: &mut SeededRng| {
         let part = &corpus[dice.below(4).min(1)];
         dice.pick(part)
     };
@@ -85,7 +85,7 @@ fn damaged(seed: u64, corpus: &[Vec<(String, String)>; 2]) -> (&str, Vec<u8>) {
 }
 
 fn read_crontab(file: &[u8]) -> Reading {
-    let mut dice = Dice(xxh3_64(file));
+    let mut dice = SeededRng(xxh3_64(file));
     let options = Options {
         user_column: *dice.pick(&[UserColumn::Auto, UserColumn::Yes, UserColumn::No]),
         flavour: *dice.pick(&[None, Some(Flavour::Debian), Some(Flavour::Cronie)]),

@@ -23,15 +23,15 @@ fn pause() -> Option<PauseInfo> {
     })
 }
 
-struct Bench {
-    resident: Resident,
+struct AdmissionFixture {
+    memory: MemoryState,
     admission: Admission,
     made: u64,
 }
 
-impl Bench {
+impl AdmissionFixture {
     fn new(weights: &[u32]) -> Self {
-        let mut resident = Resident::load(&MemStore::default()).expect("an empty store loads");
+        let mut memory = MemoryState::load(&MemStore::default()).expect("an empty store loads");
         let queue = Queue {
             id: QueueId::new("q").expect("a good name"),
             spec: QueueSpec::default(),
@@ -44,7 +44,7 @@ impl Bench {
             notify: None,
             log_max_bytes: None,
         };
-        resident.insert_queue(Q, queue);
+        memory.insert_queue(Q, queue);
         for (no, weight) in (2_u32..).zip(weights) {
             let tenant = Tenant {
                 id: TenantId::new(&format!("t{no}")).expect("a good name"),
@@ -60,11 +60,11 @@ impl Bench {
                 notify: None,
                 label_index: None,
             };
-            resident.insert_tenant(TenantNo(no), tenant);
+            memory.insert_tenant(TenantNo(no), tenant);
         }
-        let admission = Admission::rebuild(&resident);
+        let admission = Admission::rebuild(&memory);
         Self {
-            resident,
+            memory,
             admission,
             made: 0,
         }
@@ -92,7 +92,7 @@ impl Bench {
                 prefers: None,
             },
         };
-        self.admission.offer(&self.resident, item);
+        self.admission.offer(&self.memory, item);
     }
 
     fn pick(&mut self, max: usize) -> Vec<ReadyItem> {
@@ -100,28 +100,28 @@ impl Bench {
     }
 
     fn pick_at(&mut self, at: Timestamp, max: usize, bytes: u64) -> Vec<ReadyItem> {
-        let filter = Filter::default();
-        let mut want = Want {
+        let filter = ClaimFilter::default();
+        let mut want = PickRequest {
             shares: None,
             filter: &filter,
             max,
             bytes,
             first: true,
         };
-        self.admission.pick(&self.resident, at, Q, &mut want)
+        self.admission.pick(&self.memory, at, Q, &mut want)
     }
 
     /// Counts the jobs as leased, as the state machine would.
     fn grant(&mut self, items: &[ReadyItem]) {
         for item in items {
-            let usage = self.resident.usage.entry(item.tenant).or_default();
+            let usage = self.memory.usage.entry(item.tenant).or_default();
             usage.leased += 1;
             self.admission.granted(Q, item.tenant);
         }
     }
 
     fn end(&mut self, tenant: u32) -> BTreeSet<QueueNo> {
-        if let Some(usage) = self.resident.usage.get_mut(&TenantNo(tenant)) {
+        if let Some(usage) = self.memory.usage.get_mut(&TenantNo(tenant)) {
             usage.leased -= 1;
         }
         let any = ExecutionId::new("e").expect("a good name");
@@ -139,7 +139,7 @@ fn shares(items: &[ReadyItem]) -> BTreeMap<u32, usize> {
 
 #[test]
 fn leases_held_are_shared_by_weight() {
-    let mut bench = Bench::new(&[1, 3]);
+    let mut bench = AdmissionFixture::new(&[1, 3]);
     bench.offer(2, 100);
     bench.offer(3, 100);
     let picked = bench.pick(40);
@@ -148,7 +148,7 @@ fn leases_held_are_shared_by_weight() {
 
 #[test]
 fn short_leases_are_shared_by_weight_too() {
-    let mut bench = Bench::new(&[1, 4]);
+    let mut bench = AdmissionFixture::new(&[1, 4]);
     bench.offer(2, 200);
     bench.offer(3, 200);
     let mut all = Vec::new();
@@ -165,7 +165,7 @@ fn short_leases_are_shared_by_weight_too() {
 
 #[test]
 fn a_tenant_with_little_work_is_not_delayed_by_one_with_much() {
-    let mut bench = Bench::new(&[1, 1]);
+    let mut bench = AdmissionFixture::new(&[1, 1]);
     bench.offer(2, 1_000);
     let busy = bench.pick(50);
     bench.grant(&busy);
@@ -174,8 +174,8 @@ fn a_tenant_with_little_work_is_not_delayed_by_one_with_much() {
 }
 
 #[test]
-fn a_tenant_that_comes_back_cannot_claim_the_past() {
-    let mut bench = Bench::new(&[1, 1]);
+fn a_returning_tenant_gets_no_credit_for_idle_time() {
+    let mut bench = AdmissionFixture::new(&[1, 1]);
     bench.offer(2, 600);
     for _ in 0..500 {
         let picked = bench.pick(1);
@@ -196,7 +196,7 @@ fn a_tenant_that_comes_back_cannot_claim_the_past() {
 
 #[test]
 fn inside_a_tenant_priority_then_due_time_decide() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = AdmissionFixture::new(&[1]);
     bench.offer_as(2, 5, "k", None);
     bench.offer_as(2, 9, "k", None);
     bench.offer_as(2, 5, "k", None);
@@ -210,22 +210,22 @@ fn inside_a_tenant_priority_then_due_time_decide() {
 
 #[test]
 fn priority_first_puts_priority_outside_of_fairness() {
-    let mut bench = Bench::new(&[1, 1]);
-    if let Some(queue) = bench.resident.queues.get_mut(&Q) {
+    let mut bench = AdmissionFixture::new(&[1, 1]);
+    if let Some(queue) = bench.memory.queues.get_mut(&Q) {
         queue.spec.order = QueueOrder::PriorityFirst;
     }
     bench.offer_as(2, 1, "k", None);
     for _ in 0..3 {
         bench.offer_as(3, 8, "k", None);
     }
-    bench.admission.review(&bench.resident);
+    bench.admission.review(&bench.memory);
     assert_eq!(shares(&bench.pick(3)), [(3, 3)].into());
 }
 
 #[test]
-fn a_full_tenant_has_no_seat_until_a_lease_of_it_ends() {
-    let mut bench = Bench::new(&[1, 1]);
-    if let Some(tenant) = bench.resident.tenants.get_mut(&TenantNo(2)) {
+fn a_full_tenant_is_skipped_until_one_of_its_leases_ends() {
+    let mut bench = AdmissionFixture::new(&[1, 1]);
+    if let Some(tenant) = bench.memory.tenants.get_mut(&TenantNo(2)) {
         tenant.spec.max_leased = Some(2);
     }
     bench.offer(2, 10);
@@ -239,8 +239,8 @@ fn a_full_tenant_has_no_seat_until_a_lease_of_it_ends() {
 
 #[test]
 fn a_full_queue_gives_nothing_to_anybody() {
-    let mut bench = Bench::new(&[1, 1]);
-    if let Some(queue) = bench.resident.queues.get_mut(&Q) {
+    let mut bench = AdmissionFixture::new(&[1, 1]);
+    if let Some(queue) = bench.memory.queues.get_mut(&Q) {
         queue.spec.max_leased = Some(3);
     }
     bench.offer(2, 10);
@@ -251,8 +251,8 @@ fn a_full_queue_gives_nothing_to_anybody() {
 
 #[test]
 fn a_rate_spaces_grants_and_says_when_to_look_again() {
-    let mut bench = Bench::new(&[1]);
-    if let Some(queue) = bench.resident.queues.get_mut(&Q) {
+    let mut bench = AdmissionFixture::new(&[1]);
+    if let Some(queue) = bench.memory.queues.get_mut(&Q) {
         queue.spec.rate = Some(RateLimit {
             count: 10,
             per: Millis::secs(1),
@@ -268,30 +268,30 @@ fn a_rate_spaces_grants_and_says_when_to_look_again() {
 
 #[test]
 fn pauses_hold_exactly_what_they_name() {
-    let mut bench = Bench::new(&[1, 1]);
+    let mut bench = AdmissionFixture::new(&[1, 1]);
     bench.offer(2, 2);
     bench.offer_as(3, 5, "mail", None);
     bench.offer_as(3, 5, "k", None);
-    if let Some(tenant) = bench.resident.tenants.get_mut(&TenantNo(2)) {
+    if let Some(tenant) = bench.memory.tenants.get_mut(&TenantNo(2)) {
         tenant.paused = pause();
     }
     let kind = Kind::new("mail").expect("a good kind");
     let info = pause().expect("a pause");
-    bench.resident.cluster.paused_kinds.insert(kind, info);
+    bench.memory.cluster.paused_kinds.insert(kind, info);
     let picked = bench.pick(10);
     assert_eq!(picked.len(), 1);
     assert_eq!(picked[0].hint.kind.as_str(), "k");
-    bench.resident.cluster.paused_kinds.clear();
-    if let Some(tenant) = bench.resident.tenants.get_mut(&TenantNo(2)) {
+    bench.memory.cluster.paused_kinds.clear();
+    if let Some(tenant) = bench.memory.tenants.get_mut(&TenantNo(2)) {
         tenant.paused = None;
     }
-    assert!(bench.admission.review(&bench.resident).contains(&Q));
+    assert!(bench.admission.review(&bench.memory).contains(&Q));
     assert_eq!(bench.pick(10).len(), 3);
 }
 
 #[test]
 fn the_rate_of_a_key_holds_its_items_and_lets_others_pass() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = AdmissionFixture::new(&[1]);
     let tat_ns = (u64::try_from(now().millis()).expect("after 1970") + 400) * 1_000_000;
     let state = KeyState {
         rate: Some(RateLimit {
@@ -303,7 +303,7 @@ fn the_rate_of_a_key_holds_its_items_and_lets_others_pass() {
         ..KeyState::default()
     };
     bench
-        .resident
+        .memory
         .keys
         .insert((TenantNo(2), "slow".into()), state);
     bench.offer_as(2, 9, "k", Some("slow"));
@@ -317,19 +317,19 @@ fn the_rate_of_a_key_holds_its_items_and_lets_others_pass() {
 
 #[test]
 fn the_byte_budget_stops_a_claim_but_never_its_first_lease() {
-    let mut bench = Bench::new(&[1]);
+    let mut bench = AdmissionFixture::new(&[1]);
     bench.offer(2, 10);
     assert_eq!(bench.pick_at(now(), 10, 250).len(), 2);
     assert_eq!(bench.pick_at(now(), 10, 0).len(), 1);
 }
 
 #[test]
-fn a_refused_item_goes_back_unless_it_has_left_its_line() {
-    let mut bench = Bench::new(&[1]);
+fn a_rejected_job_is_put_back_if_still_ready() {
+    let mut bench = AdmissionFixture::new(&[1]);
     bench.offer(2, 2);
     let picked = bench.pick(2);
     for (item, why) in picked.into_iter().zip([None, Some(GrantRefusal::NotReady)]) {
-        bench.admission.refused(&bench.resident, now(), item, why);
+        bench.admission.rejected(&bench.memory, now(), item, why);
     }
     let again = bench.pick(2);
     assert_eq!(again.len(), 1);
@@ -344,12 +344,12 @@ fn a_refused_item_goes_back_unless_it_has_left_its_line() {
 }
 
 #[test]
-fn an_unforeseen_refusal_is_not_tried_in_a_hot_loop() {
-    let mut bench = Bench::new(&[1]);
+fn an_unexpected_rejection_is_not_retried_in_a_hot_loop() {
+    let mut bench = AdmissionFixture::new(&[1]);
     bench.offer(2, 1);
     let item = bench.pick(1).remove(0);
     let why = Some(GrantRefusal::TenantFull);
-    bench.admission.refused(&bench.resident, now(), item, why);
+    bench.admission.rejected(&bench.memory, now(), item, why);
     assert!(bench.pick(1).is_empty());
     let wake = bench.admission.next_wake().expect("a time to look again");
     bench.admission.wake(wake);
@@ -358,18 +358,18 @@ fn an_unforeseen_refusal_is_not_tried_in_a_hot_loop() {
 
 /// One log entry ends two of three leases. The state's count drops to one before the leader handles the first effect.
 #[test]
-fn leases_of_before_an_election_that_end_together_are_counted_out_once() {
-    let (mut bench, tenant) = (Bench::new(&[1]), TenantNo(2));
-    let set_leased = |bench: &mut Bench, leased| {
-        bench.resident.counts.entry((Q, tenant)).or_default().leased = leased;
+fn inherited_leases_that_end_together_are_subtracted_once() {
+    let (mut bench, tenant) = (AdmissionFixture::new(&[1]), TenantNo(2));
+    let set_leased = |bench: &mut AdmissionFixture, leased| {
+        bench.memory.counts.entry((Q, tenant)).or_default().leased = leased;
     };
     set_leased(&mut bench, 3);
-    bench.admission = Admission::rebuild(&bench.resident);
+    bench.admission = Admission::rebuild(&bench.memory);
     set_leased(&mut bench, 1);
     for id in ["a", "b"] {
         let id = ExecutionId::new(id).expect("a good name");
         bench.admission.freed(Q, tenant, &id, None);
         bench.offer(2, 1);
     }
-    bench.admission.check_leased(&bench.resident);
+    bench.admission.check_leased(&bench.memory);
 }

@@ -6,9 +6,9 @@ use super::PeerVerdict::{Agree, Alone, Disagree, Unknown};
 use super::*;
 
 /// Wall and monotonic clock.
-struct Hands(Mutex<(i64, u64)>);
+struct FakeClock(Mutex<(i64, u64)>);
 
-impl Clock for Hands {
+impl Clock for FakeClock {
     fn wall(&self) -> Timestamp {
         Timestamp::from_millis(self.0.lock().0)
     }
@@ -18,17 +18,17 @@ impl Clock for Hands {
     }
 }
 
-struct Says(Mutex<PeerVerdict>);
+struct FakePeerClocks(Mutex<PeerVerdict>);
 
-impl PeerClocks for Says {
-    fn judge(&self, _: Timestamp) -> PeerVerdict {
+impl PeerClocks for FakePeerClocks {
+    fn compare(&self, _: Timestamp) -> PeerVerdict {
         *self.0.lock()
     }
 }
 
 const T: i64 = 1_800_000_000_000;
 const HOUR: i64 = 3_600_000;
-const BOUNDS: ClockBounds = ClockBounds {
+const LIMITS: ClockLimits = ClockLimits {
     skew: Millis(500),
     leap: Millis(60_000),
 };
@@ -37,26 +37,26 @@ fn at(ms: i64) -> Timestamp {
     Timestamp::from_millis(T + ms)
 }
 
-struct Bench {
-    hands: Arc<Hands>,
-    says: Arc<Says>,
-    stamps: StampClock,
+struct ClockFixture {
+    fake_clock: Arc<FakeClock>,
+    peer_verdict: Arc<FakePeerClocks>,
+    clock: LogTimeClock,
     last: Timestamp,
 }
 
-impl Bench {
+impl ClockFixture {
     /// Starts a process at `T` on a machine that has been up for `up` milliseconds. `kept` is the saved trusted time,
     /// in milliseconds relative to `T`.
     fn start(verdict: PeerVerdict, up: u64, kept: Option<i64>) -> Self {
-        let hands = Arc::new(Hands(Mutex::new((T, up))));
-        let says = Arc::new(Says(Mutex::new(verdict)));
+        let hands = Arc::new(FakeClock(Mutex::new((T, up))));
+        let says = Arc::new(FakePeerClocks(Mutex::new(verdict)));
         let kept = kept.map(|ms| at(ms).minus(Millis(up)));
         let clock = Arc::clone(&hands) as Arc<dyn Clock>;
         let peers = Arc::clone(&says) as Arc<dyn PeerClocks>;
         Self {
-            hands,
-            says,
-            stamps: StampClock::new(clock, peers, kept, BOUNDS),
+            fake_clock: hands,
+            peer_verdict: says,
+            clock: LogTimeClock::new(clock, peers, kept, LIMITS),
             last: Timestamp::MIN,
         }
     }
@@ -65,27 +65,27 @@ impl Bench {
     fn leading(verdict: PeerVerdict) -> Self {
         let mut bench = Self::start(Agree, 5_000, None);
         // Skip the initial wait for the other nodes' clocks.
-        bench.stamps.begun = Millis(0);
-        bench.stamps.observe(at(-10));
-        bench.says(verdict);
-        assert_eq!(bench.stamps.take_office(at(0)), Standing::Leads);
+        bench.clock.begun = Millis(0);
+        bench.clock.observe(at(-10));
+        bench.peer_verdict(verdict);
+        assert_eq!(bench.clock.become_leader(at(0)), LeadershipDecision::Leads);
         bench
     }
 
-    fn says(&self, verdict: PeerVerdict) {
-        *self.says.0.lock() = verdict;
+    fn peer_verdict(&self, verdict: PeerVerdict) {
+        *self.peer_verdict.0.lock() = verdict;
     }
 
     /// Lets `real` milliseconds pass, and moves the wall clock by `jump` on top.
     fn pass(&self, real: u64, jump: i64) {
-        let mut hands = self.hands.0.lock();
+        let mut hands = self.fake_clock.0.lock();
         hands.0 += i64::try_from(real).expect("small") + jump;
         hands.1 += real;
     }
 
     /// The next timestamp, in milliseconds after `T`.
-    fn stamp(&mut self) -> i64 {
-        let at = self.stamps.stamp();
+    fn timestamp(&mut self) -> i64 {
+        let at = self.clock.timestamp();
         assert!(at >= self.last, "stamps never go back");
         self.last = at;
         at.millis() - T
@@ -94,12 +94,12 @@ impl Bench {
     /// Lets time pass, then returns the next timestamp.
     fn later(&mut self, real: u64, jump: i64) -> i64 {
         self.pass(real, jump);
-        self.stamp()
+        self.timestamp()
     }
 
     /// Returns whether time follows the wall clock, and how far the wall clock is ahead.
     fn state(&mut self) -> (bool, i64) {
-        let state = self.stamps.state();
+        let state = self.clock.state();
         (state.accepted, state.ahead_ms)
     }
 }
@@ -110,44 +110,53 @@ fn who_may_lead_and_by_which_clock() {
     // Columns: the wall clock's error, the peers' verdict, the expected decision, and whether time follows the wall
     // clock if the node must lead anyway.
     let rows = [
-        (0, Unknown, Standing::Leads, true),
-        (59_000, Unknown, Standing::Leads, true),
-        (59_000, Alone, Standing::Leads, true),
-        (-59_000, Unknown, Standing::Leads, true),
-        (59_000, Disagree, Standing::GivesWay, false),
-        (61_000, Agree, Standing::Leads, true),
-        (-61_000, Agree, Standing::Leads, true),
-        (61_000, Unknown, Standing::GivesWay, false),
-        (-61_000, Unknown, Standing::GivesWay, false),
-        (100 * 24 * HOUR, Disagree, Standing::GivesWay, false),
-        (61_000, Alone, Standing::Leads, false),
-        (-61_000, Alone, Standing::Leads, false),
+        (0, Unknown, LeadershipDecision::Leads, true),
+        (59_000, Unknown, LeadershipDecision::Leads, true),
+        (59_000, Alone, LeadershipDecision::Leads, true),
+        (-59_000, Unknown, LeadershipDecision::Leads, true),
+        (59_000, Disagree, LeadershipDecision::HandsOver, false),
+        (61_000, Agree, LeadershipDecision::Leads, true),
+        (-61_000, Agree, LeadershipDecision::Leads, true),
+        (61_000, Unknown, LeadershipDecision::HandsOver, false),
+        (-61_000, Unknown, LeadershipDecision::HandsOver, false),
+        (
+            100 * 24 * HOUR,
+            Disagree,
+            LeadershipDecision::HandsOver,
+            false,
+        ),
+        (61_000, Alone, LeadershipDecision::Leads, false),
+        (-61_000, Alone, LeadershipDecision::Leads, false),
     ];
     for (off, verdict, expected, follows) in rows {
         // A follower, which has seen entries of a leader until ten seconds ago.
-        let mut bench = Bench::start(Unknown, 5_000, Some(0));
-        bench.stamps.observe(at(0));
+        let mut bench = ClockFixture::start(Unknown, 5_000, Some(0));
+        bench.clock.observe(at(0));
         bench.pass(20_000, 0);
-        bench.stamps.observe(at(20_000));
+        bench.clock.observe(at(20_000));
         bench.pass(10_000, off);
-        bench.says(verdict);
+        bench.peer_verdict(verdict);
         let case = format!("{off} ms off, others: {verdict:?}");
-        let first = bench.stamps.take_office(at(20_000));
+        let first = bench.clock.become_leader(at(20_000));
         assert_eq!(first, expected, "{case}");
-        if first == Standing::GivesWay {
+        if first == LeadershipDecision::HandsOver {
             bench.pass(1_000, 0);
-            let again = bench.stamps.take_office(at(20_000));
-            assert_eq!(again, Standing::Leads, "nobody else could: {case}");
+            let again = bench.clock.become_leader(at(20_000));
+            assert_eq!(
+                again,
+                LeadershipDecision::Leads,
+                "nobody else could: {case}"
+            );
         }
         assert_eq!(bench.state().0, follows, "{case}");
-        let real = bench.hands.0.lock().0 - T - off;
-        let shown = bench.stamp();
+        let real = bench.fake_clock.0.lock().0 - T - off;
+        let shown = bench.timestamp();
         let expected = match follows {
             true => (real + off).max(20_000),
             false => real,
         };
         assert_eq!(shown, expected, "{case}");
-        let ahead = bench.stamps.retained_until().millis() - T - real;
+        let ahead = bench.clock.retained_until().millis() - T - real;
         assert!(
             ahead <= 60_000 || verdict == Agree,
             "history is kept: {case}"
@@ -156,44 +165,50 @@ fn who_may_lead_and_by_which_clock() {
 }
 
 #[test]
-fn without_a_word_time_goes_on_at_its_speed_until_there_is_one() {
-    let mut bench = Bench::leading(Unknown);
+fn time_ignores_a_jump_until_it_is_confirmed() {
+    let mut bench = ClockFixture::leading(Unknown);
     bench.pass(10, HOUR);
-    assert_eq!(bench.stamp(), 10, "a leap is not followed");
-    assert!(bench.stamps.is_outdated(), "it ends the office");
-    assert_eq!(bench.stamps.take_office(at(10)), Standing::GivesWay);
-    assert_eq!(bench.stamps.take_office(at(10)), Standing::Leads);
+    assert_eq!(bench.timestamp(), 10, "a leap is not followed");
+    assert!(bench.clock.is_outdated(), "it ends the office");
+    assert_eq!(
+        bench.clock.become_leader(at(10)),
+        LeadershipDecision::HandsOver
+    );
+    assert_eq!(bench.clock.become_leader(at(10)), LeadershipDecision::Leads);
     assert_eq!(bench.state(), (false, HOUR));
     assert_eq!(bench.later(3 * 60_000, 0), 180_010);
-    assert!(!bench.stamps.is_outdated(), "nothing has changed");
+    assert!(!bench.clock.is_outdated(), "nothing has changed");
     // Once a majority agrees, leadership restarts and time follows the wall clock.
-    bench.says(Agree);
-    assert!(bench.stamps.is_outdated());
-    assert_eq!(bench.stamps.take_office(at(180_010)), Standing::Leads);
-    assert_eq!(bench.stamps.take_leap(), Some(HOUR));
+    bench.peer_verdict(Agree);
+    assert!(bench.clock.is_outdated());
+    assert_eq!(
+        bench.clock.become_leader(at(180_010)),
+        LeadershipDecision::Leads
+    );
+    assert_eq!(bench.clock.take_leap(), Some(HOUR));
     assert_eq!(bench.state(), (true, 0));
-    assert_eq!(bench.stamp(), HOUR + 180_010);
-    assert!(!bench.stamps.is_outdated());
+    assert_eq!(bench.timestamp(), HOUR + 180_010);
+    assert!(!bench.clock.is_outdated());
 }
 
 #[test]
 fn an_operator_vouches_for_the_clock_as_it_is_and_for_no_later_leap() {
     for verdict in [Alone, Unknown, Disagree] {
-        let mut bench = Bench::leading(Alone);
+        let mut bench = ClockFixture::leading(Alone);
         bench.pass(10, HOUR);
-        bench.says(verdict);
-        let _gave_way = bench.stamps.take_office(at(10));
-        assert_eq!(bench.stamps.take_office(at(10)), Standing::Leads);
+        bench.peer_verdict(verdict);
+        let _gave_way = bench.clock.become_leader(at(10));
+        assert_eq!(bench.clock.become_leader(at(10)), LeadershipDecision::Leads);
         assert_eq!(bench.state(), (false, HOUR), "{verdict:?}");
-        assert!(!bench.stamps.is_outdated(), "{verdict:?}");
-        bench.stamps.accept();
-        assert!(bench.stamps.is_outdated(), "{verdict:?}");
-        assert_eq!(bench.stamps.take_office(at(10)), Standing::Leads);
+        assert!(!bench.clock.is_outdated(), "{verdict:?}");
+        bench.clock.accept();
+        assert!(bench.clock.is_outdated(), "{verdict:?}");
+        assert_eq!(bench.clock.become_leader(at(10)), LeadershipDecision::Leads);
         assert_eq!(bench.later(10, 0), HOUR + 20, "{verdict:?}");
-        assert!(!bench.stamps.is_outdated(), "{verdict:?}");
+        assert!(!bench.clock.is_outdated(), "{verdict:?}");
         bench.pass(10, HOUR);
-        assert_eq!(bench.stamp(), HOUR + 30, "{verdict:?}");
-        assert!(bench.stamps.is_outdated(), "{verdict:?}");
+        assert_eq!(bench.timestamp(), HOUR + 30, "{verdict:?}");
+        assert!(bench.clock.is_outdated(), "{verdict:?}");
     }
 }
 
@@ -214,14 +229,21 @@ fn a_node_without_others_starts_by_itself_when_its_machine_explains_the_gap() {
     ];
     for (up, is_kept, off, expected) in rows {
         let case = format!("up for {up} ms, {off} ms off");
-        let mut bench = Bench::start(Alone, up, is_kept.then_some(-off));
+        let mut bench = ClockFixture::start(Alone, up, is_kept.then_some(-off));
         let stopped = at(-off - WEEK);
-        assert_eq!(bench.stamps.take_office(stopped), Standing::Leads, "{case}");
+        assert_eq!(
+            bench.clock.become_leader(stopped),
+            LeadershipDecision::Leads,
+            "{case}"
+        );
         assert_eq!(bench.state().0, expected, "{case}");
         if up == 30_000 {
             bench.pass(90_000, 0);
-            assert!(bench.stamps.is_outdated(), "{case}");
-            assert_eq!(bench.stamps.take_office(stopped), Standing::Leads);
+            assert!(bench.clock.is_outdated(), "{case}");
+            assert_eq!(
+                bench.clock.become_leader(stopped),
+                LeadershipDecision::Leads
+            );
             assert_eq!(bench.state(), (true, 0), "{case}");
         }
     }
@@ -231,59 +253,71 @@ fn a_node_without_others_starts_by_itself_when_its_machine_explains_the_gap() {
 fn a_node_that_has_just_started_waits_for_the_others_clocks() {
     // With entries an hour old, and without any.
     for replicated in [at(-HOUR), Timestamp::EPOCH] {
-        let mut bench = Bench::start(Unknown, 5_000, None);
-        assert_eq!(bench.stamps.take_office(replicated), Standing::Waits);
+        let mut bench = ClockFixture::start(Unknown, 5_000, None);
+        assert_eq!(
+            bench.clock.become_leader(replicated),
+            LeadershipDecision::Waits
+        );
         bench.pass(1_000, 0);
-        bench.says(Agree);
-        assert_eq!(bench.stamps.take_office(replicated), Standing::Leads);
+        bench.peer_verdict(Agree);
+        assert_eq!(
+            bench.clock.become_leader(replicated),
+            LeadershipDecision::Leads
+        );
         assert_eq!(bench.state(), (true, 0));
     }
     // No peer responds. A new cluster has no data at risk, so it may use its own clock.
-    let mut bench = Bench::start(Unknown, 5_000, None);
+    let mut bench = ClockFixture::start(Unknown, 5_000, None);
     bench.pass(3_000, 0);
     assert_eq!(
-        bench.stamps.take_office(Timestamp::EPOCH),
-        Standing::GivesWay
+        bench.clock.become_leader(Timestamp::EPOCH),
+        LeadershipDecision::HandsOver
     );
-    assert_eq!(bench.stamps.take_office(Timestamp::EPOCH), Standing::Leads);
+    assert_eq!(
+        bench.clock.become_leader(Timestamp::EPOCH),
+        LeadershipDecision::Leads
+    );
     assert_eq!(bench.state(), (true, 0));
-    assert!(!bench.stamps.is_outdated());
+    assert!(!bench.clock.is_outdated());
 }
 
 #[test]
-fn small_steps_are_followed_and_do_not_add_up_to_a_leap_without_a_word() {
-    let mut bench = Bench::leading(Alone);
+fn small_steps_are_followed_but_do_not_add_up_to_an_unconfirmed_jump() {
+    let mut bench = ClockFixture::leading(Alone);
     assert_eq!(bench.later(100, 0), 100);
     assert_eq!(bench.later(100, 400), 600);
     assert_eq!(bench.later(1_000, -300), 1_300);
-    assert!(!bench.stamps.is_outdated());
+    assert!(!bench.clock.is_outdated());
     // The clock gains fifty seconds each hour. The second step exceeds the limit.
     let mut ahead = 0;
     for step in 0..5 {
         bench.pass(3_600_000, 50_000);
         let now = bench.last;
-        assert_eq!(bench.stamps.take_office(now), Standing::Leads);
+        assert_eq!(bench.clock.become_leader(now), LeadershipDecision::Leads);
         let real = 1_200 + (step + 1) * HOUR;
-        ahead = ahead.max(bench.stamp() - real);
+        ahead = ahead.max(bench.timestamp() - real);
         assert_eq!(bench.state().0, step == 0, "{step}");
     }
     assert!((50_000..=60_500).contains(&ahead), "{ahead}");
     // A drift of one second per day is normal.
-    let mut bench = Bench::leading(Alone);
+    let mut bench = ClockFixture::leading(Alone);
     for day in 0..200 {
         bench.pass(24 * HOUR as u64, 1_000);
-        assert!(bench.stamps.is_outdated());
+        assert!(bench.clock.is_outdated());
         let now = bench.last;
-        assert_eq!(bench.stamps.take_office(now), Standing::Leads);
+        assert_eq!(bench.clock.become_leader(now), LeadershipDecision::Leads);
         assert!(bench.state().0, "{day}");
     }
 }
 
 #[test]
-fn a_wall_clock_behind_makes_stamps_go_at_half_speed_until_it_is_met() {
-    let mut bench = Bench::leading(Unknown);
+fn time_runs_at_half_speed_until_the_wall_clock_catches_up() {
+    let mut bench = ClockFixture::leading(Unknown);
     bench.pass(1_000, -400);
-    assert_eq!(bench.stamps.take_office(at(1_000)), Standing::Leads);
+    assert_eq!(
+        bench.clock.become_leader(at(1_000)),
+        LeadershipDecision::Leads
+    );
     assert_eq!(bench.state(), (true, -400));
     for step in 1..=100 {
         // Advance one millisecond at a time, to check that half milliseconds are not rounded away.
@@ -295,90 +329,108 @@ fn a_wall_clock_behind_makes_stamps_go_at_half_speed_until_it_is_met() {
 }
 
 #[test]
-fn what_another_leader_stamped_is_not_passed_below() {
-    let mut bench = Bench::leading(Alone);
-    bench.stamps.raise(at(1_000));
+fn timestamps_never_fall_below_an_earlier_leaders() {
+    let mut bench = ClockFixture::leading(Alone);
+    bench.clock.raise(at(1_000));
     assert_eq!(bench.later(100, 0), 1_000);
     // When time follows the monotonic clock, it continues from the raised value immediately.
     bench.pass(0, HOUR);
-    assert_eq!(bench.stamps.take_office(at(1_000)), Standing::Leads);
-    bench.stamps.raise(at(5_000));
+    assert_eq!(
+        bench.clock.become_leader(at(1_000)),
+        LeadershipDecision::Leads
+    );
+    bench.clock.raise(at(5_000));
     assert_eq!(bench.later(100, 0), 5_100);
 }
 
 #[test]
 fn trusted_time_is_kept_when_it_has_moved() {
-    let mut bench = Bench::leading(Alone);
+    let mut bench = ClockFixture::leading(Alone);
     let zero = at(-5_000);
-    assert_eq!(bench.stamps.to_keep(), Some(zero));
-    assert_eq!(bench.stamps.to_keep(), None);
-    bench.says(Agree);
+    assert_eq!(bench.clock.take_unsaved(), Some(zero));
+    assert_eq!(bench.clock.take_unsaved(), None);
+    bench.peer_verdict(Agree);
     bench.pass(10, 900);
-    assert!(bench.stamps.is_outdated());
-    assert_eq!(bench.stamps.to_keep(), None, "a small step");
+    assert!(bench.clock.is_outdated());
+    assert_eq!(bench.clock.take_unsaved(), None, "a small step");
     bench.pass(10, HOUR);
-    assert!(bench.stamps.is_outdated());
-    assert_eq!(bench.stamps.to_keep(), Some(at(HOUR + 900 - 5_000)));
+    assert!(bench.clock.is_outdated());
+    assert_eq!(bench.clock.take_unsaved(), Some(at(HOUR + 900 - 5_000)));
 }
 
 #[test]
-fn a_confirmed_leap_moves_the_offset_and_stamps_keep_their_speed() {
+fn a_confirmed_jump_moves_the_offset_but_not_log_time() {
     for by in [2 * HOUR, -2 * HOUR, 40_000, -40_000] {
         // A follower, which is elected after all clocks were set.
-        let mut bench = Bench::start(Agree, 5_000, None);
-        bench.stamps.observe(at(-20));
-        bench.stamps.observe(at(-10));
+        let mut bench = ClockFixture::start(Agree, 5_000, None);
+        bench.clock.observe(at(-20));
+        bench.clock.observe(at(-10));
         bench.pass(1_000, by);
-        assert_eq!(bench.stamps.take_office(at(-10)), Standing::Leads);
-        assert_eq!(bench.stamps.correct(at(-10), true), Some(-by));
+        assert_eq!(
+            bench.clock.become_leader(at(-10)),
+            LeadershipDecision::Leads
+        );
+        assert_eq!(bench.clock.correct(at(-10), true), Some(-by));
         assert_eq!(bench.later(500, 0), 1_500);
         assert_eq!(bench.state(), (true, 0));
-        assert!(!bench.stamps.is_outdated());
+        assert!(!bench.clock.is_outdated());
     }
 }
 
 #[test]
 fn after_a_start_a_clock_ahead_is_an_outage_and_one_behind_a_correction() {
     for (replicated, offset) in [(-HOUR, None), (HOUR, Some(HOUR))] {
-        let mut bench = Bench::start(Agree, 5_000, None);
-        assert_eq!(bench.stamps.take_office(at(replicated)), Standing::Leads);
-        assert_eq!(bench.stamps.correct(at(replicated), true), offset);
+        let mut bench = ClockFixture::start(Agree, 5_000, None);
+        assert_eq!(
+            bench.clock.become_leader(at(replicated)),
+            LeadershipDecision::Leads
+        );
+        assert_eq!(bench.clock.correct(at(replicated), true), offset);
         assert_eq!(bench.later(10, 0), replicated.max(0) + 10);
     }
 }
 
 #[test]
-fn a_node_alone_follows_a_set_back_by_itself_only_soon_after_it_assumed_the_time() {
+fn a_single_node_accepts_a_step_back_only_during_initial_sync() {
     for (after, by, follows) in [
         (4_000, -2, true),
         (4_000, 2, false),
         (4_000, -25, false),
         (600_000, -2, false),
     ] {
-        let mut bench = Bench::start(Alone, 5_000, None);
-        assert_eq!(bench.stamps.take_office(Timestamp::EPOCH), Standing::Leads);
+        let mut bench = ClockFixture::start(Alone, 5_000, None);
+        assert_eq!(
+            bench.clock.become_leader(Timestamp::EPOCH),
+            LeadershipDecision::Leads
+        );
         bench.pass(after, by * HOUR);
-        assert_eq!(bench.stamps.take_office(at(0)), Standing::Leads);
+        assert_eq!(bench.clock.become_leader(at(0)), LeadershipDecision::Leads);
         assert_eq!(bench.state().0, follows, "{by} h after {after} ms");
     }
 }
 
 #[test]
 fn a_small_set_back_slows_nothing_and_buys_no_step_forward() {
-    let mut bench = Bench::leading(Alone);
-    assert_eq!(bench.stamps.correct(at(0), true), None);
+    let mut bench = ClockFixture::leading(Alone);
+    assert_eq!(bench.clock.correct(at(0), true), None);
     // Columns: the wall clock's step, the new offset, whether the clock is accepted, and the timestamp a second later.
-    for (by, offset, accepted, stamp) in [
+    for (by, offset, accepted, timestamp) in [
         (-40_000, Some(40_000), true, 1_000),
         (40_000, None, true, 42_000),
         (-40_000, Some(80_000), true, 43_000),
         (40_000, None, false, 44_000),
     ] {
-        let replicated = at(bench.stamp());
+        let replicated = at(bench.timestamp());
         bench.pass(0, by);
-        bench.stamps.leave_office();
-        assert_eq!(bench.stamps.take_office(replicated), Standing::Leads);
-        assert_eq!(bench.stamps.correct(replicated, true), offset);
-        assert_eq!((bench.state().0, bench.later(1_000, 0)), (accepted, stamp));
+        bench.clock.end_leadership();
+        assert_eq!(
+            bench.clock.become_leader(replicated),
+            LeadershipDecision::Leads
+        );
+        assert_eq!(bench.clock.correct(replicated, true), offset);
+        assert_eq!(
+            (bench.state().0, bench.later(1_000, 0)),
+            (accepted, timestamp)
+        );
     }
 }

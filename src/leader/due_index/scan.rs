@@ -6,7 +6,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, Level};
-use punctual_store::due::{self, SHARDS};
+use punctual_store::due_keys::{self, SHARDS};
 use punctual_store::{Direction, KeyRange, View};
 
 /// Maximum number of entries in a page.
@@ -16,7 +16,7 @@ const PAGE_ROWS: usize = 20_000;
 
 /// A resumable scan of the due index.
 #[derive(Clone, Debug)]
-pub struct Scan {
+pub struct DueScan {
     pub level: Level,
     /// Only this tenant's entries; `None`: all.
     pub tenant: Option<TenantNo>,
@@ -26,14 +26,14 @@ pub struct Scan {
 
 /// The result of one step of a [`DueScan`].
 #[derive(Debug)]
-pub struct Page {
+pub struct DuePage {
     /// The entries, in the order of their keys.
     pub entries: Vec<DueEntry>,
     /// The remainder of the scan, or `None` if it is complete.
-    pub rest: Option<Scan>,
+    pub rest: Option<DueScan>,
 }
 
-impl Scan {
+impl DueScan {
     /// Scans all entries of `level` in `from..to`. Whole buckets form one key range. A partly covered bucket needs one
     /// range per shard, so that rows outside the span (mostly tombstones) are never scanned.
     #[must_use]
@@ -41,22 +41,22 @@ impl Scan {
         let mut ranges = Vec::new();
         let (first, last) = (level.bucket(from), level.bucket(to));
         if from < to {
-            let whole = if due::bucket_start(first) == prefix(level, from) {
+            let whole = if due_keys::bucket_start(first) == prefix(level, from) {
                 first
             } else {
                 let end = if first == last { to } else { Timestamp::MAX };
-                cut(level, from, end, 0..SHARDS, &mut ranges);
+                push_shard_ranges(level, from, end, 0..SHARDS, &mut ranges);
                 first + 1
             };
             if whole < last {
                 ranges.push(KeyRange::new(
-                    due::bucket_start(whole),
-                    due::bucket_start(last),
+                    due_keys::bucket_start(whole),
+                    due_keys::bucket_start(last),
                 ));
             }
             if whole <= last {
                 let start = Timestamp::MIN.plus(Millis(u64::from(last) * level.width().0));
-                cut(level, start, to, 0..SHARDS, &mut ranges);
+                push_shard_ranges(level, start, to, 0..SHARDS, &mut ranges);
             }
         }
         ranges.reverse();
@@ -71,12 +71,12 @@ impl Scan {
     #[must_use]
     pub fn of_tenant(level: Level, tenant: TenantNo, from: Timestamp, to: Timestamp) -> Self {
         let mut ranges = Vec::new();
-        let shard = due::shard(tenant);
+        let shard = due_keys::shard(tenant);
         let mut from = from;
         while from < to {
             let next = u64::from(level.bucket(from)) + 1;
             let end = Timestamp::MIN.plus(Millis(next * level.width().0));
-            cut(level, from, end.min(to), shard..shard + 1, &mut ranges);
+            push_shard_ranges(level, from, end.min(to), shard..shard + 1, &mut ranges);
             from = end;
         }
         ranges.reverse();
@@ -91,11 +91,11 @@ impl Scan {
     ///
     /// # Errors
     /// Any read [`Fault`], or [`Fault::Corrupt`] for a key that does not belong to the index.
-    pub fn read(mut self, view: &dyn View) -> Result<Page, Fault> {
+    pub fn read(mut self, view: &dyn View) -> Result<DuePage, Fault> {
         let mut entries = Vec::new();
         let mut rows = 0;
         let mut fault = None;
-        let family = due::family(self.level);
+        let family = due_keys::family(self.level);
         while let Some(range) = self.ranges.pop() {
             let mut stopped = None;
             view.scan(family, &range, Direction::Forward, &mut |key, _| {
@@ -104,7 +104,7 @@ impl Scan {
                     return ControlFlow::Break(());
                 }
                 rows += 1;
-                match due::decode(self.level, key) {
+                match due_keys::decode(self.level, key) {
                     Some(entry) if self.tenant.is_none_or(|t| t == entry.tenant) => {
                         entries.push(entry);
                     }
@@ -124,10 +124,10 @@ impl Scan {
             if let Some(from) = stopped {
                 self.ranges.push(KeyRange { from, ..range });
                 let rest = Some(self);
-                return Ok(Page { entries, rest });
+                return Ok(DuePage { entries, rest });
             }
         }
-        Ok(Page {
+        Ok(DuePage {
             entries,
             rest: None,
         })
@@ -138,14 +138,14 @@ impl Scan {
 fn prefix(level: Level, at: Timestamp) -> Vec<u8> {
     let offset = at.since(Timestamp::MIN).0;
     if offset.is_multiple_of(level.width().0) {
-        due::bucket_start(level.bucket(at))
+        due_keys::bucket_start(level.bucket(at))
     } else {
         Vec::new()
     }
 }
 
 /// Appends one key range per shard, from `from` up to `to` or the end of the bucket, whichever comes first.
-fn cut(
+fn push_shard_ranges(
     level: Level,
     from: Timestamp,
     to: Timestamp,
@@ -155,13 +155,13 @@ fn cut(
     let bucket = level.bucket(from);
     for shard in shards {
         let end = if level.bucket(to) == bucket {
-            due::seek(level, shard, to)
+            due_keys::seek(level, shard, to)
         } else {
-            let mut end = due::bucket_start(bucket);
+            let mut end = due_keys::bucket_start(bucket);
             end.push(shard + 1);
             end
         };
-        let range = KeyRange::new(due::seek(level, shard, from), end);
+        let range = KeyRange::new(due_keys::seek(level, shard, from), end);
         if !range.is_empty() {
             out.push(range);
         }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::wheel::TICK;
+use crate::timing_wheel::TICK;
 use punctual_model::due::{DueKey, DueKind};
-use punctual_store::{MemStore, StateStore, WriteBatch, due};
+use punctual_store::{MemStore, StateStore, WriteBatch, due_keys};
 
 fn t0() -> Timestamp {
     Timestamp::from_millis(1_800_000_007_123)
@@ -24,17 +24,21 @@ fn entry(inserted: Timestamp, due_at: Timestamp, tenant: u32, id: u64) -> DueEnt
 
 fn put(store: &MemStore, entry: &DueEntry) {
     let mut batch = WriteBatch::default();
-    batch.put(due::family(entry.key.level), due::encode(entry), Vec::new());
+    batch.put(
+        due_keys::family(entry.key.level),
+        due_keys::encode(entry),
+        Vec::new(),
+    );
     store.write(batch).expect("memory takes it");
 }
 
 fn delete(store: &MemStore, entry: &DueEntry) {
     let mut batch = WriteBatch::default();
-    batch.delete(due::family(entry.key.level), due::encode(entry));
+    batch.delete(due_keys::family(entry.key.level), due_keys::encode(entry));
     store.write(batch).expect("memory takes it");
 }
 
-fn read_all(store: &MemStore, scan: Scan) -> Vec<DueEntry> {
+fn read_all(store: &MemStore, scan: DueScan) -> Vec<DueEntry> {
     let mut all = Vec::new();
     let mut next = Some(scan);
     while let Some(scan) = next {
@@ -63,12 +67,12 @@ proptest! {
         let (from, to) = (t0().plus(Millis(from)), t0().plus(Millis(from + len)));
         for level in Level::ALL {
             let found: BTreeSet<_> =
-                read_all(&store, Scan::new(level, from, to)).into_iter().collect();
+                read_all(&store, DueScan::new(level, from, to)).into_iter().collect();
             let inside = |e: &&DueEntry| e.key.level == level && e.key.at >= from && e.key.at < to;
             let wanted: BTreeSet<_> = all.iter().filter(inside).cloned().collect();
             prop_assert_eq!(&found, &wanted);
             let tenant = TenantNo(7);
-            let scan = Scan::of_tenant(level, tenant, from, to);
+            let scan = DueScan::of_tenant(level, tenant, from, to);
             let found: BTreeSet<_> = read_all(&store, scan).into_iter().collect();
             let wanted: BTreeSet<_> =
                 wanted.into_iter().filter(|e| e.tenant == tenant).collect();
@@ -78,7 +82,7 @@ proptest! {
 }
 
 #[derive(Clone, Debug)]
-enum Op {
+enum TestAction {
     /// Writes an entry: the milliseconds until it is due, and its tenant.
     Write(u64, u32),
     /// One of the entries is deleted before its time.
@@ -91,29 +95,29 @@ enum Op {
     Lose(u64, u32),
 }
 
-fn op() -> impl Strategy<Value = Op> {
+fn op() -> impl Strategy<Value = TestAction> {
     let ahead = prop_oneof![0_u64..5_000, 0_u64..400_000, 0_u64..8_000_000];
     prop_oneof![
-        6 => (ahead.clone(), 1_u32..4).prop_map(|(a, t)| Op::Write(a, t)),
-        1 => any::<usize>().prop_map(Op::Delete),
-        3 => (0_u64..60_000).prop_map(Op::Pass),
-        6 => Just(Op::Read),
-        1 => (ahead, 1_u32..4).prop_map(|(a, t)| Op::Lose(a, t)),
+        6 => (ahead.clone(), 1_u32..4).prop_map(|(a, t)| TestAction::Write(a, t)),
+        1 => any::<usize>().prop_map(TestAction::Delete),
+        3 => (0_u64..60_000).prop_map(TestAction::Pass),
+        6 => Just(TestAction::Read),
+        1 => (ahead, 1_u32..4).prop_map(|(a, t)| TestAction::Lose(a, t)),
     ]
 }
 
 /// Reads the due index from a store one page at a time, as the leader does.
-struct Bench {
+struct DueIndexFixture {
     store: MemStore,
     live: BTreeSet<DueEntry>,
     index: DueIndex,
     now: Timestamp,
-    scans: Vec<Scan>,
+    scans: Vec<DueScan>,
     handed: BTreeSet<DueEntry>,
     made: u64,
 }
 
-impl Bench {
+impl DueIndexFixture {
     fn new(tenant_max: usize) -> Self {
         Self {
             store: MemStore::default(),
@@ -173,14 +177,14 @@ proptest! {
         ops in proptest::collection::vec(op(), 1..150),
         tenant_max in 1_usize..12,
     ) {
-        let mut bench = Bench::new(tenant_max);
+        let mut bench = DueIndexFixture::new(tenant_max);
         for op in ops {
             match op {
-                Op::Write(ahead, tenant) => {
+                TestAction::Write(ahead, tenant) => {
                     let entry = bench.write(ahead, tenant);
                     bench.index.arm(entry);
                 }
-                Op::Delete(n) => {
+                TestAction::Delete(n) => {
                     let len = bench.live.len().max(1);
                     if let Some(entry) = bench.live.iter().nth(n % len).cloned() {
                         bench.live.remove(&entry);
@@ -188,13 +192,13 @@ proptest! {
                         bench.index.disarm(&entry);
                     }
                 }
-                Op::Pass(ms) => bench.pass(ms),
-                Op::Read => {
+                TestAction::Pass(ms) => bench.pass(ms),
+                TestAction::Read => {
                     bench.read();
                 }
-                Op::Lose(ahead, tenant) => {
+                TestAction::Lose(ahead, tenant) => {
                     bench.write(ahead, tenant);
-                    bench.index.distrust([Timestamp::MIN; 4]);
+                    bench.index.reload_from([Timestamp::MIN; 4]);
                     bench.scans.clear();
                 }
             }
@@ -224,7 +228,7 @@ proptest! {
 
 #[test]
 fn an_entry_written_again_under_the_same_key_is_handed_out_again() {
-    let mut bench = Bench::new(100);
+    let mut bench = DueIndexFixture::new(100);
     while bench.read() {}
     let entry = bench.write(0, 1);
     bench.index.arm(entry.clone());
@@ -238,7 +242,7 @@ fn an_entry_written_again_under_the_same_key_is_handed_out_again() {
 
 #[test]
 fn a_hundred_thousand_entries_of_one_tenant_are_held_in_bounded_memory() {
-    let mut bench = Bench::new(1_000);
+    let mut bench = DueIndexFixture::new(1_000);
     for _ in 0..20_000 {
         bench.write(5_000, 1);
     }
@@ -260,7 +264,7 @@ fn a_hundred_thousand_entries_of_one_tenant_are_held_in_bounded_memory() {
 
 #[test]
 fn many_quiet_tenants_do_not_keep_a_burst_out_of_memory() {
-    let mut index = DueIndex::new(t0(), [t0(); Level::ALL.len()], crate::wheel::TICK);
+    let mut index = DueIndex::new(t0(), [t0(); Level::ALL.len()], crate::timing_wheel::TICK);
     index.begin_fill(t0());
     let due_at = t0().plus(Millis::minutes(1));
     (2..1_002).for_each(|tenant| index.arm(entry(t0(), due_at, tenant, 0)));

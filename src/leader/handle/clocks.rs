@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use super::{Leader, Shared};
+use super::{Leader, SharedLeaderState};
 use crate::clock::ClockState;
 use punctual_base::time::Timestamp;
 use punctual_base::time::corrections::Corrections;
 
-impl Shared {
+impl SharedLeaderState {
     /// Copies the clock corrections from the replicated state, and returns the last applied timestamp.
     pub(crate) fn replicated_time(&self) -> Timestamp {
-        let resident = self.replica.resident();
-        let corrections = &resident.cluster.corrections;
+        let memory = self.replica.memory();
+        let corrections = &memory.cluster.corrections;
         *self.corrections.lock() = corrections.latest().map(|_| Arc::new(corrections.clone()));
         self.clock.lock().set_offset(corrections.offset());
-        resident.applied.now
+        memory.applied.now
     }
 
     /// Updates trusted time from the replicated state and the other nodes' clocks.
@@ -24,12 +24,12 @@ impl Shared {
     }
 
     /// Saves trusted time for the next start, if it has changed.
-    pub(crate) fn keep_clock(&self) {
-        let moved = self.clock.lock().to_keep();
+    pub(crate) fn save_trusted_time(&self) {
+        let moved = self.clock.lock().take_unsaved();
         if let Some(zero) = moved {
-            let kept = Arc::clone(&self.kept_clock);
+            let kept = Arc::clone(&self.time_store);
             self.runtime
-                .spawn_blocking(Box::new(move || kept.keep(zero)));
+                .spawn_blocking(Box::new(move || kept.save(zero)));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Encodes workers' reports as commands that each fit into a log entry.
 
-use crate::proposer::Parcel;
+use crate::command_queues::EncodedCommand;
 use crate::{Leader, Unavailable};
 use punctual_base::ids::{ExecutionId, WorkerId};
 use punctual_model::command::leases::{
@@ -14,11 +14,11 @@ impl Leader {
         &self,
         worker: &WorkerId,
         items: Vec<ReportItem>,
-    ) -> Result<Vec<Parcel>, Unavailable> {
+    ) -> Result<Vec<EncodedCommand>, Unavailable> {
         if items.is_empty() {
             return Ok(Vec::new());
         }
-        let received_at = Some(self.stamp());
+        let received_at = Some(self.timestamp());
         let one = |items: Vec<ReportItem>| {
             let report = ReportLeases {
                 worker: worker.clone(),
@@ -32,7 +32,7 @@ impl Leader {
                 idempotency: None,
                 command: Command::Lease(LeaseCommand::Report(report)),
             };
-            Parcel::pack(&envelope).map_err(Unavailable::TooLarge)
+            EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)
         };
         chunked(items).into_iter().map(one).collect()
     }

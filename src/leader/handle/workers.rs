@@ -2,16 +2,16 @@
 
 use tokio::sync::oneshot;
 
-use super::{Leader, answer};
+use super::{Leader, await_response};
 use crate::inbox::Message;
-use crate::workers::{LeaseScope, Owner, WorkerKey};
-use crate::{Unavailable, WorkerSeen};
+use crate::workers::{LeaseScope, WorkerKey, WorkerOwner};
+use crate::{KnownWorker, Unavailable};
 use punctual_base::ids::WorkerId;
 
 impl Leader {
     /// All workers seen, in order of their ids.
     #[must_use]
-    pub fn workers(&self) -> Vec<WorkerSeen> {
+    pub fn workers(&self) -> Vec<KnownWorker> {
         self.find_workers(None, |_| true)
     }
 
@@ -20,15 +20,19 @@ impl Leader {
     pub fn find_workers(
         &self,
         id: Option<&WorkerId>,
-        is_wanted: impl Fn(&Owner) -> bool,
-    ) -> Vec<WorkerSeen> {
+        is_wanted: impl Fn(&WorkerOwner) -> bool,
+    ) -> Vec<KnownWorker> {
         let entries = self.shared.workers.lock().list(id);
         let wanted = entries.into_iter().filter(|(key, _)| is_wanted(&key.1));
         let mut found: Vec<_> = wanted.map(|(key, seen)| seen.describe(key)).collect();
-        let resident = self.shared.replica.resident();
+        let memory = self.shared.replica.memory();
         for seen in &mut found {
-            let tenants = seen.takes.tenants.as_ref();
-            let held = resident.held.get(&seen.worker).into_iter().flatten();
+            let tenants = seen.filter.tenants.as_ref();
+            let held = memory
+                .leases_by_worker
+                .get(&seen.worker)
+                .into_iter()
+                .flatten();
             let own = held.filter(|(_, tenant)| tenants.is_none_or(|all| all.contains(tenant)));
             seen.leased = u32::try_from(own.count()).unwrap_or(u32::MAX);
         }
@@ -50,7 +54,7 @@ impl Leader {
     pub async fn sign_off(
         &self,
         worker: WorkerId,
-        owners: Vec<Owner>,
+        owners: Vec<WorkerOwner>,
         scope: LeaseScope,
     ) -> Result<u32, Unavailable> {
         for owner in owners {
@@ -64,6 +68,6 @@ impl Leader {
             scope,
             reply,
         };
-        answer(self.shared.send(message, receive)).await
+        await_response(self.shared.send(message, receive)).await
     }
 }

@@ -4,7 +4,7 @@
 //! slots of concurrency keys.
 
 mod grants;
-mod parked;
+mod parked_jobs;
 mod ready_queues;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,28 +14,28 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::admission::Admission;
-use crate::claims::{Claims, NewClaim, Waiter};
-use crate::inbox::LeaseName;
-use crate::leadership::claim_server::parked::FreeSlots;
+use crate::claims::{Claims, NewClaim, PendingClaim};
+use crate::inbox::LeaseIdentity;
+use crate::leadership::claim_server::parked_jobs::FreeSlots;
 use crate::leadership::leases;
-use crate::leadership::term::{GroupReply, Term};
+use crate::leadership::term::{GroupReply, TermContext};
 use crate::workers::WorkerKey;
-use crate::{Claim, Claimed, Unavailable};
+use crate::{Claim, ClaimOutcome, Unavailable};
 use punctual_base::ids::{QueueNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_model::command::outcome::{Granted, ReportResult};
-use punctual_state::reader::Found;
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
+use punctual_state::reader::StoredExecution;
 
 /// How long a claim with no wait time may still wait while ready jobs are being read from the store.
-const OPENING: Duration = Duration::from_millis(250);
+const LOAD_WAIT: Duration = Duration::from_millis(250);
 /// The polling delay suggested to a worker when its claim with no wait time finds no work.
 const POLL_AFTER: Millis = Millis(500);
 
 /// The result of trying to serve a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tried {
+enum GrantAttempt {
     /// A grant is under way.
     Granting,
     /// No ready job matches the claim.
@@ -64,10 +64,10 @@ pub(super) struct ClaimServer {
 }
 
 impl ClaimServer {
-    pub(super) fn new(resident: &Resident) -> Self {
+    pub(super) fn new(memory: &MemoryState) -> Self {
         Self {
-            admission: Admission::rebuild(resident),
-            free_slots: FreeSlots::rebuild(resident),
+            admission: Admission::rebuild(memory),
+            free_slots: FreeSlots::rebuild(memory),
             claims: Claims::default(),
             deferred: BTreeMap::new(),
             granting: BTreeMap::new(),
@@ -80,7 +80,7 @@ impl ClaimServer {
     }
 
     /// Handles a new claim.
-    pub(super) fn claim(&mut self, term: &mut Term, new: NewClaim) {
+    pub(super) fn claim(&mut self, term: &mut TermContext, new: NewClaim) {
         if term.ended.is_some() {
             // This node no longer leads, so a repeated claim could find leases here that ended long ago.
             return drop(new.reply.send(Err(term.shared.not_leader())));
@@ -116,20 +116,27 @@ impl ClaimServer {
 
     /// Returns the total slots of a worker that shares them among tenants: those in use plus those that the claim asks
     /// to fill.
-    fn shared_slots(&self, term: &Term, new: &NewClaim) -> Option<u64> {
+    fn shared_slots(&self, term: &TermContext, new: &NewClaim) -> Option<u64> {
         let claim = Some(&new.claim).filter(|claim| claim.shares_slots)?;
-        let resident = term.shared.replica.resident();
-        let held = resident.held.get(&claim.worker).map_or(0, BTreeSet::len);
-        let used = held.saturating_sub(new.over.len());
-        (resident.tenants.len() > 1).then(|| width::to_u64(used) + u64::from(claim.max))
+        let memory = term.shared.replica.memory();
+        let held = memory
+            .leases_by_worker
+            .get(&claim.worker)
+            .map_or(0, BTreeSet::len);
+        let used = held.saturating_sub(new.ended_leases.len());
+        (memory.tenants.len() > 1).then(|| width::to_u64(used) + u64::from(claim.max))
     }
 
     /// Informs [`Admission`] of the leases that a new claim reports as ended.
-    fn note_endings(&mut self, term: &Term, claim: u64) {
-        let resident = term.shared.replica.resident();
-        let over = self.claims.get(claim).into_iter().flat_map(|w| &w.over);
+    fn note_endings(&mut self, term: &TermContext, claim: u64) {
+        let memory = term.shared.replica.memory();
+        let over = self
+            .claims
+            .get(claim)
+            .into_iter()
+            .flat_map(|w| &w.ended_leases);
         for (execution, token) in over {
-            if let Some(lease) = resident
+            if let Some(lease) = memory
                 .leases_on(execution)
                 .find(|lease| lease.fencing_token == *token)
             {
@@ -140,14 +147,14 @@ impl ClaimServer {
 
     /// Grants the available jobs to a claim, or makes it wait until its deadline. A claim past its deadline still waits
     /// briefly if a pending read of the store may find jobs for it.
-    fn grant_or_wait(&mut self, term: &mut Term, id: u64, glued: bool) {
+    fn grant_or_wait(&mut self, term: &mut TermContext, id: u64, glued: bool) {
         let replica = Arc::clone(&term.shared.replica);
-        let resident = replica.resident();
-        if self.try_grant(term, &resident, id, None, glued) == Tried::Granting {
+        let memory = replica.memory();
+        if self.try_grant(term, &memory, id, None, glued) == GrantAttempt::Granting {
             return;
         }
-        let opening = self.mark_for_prefetch(&resident, id) | self.may_find_parked(&resident, id);
-        drop(resident);
+        let opening = self.mark_for_prefetch(&memory, id) | self.may_find_parked(&memory, id);
+        drop(memory);
         let Some(waiter) = self.claims.get(id) else {
             return;
         };
@@ -156,7 +163,7 @@ impl ClaimServer {
         if waiter.deadline > now {
             self.claims.wait(id);
         } else if opening {
-            self.claims.postpone(id, now + OPENING);
+            self.claims.postpone(id, now + LOAD_WAIT);
             self.claims.wait(id);
         } else if !waiter.reporting {
             self.finish_when_reported(term, id);
@@ -164,19 +171,19 @@ impl ClaimServer {
     }
 
     /// Whether an earlier claim with the same request id still has live leases.
-    fn has_replay(&self, term: &Term, id: u64) -> bool {
-        let resident = term.shared.replica.resident();
+    fn has_replay(&self, term: &TermContext, id: u64) -> bool {
+        let memory = term.shared.replica.memory();
         let waiter = self.claims.get(id);
-        waiter.is_some_and(|w| w.earlier_leases(&resident).next().is_some())
+        waiter.is_some_and(|w| w.earlier_leases(&memory).next().is_some())
     }
 
     /// Marks the claim's queues that need more jobs read from the store. Returns whether there are any.
-    fn mark_for_prefetch(&mut self, resident: &Resident, id: u64) -> bool {
+    fn mark_for_prefetch(&mut self, memory: &MemoryState, id: u64) -> bool {
         let Some(waiter) = self.claims.get(id) else {
             return false;
         };
-        let mut queues = self.queues_of(resident, &waiter.claim);
-        queues.retain(|no| self.admission.is_hungry(*no));
+        let mut queues = self.queues_of(memory, &waiter.claim);
+        queues.retain(|no| self.admission.is_loading(*no));
         let opening = !queues.is_empty();
         self.to_prefetch.extend(queues);
         opening
@@ -184,9 +191,9 @@ impl ClaimServer {
 
     /// Returns the claim's queues in order of preference. For a claim on all queues, returns those with work, rotated
     /// so that each gets a turn at being first.
-    fn queues_of(&self, resident: &Resident, claim: &Claim) -> Vec<QueueNo> {
+    fn queues_of(&self, memory: &MemoryState, claim: &Claim) -> Vec<QueueNo> {
         let numbers = claim.queues.iter();
-        let numbers = numbers.filter_map(|queue| resident.queue_numbers.get(queue).copied());
+        let numbers = numbers.filter_map(|queue| memory.queue_numbers.get(queue).copied());
         if !claim.queues.is_empty() {
             return numbers.collect();
         }
@@ -199,10 +206,10 @@ impl ClaimServer {
     }
 
     /// Serves the waiters of every queue in which something changed.
-    pub(super) fn serve(&mut self, term: &mut Term) {
+    pub(super) fn serve(&mut self, term: &mut TermContext) {
         for id in self.claims.overdue(Instant::now()) {
             // A claim with a grant or report in flight is checked again when that completes.
-            let is_busy = |w: &Waiter| w.granting || w.reporting;
+            let is_busy = |w: &PendingClaim| w.granting || w.reporting;
             if !self.claims.get(id).is_some_and(is_busy) {
                 self.finish_when_reported(term, id);
             }
@@ -212,21 +219,21 @@ impl ClaimServer {
             return;
         }
         let replica = Arc::clone(&term.shared.replica);
-        let resident = replica.resident();
+        let memory = replica.memory();
         // Serve the least recently served queue first, because queues compete for the slots of a key, a tenant or the
         // cluster.
         let mut dirty: Vec<QueueNo> = std::mem::take(&mut self.dirty).into_iter().collect();
         dirty.sort_by_key(|queue| self.admission.last_pick(*queue));
         for queue in dirty {
-            self.serve_queue(term, &resident, queue);
+            self.serve_queue(term, &memory, queue);
         }
     }
 
-    fn serve_queue(&mut self, term: &mut Term, resident: &Resident, no: QueueNo) {
-        let Some(row) = resident.queues.get(&no) else {
+    fn serve_queue(&mut self, term: &mut TermContext, memory: &MemoryState, no: QueueNo) {
+        let Some(row) = memory.queues.get(&no) else {
             return;
         };
-        let mut asked: BTreeSet<u64> = self.claims.firsts(&row.id).into_iter().collect();
+        let mut asked: BTreeSet<u64> = self.claims.first_per_filter(&row.id).into_iter().collect();
         while let Some(id) = asked.pop_first() {
             if !self.admission.has_work(no) {
                 break;
@@ -234,16 +241,16 @@ impl ClaimServer {
             let Some(waiter) = self.claims.get(id) else {
                 continue;
             };
-            let behind = self.claims.behind(&row.id, id, &waiter.filter);
+            let behind = self.claims.next_after(&row.id, id, &waiter.filter);
             if waiter.is_gone() {
                 self.claims.remove(id);
                 asked.extend(behind);
                 continue;
             }
-            match self.try_grant(term, resident, id, Some(no), false) {
-                Tried::Granting | Tried::NoSlot => asked.extend(behind),
+            match self.try_grant(term, memory, id, Some(no), false) {
+                GrantAttempt::Granting | GrantAttempt::NoSlot => asked.extend(behind),
                 // The claims behind this one have the same filter, so they would find nothing either.
-                Tried::Nothing => {}
+                GrantAttempt::Nothing => {}
             }
         }
         if self.claims.is_awaited(&row.id) || self.admission.has_work(no) {
@@ -253,7 +260,7 @@ impl ClaimServer {
 
     /// Retries a claim that has no leases after its grant or reports were applied. Other jobs may be available now: the
     /// picked ones may have hit their key's limit, or the reports may have freed a slot.
-    fn try_again(&mut self, term: &mut Term, id: u64) {
+    fn try_again(&mut self, term: &mut TermContext, id: u64) {
         let Some(waiter) = self.claims.get(id) else {
             return;
         };
@@ -265,9 +272,9 @@ impl ClaimServer {
     }
 
     /// The reports that a claim carried were applied.
-    pub(super) fn reports_answered(
+    pub(super) fn on_report_results(
         &mut self,
-        term: &mut Term,
+        term: &mut TermContext,
         id: u64,
         results: Vec<ReportResult>,
     ) {
@@ -284,7 +291,7 @@ impl ClaimServer {
 
     /// Ends a claim without new work, once it has no grant or report in flight. The response includes the live leases
     /// of an earlier claim with the same request id.
-    fn finish_when_reported(&mut self, term: &mut Term, id: u64) {
+    fn finish_when_reported(&mut self, term: &mut TermContext, id: u64) {
         self.claims.leave(id);
         let Some(waiter) = self.claims.get_mut(id) else {
             return;
@@ -299,7 +306,7 @@ impl ClaimServer {
     }
 
     /// The live leases that an earlier claim with the same request id got.
-    fn replay(&self, term: &Term, id: u64) -> Vec<Granted> {
+    fn replay(&self, term: &TermContext, id: u64) -> Vec<Granted> {
         let Some(waiter) = self.claims.get(id) else {
             return Vec::new();
         };
@@ -307,7 +314,7 @@ impl ClaimServer {
         let mut leases = Vec::new();
         for key in waiter.earlier_leases(&reader) {
             match reader.execution(key.1, &key.0) {
-                Ok(Some(Found::Open(execution, Some(lease)))) => leases.push(Granted {
+                Ok(Some(StoredExecution::Open(execution, Some(lease)))) => leases.push(Granted {
                     lease: lease.into(),
                     execution: execution.into(),
                 }),
@@ -321,12 +328,12 @@ impl ClaimServer {
     }
 
     /// Responds to a claim, and releases the leases if they cannot be delivered.
-    fn finish(&mut self, term: &mut Term, id: u64, leases: Vec<Granted>, replayed: bool) {
+    fn finish(&mut self, term: &mut TermContext, id: u64, leases: Vec<Granted>, replayed: bool) {
         let Some(waiter) = self.claims.remove(id) else {
             return;
         };
         let worker = waiter.claim.worker.clone();
-        let took_office_at = term.shared.replica.resident().cluster.took_office_at;
+        let took_office_at = term.shared.replica.memory().cluster.took_office_at;
         let key = waiter.claim.worker_key();
         let drain = term.shared.workers.lock().is_draining(&key);
         let is_short = waiter.claim.wait == Millis::ZERO && leases.is_empty();
@@ -342,8 +349,8 @@ impl ClaimServer {
         let unsent = waiter.reply.send(Ok(claimed)).err();
         let followers = self.deferred.remove(&id).unwrap_or_default();
         if let (Some(Ok(claimed)), true) = (unsent, followers.is_empty()) {
-            let names: Vec<LeaseName> = claimed.leases.iter().map(name_of).collect();
-            leases::give_back(term, &worker, &names);
+            let names: Vec<LeaseIdentity> = claimed.leases.iter().map(name_of).collect();
+            leases::release_undelivered(term, &worker, &names);
         }
         for new in followers {
             self.claim(term, new);
@@ -365,7 +372,7 @@ impl ClaimServer {
     }
 
     /// Ends the waiting claims of a draining worker.
-    pub(super) fn end_polls(&mut self, term: &mut Term, (worker, owner): &WorkerKey) {
+    pub(super) fn end_polls(&mut self, term: &mut TermContext, (worker, owner): &WorkerKey) {
         for id in self.claims.of_worker(worker) {
             if self.claims.get(id).is_some_and(|w| w.claim.owner == *owner) {
                 self.finish_when_reported(term, id);
@@ -393,14 +400,14 @@ impl ClaimServer {
     }
 }
 
-fn name_of(granted: &Granted) -> LeaseName {
+fn name_of(granted: &Granted) -> LeaseIdentity {
     let lease = &granted.lease;
     (lease.tenant, lease.execution.clone(), lease.fencing_token)
 }
 
 /// Builds a claim response without leases, at log time `now`.
-fn no_leases(now: Timestamp, drain: bool, poll_after: Millis) -> Claimed {
-    Claimed {
+fn no_leases(now: Timestamp, drain: bool, poll_after: Millis) -> ClaimOutcome {
+    ClaimOutcome {
         leases: Vec::new(),
         bodies: Vec::new(),
         reports: Vec::new(),

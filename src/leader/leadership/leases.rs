@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use crate::expiry::Expiry;
-use crate::figures::LeaderMetric;
-use crate::inbox::{LeaseName, Reply};
-use crate::leadership::Ended;
-use crate::leadership::start::office_command;
-use crate::leadership::term::{GroupReply, Origin, Term};
-use crate::proposer::Queued;
-use crate::wheel::tick_for;
+use crate::command_queues::QueuedCommand;
+use crate::inbox::{LeaseIdentity, Reply};
+use crate::leadership::StepDownReason;
+use crate::leadership::start::leadership_command;
+use crate::leadership::term::{CommandOrigin, GroupReply, TermContext};
+use crate::lease_timers::LeaseTimers;
+use crate::metrics::LeaderMetric;
+use crate::timing_wheel::tick_for;
 use crate::workers::LeaseScope;
 use punctual_base::ids::WorkerId;
 use punctual_base::time::{Millis, Timestamp};
@@ -20,10 +20,10 @@ use punctual_model::command::Command;
 use punctual_model::command::leases::{
     ExpireItem, ExpireLeases, ITEMS_MAX, LeaseCommand, LeaseRef, RevokeCause, RevokeLeases,
 };
-use punctual_state::resident::{LeaseKey, Resident};
+use punctual_state::memory::{LeaseKey, MemoryState};
 
 pub(super) struct LeaseExpiry {
-    expiry: Expiry,
+    expiry: LeaseTimers,
     /// Leases that ran out while leadership was being renewed.
     expired: Vec<LeaseKey>,
     renewing: bool,
@@ -31,9 +31,9 @@ pub(super) struct LeaseExpiry {
 }
 
 impl LeaseExpiry {
-    pub(super) fn new(now: Timestamp, resident: &Resident, tick: Millis) -> Self {
+    pub(super) fn new(now: Timestamp, memory: &MemoryState, tick: Millis) -> Self {
         Self {
-            expiry: Expiry::rebuild(now, resident, tick),
+            expiry: LeaseTimers::rebuild(now, memory, tick),
             expired: Vec::new(),
             renewing: false,
             renew_wanted: false,
@@ -48,7 +48,7 @@ impl LeaseExpiry {
         self.expiry.forget(key, fencing_token);
     }
 
-    pub(super) fn expire(&mut self, term: &mut Term) {
+    pub(super) fn expire(&mut self, term: &mut TermContext) {
         let mut fired = self.expiry.advance(term.now);
         if self.renewing {
             self.expired.append(&mut fired);
@@ -60,12 +60,12 @@ impl LeaseExpiry {
         }
         let mut over: Vec<(LeaseKey, ExpireItem)> = Vec::new();
         let replica = Arc::clone(&term.shared.replica);
-        let resident = replica.resident();
+        let memory = replica.memory();
         for key in fired {
-            let Some(lease) = resident.leases.get(&key) else {
+            let Some(lease) = memory.leases.get(&key) else {
                 continue;
             };
-            let ends_at = resident.lease_wakes_at(lease);
+            let ends_at = memory.lease_wakes_at(lease);
             if ends_at > term.now {
                 self.expiry.watch(key, lease.fencing_token, ends_at);
                 continue;
@@ -81,23 +81,23 @@ impl LeaseExpiry {
             };
             over.push((key, item));
         }
-        drop(resident);
+        drop(memory);
         for chunk in over.chunks(ITEMS_MAX) {
             let items = chunk.iter().map(|(_, item)| item.clone()).collect();
             let keys = chunk.iter().map(|(key, _)| key.clone()).collect();
             let command = LeaseCommand::Expire(ExpireLeases { items });
-            term.push_urgent(Command::Lease(command), Origin::Expire(keys));
+            term.push_urgent(Command::Lease(command), CommandOrigin::Expire(keys));
         }
     }
 
     /// Sets new timers for the leases that did not expire because they were renewed meanwhile.
-    pub(super) fn expire_answered(&mut self, term: &Term, keys: Vec<LeaseKey>) {
+    pub(super) fn on_expire_outcome(&mut self, term: &TermContext, keys: Vec<LeaseKey>) {
         let replica = Arc::clone(&term.shared.replica);
-        let resident = replica.resident();
+        let memory = replica.memory();
         for key in keys {
-            if let Some(lease) = resident.leases.get(&key) {
+            if let Some(lease) = memory.leases.get(&key) {
                 let soon = term.now.plus(Millis(50));
-                let ends_at = resident.lease_wakes_at(lease).max(soon);
+                let ends_at = memory.lease_wakes_at(lease).max(soon);
                 self.expiry.watch(key, lease.fencing_token, ends_at);
             }
         }
@@ -108,22 +108,22 @@ impl LeaseExpiry {
     }
 
     /// After a stall or a slow commit, leases get a fresh duration before any may expire.
-    pub(super) fn renew_leadership(&mut self, term: &mut Term) {
+    pub(super) fn renew_leadership(&mut self, term: &mut TermContext) {
         if !self.renew_wanted || self.renewing {
             return;
         }
         self.renew_wanted = false;
-        match office_command(term.shared.settings.node) {
-            Ok(parcel) => {
+        match leadership_command(term.shared.settings.node) {
+            Ok(encoded) => {
                 self.renewing = true;
-                term.shared.board.add(LeaderMetric::Renewals, 1);
-                term.lanes.push_urgent(Queued {
-                    parcel,
-                    origin: Origin::Renewal,
+                term.shared.metrics.add(LeaderMetric::Renewals, 1);
+                term.commands.push_urgent(QueuedCommand {
+                    command: encoded,
+                    origin: CommandOrigin::Renewal,
                     glued: false,
                 });
             }
-            Err(why) => term.ended = Some(Ended::Unfit(why)),
+            Err(why) => term.ended = Some(StepDownReason::Unfit(why)),
         }
     }
 
@@ -132,12 +132,12 @@ impl LeaseExpiry {
         self.renewing = false;
     }
 
-    pub(super) fn reload_leases(&mut self, term: &Term, resident: &Resident) {
+    pub(super) fn reload_leases(&mut self, term: &TermContext, memory: &MemoryState) {
         let tick = tick_for(term.shared.runtime.clock().as_ref());
-        self.expiry = Expiry::rebuild(term.now, resident, tick);
+        self.expiry = LeaseTimers::rebuild(term.now, memory, tick);
     }
 
-    pub(super) fn has_expired_all(&self, term: &Term) -> bool {
+    pub(super) fn has_expired_all(&self, term: &TermContext) -> bool {
         self.expiry.next_at().is_none_or(|at| at > term.now) && self.expired.is_empty()
     }
 
@@ -145,30 +145,34 @@ impl LeaseExpiry {
         self.expiry.next_at()
     }
 
-    pub(super) fn set_lease_gauge(&self, term: &Term) {
+    pub(super) fn set_lease_gauge(&self, term: &TermContext) {
         term.shared
-            .board
+            .metrics
             .set(LeaderMetric::LeasesWatched, self.expiry.len());
     }
 }
 
 /// Releases leases that never reached their worker, without using up an attempt.
-pub(super) fn give_back(term: &mut Term, worker: &WorkerId, leases: &[LeaseName]) {
+pub(super) fn release_undelivered(
+    term: &mut TermContext,
+    worker: &WorkerId,
+    leases: &[LeaseIdentity],
+) {
     if leases.is_empty() {
         return;
     }
     tracing::debug!(%worker, count = leases.len(), "the worker disconnected before it received its leases; returning the executions to the queue");
     for command in revocations(term, RevokeCause::Undelivered, leases) {
-        term.push_urgent(command, Origin::Nobody);
+        term.push_urgent(command, CommandOrigin::Nobody);
     }
 }
 
 /// Builds commands that revoke the given leases, skipping those that have already ended.
-fn revocations(term: &Term, cause: RevokeCause, leases: &[LeaseName]) -> Vec<Command> {
-    let resident = term.shared.replica.resident();
+fn revocations(term: &TermContext, cause: RevokeCause, leases: &[LeaseIdentity]) -> Vec<Command> {
+    let memory = term.shared.replica.memory();
     let mut items = Vec::new();
     for (tenant, execution, token) in leases {
-        let live = resident.lease(*tenant, execution);
+        let live = memory.lease(*tenant, execution);
         let Some(lease) = live.filter(|lease| lease.fencing_token == *token) else {
             continue;
         };
@@ -191,15 +195,17 @@ fn revocations(term: &Term, cause: RevokeCause, leases: &[LeaseName]) -> Vec<Com
     items.chunks(ITEMS_MAX).map(revoke).collect()
 }
 
-pub(super) fn sign_off(term: &mut Term, worker: &WorkerId, scope: &LeaseScope, reply: Reply<u32>) {
-    let names: Vec<LeaseName> = {
-        let resident = term.shared.replica.resident();
-        let held = resident.held.get(worker).into_iter().flatten();
+pub(super) fn sign_off(
+    term: &mut TermContext,
+    worker: &WorkerId,
+    scope: &LeaseScope,
+    reply: Reply<u32>,
+) {
+    let names: Vec<LeaseIdentity> = {
+        let memory = term.shared.replica.memory();
+        let held = memory.leases_by_worker.get(worker).into_iter().flatten();
         let name = |key| {
-            let lease = resident
-                .leases
-                .get(key)
-                .filter(|lease| scope.covers(lease))?;
+            let lease = memory.leases.get(key).filter(|lease| scope.covers(lease))?;
             Some((lease.tenant, lease.execution.clone(), lease.fencing_token))
         };
         held.filter_map(name).collect()
@@ -211,6 +217,6 @@ pub(super) fn sign_off(term: &mut Term, worker: &WorkerId, scope: &LeaseScope, r
     }
     let group = term.new_group(commands.len(), GroupReply::Count(reply));
     for (position, command) in commands.into_iter().enumerate() {
-        term.push_urgent(command, Origin::Part { group, position });
+        term.push_urgent(command, CommandOrigin::Part { group, position });
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::figures::LeaderMetric;
+use crate::cleanup::{self, CleanupResult, RetentionCursor};
+use crate::command_queues::QueuedCommand;
 use crate::inbox::Message;
 use crate::label_index::LabelIndexer;
 use crate::leadership::scheduler::Scheduler;
-use crate::leadership::term::{Origin, Term};
-use crate::proposer::Queued;
-use crate::sweeps::{self, Resume, Swept};
+use crate::leadership::term::{CommandOrigin, TermContext};
+use crate::metrics::LeaderMetric;
 use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
@@ -27,48 +27,48 @@ const HOSTS_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) struct Maintenance {
     /// Whether a cleanup scan is running. Only one runs at a time.
-    sweeping: bool,
+    cleaning: bool,
     next_watermarks: Instant,
     /// When retention runs next. Uses the runtime's clock, so that history is also removed when a development clock
     /// jumps.
     next_retention: Millis,
-    retention_resume: Option<Resume>,
+    retention_resume: Option<RetentionCursor>,
     /// When the cleanup of hosts runs next, on the runtime's clock.
     next_hosts: Millis,
     /// When the cleanup of dead letters runs next, and the key at which its grouping continues.
     next_dead_letters: (Instant, Vec<u8>),
     /// When the cleanup of job logs runs next, and where it continues.
-    next_logs: (Instant, sweeps::logs::Cursors),
+    next_logs: (Instant, cleanup::logs::CleanupCursors),
     next_pause_end: Option<Timestamp>,
     /// Parked work may be waiting although its key has free slots, because a limit rose or the leader changed.
     promoting: bool,
     next_promotion: Instant,
     label_indexer: LabelIndexer,
     next_host_report: Instant,
-    next_level_look: Instant,
+    next_level_check: Instant,
 }
 
 impl Maintenance {
     pub(super) fn new(now: Timestamp) -> Self {
         let begin = Instant::now();
         Self {
-            sweeping: false,
+            cleaning: false,
             next_watermarks: begin,
             next_retention: Millis::ZERO,
             retention_resume: None,
             next_hosts: Millis::ZERO,
             next_dead_letters: (begin, Vec::new()),
-            next_logs: (begin, sweeps::logs::Cursors::new()),
+            next_logs: (begin, cleanup::logs::CleanupCursors::new()),
             next_pause_end: Some(now),
             promoting: true,
             next_promotion: begin,
             label_indexer: LabelIndexer::default(),
             next_host_report: begin,
-            next_level_look: begin,
+            next_level_check: begin,
         }
     }
 
-    pub(super) fn run_periodic_tasks(&mut self, term: &mut Term) {
+    pub(super) fn run_periodic_tasks(&mut self, term: &mut TermContext) {
         self.lift_pauses(term);
         self.promote_parked(term);
         self.index_labels(term);
@@ -76,31 +76,31 @@ impl Maintenance {
     }
 
     /// Raises the cluster's feature level soon after the last node is upgraded.
-    pub(super) fn raise_level(&mut self, term: &mut Term) {
+    pub(super) fn raise_level(&mut self, term: &mut TermContext) {
         let now = Instant::now();
-        if now < self.next_level_look {
+        if now < self.next_level_check {
             return;
         }
-        self.next_level_look = now + LEVEL_EVERY;
-        if let Some(parcel) = term.shared.raise_level() {
-            term.lanes.push_urgent(Queued {
-                parcel,
-                origin: Origin::Nobody,
+        self.next_level_check = now + LEVEL_EVERY;
+        if let Some(encoded) = term.shared.raise_level() {
+            term.commands.push_urgent(QueuedCommand {
+                command: encoded,
+                origin: CommandOrigin::Nobody,
                 glued: false,
             });
         }
     }
 
     /// Schedules a check of timed pauses, because one may have started or changed.
-    pub(super) fn review_pauses(&mut self, term: &Term) {
+    pub(super) fn review_pauses(&mut self, term: &TermContext) {
         self.next_pause_end = Some(term.now);
     }
 
-    fn lift_pauses(&mut self, term: &mut Term) {
+    fn lift_pauses(&mut self, term: &mut TermContext) {
         if self.next_pause_end.is_none_or(|at| at > term.now) {
             return;
         }
-        let (next, over) = sweeps::timed_pauses(&term.shared.replica.resident(), term.now);
+        let (next, over) = cleanup::timed_pauses(&term.shared.replica.memory(), term.now);
         // Check these pauses again later, because the command that lifts them may be rejected.
         let retry = (!over.is_empty()).then(|| term.now.plus(Millis::secs(5)));
         self.next_pause_end = match (next, retry) {
@@ -108,7 +108,7 @@ impl Maintenance {
             (a, b) => a.or(b),
         };
         for scope in over {
-            term.push_urgent(Command::Admin(sweeps::lift(scope)), Origin::Nobody);
+            term.push_urgent(Command::Admin(cleanup::lift(scope)), CommandOrigin::Nobody);
         }
     }
 
@@ -119,33 +119,31 @@ impl Maintenance {
 
     /// Releases parked jobs that a raised limit allows. Each command releases a limited number, so this repeats until
     /// none are left.
-    fn promote_parked(&mut self, term: &mut Term) {
+    fn promote_parked(&mut self, term: &mut TermContext) {
         let now = Instant::now();
         if !self.promoting || now < self.next_promotion {
             return;
         }
         self.next_promotion = now + PROMOTE_EVERY;
-        let commands = sweeps::promotions(&term.shared.replica.resident());
+        let commands = cleanup::promotions(&term.shared.replica.memory());
         self.promoting = !commands.is_empty();
         for command in commands {
-            term.push_urgent(Command::Admin(command), Origin::Nobody);
+            term.push_urgent(Command::Admin(command), CommandOrigin::Nobody);
         }
     }
 
-    fn index_labels(&mut self, term: &mut Term) {
+    fn index_labels(&mut self, term: &mut TermContext) {
         let now = Instant::now();
         if !self.label_indexer.is_due(now) {
             return;
         }
-        let step = self
-            .label_indexer
-            .step(&term.shared.replica.resident(), now);
+        let step = self.label_indexer.step(&term.shared.replica.memory(), now);
         if let Some(step) = step {
-            term.push_urgent(step.into(), Origin::Nobody);
+            term.push_urgent(step.into(), CommandOrigin::Nobody);
         }
     }
 
-    fn report_hosts(&mut self, term: &mut Term) {
+    fn report_hosts(&mut self, term: &mut TermContext) {
         let now = Instant::now();
         if now < self.next_host_report {
             return;
@@ -154,69 +152,75 @@ impl Maintenance {
         if feature::GROUPS.is_in(term.shared.level()) {
             let reports = term.shared.workers.lock().host_reports();
             for report in reports {
-                term.push_urgent(report.into(), Origin::Hosts);
+                term.push_urgent(report.into(), CommandOrigin::Hosts);
             }
         }
     }
 
-    pub(super) fn sweep(&mut self, term: &Term, scheduler: &Scheduler) {
+    pub(super) fn start_cleanup(&mut self, term: &TermContext, scheduler: &Scheduler) {
         let now = Instant::now();
         // An unused cluster has nothing to clean up.
-        if self.sweeping || !term.time_has_begun {
+        if self.cleaning || !term.time_has_begun {
             return;
         }
         let replica = Arc::clone(&term.shared.replica);
         if now >= self.next_watermarks && !scheduler.is_reading() {
-            self.next_watermarks = now + sweeps::WATERMARK_EVERY.to_duration();
+            self.next_watermarks = now + cleanup::WATERMARK_EVERY.to_duration();
             // A released job may have found no worker, so let other jobs with its key try for the slot.
             self.promoting = true;
-            self.sweeping = true;
+            self.cleaning = true;
             let floors = scheduler.floors();
-            term.spawn_job(move || sweeps::check_watermarks(&replica, floors).map(Message::Swept));
-        } else if term.last_beat >= self.next_retention {
+            term.spawn_job(move || {
+                cleanup::check_watermarks(&replica, floors).map(Message::CleanupDone)
+            });
+        } else if term.last_tick >= self.next_retention {
             self.next_retention =
-                Millis(term.last_beat.0.saturating_add(sweeps::RETENTION_EVERY.0));
-            self.sweeping = true;
+                Millis(term.last_tick.0.saturating_add(cleanup::RETENTION_EVERY.0));
+            self.cleaning = true;
             let resume = self.retention_resume.take();
             let until = term.shared.clock.lock().retained_until();
             term.spawn_job(move || {
-                sweeps::check_retention(&replica, until, resume.as_ref()).map(Message::Swept)
+                cleanup::check_retention(&replica, until, resume.as_ref()).map(Message::CleanupDone)
             });
-        } else if term.last_beat >= self.next_hosts {
-            self.next_hosts = Millis(term.last_beat.0.saturating_add(sweeps::hosts::EVERY.0));
+        } else if term.last_tick >= self.next_hosts {
+            self.next_hosts = Millis(term.last_tick.0.saturating_add(cleanup::hosts::EVERY.0));
             if feature::AUDITED_HOST_EXPIRY.is_in(term.shared.level()) {
-                self.sweeping = true;
+                self.cleaning = true;
                 let now = term.now;
-                term.spawn_job(move || sweeps::hosts::check(&replica, now).map(Message::Swept));
+                term.spawn_job(move || {
+                    cleanup::hosts::check(&replica, now).map(Message::CleanupDone)
+                });
             }
         } else if now >= self.next_dead_letters.0 {
-            self.next_dead_letters.0 = now + sweeps::dead_letters::EVERY.to_duration();
-            if sweeps::dead_letters::is_needed(&replica.resident()) {
-                self.sweeping = true;
+            self.next_dead_letters.0 = now + cleanup::dead_letters::EVERY.to_duration();
+            if cleanup::dead_letters::is_needed(&replica.memory()) {
+                self.cleaning = true;
                 let from = self.next_dead_letters.1.clone();
                 term.spawn_job(move || {
-                    sweeps::dead_letters::check(&replica, from).map(Message::Swept)
+                    cleanup::dead_letters::check(&replica, from).map(Message::CleanupDone)
                 });
             }
         } else if now >= self.next_logs.0 {
-            self.next_logs.0 = now + sweeps::logs::EVERY.to_duration();
+            self.next_logs.0 = now + cleanup::logs::EVERY.to_duration();
             if feature::JOB_LOGS.is_in(term.shared.level()) {
-                self.sweeping = true;
+                self.cleaning = true;
                 let cursors = std::mem::take(&mut self.next_logs.1);
-                term.spawn_job(move || sweeps::logs::check(&replica, cursors).map(Message::Swept));
+                term.spawn_job(move || {
+                    cleanup::logs::check(&replica, cursors).map(Message::CleanupDone)
+                });
             }
         }
     }
 
-    pub(super) fn take_sweep(&mut self, term: &mut Term, swept: Swept) {
-        self.sweeping = false;
+    pub(super) fn finish_cleanup(&mut self, term: &mut TermContext, swept: CleanupResult) {
+        self.cleaning = false;
         let mut removed = Some(swept.removed);
         for command in swept.commands {
             let origin = match &command {
                 AdminCommand::AdvanceRetention(_) => {
-                    Origin::Removal(removed.take().unwrap_or_default())
+                    CommandOrigin::Removal(removed.take().unwrap_or_default())
                 }
-                _ => Origin::Nobody,
+                _ => CommandOrigin::Nobody,
             };
             term.push_urgent(Command::Admin(command), origin);
         }
@@ -231,17 +235,19 @@ impl Maintenance {
         }
         if swept.retention {
             let backlog = punctual_base::width::to_usize(swept.backlog.0);
-            term.shared.board.set(LeaderMetric::PruningBacklog, backlog);
+            term.shared
+                .metrics
+                .set(LeaderMetric::PruningBacklog, backlog);
             self.retention_resume = swept.resume;
             if self.retention_resume.is_some() {
-                self.next_retention = term.last_beat;
+                self.next_retention = term.last_tick;
             }
         }
     }
 
-    pub(super) fn has_swept(&self, term: &Term) -> bool {
+    pub(super) fn is_cleanup_done(&self, term: &TermContext) -> bool {
         !term.time_has_begun
-            || (!self.sweeping && self.next_retention.min(self.next_hosts) > term.last_beat)
+            || (!self.cleaning && self.next_retention.min(self.next_hosts) > term.last_tick)
     }
 
     pub(super) fn next_pause_end(&self) -> Option<Timestamp> {
@@ -249,6 +255,6 @@ impl Maintenance {
     }
 
     pub(super) fn next_index_step(&self) -> Option<Instant> {
-        self.label_indexer.next_look()
+        self.label_indexer.next_check()
     }
 }

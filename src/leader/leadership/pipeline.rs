@@ -8,27 +8,27 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::leadership::term::{Origin, Term};
+use crate::command_queues::QueuedCommand;
+use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::leadership::{STALL, elapsed_since};
-use crate::proposer::Queued;
 use punctual_model::command::codec::{self, Frame};
-use punctual_raft::{Committed, ProposeError};
+use punctual_raft::{CommittedProposal, ProposeError};
 
 /// An entry that was proposed and is not applied yet.
 pub(super) struct Proposal {
-    future: BoxFuture<'static, Result<Committed, ProposeError>>,
-    pub(super) entry: Vec<Queued<Origin>>,
+    future: BoxFuture<'static, Result<CommittedProposal, ProposeError>>,
+    pub(super) entry: Vec<QueuedCommand<CommandOrigin>>,
     since: Instant,
 }
 
-pub(super) struct Pipeline {
+pub(super) struct ProposalPipeline {
     in_flight: VecDeque<Proposal>,
     /// Nothing is proposed before this time, because the log was full.
     hold_until: Option<Instant>,
     last_commit: Instant,
 }
 
-impl Pipeline {
+impl ProposalPipeline {
     pub(super) fn new() -> Self {
         Self {
             in_flight: VecDeque::new(),
@@ -38,19 +38,19 @@ impl Pipeline {
     }
 
     /// Proposes log entries for as long as enough commands are queued and the in-flight limit allows.
-    pub(super) fn propose(&mut self, term: &mut Term) {
-        let waiting = term.lanes.len();
-        if term.lanes.gathering.holds(waiting)
+    pub(super) fn propose(&mut self, term: &mut TermContext) {
+        let waiting = term.commands.len();
+        if term.commands.batch_delay.should_wait(waiting)
             || self.hold_until.is_some_and(|until| Instant::now() < until)
         {
             return;
         }
         self.hold_until = None;
         let max = term.shared.settings.in_flight_max.max(1);
-        while term.ended.is_none() && term.lanes.is_ripe(self.in_flight.len(), max) {
-            let entry = term.lanes.compose();
-            let frames: Vec<&Frame> = entry.iter().map(|q| &q.parcel.frame).collect();
-            let batch = codec::join(term.stamp_of(&entry), term.number, &frames);
+        while term.ended.is_none() && term.commands.should_propose(self.in_flight.len(), max) {
+            let entry = term.commands.compose();
+            let frames: Vec<&Frame> = entry.iter().map(|q| &q.command.frame).collect();
+            let batch = codec::join(term.timestamp_of(&entry), term.number, &frames);
             let future = term.shared.consensus.propose(term.number, batch);
             self.in_flight.push_back(Proposal {
                 future,
@@ -61,7 +61,7 @@ impl Pipeline {
     }
 
     /// Waits until the oldest proposal has a result, and leaves the result for `pop_finished`.
-    pub(super) async fn first_answer(&mut self) {
+    pub(super) async fn first_result(&mut self) {
         let Some(flight) = self.in_flight.front_mut() else {
             return std::future::pending().await;
         };
@@ -70,12 +70,14 @@ impl Pipeline {
     }
 
     /// Removes the oldest proposal if Raft has responded to it.
-    pub(super) fn pop_answered(&mut self) -> Option<(Proposal, Result<Committed, ProposeError>)> {
+    pub(super) fn pop_finished(
+        &mut self,
+    ) -> Option<(Proposal, Result<CommittedProposal, ProposeError>)> {
         let result = self.poll_first()?;
         Some((self.in_flight.pop_front()?, result))
     }
 
-    fn poll_first(&mut self) -> Option<Result<Committed, ProposeError>> {
+    fn poll_first(&mut self) -> Option<Result<CommittedProposal, ProposeError>> {
         let flight = self.in_flight.front_mut()?;
         let waker = futures::task::noop_waker_ref();
         let mut context = std::task::Context::from_waker(waker);
@@ -93,8 +95,12 @@ impl Pipeline {
     }
 
     /// Queues the commands again after Raft rejected their entry as overloaded.
-    pub(super) fn retry_later(&mut self, term: &mut Term, entry: Vec<Queued<Origin>>) {
-        term.lanes.put_back(entry);
+    pub(super) fn retry_later(
+        &mut self,
+        term: &mut TermContext,
+        entry: Vec<QueuedCommand<CommandOrigin>>,
+    ) {
+        term.commands.put_back(entry);
         self.hold_until = Some(Instant::now() + Duration::from_millis(5));
     }
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::command_queues::{EncodedCommand, QueuedCommand};
 use crate::inbox::Message;
-use crate::leadership::term::{Origin, Term};
-use crate::leadership::{BEAT, Ended};
-use crate::proposer::{Parcel, Queued};
-use crate::replanning::Pass;
+use crate::leadership::term::{CommandOrigin, TermContext};
+use crate::leadership::{CHECK_INTERVAL, StepDownReason};
+use crate::replanning::ReplanPass;
 use punctual_base::ids::Revision;
 use punctual_model::command::Envelope;
 use punctual_model::command::outcome::Outcome;
@@ -23,19 +23,19 @@ const EVERY: Duration = Duration::from_millis(12);
 
 /// The progress of replanning.
 #[derive(Debug, Default)]
-pub(super) struct Replanning {
-    pass: Option<Pass>,
+pub(super) struct Replanner {
+    pass: Option<ReplanPass>,
     busy: bool,
-    look_at: Option<Instant>,
+    check_at: Option<Instant>,
 }
 
-impl Replanning {
-    pub(super) fn next_look(&self) -> Option<Instant> {
-        self.look_at.filter(|_| !self.busy && self.pass.is_some())
+impl Replanner {
+    pub(super) fn next_check(&self) -> Option<Instant> {
+        self.check_at.filter(|_| !self.busy && self.pass.is_some())
     }
 
     /// Handles the outcome of a step that covered `items` schedules.
-    pub(super) fn answered(&mut self, items: usize, outcome: &Outcome) {
+    pub(super) fn on_outcome(&mut self, items: usize, outcome: &Outcome) {
         self.busy = false;
         if let Some(pass) = &mut self.pass {
             pass.is_whole &=
@@ -43,16 +43,16 @@ impl Replanning {
         }
     }
 
-    pub(super) fn step_replanning(&mut self, term: &mut Term) {
+    pub(super) fn step_replanning(&mut self, term: &mut TermContext) {
         let now = Instant::now();
-        if self.busy || self.look_at.is_some_and(|at| now < at) {
+        if self.busy || self.check_at.is_some_and(|at| now < at) {
             return;
         }
-        self.look_at = Some(now + BEAT);
+        self.check_at = Some(now + CHECK_INTERVAL);
         let pass = self
             .pass
             .take()
-            .or_else(|| Pass::begin(&term.shared.replica.resident()));
+            .or_else(|| ReplanPass::begin(&term.shared.replica.memory()));
         let Some(mut pass) = pass else { return };
         if pass.tenants.is_empty() {
             if pass.is_whole {
@@ -60,43 +60,48 @@ impl Replanning {
             }
             return;
         }
-        (self.busy, self.look_at) = (true, Some(now + EVERY));
+        (self.busy, self.check_at) = (true, Some(now + EVERY));
         let (replica, rules) = (
             Arc::clone(&term.shared.replica),
             Arc::clone(&term.shared.rules),
         );
-        let stamp = term.now;
+        let timestamp = term.now;
         term.spawn_job(move || {
-            let items = pass.step(&replica, &rules.compiler, stamp)?;
+            let items = pass.step(&replica, &rules.compiler, timestamp)?;
             Ok(Message::Replanned(pass, items))
         });
     }
 
     /// Proposes the plans that a background task has computed.
-    pub(super) fn take_plans(&mut self, term: &mut Term, pass: Pass, items: Vec<Replan>) {
+    pub(super) fn take_plans(
+        &mut self,
+        term: &mut TermContext,
+        pass: ReplanPass,
+        items: Vec<Replan>,
+    ) {
         (self.pass, self.busy) = (Some(pass), false);
         if !items.is_empty() {
             self.propose_plans(term, items, Revision::default());
         }
     }
 
-    fn propose_plans(&mut self, term: &mut Term, items: Vec<Replan>, through: Revision) {
+    fn propose_plans(&mut self, term: &mut TermContext, items: Vec<Replan>, through: Revision) {
         self.busy = true;
-        let origin = Origin::Replan(items.len());
-        match Parcel::pack(&Envelope::leader(ReplanSchedules { items, through }.into())) {
-            Ok(parcel) => term.lanes.push_api(Queued {
-                parcel,
+        let origin = CommandOrigin::Replan(items.len());
+        match EncodedCommand::encode(&Envelope::leader(ReplanSchedules { items, through }.into())) {
+            Ok(encoded) => term.commands.push_api(QueuedCommand {
+                command: encoded,
                 origin,
                 glued: false,
             }),
             // Not expected: the limits on items and their steps keep the command below the size limit.
-            Err(why) => term.ended = Some(Ended::Unfit(why)),
+            Err(why) => term.ended = Some(StepDownReason::Unfit(why)),
         }
     }
 }
 
 /// Whether all schedules have been replanned since the last calendar or time zone change.
-pub(super) fn is_done(term: &Term) -> bool {
-    let resident = term.shared.replica.resident();
-    resident.cluster.replan_to <= resident.cluster.replanned
+pub(super) fn is_done(term: &TermContext) -> bool {
+    let memory = term.shared.replica.memory();
+    memory.cluster.replan_to <= memory.cluster.replanned
 }

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use crate::Unavailable;
-use crate::due_index::{DueIndex, Page, Scan};
-use crate::figures::LeaderMetric;
-use crate::firing::{self, Firing, Plotted, Task};
+use crate::command_queues::QueuedCommand;
+use crate::due_index::{DueIndex, DuePage, DueScan};
+use crate::firing::{self, FiringQueue, PlanTask, PlannedFiring};
 use crate::inbox::{Message, Reply};
-use crate::leadership::bursts::Bursts;
-use crate::leadership::term::{Origin, Term};
-use crate::proposer::Queued;
+use crate::leadership::burst_prefetch::BurstPrefetcher;
+use crate::leadership::term::{CommandOrigin, TermContext};
+use crate::metrics::LeaderMetric;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::executions::ProcessDue;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::due::{DueEntry, Level};
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
 
 /// Maximum number of planning tasks that run at once.
 const PLAN_JOBS: usize = 2;
@@ -23,27 +23,27 @@ const PLAN_JOBS: usize = 2;
 pub(super) struct Scheduler {
     due: DueIndex,
     /// Ranges of timers that are still to be read from the store.
-    scans: Vec<Scan>,
+    scans: Vec<DueScan>,
     reading: bool,
-    pub(super) bursts: Bursts,
-    firing: Firing,
+    pub(super) bursts: BurstPrefetcher,
+    firing: FiringQueue,
     plan_jobs: usize,
 }
 
 impl Scheduler {
-    pub(super) fn new(now: Timestamp, resident: &Resident, tick: Millis) -> Self {
+    pub(super) fn new(now: Timestamp, memory: &MemoryState, tick: Millis) -> Self {
         Self {
-            due: DueIndex::new(now, resident.cluster.due_from, tick),
+            due: DueIndex::new(now, memory.cluster.due_from, tick),
             scans: Vec::new(),
             reading: false,
-            bursts: Bursts::default(),
-            firing: Firing::default(),
+            bursts: BurstPrefetcher::default(),
+            firing: FiringQueue::default(),
             plan_jobs: 0,
         }
     }
 
     /// Takes the timers that are due, and proposes the commands that need no planning.
-    pub(super) fn advance(&mut self, term: &mut Term) {
+    pub(super) fn advance(&mut self, term: &mut TermContext) {
         for entry in self.due.advance(term.now) {
             if let Err(entry) = self.firing.push(entry) {
                 tracing::error!(
@@ -56,16 +56,16 @@ impl Scheduler {
         self.process_due(term);
     }
 
-    fn process_due(&mut self, term: &mut Term) {
+    fn process_due(&mut self, term: &mut TermContext) {
         while let Some(items) = self.firing.next_items() {
             let command = ProcessDue {
                 items: items.iter().map(|e| (**e).clone()).collect(),
             };
-            term.push_urgent(command.into(), Origin::Due(items));
+            term.push_urgent(command.into(), CommandOrigin::Due(items));
         }
     }
 
-    pub(super) fn plan_schedules(&mut self, term: &Term) {
+    pub(super) fn plan_schedules(&mut self, term: &TermContext) {
         while self.plan_jobs < PLAN_JOBS {
             let tasks = self.firing.next_tasks();
             if tasks.is_empty() {
@@ -76,12 +76,12 @@ impl Scheduler {
             let rules = Arc::clone(&term.shared.rules);
             let now = term.now;
             term.spawn_job(move || {
-                firing::plot(&replica, &rules, now, tasks).map(Message::Planned)
+                firing::plan_tasks(&replica, &rules, now, tasks).map(Message::Planned)
             });
         }
     }
 
-    pub(super) fn take_planned(&mut self, term: &mut Term, plotted: Vec<Plotted>) {
+    pub(super) fn take_planned(&mut self, term: &mut TermContext, plotted: Vec<PlannedFiring>) {
         self.plan_jobs = self.plan_jobs.saturating_sub(1);
         for one in plotted {
             self.queue_firing(term, one);
@@ -89,12 +89,15 @@ impl Scheduler {
     }
 
     /// Queues a planned schedule's command, or finishes the schedule if nothing is due.
-    fn queue_firing(&mut self, term: &mut Term, plotted: Plotted) {
-        let Plotted { task, parcel } = plotted;
-        match parcel {
-            Some(parcel) => term.lanes.push_urgent(Queued {
-                parcel,
-                origin: Origin::Fire(task),
+    fn queue_firing(&mut self, term: &mut TermContext, plotted: PlannedFiring) {
+        let PlannedFiring {
+            task,
+            command: encoded,
+        } = plotted;
+        match encoded {
+            Some(encoded) => term.commands.push_urgent(QueuedCommand {
+                command: encoded,
+                origin: CommandOrigin::Fire(task),
                 glued: false,
             }),
             None => {
@@ -105,24 +108,34 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn due_answered(&mut self, term: &Term, items: &[Arc<DueEntry>], outcome: &Outcome) {
+    pub(super) fn on_due_outcome(
+        &mut self,
+        term: &TermContext,
+        items: &[Arc<DueEntry>],
+        outcome: &Outcome,
+    ) {
         self.firing.items_done(items);
         for entry in items {
             self.due.done(entry);
         }
         if let Outcome::Processed { done } = outcome {
             term.shared
-                .board
+                .metrics
                 .add(LeaderMetric::Processed, *done as usize);
         }
     }
 
-    pub(super) fn fire_answered(&mut self, term: &Term, task: Task, outcome: &Outcome) {
+    pub(super) fn on_fire_outcome(
+        &mut self,
+        term: &TermContext,
+        task: PlanTask,
+        outcome: &Outcome,
+    ) {
         if let Outcome::Fired { created, .. } = outcome {
-            term.shared.board.add(LeaderMetric::Fired, created.len());
+            term.shared.metrics.add(LeaderMetric::Fired, created.len());
         }
         if matches!(outcome, Outcome::Refused(_)) {
-            term.shared.board.add(LeaderMetric::Superseded, 1);
+            term.shared.metrics.add(LeaderMetric::Superseded, 1);
         }
         for entry in self.firing.decided(task, true) {
             self.due.done(&entry);
@@ -137,7 +150,7 @@ impl Scheduler {
         self.due.disarm(entry);
     }
 
-    pub(super) fn read_ahead(&mut self, term: &Term) {
+    pub(super) fn read_ahead(&mut self, term: &TermContext) {
         if self.reading {
             return;
         }
@@ -160,7 +173,7 @@ impl Scheduler {
         });
     }
 
-    pub(super) fn take_due_page(&mut self, page: Page) {
+    pub(super) fn take_due_page(&mut self, page: DuePage) {
         self.reading = false;
         let last = page.entries.last().map(|e| e.key.at);
         for entry in page.entries {
@@ -170,8 +183,8 @@ impl Scheduler {
         self.scans.extend(rest);
     }
 
-    pub(super) fn reload_timers(&mut self, resident: &Resident) {
-        self.due.distrust(resident.cluster.due_from);
+    pub(super) fn reload_timers(&mut self, memory: &MemoryState) {
+        self.due.reload_from(memory.cluster.due_from);
         self.scans.clear();
     }
 
@@ -181,7 +194,7 @@ impl Scheduler {
     }
 
     pub(super) fn reject_waiting(&mut self, why: &Unavailable) {
-        for reply in self.firing.drain_settlers() {
+        for reply in self.firing.drain_waiters() {
             let _gone = reply.send(Err(why.clone()));
         }
     }
@@ -192,7 +205,7 @@ impl Scheduler {
     }
 
     /// Whether everything that is due has been read, planned and applied.
-    pub(super) fn has_fired_all(&self, term: &Term) -> bool {
+    pub(super) fn has_fired_all(&self, term: &TermContext) -> bool {
         !self.is_reading()
             && !self.due.is_low(term.now)
             && self.due.spill_count() == 0
@@ -213,8 +226,8 @@ impl Scheduler {
         self.due.next_at()
     }
 
-    pub(super) fn set_timer_gauges(&self, term: &Term) {
-        let board = &term.shared.board;
+    pub(super) fn set_timer_gauges(&self, term: &TermContext) {
+        let board = &term.shared.metrics;
         *board.oldest_due.lock() = self.due.oldest_occurrence();
         board.set(LeaderMetric::DueHeld, self.due.len());
         board.set(LeaderMetric::DueSpilled, self.due.spill_count());

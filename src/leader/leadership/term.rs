@@ -4,28 +4,28 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::cleanup::RemovedCounts;
 use crate::clock::has_begun;
-use crate::firing::Task;
-use crate::handle::Shared;
+use crate::command_queues::{CommandQueues, EncodedCommand, QueuedCommand};
+use crate::firing::PlanTask;
+use crate::handle::SharedLeaderState;
 use crate::inbox::{Message, Reply};
-use crate::leadership::Ended;
-use crate::proposer::{Lanes, Parcel, Queued};
-use crate::sweeps::Removed;
-use crate::{Answer, Reported, Unavailable};
+use crate::leadership::StepDownReason;
+use crate::{CommittedOutcome, Unavailable, WorkerReportOutcome};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{OperationId, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{Outcome, ReadyItem};
 use punctual_model::command::{Command, Envelope};
 use punctual_model::due::DueEntry;
-use punctual_state::resident::{LeaseKey, Resident};
+use punctual_state::memory::{LeaseKey, MemoryState};
 
 /// Maximum number of items in a small request, which costs less than the fixed cost of a log entry.
-const SMALL_CALL: usize = 8;
+const SMALL_REQUEST: usize = 8;
 
 /// The request or component that receives a command's outcome.
 #[derive(Debug)]
-pub(super) enum Origin {
+pub(super) enum CommandOrigin {
     /// One command of a request that may have several.
     Part {
         group: u64,
@@ -40,13 +40,13 @@ pub(super) enum Origin {
     /// Executions that became due.
     Due(Vec<Arc<DueEntry>>),
     /// The firing of a schedule.
-    Fire(Task),
+    Fire(PlanTask),
     /// A replanning step, with its number of schedules.
     Replan(usize),
     /// The expiry of these leases.
     Expire(Vec<LeaseKey>),
     /// The deletion of finished executions from the history, with counts by queue and state.
-    Removal(Removed),
+    Removal(RemovedCounts),
     /// A step of an operation.
     Step {
         operation: OperationId,
@@ -62,55 +62,55 @@ pub(super) enum Origin {
 /// Where to send a request's response once all its commands have outcomes.
 #[derive(Debug)]
 pub(super) enum GroupReply {
-    Submit(Reply<Vec<Answer>>),
-    Report(Reply<Reported>),
+    Submit(Reply<Vec<CommittedOutcome>>),
+    Report(Reply<WorkerReportOutcome>),
     Count(Reply<u32>),
     /// The reports of a claim.
     Claim(u64),
 }
 
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct CommandGroup {
     pub(super) outcomes: Vec<Option<(u64, Outcome)>>,
     left: usize,
     pub(super) reply: GroupReply,
 }
 
-pub(super) struct Term {
-    pub(super) shared: Arc<Shared>,
+pub(super) struct TermContext {
+    pub(super) shared: Arc<SharedLeaderState>,
     /// The Raft term.
     pub(super) number: u64,
     /// Log time at the start of this turn of the event loop.
     pub(super) now: Timestamp,
     /// The monotonic clock when `now` was read.
-    pub(super) last_beat: Millis,
+    pub(super) last_tick: Millis,
     pub(super) time_has_begun: bool,
     /// Any part can end the term by setting this.
-    pub(super) ended: Option<Ended>,
+    pub(super) ended: Option<StepDownReason>,
     /// Commands that wait to be proposed.
-    pub(super) lanes: Lanes<Origin>,
-    groups: BTreeMap<u64, Group>,
+    pub(super) commands: CommandQueues<CommandOrigin>,
+    groups: BTreeMap<u64, CommandGroup>,
     next_group: u64,
 }
 
-impl Term {
-    pub(super) fn new(shared: &Arc<Shared>, number: u64, resident: &Resident) -> Self {
+impl TermContext {
+    pub(super) fn new(shared: &Arc<SharedLeaderState>, number: u64, memory: &MemoryState) -> Self {
         Self {
             shared: Arc::clone(shared),
             number,
-            now: shared.clock.lock().stamp(),
-            last_beat: shared.runtime.clock().monotonic(),
-            time_has_begun: has_begun(resident.applied.now),
+            now: shared.clock.lock().timestamp(),
+            last_tick: shared.runtime.clock().monotonic(),
+            time_has_begun: has_begun(memory.applied.now),
             ended: None,
-            lanes: Lanes::default(),
+            commands: CommandQueues::default(),
             groups: BTreeMap::new(),
             next_group: 0,
         }
     }
 
-    pub(super) fn push_urgent(&mut self, command: Command, origin: Origin) {
+    pub(super) fn push_urgent(&mut self, command: Command, origin: CommandOrigin) {
         let group = match origin {
-            Origin::Part { group, .. } => Some(group),
+            CommandOrigin::Part { group, .. } => Some(group),
             _ => None,
         };
         let pushed = self.push_envelope(&Envelope::leader(command), origin, false);
@@ -122,42 +122,50 @@ impl Term {
     pub(super) fn push_envelope(
         &mut self,
         envelope: &Envelope,
-        origin: Origin,
+        origin: CommandOrigin,
         glued: bool,
     ) -> Result<(), Unavailable> {
-        let parcel = Parcel::pack(envelope).map_err(|why| {
+        let encoded = EncodedCommand::encode(envelope).map_err(|why| {
             // The limits on items keep the leader's own commands far below the size limit.
             tracing::error!("the leader cannot encode a command for the Raft log: {why}");
             Unavailable::TooLarge(why)
         })?;
-        self.lanes.push_urgent(Queued {
-            parcel,
+        self.commands.push_urgent(QueuedCommand {
+            command: encoded,
             origin,
             glued,
         });
         Ok(())
     }
 
-    pub(super) fn submit(&mut self, parcels: Vec<Parcel>, reply: Reply<Vec<Answer>>) {
-        let group = self.new_group(parcels.len(), GroupReply::Submit(reply));
-        for (position, parcel) in parcels.into_iter().enumerate() {
-            self.lanes.push_api(Queued {
-                parcel,
-                origin: Origin::Part { group, position },
+    pub(super) fn submit(
+        &mut self,
+        encoded_commands: Vec<EncodedCommand>,
+        reply: Reply<Vec<CommittedOutcome>>,
+    ) {
+        let group = self.new_group(encoded_commands.len(), GroupReply::Submit(reply));
+        for (position, encoded) in encoded_commands.into_iter().enumerate() {
+            self.commands.push_api(QueuedCommand {
+                command: encoded,
+                origin: CommandOrigin::Part { group, position },
                 glued: false,
             });
         }
     }
 
-    pub(super) fn report(&mut self, parcels: Vec<Parcel>, reply: Reply<Reported>) {
-        let group = self.new_group(parcels.len(), GroupReply::Report(reply));
-        self.push_parts(group, parcels);
+    pub(super) fn report(
+        &mut self,
+        encoded_commands: Vec<EncodedCommand>,
+        reply: Reply<WorkerReportOutcome>,
+    ) {
+        let group = self.new_group(encoded_commands.len(), GroupReply::Report(reply));
+        self.push_parts(group, encoded_commands);
     }
 
     pub(super) fn new_group(&mut self, parts: usize, reply: GroupReply) -> u64 {
         let number = self.next_group;
         self.next_group += 1;
-        let group = Group {
+        let group = CommandGroup {
             outcomes: (0..parts).map(|_| None).collect(),
             left: parts,
             reply,
@@ -166,11 +174,11 @@ impl Term {
         number
     }
 
-    pub(super) fn push_parts(&mut self, group: u64, parcels: Vec<Parcel>) {
-        for (position, parcel) in parcels.into_iter().enumerate() {
-            self.lanes.push_urgent(Queued {
-                parcel,
-                origin: Origin::Part { group, position },
+    pub(super) fn push_parts(&mut self, group: u64, encoded_commands: Vec<EncodedCommand>) {
+        for (position, encoded) in encoded_commands.into_iter().enumerate() {
+            self.commands.push_urgent(QueuedCommand {
+                command: encoded,
+                origin: CommandOrigin::Part { group, position },
                 glued: false,
             });
         }
@@ -182,7 +190,7 @@ impl Term {
         group: u64,
         position: usize,
         outcome: (u64, Outcome),
-    ) -> Option<Group> {
+    ) -> Option<CommandGroup> {
         let waiting = self.groups.get_mut(&group)?;
         if let Some(slot) = waiting.outcomes.get_mut(position)
             && slot.replace(outcome).is_none()
@@ -219,25 +227,27 @@ impl Term {
     }
 
     /// Counts the entry's small requests for the batching delay, because their clients may send more at once.
-    pub(super) fn expect_callers(&mut self, entry: &[Queued<Origin>]) {
+    pub(super) fn expect_callers(&mut self, entry: &[QueuedCommand<CommandOrigin>]) {
         let callers = entry.iter().filter(|it| {
             let is_call = matches!(
                 it.origin,
-                Origin::Part { position: 0, .. } | Origin::Grant { .. }
+                CommandOrigin::Part { position: 0, .. } | CommandOrigin::Grant { .. }
             );
-            is_call && !it.glued && it.parcel.weight <= SMALL_CALL
+            is_call && !it.glued && it.command.weight <= SMALL_REQUEST
         });
-        let commands = entry.len() + self.lanes.len();
-        self.lanes.gathering.answered(callers.count(), commands);
+        let commands = entry.len() + self.commands.len();
+        self.commands
+            .batch_delay
+            .record_entry(callers.count(), commands);
     }
 
     /// Returns the timestamp for an entry. In an unused cluster, maintenance commands get the epoch, so that they do
     /// not start log time.
-    pub(super) fn stamp_of(&mut self, entry: &[Queued<Origin>]) -> Timestamp {
-        let is_own = |queued: &Queued<Origin>| {
+    pub(super) fn timestamp_of(&mut self, entry: &[QueuedCommand<CommandOrigin>]) -> Timestamp {
+        let is_own = |queued: &QueuedCommand<CommandOrigin>| {
             matches!(
                 queued.origin,
-                Origin::Nobody | Origin::Renewal | Origin::Removal(_)
+                CommandOrigin::Nobody | CommandOrigin::Renewal | CommandOrigin::Removal(_)
             )
         };
         if !self.time_has_begun {
@@ -246,16 +256,16 @@ impl Term {
             }
             self.time_has_begun = true;
         }
-        self.shared.clock.lock().stamp()
+        self.shared.clock.lock().timestamp()
     }
 
     /// Runs `work` on a blocking thread and puts its result into the inbox.
     pub(super) fn spawn_job(&self, work: impl FnOnce() -> Result<Message, Fault> + Send + 'static) {
         let inbox = self.shared.inbox.clone();
-        let (office, runtime) = (inbox.office(), Arc::clone(&self.shared.runtime));
+        let (leadership, runtime) = (inbox.epoch(), Arc::clone(&self.shared.runtime));
         self.shared.runtime.spawn_blocking(Box::new(move || {
             let message = work().unwrap_or_else(Message::Failed);
-            runtime.deliver(Box::new(move || inbox.push_result(office, message)));
+            runtime.deliver(Box::new(move || inbox.push_result(leadership, message)));
         }));
     }
 

@@ -30,7 +30,7 @@ impl PausedClock {
     }
 
     /// Stands still until it is moved to a later time.
-    pub(super) fn by_hand(start: Timestamp) -> Self {
+    pub(super) fn manual(start: Timestamp) -> Self {
         Self {
             start,
             begin: None,
@@ -105,22 +105,22 @@ impl Clock for NodeClock {
 }
 
 /// A [`PeerClocks`] that returns the verdict set by the test.
-pub(super) struct SaidVerdict(Mutex<PeerVerdict>);
+pub(super) struct FixedPeerVerdict(Mutex<PeerVerdict>);
 
-impl Default for SaidVerdict {
+impl Default for FixedPeerVerdict {
     fn default() -> Self {
         Self(Mutex::new(PeerVerdict::Alone))
     }
 }
 
-impl SaidVerdict {
+impl FixedPeerVerdict {
     pub(super) fn set(&self, verdict: PeerVerdict) {
         *self.0.lock() = verdict;
     }
 }
 
-impl PeerClocks for SaidVerdict {
-    fn judge(&self, _: Timestamp) -> PeerVerdict {
+impl PeerClocks for FixedPeerVerdict {
+    fn compare(&self, _: Timestamp) -> PeerVerdict {
         *self.0.lock()
     }
 }

@@ -17,7 +17,7 @@ use punctual_store::keys;
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_claim_is_served_as_soon_as_work_arrives() {
-    let cluster = Cluster::one(1).await;
+    let cluster = FakeCluster::one(1).await;
     let leader = cluster.leader().await;
     let claim = a_claim(&worker("w"), "work", 1, Millis::secs(20));
     let poll = begin_claim(&leader, claim);
@@ -34,7 +34,7 @@ async fn a_waiting_claim_is_served_as_soon_as_work_arrives() {
 
 #[tokio::test(start_paused = true)]
 async fn a_claim_without_work_ends_when_its_time_is_over() {
-    let cluster = Cluster::one(2).await;
+    let cluster = FakeCluster::one(2).await;
     let leader = cluster.leader().await;
     let begin = Instant::now();
     let claimed = leader
@@ -52,8 +52,8 @@ async fn a_claim_without_work_ends_when_its_time_is_over() {
 
 /// The built-in HTTP worker claims like this. The claim also covers queues that are created while it waits.
 #[tokio::test(start_paused = true)]
-async fn a_claim_of_every_queue_gets_what_is_for_it_wherever_it_is() {
-    let cluster = Cluster::one(21).await;
+async fn a_claim_on_all_queues_finds_matching_jobs_in_any_queue() {
+    let cluster = FakeCluster::one(21).await;
     let leader = cluster.leader().await;
     let mut claim = a_claim(&worker("w"), "none", 4, Millis::secs(20));
     claim.queues.clear();
@@ -94,7 +94,7 @@ async fn a_claim_of_every_queue_gets_what_is_for_it_wherever_it_is() {
 
 #[tokio::test(start_paused = true)]
 async fn one_item_goes_to_one_waiter_in_order_of_arrival() {
-    let cluster = Cluster::one(3).await;
+    let cluster = FakeCluster::one(3).await;
     let leader = cluster.leader().await;
     let mut polls = Vec::new();
     for n in 0..5 {
@@ -114,7 +114,7 @@ async fn one_item_goes_to_one_waiter_in_order_of_arrival() {
 
 #[tokio::test(start_paused = true)]
 async fn a_claim_whose_caller_hung_up_gives_its_leases_back_without_an_attempt() {
-    let cluster = Cluster::one(4).await;
+    let cluster = FakeCluster::one(4).await;
     cluster.commit_within(40);
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 1).await;
@@ -142,7 +142,7 @@ async fn a_claim_whose_caller_hung_up_gives_its_leases_back_without_an_attempt()
             assert_eq!(outcome, Outcome::Processed { done: 1 });
         }
         cluster.pass(200).await;
-        assert!(cluster.replica().resident().leases.is_empty(), "given back");
+        assert!(cluster.replica().memory().leases.is_empty(), "given back");
     }
     let claimed = leader
         .claim(a_claim(&worker("w"), "work", 1, Millis::secs(5)))
@@ -154,7 +154,7 @@ async fn a_claim_whose_caller_hung_up_gives_its_leases_back_without_an_attempt()
 
 #[tokio::test(start_paused = true)]
 async fn a_repeated_request_id_gets_the_same_live_leases_also_after_failover() {
-    let cluster = Cluster::new(5, 3);
+    let cluster = FakeCluster::new(5, 3);
     cluster.elect(0);
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 10).await;
@@ -169,12 +169,12 @@ async fn a_repeated_request_id_gets_the_same_live_leases_also_after_failover() {
     let after = leader.claim(claim).await.expect("an answer");
     assert!(after.replayed);
     assert_eq!(first.leases, after.leases);
-    assert_eq!(cluster.replica().resident().leases.len(), 3);
+    assert_eq!(cluster.replica().memory().leases.len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_equal_request_id_gets_no_lease_of_other_queues_or_tenants() {
-    let cluster = Cluster::one(5).await;
+    let cluster = FakeCluster::one(5).await;
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 1).await;
     submit(&leader, "other", START, 2).await;
@@ -198,8 +198,8 @@ async fn an_equal_request_id_gets_no_lease_of_other_queues_or_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeat_while_the_first_call_is_under_way_takes_its_place() {
-    let cluster = Cluster::one(6).await;
+async fn a_repeated_claim_replaces_the_one_in_flight() {
+    let cluster = FakeCluster::one(6).await;
     cluster.commit_within(30);
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 10).await;
@@ -212,7 +212,7 @@ async fn a_repeat_while_the_first_call_is_under_way_takes_its_place() {
     assert_eq!(again.leases.len(), 2);
     cluster.pass(500).await;
     assert_eq!(
-        cluster.replica().resident().leases.len(),
+        cluster.replica().memory().leases.len(),
         2,
         "one set of leases"
     );
@@ -220,7 +220,7 @@ async fn a_repeat_while_the_first_call_is_under_way_takes_its_place() {
 
 #[tokio::test(start_paused = true)]
 async fn reports_in_a_claim_are_applied_first_and_free_its_slots() {
-    let cluster = Cluster::one(7).await;
+    let cluster = FakeCluster::one(7).await;
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 10).await;
     let mut claim = a_claim(&worker("w"), "work", 5, Millis::secs(1));
@@ -234,13 +234,13 @@ async fn reports_in_a_claim_are_applied_first_and_free_its_slots() {
         claim.reports = claimed.leases.iter().map(complete).collect();
     }
     cluster.pass(10).await;
-    assert!(cluster.replica().resident().leases.is_empty());
+    assert!(cluster.replica().memory().leases.is_empty());
     cluster.check();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_worker_loses_its_lease_neither_early_nor_late() {
-    let cluster = Cluster::one(8).await;
+    let cluster = FakeCluster::one(8).await;
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 1).await;
     let claimed = leader
@@ -249,7 +249,7 @@ async fn a_silent_worker_loses_its_lease_neither_early_nor_late() {
     let claimed = claimed.expect("an answer");
     let begin = Instant::now();
     let stale = claimed.leases[0].clone();
-    while !cluster.replica().resident().leases.is_empty() {
+    while !cluster.replica().memory().leases.is_empty() {
         cluster.pass(1).await;
     }
     let held = begin.elapsed().as_millis();
@@ -262,12 +262,12 @@ async fn a_silent_worker_loses_its_lease_neither_early_nor_late() {
         reason: LostReason::LeaseExpired,
     };
     assert_eq!(late.results, [lost]);
-    assert_eq!(cluster.witness(|w| w.expired), 1);
+    assert_eq!(cluster.inspect_log(|w| w.expired), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lease_lives_on() {
-    let cluster = Cluster::one(9).await;
+    let cluster = FakeCluster::one(9).await;
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 1).await;
     let claimed = leader
@@ -287,12 +287,12 @@ async fn a_renewed_lease_lives_on() {
         .await
         .expect("an answer");
     assert!(is_ok(&done.results[0]));
-    assert_eq!(cluster.witness(|w| w.expired), 0);
+    assert_eq!(cluster.inspect_log(|w| w.expired), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn filters_find_their_work_behind_that_of_others() {
-    let cluster = Cluster::one(10).await;
+    let cluster = FakeCluster::one(10).await;
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 1_500).await;
     let mut rare = template();
@@ -307,7 +307,7 @@ async fn filters_find_their_work_behind_that_of_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_is_drained_or_signs_off_gets_no_more() {
-    let cluster = Cluster::one(11).await;
+    let cluster = FakeCluster::one(11).await;
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 3).await;
     let name = worker("w");
@@ -325,13 +325,13 @@ async fn a_worker_that_is_drained_or_signs_off_gets_no_more() {
     assert_eq!((seen.len(), seen[0].leased, seen[0].draining), (1, 2, true));
     let signed_off = leader.sign_off(name, vec![None], LeaseScope::default());
     assert_eq!(signed_off.await, Ok(2));
-    assert!(cluster.replica().resident().leases.is_empty());
+    assert!(cluster.replica().memory().leases.is_empty());
     assert!(leader.workers().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_a_result_ends_with_it_or_with_patience() {
-    let cluster = Cluster::one(12).await;
+async fn waiting_for_a_result_ends_on_completion_or_timeout() {
+    let cluster = FakeCluster::one(12).await;
     let leader = cluster.leader().await;
     let id = submit(&leader, "work", START, 1).await.remove(0);
     let wait = |ms| leader.wait_final(TenantNo::DEFAULT, id.clone(), Millis(ms));
@@ -357,8 +357,8 @@ async fn waiting_for_a_result_ends_with_it_or_with_patience() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ten_thousand_pollers_cost_no_more_than_their_answers() {
-    let cluster = Cluster::one(13).await;
+async fn ten_thousand_pollers_cost_no_more_than_their_responses() {
+    let cluster = FakeCluster::one(13).await;
     let leader = cluster.leader().await;
     let mut polls = Vec::new();
     for n in 0..10_000 {
@@ -367,7 +367,7 @@ async fn ten_thousand_pollers_cost_no_more_than_their_answers() {
     }
     cluster.pass(600).await;
     assert_eq!(value(&leader, "leader_claims_waiting"), 10_000.0);
-    let before = cluster.witness(|w| w.entries);
+    let before = cluster.inspect_log(|w| w.entries);
     submit(&leader, "work", START, 2_000).await;
     let mut got = 0;
     for poll in polls {
@@ -379,14 +379,14 @@ async fn ten_thousand_pollers_cost_no_more_than_their_answers() {
             .len();
     }
     assert_eq!(got, 2_000);
-    let entries = cluster.witness(|w| w.entries) - before;
+    let entries = cluster.inspect_log(|w| w.entries) - before;
     assert!(entries < 200, "{entries} entries");
 }
 
 /// Only live leases use a concurrency key's slots. A ready job in a queue without workers uses none.
 #[tokio::test(start_paused = true)]
 async fn a_queue_without_workers_does_not_keep_others_of_a_key_from_running() {
-    let cluster = Cluster::one(9).await;
+    let cluster = FakeCluster::one(9).await;
     let leader = cluster.leader().await;
     let limit = PutKey {
         tenant: TenantId::default_tenant(),
@@ -413,7 +413,7 @@ async fn a_queue_without_workers_does_not_keep_others_of_a_key_from_running() {
 
 #[tokio::test(start_paused = true)]
 async fn what_retention_removes_is_counted_once() {
-    let cluster = Cluster::one(17).await;
+    let cluster = FakeCluster::one(17).await;
     let leader = cluster.leader().await;
     let mut spec = QueueSpec::default();
     spec.retention.succeeded = Some(Millis::hours(1));
@@ -438,8 +438,8 @@ async fn what_retention_removes_is_counted_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sweep_that_was_cut_goes_on_to_the_longer_retentions() {
-    let cluster = Cluster::one(18).await;
+async fn a_resumed_cleanup_continues_to_the_longer_retentions() {
+    let cluster = FakeCluster::one(18).await;
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 1).await;
     let claim = a_claim(&worker("w"), "work", 1, Millis::secs(5));
@@ -449,7 +449,7 @@ async fn a_sweep_that_was_cut_goes_on_to_the_longer_retentions() {
     let shortest = RetentionClass(0);
     let cut = (shortest, keys::history_bucket(shortest, 0));
     let later = START.plus(Millis::days(10));
-    let swept = crate::sweeps::check_retention(&cluster.replica(), later, Some(&cut));
+    let swept = crate::cleanup::check_retention(&cluster.replica(), later, Some(&cut));
     assert_eq!(swept.expect("readable").removed.values().sum::<u64>(), 1);
 }
 
@@ -461,7 +461,7 @@ async fn a_claim_is_filled_from_behind_a_limited_key() {
         burst: 1,
     };
     for (max_leased, rate) in [(Some(1), None), (None, Some(rate))] {
-        let cluster = Cluster::one(10).await;
+        let cluster = FakeCluster::one(10).await;
         let leader = cluster.leader().await;
         let (tenant, key) = (TenantId::default_tenant(), "k".to_owned());
         let limit = PutKey {

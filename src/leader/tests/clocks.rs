@@ -4,7 +4,7 @@ use super::*;
 use crate::clock::PeerVerdict;
 use crate::testing::START;
 use punctual_base::rule::When;
-use punctual_state::reader::Found;
+use punctual_state::reader::StoredExecution;
 
 const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
@@ -13,7 +13,7 @@ const DAY: i64 = 24 * HOUR;
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_whose_clock_is_set_before_it_is_used_has_the_right_time() {
     for by in [2 * HOUR, -2 * HOUR] {
-        let cluster = Cluster::new(51, 1);
+        let cluster = FakeCluster::new(51, 1);
         cluster.clock.jump(by);
         cluster.elect(0);
         cluster.leader().await;
@@ -35,7 +35,7 @@ async fn a_new_cluster_whose_clock_is_set_before_it_is_used_has_the_right_time()
             put.expect("an answer");
         }
         cluster.pass(10_000).await;
-        let created = cluster.witness(|w| w.created.len());
+        let created = cluster.inspect_log(|w| w.created.len());
         assert!((10..=11).contains(&created), "{by}: {created}");
         cluster.check();
     }
@@ -44,8 +44,8 @@ async fn a_new_cluster_whose_clock_is_set_before_it_is_used_has_the_right_time()
 /// Three nodes, of which the first has died: the second is a hundred days ahead, and the third alone cannot outvote it.
 #[tokio::test(start_paused = true)]
 async fn with_one_node_down_a_wrong_clock_neither_fires_the_future_nor_erases_history() {
-    let cluster = Cluster::new(50, 3);
-    cluster.clocks_say(PeerVerdict::Agree);
+    let cluster = FakeCluster::new(50, 3);
+    cluster.set_peer_verdict(PeerVerdict::Agree);
     cluster.elect(0);
     let leader = cluster.leader().await;
     let rule = RuleSpec::new(When::Every {
@@ -62,7 +62,7 @@ async fn with_one_node_down_a_wrong_clock_neither_fires_the_future_nor_erases_hi
     work.wait = Millis::ZERO;
     leader.claim(work.clone()).await.expect("an answer");
     cluster.jump(1, 100 * DAY);
-    cluster.clocks_say(PeerVerdict::Unknown);
+    cluster.set_peer_verdict(PeerVerdict::Unknown);
     cluster.depose();
     cluster.pass(12_000).await;
     cluster.elect(1);
@@ -76,7 +76,7 @@ async fn with_one_node_down_a_wrong_clock_neither_fires_the_future_nor_erases_hi
     assert_eq!(early.leases.len(), 0, "nothing is due yet");
     let kept = |id: &ExecutionId| {
         let found = cluster.replica().read().execution(TenantNo::DEFAULT, id);
-        matches!(found, Ok(Some(Found::Final(..))))
+        matches!(found, Ok(Some(StoredExecution::Final(..))))
     };
     assert_eq!(done.iter().filter(|id| kept(id)).count(), 20);
     // Once its clock is corrected, the node trusts it again and the schedule fires on time.
@@ -84,6 +84,6 @@ async fn with_one_node_down_a_wrong_clock_neither_fires_the_future_nor_erases_hi
     cluster.pass(5 * 60_000).await;
     let leader = cluster.leader().await;
     assert!(leader.clock().accepted);
-    assert_eq!(cluster.witness(|w| w.created.len()), 1);
+    assert_eq!(cluster.inspect_log(|w| w.created.len()), 1);
     cluster.check();
 }

@@ -1,21 +1,21 @@
 //! Tests the cleanup of dead letters: limits, expiry, and grouping those that an old release wrote.
 
-use super::operations::dead_letters;
+use super::bulk_operations::dead_letters;
 use super::*;
 use punctual_model::command::admin::{PutDeadLetterLimit, PutQueue};
 use punctual_model::queue::{DeadLetterState, QueueSpec};
-use punctual_state::reader::lists::Listing;
+use punctual_state::reader::lists::ListReader;
 
-fn state(cluster: &Cluster) -> DeadLetterState {
+fn state(cluster: &FakeCluster) -> DeadLetterState {
     let replica = cluster.replica();
-    let resident = replica.resident();
-    let row = &resident.queues[&resident.queue_numbers[&queue("work")]];
+    let memory = replica.memory();
+    let row = &memory.queues[&memory.queue_numbers[&queue("work")]];
     row.dead_letters.unwrap_or_default()
 }
 
 /// How many dead letters the groups count, and whether that is all of them.
-fn grouped(cluster: &Cluster) -> (u64, bool) {
-    let listing = Listing::of(&cluster.replica());
+fn grouped(cluster: &FakeCluster) -> (u64, bool) {
+    let listing = ListReader::of(&cluster.replica());
     let (groups, _) = listing.dead_groups(TenantNo::DEFAULT).expect("readable");
     let is_all = listing.all_grouped(TenantNo::DEFAULT).expect("readable");
     (groups.iter().map(|(_, row)| row.count).sum(), is_all)
@@ -23,9 +23,9 @@ fn grouped(cluster: &Cluster) -> (u64, bool) {
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_drops_the_oldest_dead_letters() {
-    use punctual_state::reader::Found;
-    use punctual_state::reader::lists::{Search, Size};
-    let cluster = Cluster::one(41).await;
+    use punctual_state::reader::StoredExecution;
+    use punctual_state::reader::lists::{ExecutionSearch, PageLimits};
+    let cluster = FakeCluster::one(41).await;
     let leader = cluster.leader().await;
     // Create more dead letters than one command can delete.
     dead_letters(&leader, 600).await;
@@ -45,13 +45,13 @@ async fn a_limit_drops_the_oldest_dead_letters() {
         .expect("an answer");
     cluster.pass(15_000).await;
     assert_eq!((grouped(&cluster).0, state(&cluster).dropped), (5, 600));
-    let is_new = |found: &Found| matches!(found, Found::Final(done) if done.finished_at > between);
-    let listing = Listing::of(&cluster.replica());
+    let is_new = |found: &StoredExecution| matches!(found, StoredExecution::Final(done) if done.finished_at > between);
+    let listing = ListReader::of(&cluster.replica());
     let page = listing.search_final(
         TenantNo::DEFAULT,
-        &Search::default(),
+        &ExecutionSearch::default(),
         None,
-        Size::of(10),
+        PageLimits::of(10),
         is_new,
     );
     assert_eq!(page.expect("readable").items.len(), 5);
@@ -59,7 +59,7 @@ async fn a_limit_drops_the_oldest_dead_letters() {
 
 #[tokio::test(start_paused = true)]
 async fn expired_dead_letters_are_counted_on_their_queue() {
-    let cluster = Cluster::one(42).await;
+    let cluster = FakeCluster::one(42).await;
     let leader = cluster.leader().await;
     let mut spec = QueueSpec::default();
     spec.retention.dead_lettered = Some(Millis::hours(1));
@@ -82,21 +82,21 @@ async fn expired_dead_letters_are_counted_on_their_queue() {
 
 #[tokio::test(start_paused = true)]
 async fn dead_letters_from_before_groups_are_grouped_after_the_upgrade() {
-    let cluster = Cluster::new(43, 3);
-    cluster.others_read(&[1, 1]);
+    let cluster = FakeCluster::new(43, 3);
+    cluster.set_peer_levels(&[1, 1]);
     cluster.elect(0);
     let leader = cluster.leader().await;
     dead_letters(&leader, 510).await;
     assert_eq!(grouped(&cluster), (0, false));
-    cluster.others_read(&[3, 3]);
+    cluster.set_peer_levels(&[3, 3]);
     cluster.pass(15_000).await;
-    assert!(cluster.replica().resident().cluster.dead_letters_grouped);
+    assert!(cluster.replica().memory().cluster.dead_letters_grouped);
     assert_eq!(grouped(&cluster), (510, true));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sweep_that_falls_behind_reports_its_backlog() {
-    let cluster = Cluster::one(44).await;
+async fn a_cleanup_that_falls_behind_reports_its_backlog() {
+    let cluster = FakeCluster::one(44).await;
     let leader = cluster.leader().await;
     // Rows with client-chosen ids reach a cleanup step's limit sooner than other rows.
     let cancelled = (0..1_000).flat_map(|n| {
@@ -117,7 +117,7 @@ async fn a_sweep_that_falls_behind_reports_its_backlog() {
     leader.submit(cancelled.collect()).await.expect("an answer");
     let backlog_after = |days| {
         let now = leader.now().plus(Millis::days(days));
-        let swept = crate::sweeps::check_retention(&cluster.replica(), now, None);
+        let swept = crate::cleanup::check_retention(&cluster.replica(), now, None);
         swept.expect("readable").backlog
     };
     assert_eq!(backlog_after(29), Millis::ZERO);

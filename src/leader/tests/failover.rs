@@ -9,7 +9,7 @@ use crate::testing::START;
 use punctual_base::rule::When;
 
 /// Runs a worker that survives leader changes, and abandons `lazy` percent of its leases.
-async fn stubborn_worker(cluster: Arc<Cluster>, name: WorkerId, lazy: u64) {
+async fn retrying_worker(cluster: Arc<FakeCluster>, name: WorkerId, lazy: u64) {
     let mut reports = Vec::new();
     loop {
         let leader = cluster.leader().await;
@@ -19,11 +19,11 @@ async fn stubborn_worker(cluster: Arc<Cluster>, name: WorkerId, lazy: u64) {
         match leader.claim(claim).await {
             Ok(claimed) => {
                 for granted in &claimed.leases {
-                    if cluster.dice.below(100) >= lazy {
+                    if cluster.rng.below(100) >= lazy {
                         reports.push(complete(granted));
                     }
                 }
-                tokio::time::sleep(Duration::from_millis(cluster.dice.below(200))).await;
+                tokio::time::sleep(Duration::from_millis(cluster.rng.below(200))).await;
             }
             Err(_) => {
                 reports = kept;
@@ -35,7 +35,7 @@ async fn stubborn_worker(cluster: Arc<Cluster>, name: WorkerId, lazy: u64) {
 
 /// Asserts that every occurrence was fired or skipped exactly once. Returns the numbers of ended executions and skipped
 /// occurrences.
-async fn check_schedules(cluster: &Cluster, seed: u64) -> (u64, u64) {
+async fn check_schedules(cluster: &FakeCluster, seed: u64) -> (u64, u64) {
     let leader = cluster.leader().await;
     let (mut ended, mut skipped_in_all) = (0, 0);
     for n in 0..4_u64 {
@@ -67,7 +67,7 @@ async fn check_schedules(cluster: &Cluster, seed: u64) -> (u64, u64) {
 }
 
 async fn run_with_changes(seed: u64) {
-    let cluster = Arc::new(Cluster::new(seed, 3));
+    let cluster = Arc::new(FakeCluster::new(seed, 3));
     cluster.commit_within(1 + seed % 20);
     cluster.elect(0);
     let leader = cluster.leader().await;
@@ -83,22 +83,22 @@ async fn run_with_changes(seed: u64) {
     }
     for n in 0..3 {
         let name = worker(&format!("w{n}"));
-        let task = stubborn_worker(Arc::clone(&cluster), name, 10);
+        let task = retrying_worker(Arc::clone(&cluster), name, 10);
         tokio::runtime::Handle::current().spawn(task);
     }
     for _ in 0..12 {
-        cluster.pass(500 + cluster.dice.below(6_000)).await;
-        let next = cluster.dice.below(3);
-        match cluster.dice.below(4) {
+        cluster.pass(500 + cluster.rng.below(6_000)).await;
+        let next = cluster.rng.below(3);
+        match cluster.rng.below(4) {
             0 => {
                 cluster.depose();
-                cluster.pass(cluster.dice.below(800)).await;
+                cluster.pass(cluster.rng.below(800)).await;
                 cluster.elect(next);
             }
             1 => {
                 cluster.elect_unseen(next);
-                cluster.pass(cluster.dice.below(2_000)).await;
-                cluster.exorcise();
+                cluster.pass(cluster.rng.below(2_000)).await;
+                cluster.notify_stale_leaders();
             }
             2 => cluster.lose_effects(usize::try_from(next).expect("small")),
             _ => cluster.elect(next),
@@ -123,7 +123,7 @@ async fn no_occurrence_is_lost_or_doubled_over_changes_of_leader() {
 #[tokio::test(start_paused = true)]
 async fn the_same_seed_gives_the_same_log() {
     async fn history(seed: u64) -> (u64, u64, Vec<(ExecutionId, Timestamp)>) {
-        let cluster = Arc::new(Cluster::new(seed, 3));
+        let cluster = Arc::new(FakeCluster::new(seed, 3));
         cluster.elect(0);
         let leader = cluster.leader().await;
         let rule = RuleSpec::new(When::Every {
@@ -135,20 +135,20 @@ async fn the_same_seed_gives_the_same_log() {
             .expect("an answer");
         for n in 0..3 {
             let name = worker(&format!("w{n}"));
-            let task = stubborn_worker(Arc::clone(&cluster), name, 20);
+            let task = retrying_worker(Arc::clone(&cluster), name, 20);
             tokio::runtime::Handle::current().spawn(task);
         }
         cluster.pass(9_000).await;
         cluster.elect(1);
         cluster.pass(60_000).await;
-        cluster.witness(|w| (w.entries, w.commands, w.granted.clone()))
+        cluster.inspect_log(|w| (w.entries, w.commands, w.granted.clone()))
     }
     assert_eq!(history(5).await, history(5).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_tells_its_callers_within_three_seconds() {
-    let cluster = Cluster::new(41, 3);
+    let cluster = FakeCluster::new(41, 3);
     cluster.elect(0);
     let old = cluster.leader().await;
     cluster.elect_unseen(1);
@@ -165,17 +165,17 @@ async fn a_leader_without_a_majority_tells_its_callers_within_three_seconds() {
         "{:?}",
         begun.elapsed()
     );
-    assert!(!old.in_office());
+    assert!(!old.is_leading());
     // The old leader must not resume leading, because its proposals can never commit.
     cluster.pass(5_000).await;
-    assert!(!old.in_office());
-    cluster.exorcise();
+    assert!(!old.is_leading());
+    cluster.notify_stale_leaders();
     cluster.check();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stood_still_replays_no_lease() {
-    let cluster = Cluster::new(42, 3);
+async fn a_stalled_leader_replays_no_lease() {
+    let cluster = FakeCluster::new(42, 3);
     cluster.elect(0);
     let old = cluster.leader().await;
     submit(&old, "work", START, 1).await;
@@ -191,26 +191,26 @@ async fn a_leader_that_stood_still_replays_no_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_whose_first_proposals_are_refused_asks_again_at_once() {
-    let cluster = Cluster::new(43, 3);
+async fn a_new_leader_retries_rejected_proposals_at_once() {
+    let cluster = FakeCluster::new(43, 3);
     cluster.elect(0);
     cluster.leader().await;
-    cluster.refuse(3);
+    cluster.reject_proposals(3);
     cluster.elect(1);
     let begun = Instant::now();
     cluster.leader().await;
     let took = begun.elapsed();
-    assert_eq!(cluster.refuse(0), 0, "all three were asked for");
+    assert_eq!(cluster.reject_proposals(0), 0, "all three were asked for");
     assert!(took < Duration::from_millis(30), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_never_confirmed_asks_at_a_bounded_pace() {
-    let cluster = Cluster::new(44, 3);
-    cluster.refuse(u32::MAX);
+async fn an_unconfirmed_leader_retries_at_a_limited_rate() {
+    let cluster = FakeCluster::new(44, 3);
+    cluster.reject_proposals(u32::MAX);
     cluster.elect(0);
     cluster.pass(10_000).await;
-    let asked = u32::MAX - cluster.refuse(0);
+    let asked = u32::MAX - cluster.reject_proposals(0);
     assert!((100..=5_000).contains(&asked), "{asked} in ten seconds");
     let begun = Instant::now();
     cluster.leader().await;
@@ -219,7 +219,7 @@ async fn a_leader_that_is_never_confirmed_asks_at_a_bounded_pace() {
 
 #[tokio::test(start_paused = true)]
 async fn an_election_expires_no_lease() {
-    let cluster = Cluster::new(40, 3);
+    let cluster = FakeCluster::new(40, 3);
     cluster.elect(0);
     let leader = cluster.leader().await;
     submit(&leader, "work", START, 50).await;
@@ -240,7 +240,7 @@ async fn an_election_expires_no_lease() {
         "in office at once"
     );
     cluster.pass(9_000).await;
-    assert_eq!(cluster.witness(|w| w.expired), 0);
+    assert_eq!(cluster.inspect_log(|w| w.expired), 0);
     let reports = leases.iter().map(complete).collect();
     let done = leader
         .report(worker("w"), reports)
@@ -255,7 +255,7 @@ async fn an_election_expires_no_lease() {
 #[tokio::test(start_paused = true)]
 async fn leases_that_end_around_an_election_are_counted_out_once() {
     for seed in 0..12 {
-        let cluster = Cluster::new(500 + seed, 2);
+        let cluster = FakeCluster::new(500 + seed, 2);
         cluster.elect(0);
         let leader = cluster.leader().await;
         submit(&leader, "work", START, 4).await;
@@ -279,8 +279,8 @@ async fn leases_that_end_around_an_election_are_counted_out_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_turns_calls_away_and_a_lost_term_leaves_nobody_waiting() {
-    let cluster = Cluster::new(41, 2);
+async fn a_follower_rejects_requests_and_a_lost_term_leaves_none_waiting() {
+    let cluster = FakeCluster::new(41, 2);
     cluster.elect(0);
     let leader = cluster.leader().await;
     let follower = &cluster.leaders[1];
@@ -302,7 +302,7 @@ async fn a_follower_turns_calls_away_and_a_lost_term_leaves_nobody_waiting() {
 
 #[tokio::test(start_paused = true)]
 async fn acknowledged_submissions_survive_every_change() {
-    let cluster = Arc::new(Cluster::new(42, 3));
+    let cluster = Arc::new(FakeCluster::new(42, 3));
     cluster.commit_within(10);
     cluster.elect(0);
     let mut acknowledged = Vec::new();
@@ -316,8 +316,8 @@ async fn acknowledged_submissions_survive_every_change() {
             |leader| async move { leader.submit(commands).await },
         );
         if round % 3 == 0 {
-            cluster.pass(cluster.dice.below(12)).await;
-            cluster.elect(cluster.dice.below(3));
+            cluster.pass(cluster.rng.below(12)).await;
+            cluster.elect(cluster.rng.below(3));
         }
         if let Ok(answers) = call.await.expect("it runs") {
             acknowledged.extend(answers.into_iter().map(|answer| match answer.outcome {

@@ -10,13 +10,14 @@ use punctual_model::tenant::TenantSpec;
 
 /// A new tenant with `count` executions.
 async fn tenant(
-    cluster: &Cluster,
-    (weight, priority): (u32, u8),
+    cluster: &FakeCluster,
+    weight: u32,
+    priority: u8,
     count: usize,
     due: Timestamp,
 ) -> TenantNo {
     let leader = cluster.leader().await;
-    let number = cluster.replica().resident().cluster.next_tenant;
+    let number = cluster.replica().memory().cluster.next_tenant;
     let tenant = TenantId::new(&format!("t{number}")).unwrap();
     let mut one = submission(
         &queue("work"),
@@ -37,13 +38,13 @@ async fn tenant(
         },
         expect: Expect::Any,
     };
-    carry_out(&leader, [envelope(put.into())]).await;
-    carry_out(&leader, repeat_n(one, count)).await;
+    submit_all(&leader, [envelope(put.into())]).await;
+    submit_all(&leader, repeat_n(one, count)).await;
     TenantNo(number)
 }
 
 /// Completes `done`, and claims up to `max`.
-async fn next(cluster: &Cluster, done: &[Granted], max: u32) -> Vec<Granted> {
+async fn next(cluster: &FakeCluster, done: &[Granted], max: u32) -> Vec<Granted> {
     let mut claim = a_claim(&worker("w"), "work", max, Millis::secs(20));
     claim.reports = done.iter().map(complete).collect();
     cluster.leader().await.claim(claim).await.unwrap().leases
@@ -57,15 +58,15 @@ fn share(leases: &[Granted], tenant: TenantNo) -> usize {
 }
 
 async fn ten_start_within_one_round_beside(flood: usize) {
-    let cluster = Cluster::one(50).await;
-    tenant(&cluster, (1, 9), flood, START).await;
+    let cluster = FakeCluster::one(50).await;
+    tenant(&cluster, 1, 9, flood, START).await;
     let done = next(&cluster, &[], 20).await;
     let leader = cluster.leader().await;
     leader
         .report(worker("w"), done.iter().map(complete).collect())
         .await
         .unwrap();
-    let small = tenant(&cluster, (1, 0), 10, leader.now()).await;
+    let small = tenant(&cluster, 1, 0, 10, leader.now()).await;
     assert_eq!(share(&next(&cluster, &[], 20).await, small), 10);
 }
 
@@ -83,13 +84,13 @@ async fn ten_start_within_one_round_beside_a_million() {
 /// Jobs of the tenant with the lower weight have a higher priority and take five times as long.
 #[tokio::test(start_paused = true)]
 async fn weights_of_one_to_three_hold_within_five_percent_of_leased_time() {
-    let cluster = Cluster::one(51).await;
-    let light = tenant(&cluster, (1, 9), 1_000, START).await;
-    let heavy = tenant(&cluster, (3, 0), 5_000, START).await;
+    let cluster = FakeCluster::one(51).await;
+    let light = tenant(&cluster, 1, 9, 1_000, START).await;
+    let heavy = tenant(&cluster, 3, 0, 5_000, START).await;
     for _ in 0..20 {
         begin(&cluster.leader().await, |leader| async move {
             let mut claim = a_claim(&worker("w"), "work", 1, Millis::secs(20));
-            while let Ok(Claimed { leases, .. }) = leader.claim(claim.clone()).await {
+            while let Ok(ClaimOutcome { leases, .. }) = leader.claim(claim.clone()).await {
                 let takes = Millis(if share(&leases, light) > 0 {
                     1_000
                 } else {
@@ -104,7 +105,7 @@ async fn weights_of_one_to_three_hold_within_five_percent_of_leased_time() {
     for _ in 0..1_000 {
         cluster.pass(37).await;
         for (sum, tenant) in leased.iter_mut().zip([light, heavy]) {
-            *sum += cluster.replica().resident().usage[&tenant].leased;
+            *sum += cluster.replica().memory().usage[&tenant].leased;
         }
     }
     assert!(
@@ -114,11 +115,11 @@ async fn weights_of_one_to_three_hold_within_five_percent_of_leased_time() {
 }
 
 async fn ten_tenants_progress_evenly_with(each: usize) {
-    let cluster = Cluster::one(52).await;
+    let cluster = FakeCluster::one(52).await;
     let due = START.plus(Millis::minutes(10));
     let mut started = BTreeMap::new();
     for priority in 0..10 {
-        started.insert(tenant(&cluster, (1, priority), each, due).await, 0);
+        started.insert(tenant(&cluster, 1, priority, each, due).await, 0);
     }
     cluster
         .pass(due.since(cluster.leader().await.now()).0 - 1_000)

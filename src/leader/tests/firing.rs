@@ -10,9 +10,9 @@ use punctual_model::schedule::{ScheduleState, ScheduleStatus, SkipReason};
 use punctual_model::tenant::TenantSpec;
 
 /// Lateness of the first grants after `due`, in milliseconds, sorted.
-fn lateness(cluster: &Cluster, due: Timestamp) -> Vec<u64> {
+fn lateness(cluster: &FakeCluster, due: Timestamp) -> Vec<u64> {
     let mut late: Vec<u64> =
-        cluster.witness(|w| w.granted.iter().map(|(_, at)| at.since(due).0).collect());
+        cluster.inspect_log(|w| w.granted.iter().map(|(_, at)| at.since(due).0).collect());
     late.sort_unstable();
     late
 }
@@ -35,13 +35,18 @@ fn start_workers(leader: &Arc<Leader>, count: usize, batch: u32) {
 }
 
 /// Writes a schedule and returns the outcome.
-async fn put(leader: &Arc<Leader>, cluster: &Cluster, name: &str, spec: ScheduleSpec) -> Outcome {
+async fn put(
+    leader: &Arc<Leader>,
+    cluster: &FakeCluster,
+    name: &str,
+    spec: ScheduleSpec,
+) -> Outcome {
     let outcome = put_schedule(leader, cluster, name, spec).await;
     outcome.expect("an answer")
 }
 
 /// A schedule's status, or `None` if it does not exist.
-fn status_of(cluster: &Cluster, name: &str) -> Option<ScheduleStatus> {
+fn status_of(cluster: &FakeCluster, name: &str) -> Option<ScheduleStatus> {
     let id = ScheduleId::new(name).expect("a good name");
     let found = cluster.replica().read().schedule(TenantNo::DEFAULT, &id);
     found.expect("readable").map(|(_, status)| status)
@@ -55,15 +60,15 @@ async fn claim(leader: &Arc<Leader>, max: u32) -> Vec<Granted> {
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_execution_is_leased_within_a_few_milliseconds_of_its_time() {
-    let cluster = Cluster::one(20).await;
+    let cluster = FakeCluster::one(20).await;
     let leader = cluster.leader().await;
     start_workers(&leader, 4, 1);
     for n in 1..50_u64 {
         let due = leader.now().plus(Millis(137 * n));
-        let from = cluster.witness(|w| w.granted.len());
+        let from = cluster.inspect_log(|w| w.granted.len());
         submit(&leader, "work", due, 1).await;
         cluster.pass(137 * n + 100).await;
-        let (_, at) = cluster.witness(|w| w.granted[from].clone());
+        let (_, at) = cluster.inspect_log(|w| w.granted[from].clone());
         assert!(at >= due, "never early");
         assert!(at.since(due).0 <= 30, "{} ms late", at.since(due).0);
     }
@@ -72,7 +77,7 @@ async fn a_quiet_execution_is_leased_within_a_few_milliseconds_of_its_time() {
 
 #[tokio::test(start_paused = true)]
 async fn twenty_thousand_due_at_one_instant_are_leased_within_two_seconds() {
-    let cluster = Cluster::one(21).await;
+    let cluster = FakeCluster::one(21).await;
     let leader = cluster.leader().await;
     let due = START.plus(Millis::minutes(2));
     submit(&leader, "work", due, 20_000).await;
@@ -81,13 +86,13 @@ async fn twenty_thousand_due_at_one_instant_are_leased_within_two_seconds() {
     let late = lateness(&cluster, due);
     assert_eq!(late.len(), 20_000);
     assert!(late[19_000] <= 2_000, "p95 is {} ms", late[19_000]);
-    assert!(cluster.witness(|w| w.entry_max) <= 1 << 20);
+    assert!(cluster.inspect_log(|w| w.entry_max) <= 1 << 20);
     cluster.check();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hundred_thousand_due_at_one_instant_take_bounded_memory_and_delay_nobody() {
-    let cluster = Cluster::one(22).await;
+    let cluster = FakeCluster::one(22).await;
     let leader = cluster.leader().await;
     let tenant = PutTenant {
         tenant: TenantId::new("small").expect("a good name"),
@@ -113,7 +118,7 @@ async fn a_hundred_thousand_due_at_one_instant_take_bounded_memory_and_delay_nob
     for step in 0..1_900_u64 {
         cluster.pass(100).await;
         most = most.max(value(&leader, "leader_due_entries"));
-        let tenants = cluster.witness(|w| {
+        let tenants = cluster.inspect_log(|w| {
             w.granted
                 .iter()
                 .filter(|(id, _)| id.minted_tenant() != Some(TenantNo::DEFAULT))
@@ -132,7 +137,7 @@ async fn a_hundred_thousand_due_at_one_instant_take_bounded_memory_and_delay_nob
 
 #[tokio::test(start_paused = true)]
 async fn a_schedule_fires_on_time_and_never_drifts() {
-    let cluster = Cluster::one(23).await;
+    let cluster = FakeCluster::one(23).await;
     let leader = cluster.leader().await;
     start_workers(&leader, 2, 5);
     let rule = RuleSpec::new(When::Cron("*/10 * * * * *".into()));
@@ -143,12 +148,12 @@ async fn a_schedule_fires_on_time_and_never_drifts() {
     );
     cluster.pass(600_000).await;
     let nominal: Vec<Timestamp> =
-        cluster.witness(|w| w.created.keys().map(|(_, _, at)| *at).collect());
+        cluster.inspect_log(|w| w.created.keys().map(|(_, _, at)| *at).collect());
     assert!(nominal.len() >= 59, "{}", nominal.len());
     for pair in nominal.windows(2) {
         assert_eq!(pair[1].since(pair[0]), Millis::secs(10));
     }
-    let granted = cluster.witness(|w| w.granted.clone());
+    let granted = cluster.inspect_log(|w| w.granted.clone());
     for ((_, at), nominal) in granted.iter().zip(&nominal) {
         assert!(
             at.since(*nominal).0 <= 50,
@@ -161,7 +166,7 @@ async fn a_schedule_fires_on_time_and_never_drifts() {
 
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_schedules_of_one_minute_fire_within_it() {
-    let cluster = Cluster::one(24).await;
+    let cluster = FakeCluster::one(24).await;
     let leader = cluster.leader().await;
     start_workers(&leader, 16, 50);
     let mut commands = Vec::new();
@@ -187,9 +192,9 @@ async fn ten_thousand_schedules_of_one_minute_fire_within_it() {
     }
     leader.submit(commands).await.expect("an answer");
     cluster.pass(185_000).await;
-    let (created, granted) = cluster.witness(|w| (w.created.len(), w.granted.len()));
+    let (created, granted) = cluster.inspect_log(|w| (w.created.len(), w.granted.len()));
     assert_eq!((created, granted), (30_000, 30_000));
-    let mut late: Vec<u64> = cluster.witness(|w| {
+    let mut late: Vec<u64> = cluster.inspect_log(|w| {
         w.granted
             .iter()
             .map(|(_, at)| at.millis() as u64 % 60_000)
@@ -202,7 +207,7 @@ async fn ten_thousand_schedules_of_one_minute_fire_within_it() {
 
 #[tokio::test(start_paused = true)]
 async fn overlap_skip_records_the_blocker_and_fires_again_when_it_is_done() {
-    let cluster = Cluster::one(25).await;
+    let cluster = FakeCluster::one(25).await;
     let leader = cluster.leader().await;
     let mut spec = schedule_spec(RuleSpec::new(When::Cron("*/10 * * * * *".into())));
     spec.overlap.policy = Overlap::Skip;
@@ -222,7 +227,7 @@ async fn overlap_skip_records_the_blocker_and_fires_again_when_it_is_done() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timed_pause_of_a_schedule_ends_by_itself_and_catches_nothing_up() {
-    let cluster = Cluster::one(26).await;
+    let cluster = FakeCluster::one(26).await;
     let leader = cluster.leader().await;
     let rule = RuleSpec::new(When::Cron("*/10 * * * * *".into()));
     put(&leader, &cluster, "tick", schedule_spec(rule)).await;
@@ -236,9 +241,9 @@ async fn a_timed_pause_of_a_schedule_ends_by_itself_and_catches_nothing_up() {
     let pause = envelope(Command::Schedule(ScheduleCommand::Pause(pause)));
     leader.submit(vec![pause]).await.expect("an answer");
     cluster.pass(59_000).await;
-    assert_eq!(cluster.witness(|w| w.created.len()), 0);
+    assert_eq!(cluster.inspect_log(|w| w.created.len()), 0);
     cluster.pass(30_000).await;
-    let created = cluster.witness(|w| w.created.len());
+    let created = cluster.inspect_log(|w| w.created.len());
     assert!((2..=3).contains(&created), "{created}");
     let status = status_of(&cluster, "tick").expect("it exists");
     assert_eq!(status.state, ScheduleState::Active);
@@ -252,7 +257,7 @@ async fn a_timed_pause_of_a_schedule_ends_by_itself_and_catches_nothing_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_tenant_skips_and_a_timed_pause_is_lifted() {
-    let cluster = Cluster::one(27).await;
+    let cluster = FakeCluster::one(27).await;
     let leader = cluster.leader().await;
     start_workers(&leader, 1, 5);
     let rule = RuleSpec::new(When::Cron("*/10 * * * * *".into()));
@@ -271,19 +276,19 @@ async fn a_paused_tenant_skips_and_a_timed_pause_is_lifted() {
     leader.submit(vec![pause]).await.expect("an answer");
     cluster.pass(58_000).await;
     assert_eq!(
-        cluster.witness(|w| (w.created.len(), w.granted.len())),
+        cluster.inspect_log(|w| (w.created.len(), w.granted.len())),
         (0, 0)
     );
     cluster.pass(32_000).await;
-    assert!(cluster.witness(|w| w.granted.len()) >= 2);
-    let resident = cluster.replica();
-    let tenant = resident.resident().tenants[&TenantNo::DEFAULT].clone();
+    assert!(cluster.inspect_log(|w| w.granted.len()) >= 2);
+    let memory = cluster.replica();
+    let tenant = memory.memory().tenants[&TenantNo::DEFAULT].clone();
     assert_eq!(tenant.paused, None, "lifted, not only overtaken");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_raised_limit_lets_all_parked_work_in() {
-    let cluster = Cluster::one(32).await;
+    let cluster = FakeCluster::one(32).await;
     let leader = cluster.leader().await;
     let put_key = |max_leased| {
         let key = PutKey {
@@ -308,9 +313,9 @@ async fn a_raised_limit_lets_all_parked_work_in() {
         .collect();
     leader.submit(many).await.expect("an answer");
     let parked = || {
-        let resident = cluster.replica();
-        let resident = resident.resident();
-        resident.keys.values().map(|key| key.parked).sum::<u64>()
+        let memory = cluster.replica();
+        let memory = memory.memory();
+        memory.keys.values().map(|key| key.parked).sum::<u64>()
     };
     assert_eq!(parked(), 1_000);
     put_key(Some(2_000)).await.expect("an answer");
@@ -321,8 +326,8 @@ async fn a_raised_limit_lets_all_parked_work_in() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_edit_finds_what_is_due_already_decided() {
-    let cluster = Cluster::one(28).await;
+async fn due_occurrences_fire_before_an_edit() {
+    let cluster = FakeCluster::one(28).await;
     let leader = cluster.leader().await;
     let rule = RuleSpec::new(When::Cron("*/10 * * * * *".into()));
     let spec = schedule_spec(rule);
@@ -339,7 +344,7 @@ async fn an_edit_finds_what_is_due_already_decided() {
     }
     assert!(edits >= 38, "{edits} edits went through");
     let nominal: Vec<Timestamp> =
-        cluster.witness(|w| w.created.keys().map(|(_, _, at)| *at).collect());
+        cluster.inspect_log(|w| w.created.keys().map(|(_, _, at)| *at).collect());
     assert!(nominal.len() >= 39);
     for pair in nominal.windows(2) {
         assert_eq!(
@@ -353,7 +358,7 @@ async fn an_edit_finds_what_is_due_already_decided() {
 
 #[tokio::test(start_paused = true)]
 async fn a_completed_schedule_is_removed_when_its_time_is_over() {
-    let cluster = Cluster::one(29).await;
+    let cluster = FakeCluster::one(29).await;
     let leader = cluster.leader().await;
     start_workers(&leader, 1, 1);
     let mut spec = schedule_spec(RuleSpec::new(When::At(START.plus(Millis::secs(5)))));
@@ -362,7 +367,7 @@ async fn a_completed_schedule_is_removed_when_its_time_is_over() {
     let exists = || status_of(&cluster, "once").is_some();
     cluster.pass(60_000).await;
     assert!(exists());
-    assert_eq!(cluster.witness(|w| w.granted.len()), 1);
+    assert_eq!(cluster.inspect_log(|w| w.granted.len()), 1);
     cluster.pass(10_000).await;
     assert!(!exists());
     cluster.check();
@@ -370,13 +375,13 @@ async fn a_completed_schedule_is_removed_when_its_time_is_over() {
 
 #[tokio::test(start_paused = true)]
 async fn watermarks_follow_and_idle_costs_little() {
-    let cluster = Cluster::one(30).await;
+    let cluster = FakeCluster::one(30).await;
     let leader = cluster.leader().await;
     start_workers(&leader, 1, 5);
     let rule = RuleSpec::new(When::Cron("*/10 * * * * *".into()));
     put(&leader, &cluster, "tick", schedule_spec(rule)).await;
     cluster.pass(600_000).await;
-    let from = cluster.replica().resident().cluster.due_from;
+    let from = cluster.replica().memory().cluster.due_from;
     for from in from {
         assert!(leader.now().since(from) <= Millis::minutes(3), "{from}");
     }
@@ -385,7 +390,7 @@ async fn watermarks_follow_and_idle_costs_little() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leap_of_the_wall_clock_changes_nothing_until_an_operator_accepts_it() {
-    let cluster = Cluster::one(31).await;
+    let cluster = FakeCluster::one(31).await;
     let leader = cluster.leader().await;
     let rule = RuleSpec::new(When::Cron("* * * * *".into()));
     put(&leader, &cluster, "tick", schedule_spec(rule)).await;
@@ -408,13 +413,16 @@ async fn a_leap_of_the_wall_clock_changes_nothing_until_an_operator_accepts_it()
         .await
         .expect("an answer");
     assert!(is_ok(&renewed.results[0]), "{:?}", renewed.results);
-    assert_eq!(cluster.witness(|w| (w.expired, w.created.len())), (0, 1));
+    assert_eq!(
+        cluster.inspect_log(|w| (w.expired, w.created.len())),
+        (0, 1)
+    );
     cluster.check();
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_waits_for_a_time_finds_everything_due_by_then_decided() {
-    let cluster = Cluster::one(33).await;
+async fn caught_up_returns_after_all_due_work_is_processed() {
+    let cluster = FakeCluster::one(33).await;
     let leader = cluster.leader().await;
     let rule = RuleSpec::new(When::Cron("* * * * *".into()));
     put(&leader, &cluster, "tick", schedule_spec(rule)).await;
@@ -440,7 +448,7 @@ async fn whoever_waits_for_a_time_finds_everything_due_by_then_decided() {
 /// The interval counts from the end of the previous run, even across a leader change, so runs never overlap.
 #[tokio::test(start_paused = true)]
 async fn an_after_end_rule_fires_so_long_after_each_end() {
-    let cluster = Cluster::new(31, 3);
+    let cluster = FakeCluster::new(31, 3);
     cluster.elect(0);
     let leader = cluster.leader().await;
     let mut spec = schedule_spec(RuleSpec::new(When::AfterEnd(Millis::secs(60))));

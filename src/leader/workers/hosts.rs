@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use super::Asked;
+use super::LastClaim;
 use punctual_base::ids::TenantNo;
 use punctual_base::limits::{HOSTS, TOKEN_NAMES, WORKERS};
 use punctual_base::time::{Millis, Timestamp};
@@ -21,18 +21,18 @@ const KINDS_MAX: usize = 32;
 
 /// Tracks which workers' hosts were recently written to the log, and which are still to be written.
 #[derive(Debug, Default)]
-pub(super) struct Reports {
+pub(super) struct HostReports {
     /// Hashes of the claims that were seen since `since`.
     seen: BTreeSet<u64>,
     since: Timestamp,
     /// Workers still to be reported, by tenant. The key is `None` for workers that serve all tenants.
-    waiting: BTreeMap<Option<TenantNo>, Vec<Arc<Asked>>>,
+    waiting: BTreeMap<Option<TenantNo>, Vec<Arc<LastClaim>>>,
 }
 
-impl Reports {
+impl HostReports {
     /// Notes a request from a worker whose latest claim was `asked`.
-    pub(super) fn note(&mut self, asked: &Arc<Asked>, now: Timestamp) {
-        if host::name_in(&asked.takes.labels).is_none() {
+    pub(super) fn note(&mut self, asked: &Arc<LastClaim>, now: Timestamp) {
+        if host::name_in(&asked.filter.labels).is_none() {
             return;
         }
         if now.since(self.since) >= EVERY || self.seen.len() >= WORKERS.longest() {
@@ -44,7 +44,7 @@ impl Reports {
         if !self.seen.insert(hasher.finish()) {
             return;
         }
-        let scopes = match &asked.takes.tenants {
+        let scopes = match &asked.filter.tenants {
             Some(tenants) => {
                 let tenants = tenants.iter().take(TOKEN_NAMES.longest());
                 tenants.copied().map(Some).collect()
@@ -76,11 +76,11 @@ impl Reports {
     }
 }
 
-fn describe(asked: &Asked) -> HostWorker {
-    let kinds = asked.takes.kinds.as_ref();
+fn describe(asked: &LastClaim) -> HostWorker {
+    let kinds = asked.filter.kinds.as_ref();
     HostWorker {
         queues: asked.queues.iter().cloned().collect(),
         kinds: kinds.filter(|kinds| kinds.len() <= KINDS_MAX).cloned(),
-        labels: asked.takes.labels.clone(),
+        labels: asked.filter.labels.clone(),
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::access::TokenSpec;
-use crate::brake::{BrakeScope, BrakeSpec};
 pub use crate::channel::{PutChannel, PutSubscription};
+use crate::circuit_breaker::{BrakeScope, BrakeSpec};
 use crate::cluster::BackupAttempt;
 use crate::command::Expect;
 use crate::due::Level;
@@ -263,7 +263,7 @@ pub enum PauseScope {
 impl PauseScope {
     /// The scope's type and name, as written in the audit log and in storage keys.
     #[must_use]
-    pub fn words(&self) -> (&'static str, String) {
+    pub fn type_and_name(&self) -> (&'static str, String) {
         match self {
             Self::Cluster => ("cluster", "cluster".to_owned()),
             Self::Tenant(id) => ("tenant", id.to_string()),

@@ -13,7 +13,7 @@ use std::borrow::Borrow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::command::{Actor, Batch, Command, Envelope, Idempotency};
+use crate::command::{Actor, Command, CommandBatch, Envelope, Idempotency};
 #[allow(clippy::wildcard_imports, reason = "the table names them all")]
 use crate::command::{
     admin::*, control::*, executions::*, leases::*, operations::*, provider::*, schedules::*,
@@ -117,7 +117,7 @@ pub fn join<F: Borrow<Frame>>(proposed_at: Timestamp, term: u64, frames: &[F]) -
 ///
 /// # Errors
 /// As [`Frame::encode`].
-pub fn encode(batch: &Batch) -> Result<Bytes, EncodeError> {
+pub fn encode(batch: &CommandBatch) -> Result<Bytes, EncodeError> {
     let frames: Result<Vec<_>, _> = batch.commands.iter().map(Frame::encode).collect();
     Ok(join(batch.proposed_at, batch.term, &frames?))
 }
@@ -126,8 +126,8 @@ pub fn encode(batch: &Batch) -> Result<Bytes, EncodeError> {
 ///
 /// # Errors
 /// [`Fault::UnknownFormat`] for a format, kind or version of a newer build; [`Fault::Corrupt`] for anything else.
-pub fn decode(bytes: &[u8]) -> Result<Batch, Fault> {
-    let mut reader = Reader(bytes);
+pub fn decode(bytes: &[u8]) -> Result<CommandBatch, Fault> {
+    let mut reader = ByteReader(bytes);
     let format = Format::from_byte(reader.array::<1>()?[0], "batch")?;
     let proposed_at = Timestamp::from_millis(i64::from_le_bytes(reader.array()?));
     let term = u64::from_le_bytes(reader.array()?);
@@ -152,16 +152,16 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, Fault> {
             reader.0.len()
         )));
     }
-    Ok(Batch {
+    Ok(CommandBatch {
         proposed_at,
         term,
         commands,
     })
 }
 
-struct Reader<'a>(&'a [u8]);
+struct ByteReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ByteReader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], Fault> {
         let (head, rest) = self
             .0

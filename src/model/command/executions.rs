@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::after::After;
 use crate::batch::AddToBatch;
 pub use crate::batch::{CreateBatch, SteerBatch};
 use crate::command::Expect;
+use crate::dependency::After;
 use crate::due::DueEntry;
 use crate::schedule::JobTemplate;
 use punctual_base::ids::{ExecutionId, QueueId, TenantId};

@@ -25,7 +25,7 @@ use punctual_base::time::Timestamp;
 
 /// Commands of one log entry, applied in order, atomically together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Batch {
+pub struct CommandBatch {
     /// The leader's timestamp for the entry. Log time advances to it, but never goes back.
     pub proposed_at: Timestamp,
     /// The Raft term in which the leader built the commands. Unless it is the recorded leadership term, every command

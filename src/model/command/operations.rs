@@ -147,7 +147,7 @@ pub struct BackfillChain {
 impl OperationItem {
     /// The operation's cursor after this item: the key suffix of its object, or the scheduled time of a backfill.
     #[must_use]
-    pub fn place(&self) -> Vec<u8> {
+    pub fn cursor(&self) -> Vec<u8> {
         let name = match self {
             Self::Replay(ReplayExecution { id, .. })
             | Self::Discard(DeleteExecution { id, .. })

@@ -238,9 +238,7 @@ pub enum Refusal {
         state: ExecutionState,
     },
     /// The execution is final.
-    AlreadyFinal {
-        state: ExecutionState,
-    },
+    AlreadyFinal { state: ExecutionState },
     /// A worker holds a lease on the execution.
     Leased,
     /// The operation does not exist.

@@ -15,7 +15,7 @@ use lettre::transport::smtp::client::{AsyncSmtpConnection, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use serde_json::json;
 
-use super::message::Message;
+use super::message::NotificationMessage;
 use super::{TIMEOUT, invalid};
 use punctual_client::worker::Outcome;
 use punctual_client::worker::http::Delivery;
@@ -29,7 +29,7 @@ const LOG_MAX: usize = 16 << 10;
 pub(super) async fn send(
     delivery: &Delivery<'_>,
     channel: &Channel,
-    message: &Message,
+    message: &NotificationMessage,
     id: &str,
 ) -> Result<Outcome, Outcome> {
     let server = MailServer::parse(channel.url.as_deref().unwrap_or_default());
@@ -60,7 +60,11 @@ pub(super) async fn send(
     ))
 }
 
-fn compose(channel: &Channel, message: &Message, id: &str) -> Result<lettre::Message, String> {
+fn compose(
+    channel: &Channel,
+    message: &NotificationMessage,
+    id: &str,
+) -> Result<lettre::Message, String> {
     let mailbox = |text: &str| {
         text.parse::<Mailbox>()
             .map_err(|why| format!("an address is invalid: {why}"))

@@ -32,16 +32,16 @@ pub(super) struct Event {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tone {
+pub(super) enum MessageSeverity {
     Bad,
     Good,
     Test,
 }
 
 #[derive(Debug)]
-pub(super) struct Message {
+pub(super) struct NotificationMessage {
     pub(super) event: String,
-    pub(super) tone: Tone,
+    pub(super) tone: MessageSeverity,
     pub(super) tenant: String,
     /// The schedule, or the kind of a one-off job.
     pub(super) name: String,
@@ -58,7 +58,7 @@ pub(super) struct Message {
     pub(super) at: String,
 }
 
-impl Message {
+impl NotificationMessage {
     pub(super) fn new(
         notification: &Notification,
         (tenant, console): (&str, &str),
@@ -67,19 +67,19 @@ impl Message {
         let event = &notification.event;
         let (group, name) = notification.source.split_once('/').unwrap_or_default();
         let (tone, happened) = match event.event.as_str() {
-            "test" => (Tone::Test, ""),
-            "succeeded" => (Tone::Good, "succeeded"),
-            "recovered" => (Tone::Good, "recovered"),
-            "brake_released" => (Tone::Good, "was released"),
-            "brake_engaged" => (Tone::Bad, "has engaged"),
-            "skipped" => (Tone::Bad, "skipped runs"),
-            "paused_itself" => (Tone::Bad, "paused itself"),
-            "not_succeeded" => (Tone::Bad, "has not succeeded in time"),
-            "running_longer_than" => (Tone::Bad, "is running too long"),
-            _ => (Tone::Bad, "failed"),
+            "test" => (MessageSeverity::Test, ""),
+            "succeeded" => (MessageSeverity::Good, "succeeded"),
+            "recovered" => (MessageSeverity::Good, "recovered"),
+            "brake_released" => (MessageSeverity::Good, "was released"),
+            "brake_engaged" => (MessageSeverity::Bad, "has engaged"),
+            "skipped" => (MessageSeverity::Bad, "skipped runs"),
+            "paused_itself" => (MessageSeverity::Bad, "paused itself"),
+            "not_succeeded" => (MessageSeverity::Bad, "has not succeeded in time"),
+            "running_longer_than" => (MessageSeverity::Bad, "is running too long"),
+            _ => (MessageSeverity::Bad, "failed"),
         };
         let title = match (tone, group, tenant) {
-            (Tone::Test, ..) => format!("Test of the channel {}", notification.channel),
+            (MessageSeverity::Test, ..) => format!("Test of the channel {}", notification.channel),
             (_, "brake", _) => format!("The circuit breaker of {name} {happened}"),
             (.., "default") => format!("{name} {happened}"),
             _ => format!("{tenant}/{name} {happened}"),
@@ -87,7 +87,7 @@ impl Message {
         let page = match (&event.execution_id, &event.schedule_id) {
             (Some(id), _) => format!("/t/{tenant}/executions/{}", encoded(id)),
             (None, Some(id)) => format!("/t/{tenant}/schedules/{}", encoded(id)),
-            _ if tone == Tone::Test => format!("/t/{tenant}/channels"),
+            _ if tone == MessageSeverity::Test => format!("/t/{tenant}/channels"),
             _ => "/".to_owned(),
         };
         Self {
@@ -118,8 +118,8 @@ impl Message {
     }
 }
 
-fn details(event: &Event, tone: Tone) -> String {
-    if tone == Tone::Test {
+fn details(event: &Event, tone: MessageSeverity) -> String {
+    if tone == MessageSeverity::Test {
         return "Punctual can deliver notifications to this channel.".to_owned();
     }
     let (Some(id), Some(attempts), Some(_)) = (&event.execution_id, event.attempts, &event.error)

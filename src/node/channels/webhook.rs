@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 
-use super::message::{Message, encoded};
-use super::{invalid, no_secret, presets};
+use super::message::{NotificationMessage, encoded};
+use super::{invalid, no_secret, service_formats};
 use punctual_client::worker::Outcome;
 use punctual_client::worker::http::Delivery;
 use punctual_validate::convert::channel::next_placeholder;
@@ -18,7 +18,7 @@ const FILLED_MAX: usize = 1 << 20;
 pub(super) fn request(
     delivery: &mut Delivery<'_>,
     channel: &Channel,
-    message: &Message,
+    message: &NotificationMessage,
 ) -> Result<HttpCall, Outcome> {
     let fields = json!({
         "title": message.title,
@@ -38,7 +38,7 @@ pub(super) fn request(
             let mut body: Value = template
                 .parse()
                 .map_err(|why| invalid(format!("body: {why}")))?;
-            let mut filler = Filler {
+            let mut filler = TemplateRenderer {
                 delivery,
                 fields: &fields,
                 encode: encoding(channel, &body),
@@ -51,7 +51,7 @@ pub(super) fn request(
     Ok(HttpCall {
         headers: channel.headers.clone(),
         sign: channel.sign.clone(),
-        ..presets::post(channel, &body)
+        ..service_formats::post(channel, &body)
     })
 }
 
@@ -86,7 +86,7 @@ fn in_xml(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-struct Filler<'a, 'd> {
+struct TemplateRenderer<'a, 'd> {
     delivery: &'a mut Delivery<'d>,
     fields: &'a Value,
     encode: fn(&str) -> String,
@@ -94,7 +94,7 @@ struct Filler<'a, 'd> {
     size: usize,
 }
 
-impl Filler<'_, '_> {
+impl TemplateRenderer<'_, '_> {
     fn value(&mut self, value: &mut Value) -> Result<(), Outcome> {
         match value {
             Value::String(text) => *text = self.text(text)?,

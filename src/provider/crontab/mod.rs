@@ -20,17 +20,17 @@ use serde::Deserialize;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::{Adapter, sent};
+use super::{ProviderAdapter, sent};
 use daemon::{Daemon, is_plain};
+use file_format::{CronJob, Marker, ParsedCronFile, Spec};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock as _;
 use punctual_crontab::{Dialect, Flavour, Options, UserColumn};
 use punctual_wire::v1::ProviderJob;
 use punctual_wire::{Fields, Json, Mutation, SendOutcome, SendResult};
-use text::{Job, Marker, Spec, Text};
 
 mod daemon;
-mod text;
+mod file_format;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -58,7 +58,7 @@ impl Default for Crontab {
 
 struct CronFile {
     name: String,
-    text: Text,
+    text: ParsedCronFile,
     /// `None` if the file does not exist yet.
     metadata: Option<Metadata>,
 }
@@ -67,7 +67,7 @@ fn is_unknown(user: &str) -> bool {
     matches!(User::from_name(user), Ok(None))
 }
 
-fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -94,7 +94,7 @@ impl CronFile {
     }
 
     /// Why the daemon skips this line, even if it reads the rest of the file.
-    fn line_problem(&self, job: &Job) -> Option<String> {
+    fn line_problem(&self, job: &CronJob) -> Option<String> {
         let is_cut = self.text.is_unterminated(job);
         let why = user_problem(job).or(is_cut.then(|| "it has no final newline".to_owned()))?;
         Some(format!(
@@ -104,18 +104,18 @@ impl CronFile {
     }
 }
 
-fn user_problem(job: &Job) -> Option<String> {
+fn user_problem(job: &CronJob) -> Option<String> {
     (job.enabled && is_unknown(&job.spec.user))
         .then(|| format!("there is no user {}", job.spec.user))
 }
 
 impl Crontab {
-    fn own(&self, name: &str) -> PathBuf {
+    fn state_path(&self, name: &str) -> PathBuf {
         self.directory.join(".punctual").join(name)
     }
 
     fn fence(&self, name: &str) -> io::Result<u64> {
-        let text = if_there(fs::read_to_string(self.own(name)))?;
+        let text = ignore_not_found(fs::read_to_string(self.state_path(name)))?;
         text.map_or(Ok(0), |text| text.trim().parse().map_err(io::Error::other))
     }
 
@@ -125,15 +125,16 @@ impl Crontab {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let Some(metadata) = if_there(fs::metadata(entry.path()))?.filter(Metadata::is_file)
+            let Some(metadata) =
+                ignore_not_found(fs::metadata(entry.path()))?.filter(Metadata::is_file)
             else {
                 continue;
             };
             if metadata.len() > FILE_BYTES_MAX {
                 return Err(io::Error::other(format!("{name} is larger than 4 MiB")));
             }
-            let bytes = if_there(fs::read(entry.path()))?.unwrap_or_default();
-            let text = Text::read(&name, String::from_utf8_lossy(&bytes).into_owned());
+            let bytes = ignore_not_found(fs::read(entry.path()))?.unwrap_or_default();
+            let text = ParsedCronFile::read(&name, String::from_utf8_lossy(&bytes).into_owned());
             files.push(CronFile {
                 name,
                 text,
@@ -145,7 +146,7 @@ impl Crontab {
     }
 
     /// Whether the job has its latest fencing token. This distinguishes a renamed file from an old backup copy.
-    fn is_latest(&self, job: &Job) -> bool {
+    fn is_latest(&self, job: &CronJob) -> bool {
         is_plain(&job.name)
             && job
                 .marker
@@ -250,8 +251,8 @@ impl Crontab {
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(self.own(""))?;
-        let lock = File::create(self.own(".lock"))?;
+            .create(self.state_path(""))?;
+        let lock = File::create(self.state_path(".lock"))?;
         lock.lock()?;
         Ok(lock)
     }
@@ -290,7 +291,7 @@ impl Crontab {
         }
         let fresh = CronFile {
             name: call.name.clone(),
-            text: Text::read("", String::new()),
+            text: ParsedCronFile::read("", String::new()),
             metadata: None,
         };
         let file = home
@@ -300,7 +301,7 @@ impl Crontab {
             Ok(text) => text,
             Err(why) => return rejected(&why),
         };
-        self.replace(&self.own(&call.name), &call.fence.to_string(), None)?;
+        self.replace(&self.state_path(&call.name), &call.fence.to_string(), None)?;
         // Check the deadline here, because a timeout cannot cancel this blocking thread.
         if Instant::now() >= deadline {
             return Ok(sent(
@@ -321,9 +322,9 @@ impl Crontab {
         let directory = File::open(path.parent().unwrap_or(path))?;
         let before = directory.metadata()?;
         if text.is_empty() {
-            if_there(fs::remove_file(path))?;
+            ignore_not_found(fs::remove_file(path))?;
         } else {
-            let unfinished = self.own(".new");
+            let unfinished = self.state_path(".new");
             let mut file = File::create(&unfinished)?;
             file.write_all(text.as_bytes())?;
             file.set_permissions(Permissions::from_mode(
@@ -385,7 +386,7 @@ impl Crontab {
     }
 }
 
-impl Adapter for Crontab {
+impl ProviderAdapter for Crontab {
     fn version(&self) -> &'static str {
         "crontab/1"
     }

@@ -8,13 +8,13 @@ use super::*;
 const SHARED: &str =
     "# nightly\nMAILTO=ops\n1 2\t* * * root first\nA='x y'\n@daily root second 100\\%\n";
 
-struct Host {
+struct CronDirFixture {
     _dir: tempfile::TempDir,
     cron: Crontab,
     fence: u64,
 }
 
-impl Host {
+impl CronDirFixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cron = Crontab {
@@ -70,8 +70,8 @@ fn spec() -> Value {
 }
 
 #[test]
-fn a_line_is_adopted_disabled_and_deleted_where_it_stands() {
-    let mut host = Host::new();
+fn a_line_is_adopted_disabled_and_deleted_in_place() {
+    let mut host = CronDirFixture::new();
     let (first, second) = (host.job("first").unwrap(), host.job("second"));
     for enabled in [true, false, true] {
         host.put(&first.name, json!(first.spec), enabled).unwrap();
@@ -99,14 +99,14 @@ fn a_line_is_adopted_disabled_and_deleted_where_it_stands() {
 }
 
 #[test]
-fn what_cron_ignores_is_a_problem_and_is_mended() {
+fn a_file_that_cron_ignores_is_reported_and_repaired() {
     for (file, tail, mode, said) in [
         ("a.off", "", 0o644, "its name"),
         ("a", "", 0o664, "may write"),
         ("a", "C=1", 0o644, "no newline"),
         ("a", "oops\n", 0o644, "line 6"),
     ] {
-        let mut host = Host::new();
+        let mut host = CronDirFixture::new();
         host.put("a", spec(), true).unwrap();
         let text = host.text("a") + tail;
         fs::remove_file(host.cron.directory.join("a")).unwrap();
@@ -121,8 +121,8 @@ fn what_cron_ignores_is_a_problem_and_is_mended() {
 }
 
 #[test]
-fn no_write_brings_another_command_to_run() {
-    let mut host = Host::new();
+fn a_write_cannot_inject_another_command() {
+    let mut host = CronDirFixture::new();
     for (field, value) in [
         ("command", json!("a\n* * * * * root b")),
         ("command", json!("a".repeat(999))),
@@ -161,9 +161,10 @@ fn no_write_brings_another_command_to_run() {
 }
 
 #[test]
-fn a_copy_is_a_duplicate_and_an_unfinished_file_is_nothing() {
-    let mut host = Host::new();
-    let modified = |host: &Host| fs::metadata(host.cron.directory.join("a")).unwrap().mtime();
+fn a_copy_is_a_duplicate_and_a_temporary_file_is_ignored() {
+    let mut host = CronDirFixture::new();
+    let modified =
+        |host: &CronDirFixture| fs::metadata(host.cron.directory.join("a")).unwrap().mtime();
     host.put("a", spec(), true).unwrap();
     let before = (host.job("mine"), modified(&host));
     host.store(".punctual/.new", &SHARED.repeat(9), 0o644);
@@ -194,7 +195,7 @@ fn cronie_reads_other_files_than_debians_cron_and_skips_only_bad_lines() {
         ("b", "@daily root x", 0o644, Some(false), Some(true)),
     ] {
         for (flavour, runs) in [(Daemon::Debian, debian), (Daemon::Cronie, cronie)] {
-            let mut host = Host::new();
+            let mut host = CronDirFixture::new();
             host.cron.flavour = flavour;
             host.store(file, &format!("@daily root mine\n{tail}"), mode);
             let job = host.job("mine");
@@ -208,7 +209,7 @@ fn cronie_reads_other_files_than_debians_cron_and_skips_only_bad_lines() {
 
 #[test]
 fn under_cronie_a_renamed_file_is_edited_and_not_written_again() {
-    let mut host = Host::new();
+    let mut host = CronDirFixture::new();
     host.cron.flavour = Daemon::Cronie;
     host.put("one", spec(), true).unwrap();
     let directory = host.cron.directory.clone();

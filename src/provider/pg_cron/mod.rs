@@ -17,7 +17,7 @@ use tokio::process::Command;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::{Adapter, JOBS_MAX, sent};
+use super::{JOBS_MAX, ProviderAdapter, sent};
 use punctual_wire::v1::ProviderJob;
 use punctual_wire::{Mutation, SendOutcome, SendResult};
 
@@ -91,7 +91,7 @@ impl PgCron {
     }
 }
 
-impl Adapter for PgCron {
+impl ProviderAdapter for PgCron {
     fn version(&self) -> &'static str {
         "pg_cron/1"
     }

@@ -115,7 +115,7 @@ fn every_message_comes_back_as_written() -> Result<(), Fault> {
 }
 
 #[test]
-fn a_clocks_answer_says_what_logs_hold() -> Result<(), Fault> {
+fn a_clock_response_carries_log_positions() -> Result<(), Fault> {
     let answer = Reply::Clock {
         wall: 7,
         digests: vec![Digest {
@@ -138,7 +138,7 @@ fn a_clocks_answer_says_what_logs_hold() -> Result<(), Fault> {
 }
 
 #[test]
-fn cut_or_extended_message_is_refused() {
+fn a_truncated_or_extended_message_is_rejected() {
     for bytes in requests().iter().map(Request::encode) {
         for len in 0..bytes.len() {
             assert!(Request::decode(&bytes[..len]).is_err());
@@ -178,7 +178,7 @@ fn unknown_fields_and_kinds_are_named() {
 }
 
 #[test]
-fn a_list_is_not_believed_beyond_the_message() {
+fn a_list_longer_than_its_message_is_rejected() {
     let heartbeat = heartbeat().encode();
     let (_, start) = heartbeat.split_last().expect("bytes");
     let endless = [start, &[1, 0, 0, 0xFE, 0xFF, 0xFF, 0xFF, 0xFF]].concat();

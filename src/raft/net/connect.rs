@@ -16,10 +16,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::super::NodeAddress;
-use super::super::transport::{Lane, PeerError, PeerTransport};
-use super::frame::{Frame, IDLE, Kind, WRITES_MAX, body_max, write_all};
-use super::presence::Presence;
-use super::stream::{Reading, Stream, plain, tls_failed};
+use super::super::transport::{ConnectionKind, PeerError, PeerTransport};
+use super::frame::{Frame, FrameKind, IDLE, WRITES_MAX, body_max, write_all};
+use super::peer_identity::LocalPeer;
+use super::stream::{BoxedReader, Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 
 /// Connection timeout. An attempt may outlast the request that started it, because a handshake takes two or three round
@@ -35,19 +35,19 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A [`PeerTransport`] over TCP. Clones share the connections.
 #[derive(Clone)]
 pub struct TcpTransport {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
 }
 
-struct Shared {
-    presence: Presence,
+struct TransportState {
+    local: LocalPeer,
     rt: Arc<dyn Runtime>,
     forward_rt: Arc<dyn Runtime>,
-    links: Mutex<BTreeMap<(u64, Lane, String), Arc<Link>>>,
+    links: Mutex<BTreeMap<(u64, ConnectionKind, String), Arc<PeerLink>>>,
 }
 
 /// The connection and reconnect state for one node and connection kind.
 #[derive(Default)]
-struct Link {
+struct PeerLink {
     /// Locked while connecting, so that concurrent requests share one attempt.
     state: Arc<tokio::sync::Mutex<LinkState>>,
     /// Whether a connection ever succeeded. If not, a refused connection does not prove that the node is down.
@@ -66,7 +66,7 @@ struct Connection {
     pending: Mutex<BTreeMap<u64, oneshot::Sender<Bytes>>>,
     next: AtomicU64,
     /// Number of frames received. If none arrives before a request times out, the connection is closed.
-    heard: AtomicU64,
+    frames_received: AtomicU64,
     /// When the last request was sent.
     used: Mutex<Instant>,
     broken: AtomicBool,
@@ -76,7 +76,7 @@ struct Connection {
 impl TcpTransport {
     /// Creates a transport for the given local node, with its tasks on `rt`.
     #[must_use]
-    pub fn new(presence: Presence, rt: Arc<dyn Runtime>) -> Self {
+    pub fn new(presence: LocalPeer, rt: Arc<dyn Runtime>) -> Self {
         Self::forwarding_on(presence, Arc::clone(&rt), rt)
     }
 
@@ -84,12 +84,12 @@ impl TcpTransport {
     /// API's threads.
     #[must_use]
     pub fn forwarding_on(
-        presence: Presence,
+        presence: LocalPeer,
         rt: Arc<dyn Runtime>,
         forward_rt: Arc<dyn Runtime>,
     ) -> Self {
-        let shared = Shared {
-            presence,
+        let shared = TransportState {
+            local: presence,
             rt,
             forward_rt,
             links: Mutex::default(),
@@ -105,7 +105,7 @@ impl PeerTransport for TcpTransport {
         &self,
         to: u64,
         address: &NodeAddress,
-        lane: Lane,
+        priority: ConnectionKind,
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
@@ -113,19 +113,21 @@ impl PeerTransport for TcpTransport {
         let address = address.peer.clone();
         let until = Instant::now() + deadline;
         Box::pin(async move {
-            if request.len() > body_max(lane) {
+            if request.len() > body_max(priority) {
                 let len = request.len();
                 return Err(PeerError::Unreachable(format!(
                     "the message is too large ({len} bytes)"
                 )));
             }
-            let link = shared.link(to, lane, &address);
-            let connection = shared.connection(&link, to, lane, &address, until).await?;
+            let link = shared.link(to, priority, &address);
+            let connection = shared
+                .connection(&link, to, priority, &address, until)
+                .await?;
             connection.call(request, until).await
         })
     }
 
-    fn greet(
+    fn check_peer(
         &self,
         to: u64,
         address: &NodeAddress,
@@ -135,7 +137,8 @@ impl PeerTransport for TcpTransport {
         let address = address.peer.clone();
         let until = Instant::now() + deadline;
         Box::pin(async move {
-            let greeted = timeout_at(until, shared.open(to, Lane::Control, &address)).await;
+            let greeted =
+                timeout_at(until, shared.open(to, ConnectionKind::Control, &address)).await;
             let greeted =
                 greeted.unwrap_or_else(|_| Err("the request to the other node timed out".into()));
             greeted
@@ -144,14 +147,19 @@ impl PeerTransport for TcpTransport {
         })
     }
 
-    fn ended(&self, to: u64, address: &NodeAddress) -> BoxFuture<'static, ()> {
+    fn wait_for_exit(&self, to: u64, address: &NodeAddress) -> BoxFuture<'static, ()> {
         let shared = Arc::clone(&self.shared);
         let address = address.peer.clone();
         Box::pin(async move {
-            let (lane, link) = (Lane::Control, shared.link(to, Lane::Control, &address));
+            let (priority, link) = (
+                ConnectionKind::Control,
+                shared.link(to, ConnectionKind::Control, &address),
+            );
             loop {
                 let until = Instant::now() + CONNECT;
-                let made = shared.connection(&link, to, lane, &address, until).await;
+                let made = shared
+                    .connection(&link, to, priority, &address, until)
+                    .await;
                 if let Ok(connection) = made {
                     // The write queue closes when the connection breaks or is replaced.
                     let queue = connection.queue.clone();
@@ -183,26 +191,26 @@ async fn is_refused(address: &str) -> bool {
     false
 }
 
-impl Shared {
-    fn runtime(&self, lane: Lane) -> &dyn Runtime {
-        match lane {
-            Lane::Forward => self.forward_rt.as_ref(),
+impl TransportState {
+    fn runtime(&self, priority: ConnectionKind) -> &dyn Runtime {
+        match priority {
+            ConnectionKind::Forward => self.forward_rt.as_ref(),
             _ => self.rt.as_ref(),
         }
     }
 
-    fn link(&self, to: u64, lane: Lane, address: &str) -> Arc<Link> {
+    fn link(&self, to: u64, priority: ConnectionKind, address: &str) -> Arc<PeerLink> {
         let mut links = self.links.lock();
         // If the node's address has changed, drop the link to its old address.
-        links.retain(|(id, l, a), _| !(*id == to && *l == lane && a != address));
-        Arc::clone(links.entry((to, lane, address.to_owned())).or_default())
+        links.retain(|(id, l, a), _| !(*id == to && *l == priority && a != address));
+        Arc::clone(links.entry((to, priority, address.to_owned())).or_default())
     }
 
     async fn connection(
         self: &Arc<Self>,
-        link: &Arc<Link>,
+        link: &Arc<PeerLink>,
         to: u64,
-        lane: Lane,
+        priority: ConnectionKind,
         address: &str,
         until: Instant,
     ) -> Result<Arc<Connection>, PeerError> {
@@ -221,11 +229,13 @@ impl Shared {
         let (shared, link, address) = (Arc::clone(self), Arc::clone(link), address.to_owned());
         let (tell, told) = oneshot::channel();
         let connecting = async move {
-            let made = shared.connect(&link, &mut state, to, lane, &address).await;
+            let made = shared
+                .connect(&link, &mut state, to, priority, &address)
+                .await;
             let _kept_for_the_next_call = tell.send(made);
         };
         let _ends_in_time = self
-            .runtime(lane)
+            .runtime(priority)
             .spawn("peer handshake", Box::pin(connecting));
         let made = timeout_at(until, told).await.map_err(busy)?;
         made.unwrap_or_else(|_| Err(PeerError::Unreachable("this node is stopping".into())))
@@ -233,18 +243,18 @@ impl Shared {
 
     async fn connect(
         &self,
-        link: &Link,
+        link: &PeerLink,
         state: &mut LinkState,
         to: u64,
-        lane: Lane,
+        priority: ConnectionKind,
         address: &str,
     ) -> Result<Arc<Connection>, PeerError> {
-        let made = timeout(CONNECT, self.open(to, lane, address)).await;
+        let made = timeout(CONNECT, self.open(to, priority, address)).await;
         let made =
             made.unwrap_or_else(|_| Err("the handshake with the other node timed out".into()));
         match made {
             Ok(stream) => {
-                let connection = Connection::start(stream, lane, self.runtime(lane));
+                let connection = Connection::start(stream, priority, self.runtime(priority));
                 link.was_open.store(true, Ordering::Relaxed);
                 state.failures = 0;
                 state.not_before = None;
@@ -263,41 +273,50 @@ impl Shared {
     }
 }
 
-impl Shared {
+impl TransportState {
     /// Opens a connection and completes the handshake.
-    async fn open(&self, to: u64, lane: Lane, address: &str) -> Result<Stream, String> {
-        let own = &self.presence;
+    async fn open(
+        &self,
+        to: u64,
+        priority: ConnectionKind,
+        address: &str,
+    ) -> Result<Stream, String> {
+        let own = &self.local;
         let stream = TcpStream::connect(address).await.and_then(plain);
         let mut stream = stream.map_err(|e| e.to_string())?;
         if let Some(tls) = &own.tls {
-            let secured = tls.call(address, stream).await;
+            let secured = tls.connect(address, stream).await;
             stream = secured.map_err(|error| tls_failed(&error))?;
         }
-        own.call(&mut stream, (to, lane), self.rt.as_ref()).await?;
+        own.initiate_handshake(&mut stream, to, priority, self.rt.as_ref())
+            .await?;
         Ok(stream)
     }
 }
 
 impl Connection {
-    fn start(stream: Stream, lane: Lane, rt: &dyn Runtime) -> Arc<Self> {
+    fn start(stream: Stream, priority: ConnectionKind, rt: &dyn Runtime) -> Arc<Self> {
         let (reader, writer) = stream.into_inner();
         let (queue, frames) = mpsc::channel(WRITES_MAX);
         let connection = Arc::new(Self {
             queue,
             pending: Mutex::default(),
             next: AtomicU64::new(1),
-            heard: AtomicU64::new(0),
+            frames_received: AtomicU64::new(0),
             used: Mutex::new(Instant::now()),
             broken: AtomicBool::new(false),
             tasks: Mutex::default(),
         });
         let weak = Arc::downgrade(&connection);
-        let reading = rt.spawn("peer answers", Box::pin(read_answers(reader, lane, weak)));
+        let reading = rt.spawn(
+            "peer answers",
+            Box::pin(read_responses(reader, priority, weak)),
+        );
         let weak = Arc::downgrade(&connection);
         let writing = rt.spawn(
             "peer requests",
             Box::pin(async move {
-                write_all(writer, frames, lane).await;
+                write_all(writer, frames, priority).await;
                 if let Some(connection) = weak.upgrade() {
                     connection.give_up();
                 }
@@ -330,17 +349,17 @@ impl Connection {
     async fn call(self: Arc<Self>, body: Bytes, until: Instant) -> Result<Bytes, PeerError> {
         let call = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
-        let heard = self.heard.load(Ordering::Relaxed);
+        let heard = self.frames_received.load(Ordering::Relaxed);
         self.pending.lock().insert(call, answer);
         *self.used.lock() = Instant::now();
-        let mut guard = CallGuard {
+        let mut guard = RequestGuard {
             connection: &self,
             call,
             sent: false,
         };
         let frame = Frame {
-            kind: Kind::Request,
-            call,
+            kind: FrameKind::Request,
+            request_id: call,
             body,
         };
         match timeout_at(until, self.queue.send(frame)).await {
@@ -371,7 +390,7 @@ impl Connection {
                 "the connection to the other node was lost".into(),
             )),
             Err(_) => {
-                if self.heard.load(Ordering::Relaxed) == heard {
+                if self.frames_received.load(Ordering::Relaxed) == heard {
                     self.give_up();
                 }
                 Err(PeerError::Lost(
@@ -383,19 +402,19 @@ impl Connection {
 }
 
 /// On drop, unregisters a request, and cancels it on the other node if it is still pending.
-struct CallGuard<'a> {
+struct RequestGuard<'a> {
     connection: &'a Connection,
     call: u64,
     sent: bool,
 }
 
-impl Drop for CallGuard<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         self.connection.pending.lock().remove(&self.call);
         if self.sent && !self.connection.is_broken() {
             let cancel = Frame {
-                kind: Kind::Cancel,
-                call: self.call,
+                kind: FrameKind::Cancel,
+                request_id: self.call,
                 body: Bytes::new(),
             };
             let _a_full_queue_only_costs_the_other_side_work =
@@ -404,17 +423,21 @@ impl Drop for CallGuard<'_> {
     }
 }
 
-async fn read_answers(reader: Reading, lane: Lane, connection: std::sync::Weak<Connection>) {
+async fn read_responses(
+    reader: BoxedReader,
+    priority: ConnectionKind,
+    connection: std::sync::Weak<Connection>,
+) {
     let mut reader = BufReader::with_capacity(64 * 1024, reader);
     loop {
-        let frame = Frame::read(&mut reader, body_max(lane)).await;
+        let frame = Frame::read(&mut reader, body_max(priority)).await;
         let Some(connection) = connection.upgrade() else {
             return;
         };
         match frame {
-            Ok(frame) if frame.kind == Kind::Answer => {
-                connection.heard.fetch_add(1, Ordering::Relaxed);
-                let waiting = connection.pending.lock().remove(&frame.call);
+            Ok(frame) if frame.kind == FrameKind::Response => {
+                connection.frames_received.fetch_add(1, Ordering::Relaxed);
+                let waiting = connection.pending.lock().remove(&frame.request_id);
                 if let Some(waiting) = waiting {
                     let _caller_gone = waiting.send(frame.body);
                 }

@@ -9,52 +9,52 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::super::transport::Lane;
+use super::super::transport::ConnectionKind;
 
 /// Bytes of a frame between its length and its body.
-const HEAD: usize = 9;
+const HEADER_BYTES: usize = 9;
 /// Timeout for receiving one frame, and for a write that makes no progress.
-pub(super) const FRAME: Duration = Duration::from_secs(30);
+pub(super) const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// The listener closes a connection that is idle for this long. The connecting side stops using it earlier.
 pub(super) const IDLE: Duration = Duration::from_secs(300);
 /// Maximum number of frames queued for writing on one connection. Senders wait while the queue is full.
 pub(super) const WRITES_MAX: usize = 256;
 
 /// Maximum frame body size for a connection kind, including the message's own headers.
-pub(super) const fn body_max(lane: Lane) -> usize {
+pub(super) const fn body_max(priority: ConnectionKind) -> usize {
     const MIB: usize = 1024 * 1024;
-    match lane {
-        Lane::Control => MIB,
+    match priority {
+        ConnectionKind::Control => MIB,
         // An append carries at most 4 MiB of entries; one entry is at most 1 MiB.
-        Lane::Log => 6 * MIB,
-        Lane::Snapshot => 4 * MIB,
+        ConnectionKind::Log => 6 * MIB,
+        ConnectionKind::Snapshot => 4 * MIB,
         // A request body is at most 8 MiB.
-        Lane::Forward => 9 * MIB,
+        ConnectionKind::Forward => 9 * MIB,
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     Request = 0,
-    Answer = 1,
+    Response = 1,
     Cancel = 2,
 }
 
 /// One request, response or cancellation on a peer connection.
 #[derive(Clone, Debug)]
 pub(super) struct Frame {
-    pub(super) kind: Kind,
-    pub(super) call: u64,
+    pub(super) kind: FrameKind,
+    pub(super) request_id: u64,
     pub(super) body: Bytes,
 }
 
 impl Frame {
     fn write(&self, out: &mut Vec<u8>) {
-        let len = u32::try_from(HEAD + self.body.len()).unwrap_or(u32::MAX);
+        let len = u32::try_from(HEADER_BYTES + self.body.len()).unwrap_or(u32::MAX);
         out.extend_from_slice(&len.to_le_bytes());
         out.push(self.kind as u8);
-        out.extend_from_slice(&self.call.to_le_bytes());
+        out.extend_from_slice(&self.request_id.to_le_bytes());
         out.extend_from_slice(&self.body);
     }
 
@@ -63,20 +63,23 @@ impl Frame {
     where
         S: AsyncRead + Unpin,
     {
-        Head::read(stream, max).await?.with_body(stream).await
+        FrameHeader::read(stream, max)
+            .await?
+            .with_body(stream)
+            .await
     }
 }
 
 /// The header of a frame whose body has not been read yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
-    pub(super) kind: Kind,
-    pub(super) call: u64,
+pub(super) struct FrameHeader {
+    pub(super) kind: FrameKind,
+    pub(super) request_id: u64,
     /// Bytes of the body.
     pub(super) len: usize,
 }
 
-impl Head {
+impl FrameHeader {
     /// Reads a frame header, and fails if the body is larger than `max` bytes.
     pub(super) async fn read<S>(stream: &mut S, max: usize) -> io::Result<Self>
     where
@@ -84,20 +87,20 @@ impl Head {
     {
         let odd = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
         let len = stream.read_u32_le().await? as usize;
-        if len < HEAD || len - HEAD > max {
+        if len < HEADER_BYTES || len - HEADER_BYTES > max {
             return Err(odd(format!("a frame has {len} bytes; the limit is {max}")));
         }
         let kind = match stream.read_u8().await? {
-            0 => Kind::Request,
-            1 => Kind::Answer,
-            2 => Kind::Cancel,
+            0 => FrameKind::Request,
+            1 => FrameKind::Response,
+            2 => FrameKind::Cancel,
             other => return Err(odd(format!("frame kind {other}"))),
         };
         let call = stream.read_u64_le().await?;
         Ok(Self {
             kind,
-            call,
-            len: len - HEAD,
+            request_id: call,
+            len: len - HEADER_BYTES,
         })
     }
 
@@ -110,26 +113,29 @@ impl Head {
         stream.read_exact(&mut body).await?;
         Ok(Frame {
             kind: self.kind,
-            call: self.call,
+            request_id: self.request_id,
             body: Bytes::from(body),
         })
     }
 }
 
 /// Writes queued frames until the queue is closed or the stream breaks; frames that wait together go out together.
-pub(super) async fn write_all<S>(mut stream: S, mut queue: mpsc::Receiver<Frame>, lane: Lane)
-where
+pub(super) async fn write_all<S>(
+    mut stream: S,
+    mut queue: mpsc::Receiver<Frame>,
+    priority: ConnectionKind,
+) where
     S: tokio::io::AsyncWrite + Unpin,
 {
     use tokio::io::AsyncWriteExt;
     let mut waiting = Vec::new();
     let mut bytes = Vec::new();
     while queue.recv_many(&mut waiting, WRITES_MAX).await > 0 {
-        if lane == Lane::Forward {
+        if priority == ConnectionKind::Forward {
             // Tokio runs a woken task next. Without this pause, every request would get a system call of its own.
             tokio::task::yield_now().await;
-            let room = WRITES_MAX - waiting.len();
-            waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+            let space_left = WRITES_MAX - waiting.len();
+            waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(space_left));
         }
         bytes.clear();
         for frame in waiting.drain(..) {
@@ -137,12 +143,12 @@ where
         }
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
-            let written = timeout(FRAME, stream.write_buf(&mut rest)).await;
+            let written = timeout(FRAME_TIMEOUT, stream.write_buf(&mut rest)).await;
             if !matches!(written, Ok(Ok(1..))) {
                 return;
             }
         }
-        if !matches!(timeout(FRAME, stream.flush()).await, Ok(Ok(()))) {
+        if !matches!(timeout(FRAME_TIMEOUT, stream.flush()).await, Ok(Ok(()))) {
             return;
         }
         // A large burst must not pin its buffer for the life of the connection.

@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::super::transport::Lane;
-use super::secret::{PROOF, PeerSecrets, Side};
+use super::super::transport::ConnectionKind;
+use super::secret::{HandshakeSide, PROOF, PeerSecrets};
 use punctual_base::fault::Fault;
 use punctual_base::framing::fields::{Reader, Writer};
 
@@ -26,12 +26,12 @@ const HELLO_MAX: usize = 1_024;
 /// value.
 const TLS_ALERT: u8 = 21;
 /// Encoded size of a [`HandshakeResponse`].
-const ANSWER: usize = 34;
+const RESPONSE_BYTES: usize = 34;
 
 /// Whether the listener accepts a connection, or why it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Welcome {
+pub(super) enum HandshakeStatus {
     Ok = 0,
     /// There is no common protocol version. Nothing follows this byte, because the caller could not decode it.
     Version = 1,
@@ -40,9 +40,9 @@ pub(super) enum Welcome {
     /// The caller expected another node at this address.
     Node = 3,
     /// The listener's data directory is not the one that the caller has recorded.
-    Replaced = 4,
+    ListenerReplaced = 4,
     /// The caller's data directory is not the one that the listener has recorded for its node id.
-    Stranger = 5,
+    CallerReplaced = 5,
     /// The caller does not support the cluster's feature level.
     TooOld = 6,
     /// The listener does not support the cluster's feature level.
@@ -54,24 +54,24 @@ pub(super) enum Welcome {
     Unknown = 9,
 }
 
-const ALL: [Welcome; 10] = [
-    Welcome::Ok,
-    Welcome::Version,
-    Welcome::Cluster,
-    Welcome::Node,
-    Welcome::Replaced,
-    Welcome::Stranger,
-    Welcome::TooOld,
-    Welcome::TooOldHere,
-    Welcome::Removed,
-    Welcome::Unknown,
+const ALL: [HandshakeStatus; 10] = [
+    HandshakeStatus::Ok,
+    HandshakeStatus::Version,
+    HandshakeStatus::Cluster,
+    HandshakeStatus::Node,
+    HandshakeStatus::ListenerReplaced,
+    HandshakeStatus::CallerReplaced,
+    HandshakeStatus::TooOld,
+    HandshakeStatus::TooOldHere,
+    HandshakeStatus::Removed,
+    HandshakeStatus::Unknown,
 ];
 
 const OTHER_CLUSTER: &str = "the other node belongs to another cluster, perhaps one with the same name: check cluster_name and the addresses";
 const LOST_ITS_DATA: &str = "the other node came back with another data directory: remove it from the cluster, and let it join under a node_id that was \
     never used";
 
-impl Welcome {
+impl HandshakeStatus {
     /// The error message for the connecting node.
     pub(super) const fn to_caller(self) -> &'static str {
         match self {
@@ -83,8 +83,10 @@ impl Welcome {
             Self::Node => {
                 "an unexpected node is listening at this address: check node_id and the addresses"
             }
-            Self::Replaced => LOST_ITS_DATA,
-            Self::Stranger => "the other node has recorded another data directory for this node_id",
+            Self::ListenerReplaced => LOST_ITS_DATA,
+            Self::CallerReplaced => {
+                "the other node has recorded another data directory for this node_id"
+            }
             Self::TooOld => "this node runs a version that is too old for the cluster",
             Self::TooOldHere => {
                 "the other node runs a version that is too old for the cluster: start it with the version of the other nodes"
@@ -101,11 +103,11 @@ impl Welcome {
             Self::Node => {
                 "a connecting node expected another node at this address: check node_id and the addresses"
             }
-            Self::Replaced => {
+            Self::ListenerReplaced => {
                 "the other node knows this node_id with another data directory: if this node's disk was lost, remove it from \
                  the cluster, and let it join under a node_id that was never used"
             }
-            Self::Stranger => {
+            Self::CallerReplaced => {
                 "a connecting node has a different data directory than its node_id had before: if that node's disk was lost, \
                  let it join under a node_id that was never used"
             }
@@ -121,18 +123,18 @@ impl Welcome {
 
 /// The first handshake message, which identifies the caller, the expected listener and the connection kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Hello {
-    pub(super) lane: Lane,
+pub(super) struct HandshakeHello {
+    pub(super) kind: ConnectionKind,
     pub(super) from: u64,
     pub(super) to: u64,
     /// The caller's data directory id.
-    pub(super) from_birth: u64,
+    pub(super) from_directory_id: u64,
     /// The listener's data directory id as recorded by the caller, or 0 if unknown.
-    pub(super) to_birth: u64,
+    pub(super) to_directory_id: u64,
     /// The highest feature level that the caller supports.
-    pub(super) reads: u16,
+    pub(super) supported_level: u16,
     /// The cluster's feature level as known to the caller. The listener must support it.
-    pub(super) needs: u16,
+    pub(super) required_level: u16,
     /// The name of the caller's cluster.
     pub(super) cluster: String,
     /// The cluster's random id, or 0 if it has none yet.
@@ -147,16 +149,16 @@ pub(super) fn common_version(theirs: &RangeInclusive<u8>) -> Option<u8> {
     (VERSIONS.contains(&version) && theirs.contains(&version)).then_some(version)
 }
 
-impl Hello {
+impl HandshakeHello {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut w = Writer::default();
-        w.u8(lane_byte(self.lane));
+        w.u8(kind_byte(self.kind));
         w.u64(self.from);
         w.u64(self.to);
-        w.u64(self.from_birth);
-        w.u64(self.to_birth);
-        w.u16(self.reads);
-        w.u16(self.needs);
+        w.u64(self.from_directory_id);
+        w.u64(self.to_directory_id);
+        w.u16(self.supported_level);
+        w.u16(self.required_level);
         w.text(&self.cluster);
         w.u64(self.cluster_id);
         for half in self.nonce {
@@ -175,13 +177,13 @@ impl Hello {
     fn decode(body: Bytes) -> Result<Self, Fault> {
         let mut r = Reader::new(body, "handshake");
         Ok(Self {
-            lane: lane_of(r.u8()?).ok_or_else(|| r.bad("names an unknown connection type"))?,
+            kind: kind_of(r.u8()?).ok_or_else(|| r.bad("names an unknown connection type"))?,
             from: r.u64()?,
             to: r.u64()?,
-            from_birth: r.u64()?,
-            to_birth: r.u64()?,
-            reads: r.u16()?,
-            needs: r.u16()?,
+            from_directory_id: r.u64()?,
+            to_directory_id: r.u64()?,
+            supported_level: r.u16()?,
+            required_level: r.u16()?,
             cluster: r.text()?,
             cluster_id: r.u64()?,
             nonce: [r.u64()?, r.u64()?],
@@ -189,39 +191,41 @@ impl Hello {
     }
 }
 
-fn lane_byte(lane: Lane) -> u8 {
-    match lane {
-        Lane::Log => 0,
-        Lane::Control => 1,
-        Lane::Snapshot => 2,
-        Lane::Forward => 3,
+fn kind_byte(priority: ConnectionKind) -> u8 {
+    match priority {
+        ConnectionKind::Log => 0,
+        ConnectionKind::Control => 1,
+        ConnectionKind::Snapshot => 2,
+        ConnectionKind::Forward => 3,
     }
 }
 
-fn lane_of(byte: u8) -> Option<Lane> {
-    Lane::ALL.into_iter().find(|lane| lane_byte(*lane) == byte)
+fn kind_of(byte: u8) -> Option<ConnectionKind> {
+    ConnectionKind::ALL
+        .into_iter()
+        .find(|priority| kind_byte(*priority) == byte)
 }
 
 /// The listener's handshake message. A rejection carries only `status` and `nonce`; the other fields are zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Answer {
-    pub(super) welcome: Welcome,
+pub(super) struct HandshakeResponse {
+    pub(super) status: HandshakeStatus,
     /// The negotiated protocol version.
     pub(super) version: u8,
     /// The listener's data directory id.
-    pub(super) birth: u64,
+    pub(super) directory_id: u64,
     /// The cluster's random id, or 0 if it has none yet.
     pub(super) cluster_id: u64,
     /// Random for each handshake, including rejected ones.
     pub(super) nonce: [u64; 2],
 }
 
-impl Answer {
+impl HandshakeResponse {
     fn encode(&self) -> Vec<u8> {
-        let mut w = Writer::with_capacity(ANSWER);
-        w.u8(self.welcome as u8);
+        let mut w = Writer::with_capacity(RESPONSE_BYTES);
+        w.u8(self.status as u8);
         w.u8(self.version);
-        w.u64(self.birth);
+        w.u64(self.directory_id);
         w.u64(self.cluster_id);
         for half in self.nonce {
             w.u64(half);
@@ -234,17 +238,16 @@ impl Answer {
         let byte = r.u8()?;
         let welcome = ALL.into_iter().find(|welcome| *welcome as u8 == byte);
         Ok(Self {
-            welcome: welcome
-                .ok_or_else(|| r.bad("rejects the connection for an unknown reason"))?,
+            status: welcome.ok_or_else(|| r.bad("rejects the connection for an unknown reason"))?,
             version: r.u8()?,
-            birth: r.u64()?,
+            directory_id: r.u64()?,
             cluster_id: r.u64()?,
             nonce: [r.u64()?, r.u64()?],
         })
     }
 }
 
-pub(super) async fn say<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> io::Result<()> {
+pub(super) async fn send<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
 }
@@ -253,39 +256,39 @@ pub(super) async fn say<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> 
 ///
 /// # Errors
 /// Returns a message if the connection breaks or the listener does not know the secret.
-pub(super) async fn call<S>(
+pub(super) async fn initiate<S>(
     stream: &mut S,
-    hello: &Hello,
+    hello: &HandshakeHello,
     secrets: &PeerSecrets,
-) -> Result<Answer, String>
+) -> Result<HandshakeResponse, String>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let broken = |error: io::Error| format!("the handshake with the other node failed: {error}");
     let hello = hello.encode();
-    say(stream, &hello).await.map_err(broken)?;
+    send(stream, &hello).await.map_err(broken)?;
     let first = stream.read_u8().await.map_err(broken)?;
-    if first == Welcome::Version as u8 {
-        return Err(Welcome::Version.to_caller().to_owned());
+    if first == HandshakeStatus::Version as u8 {
+        return Err(HandshakeStatus::Version.to_caller().to_owned());
     }
     if first == TLS_ALERT {
         return Err("the other node has [peer_tls] configured, and this node does not".to_owned());
     }
     let mut said = vec![first];
-    said.resize(ANSWER, 0);
+    said.resize(RESPONSE_BYTES, 0);
     let rest = said.get_mut(1..).unwrap_or_default();
     stream.read_exact(rest).await.map_err(broken)?;
     let mut proofs = [0; 2 * PROOF];
     stream.read_exact(&mut proofs).await.map_err(broken)?;
     let secret = secrets
-        .shared(Side::Listener, &[&hello, &said], &proofs)
+        .shared(HandshakeSide::Listener, &[&hello, &said], &proofs)
         .ok_or(
             "the other node has a different peer_secret, or only one of the two nodes has one",
         )?;
-    let proof = secret.prove(Side::Caller, &[&hello, &said]);
-    say(stream, &proof).await.map_err(broken)?;
-    let answer = Answer::decode(&said).map_err(|fault| fault.to_string())?;
-    if answer.welcome == Welcome::Ok && !VERSIONS.contains(&answer.version) {
+    let proof = secret.prove(HandshakeSide::Caller, &[&hello, &said]);
+    send(stream, &proof).await.map_err(broken)?;
+    let answer = HandshakeResponse::decode(&said).map_err(|fault| fault.to_string())?;
+    if answer.status == HandshakeStatus::Ok && !VERSIONS.contains(&answer.version) {
         let version = answer.version;
         return Err(format!(
             "the other node chose version {version} of the peer protocol, which this node does not support"
@@ -296,16 +299,16 @@ where
 
 /// A received handshake message that has not been authenticated yet.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Call {
-    pub(super) hello: Hello,
+pub(super) struct IncomingHandshake {
+    pub(super) hello: HandshakeHello,
     pub(super) version: u8,
     /// The message's raw bytes, which the proofs cover.
-    said: Vec<u8>,
+    raw: Vec<u8>,
 }
 
-impl Call {
+impl IncomingHandshake {
     /// Reads the caller's first message. `Err(None)` means that it is not this protocol and gets no response.
-    pub(super) async fn receive<S>(stream: &mut S) -> Result<Self, Option<Welcome>>
+    pub(super) async fn receive<S>(stream: &mut S) -> Result<Self, Option<HandshakeStatus>>
     where
         S: AsyncRead + Unpin,
     {
@@ -316,10 +319,10 @@ impl Call {
         }
         let newest = stream.read_u8().await.map_err(|_| None)?;
         if newest < *VERSIONS.start() {
-            return Err(Some(Welcome::Version));
+            return Err(Some(HandshakeStatus::Version));
         }
         let oldest = stream.read_u8().await.map_err(|_| None)?;
-        let version = common_version(&(oldest..=newest)).ok_or(Some(Welcome::Version))?;
+        let version = common_version(&(oldest..=newest)).ok_or(Some(HandshakeStatus::Version))?;
         let len = stream.read_u16_le().await.map_err(|_| None)?;
         if usize::from(len) > HELLO_MAX {
             return Err(None);
@@ -327,33 +330,33 @@ impl Call {
         let mut body = vec![0; usize::from(len)];
         stream.read_exact(&mut body).await.map_err(|_| None)?;
         let said = [&magic[..], &[newest, oldest], &len.to_le_bytes(), &body[..]].concat();
-        let hello = Hello::decode(Bytes::from(body)).map_err(|_| None)?;
+        let hello = HandshakeHello::decode(Bytes::from(body)).map_err(|_| None)?;
         Ok(Self {
             hello,
             version,
-            said,
+            raw: said,
         })
     }
 
     /// Sends the response, and returns whether the caller then proved that it knows the secret.
-    pub(super) async fn answer<S>(
+    pub(super) async fn respond<S>(
         &self,
         stream: &mut S,
-        answer: &Answer,
+        answer: &HandshakeResponse,
         secrets: &PeerSecrets,
     ) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let mut out = answer.encode();
-        let proofs = secrets.prove(Side::Listener, &[&self.said, &out]);
+        let proofs = secrets.prove(HandshakeSide::Listener, &[&self.raw, &out]);
         let said = out.clone();
         out.extend(proofs.concat());
         let mut proof = [0; PROOF];
-        say(stream, &out).await.is_ok()
+        send(stream, &out).await.is_ok()
             && stream.read_exact(&mut proof).await.is_ok()
             && secrets
-                .shared(Side::Caller, &[&self.said, &said], &proof)
+                .shared(HandshakeSide::Caller, &[&self.raw, &said], &proof)
                 .is_some()
     }
 }

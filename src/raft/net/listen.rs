@@ -17,10 +17,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::super::transport::{Lane, PeerHandler};
-use super::frame::{FRAME, Frame, Head, IDLE, Kind, WRITES_MAX, body_max, write_all};
-use super::handshake::Hello;
-use super::presence::Presence;
+use super::super::transport::{ConnectionKind, PeerHandler};
+use super::frame::{
+    FRAME_TIMEOUT, Frame, FrameHeader, FrameKind, IDLE, WRITES_MAX, body_max, write_all,
+};
+use super::handshake::HandshakeHello;
+use super::peer_identity::LocalPeer;
 use super::stream::{Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime, TaskHandle};
 
@@ -29,28 +31,28 @@ pub const CONNECTIONS_MAX: u16 = 256;
 /// The listener's handshake timeout. The connecting side gives up after one second.
 const HANDSHAKE: Duration = Duration::from_secs(2);
 /// Maximum number of requests in progress on one connection. Reading pauses at the limit.
-const fn calls_max(lane: Lane) -> usize {
-    match lane {
+const fn requests_max(priority: ConnectionKind) -> usize {
+    match priority {
         // Long polls of many workers may be forwarded over one connection.
-        Lane::Forward => 16_384,
-        Lane::Control => 1_024,
-        Lane::Log | Lane::Snapshot => 64,
+        ConnectionKind::Forward => 16_384,
+        ConnectionKind::Control => 1_024,
+        ConnectionKind::Log | ConnectionKind::Snapshot => 64,
     }
 }
 /// Memory limit in KiB for requests in progress on all connections of a kind. One connection may use half. Reading
 /// pauses at the limit.
-const fn kib_max(lane: Lane) -> u32 {
-    match lane {
-        Lane::Control => 8 * 1_024,
-        Lane::Log => 64 * 1_024,
-        Lane::Snapshot => 32 * 1_024,
-        Lane::Forward => 128 * 1_024,
+const fn kib_max(priority: ConnectionKind) -> u32 {
+    match priority {
+        ConnectionKind::Control => 8 * 1_024,
+        ConnectionKind::Log => 64 * 1_024,
+        ConnectionKind::Snapshot => 32 * 1_024,
+        ConnectionKind::Forward => 128 * 1_024,
     }
 }
 
 /// The dependencies of a peer listener.
-pub struct ListenParts {
-    pub presence: Presence,
+pub struct ListenerDependencies {
+    pub local: LocalPeer,
     /// Handles the incoming requests.
     pub handler: Arc<dyn PeerHandler>,
     pub rt: Arc<dyn Runtime>,
@@ -59,10 +61,10 @@ pub struct ListenParts {
 }
 
 struct Listener {
-    parts: ListenParts,
+    parts: ListenerDependencies,
     /// The unused part of [`kib_max`] for each connection kind. Separate budgets keep forwarded requests from delaying
     /// heartbeats.
-    kib: BTreeMap<Lane, Arc<Semaphore>>,
+    kib: BTreeMap<ConnectionKind, Arc<Semaphore>>,
     /// Ids of the connections that have not completed their handshake.
     unproven: Mutex<BTreeSet<u64>>,
 }
@@ -73,18 +75,20 @@ fn kib(count: u32) -> Arc<Semaphore> {
 
 /// Serves peers on `socket` until the returned task is aborted or dropped, which closes every connection.
 #[must_use]
-pub fn listen(socket: TcpListener, parts: ListenParts) -> TaskHandle {
+pub fn listen(socket: TcpListener, parts: ListenerDependencies) -> TaskHandle {
     let rt = Arc::clone(&parts.rt);
     let listener = Arc::new(Listener {
         parts,
-        kib: Lane::ALL.map(|lane| (lane, kib(kib_max(lane)))).into(),
+        kib: ConnectionKind::ALL
+            .map(|priority| (priority, kib(kib_max(priority))))
+            .into(),
         unproven: Mutex::default(),
     });
     rt.spawn("peer listener", Box::pin(accept(socket, listener)))
 }
 
 async fn accept(socket: TcpListener, listener: Arc<Listener>) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX.into()));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX.into()));
     // Dropped with this future: aborting the listener ends the connections.
     let connections: Arc<Mutex<BTreeMap<u64, AbortOnDrop>>> = Arc::default();
     let mut number = 0_u64;
@@ -97,11 +101,11 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
                 continue;
             }
         };
-        if room.available_permits() == 0 {
+        if slots.available_permits() == 0 {
             let oldest = listener.unproven.lock().pop_first();
             drop(oldest.map(|oldest| connections.lock().remove(&oldest)));
         }
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&slots).acquire_owned().await else {
             return;
         };
         number += 1;
@@ -125,8 +129,11 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
 async fn serve(stream: TcpStream, number: u64, listener: &Listener, _permit: OwnedSemaphorePermit) {
     let parts = &listener.parts;
     let shaking = async {
-        let mut stream = secured(stream, &parts.presence).await?;
-        let hello = parts.presence.hear(&mut stream, parts.rt.as_ref()).await?;
+        let mut stream = secured(stream, &parts.local).await?;
+        let hello = parts
+            .local
+            .accept_handshake(&mut stream, parts.rt.as_ref())
+            .await?;
         Some((stream, hello))
     };
     let shaken = timeout(HANDSHAKE, shaking).await;
@@ -134,21 +141,21 @@ async fn serve(stream: TcpStream, number: u64, listener: &Listener, _permit: Own
     let Ok(Some((stream, hello))) = shaken else {
         return;
     };
-    let Some(lane) = listener.kib.get(&hello.lane) else {
+    let Some(priority) = listener.kib.get(&hello.kind) else {
         return;
     };
-    let own = &parts.presence;
-    let met = own.meet(parts.rt.as_ref(), hello.from, hello.from_birth);
+    let own = &parts.local;
+    let met = own.check_directory_id(parts.rt.as_ref(), hello.from, hello.from_directory_id);
     if met.await {
-        let room = [kib(kib_max(hello.lane) / 2), Arc::clone(lane)];
-        let rt = match hello.lane {
-            Lane::Forward => &parts.forward_rt,
+        let slots = [kib(kib_max(hello.kind) / 2), Arc::clone(priority)];
+        let rt = match hello.kind {
+            ConnectionKind::Forward => &parts.forward_rt,
             _ => &parts.rt,
         };
         let (handler, its_rt) = (Arc::clone(&parts.handler), Arc::clone(rt));
         let (alive, ended) = oneshot::channel::<()>();
         let serving = async move {
-            requests(stream, &hello, &*handler, &*its_rt, &room).await;
+            requests(stream, &hello, &*handler, &*its_rt, &slots).await;
             drop(alive);
         };
         let _task = AbortOnDrop::from(rt.spawn("peer requests", Box::pin(serving)));
@@ -156,13 +163,13 @@ async fn serve(stream: TcpStream, number: u64, listener: &Listener, _permit: Own
     }
 }
 
-async fn secured(socket: TcpStream, own: &Presence) -> Option<Stream> {
+async fn secured(socket: TcpStream, own: &LocalPeer) -> Option<Stream> {
     let from = socket.peer_addr().ok()?;
     let stream = plain(socket).ok()?;
     let Some(tls) = &own.tls else {
         return Some(stream);
     };
-    let secured = tls.answer(stream).await;
+    let secured = tls.accept(stream).await;
     // Log only real TLS errors, not port probes that just connect and close.
     if let Err(error) = &secured
         && error.kind() == ErrorKind::InvalidData
@@ -173,30 +180,34 @@ async fn secured(socket: TcpStream, own: &Presence) -> Option<Stream> {
 }
 
 /// The memory permits that a request holds until its response is sent.
-type Taken = Vec<OwnedSemaphorePermit>;
+type MemoryPermits = Vec<OwnedSemaphorePermit>;
 
 /// Reads the next frame, after reserving memory for it from each semaphore. Returns `None` when the connection has
 /// ended.
-async fn next<S>(reader: &mut S, lane: Lane, room: &[Arc<Semaphore>]) -> Option<(Frame, Taken)>
+async fn next<S>(
+    reader: &mut S,
+    priority: ConnectionKind,
+    slots: &[Arc<Semaphore>],
+) -> Option<(Frame, MemoryPermits)>
 where
     S: AsyncRead + Unpin,
 {
-    let head = timeout(FRAME, Head::read(reader, body_max(lane))).await;
+    let head = timeout(FRAME_TIMEOUT, FrameHeader::read(reader, body_max(priority))).await;
     let head = head.ok()?.ok()?;
-    let mut taken = Taken::new();
-    if head.kind == Kind::Request {
+    let mut taken = MemoryPermits::new();
+    if head.kind == FrameKind::Request {
         let kib = u32::try_from(head.len / 1_024 + 1).unwrap_or(u32::MAX);
-        for left in room {
+        for left in slots {
             taken.push(Arc::clone(left).acquire_many_owned(kib).await.ok()?);
         }
     }
-    let frame = timeout(FRAME, head.with_body(reader)).await;
+    let frame = timeout(FRAME_TIMEOUT, head.with_body(reader)).await;
     Some((frame.ok()?.ok()?, taken))
 }
 
 /// Waits for the next frame's first byte. Returns `false` if the connection closes, or is idle for [`IDLE`] with no
 /// request in progress.
-async fn wakes<S>(reader: &mut S, is_asked: impl Fn() -> bool) -> bool
+async fn wait_for_data<S>(reader: &mut S, is_asked: impl Fn() -> bool) -> bool
 where
     S: AsyncBufRead + Unpin,
 {
@@ -211,42 +222,42 @@ where
 
 async fn requests(
     stream: Stream,
-    hello: &Hello,
+    hello: &HandshakeHello,
     handler: &dyn PeerHandler,
     rt: &dyn Runtime,
-    room: &[Arc<Semaphore>; 2],
+    slots: &[Arc<Semaphore>; 2],
 ) {
     let (reader, writer) = stream.into_inner();
     let (queue, frames) = mpsc::channel(WRITES_MAX);
     let writing = rt.spawn(
         "peer answers",
-        Box::pin(write_all(writer, frames, hello.lane)),
+        Box::pin(write_all(writer, frames, hello.kind)),
     );
     let _ends_with_the_connection = AbortOnDrop::from(writing);
-    let in_hand = Arc::new(Semaphore::new(calls_max(hello.lane)));
+    let in_hand = Arc::new(Semaphore::new(requests_max(hello.kind)));
     let calls: Arc<Mutex<BTreeMap<u64, AbortOnDrop>>> = Arc::default();
     let mut reader = BufReader::with_capacity(64 * 1024, reader);
-    while wakes(&mut reader, || !calls.lock().is_empty()).await {
-        let Some((frame, taken)) = next(&mut reader, hello.lane, room).await else {
+    while wait_for_data(&mut reader, || !calls.lock().is_empty()).await {
+        let Some((frame, taken)) = next(&mut reader, hello.kind, slots).await else {
             return;
         };
         match frame.kind {
-            Kind::Cancel => drop(calls.lock().remove(&frame.call)),
-            Kind::Answer => return,
-            Kind::Request => {
+            FrameKind::Cancel => drop(calls.lock().remove(&frame.request_id)),
+            FrameKind::Response => return,
+            FrameKind::Request => {
                 let Ok(permit) = Arc::clone(&in_hand).acquire_owned().await else {
                     return;
                 };
                 // Requests reach the handler in order of arrival, but responses may be sent in any order.
-                let answer = handler.handle(hello.from, hello.lane, frame.body);
+                let answer = handler.handle(hello.from, hello.kind, frame.body);
                 let (queue, registry) = (queue.clone(), Arc::downgrade(&calls));
-                let call = frame.call;
+                let call = frame.request_id;
                 let task = async move {
                     let body = answer.await;
                     let _connection_gone = queue
                         .send(Frame {
-                            kind: Kind::Answer,
-                            call,
+                            kind: FrameKind::Response,
+                            request_id: call,
                             body,
                         })
                         .await;
@@ -274,42 +285,50 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn half_a_frame_is_not_waited_for_and_its_room_is_free_again() {
+    async fn a_partial_frame_times_out_and_frees_its_memory() {
         let (mut peer, here) = tokio::io::duplex(1_024);
         let mut reader = BufReader::new(here);
         let mut half = 1_000_009_u32.to_le_bytes().to_vec();
         half.extend([0; 20]);
         peer.write_all(&half).await.expect("room for it");
-        let (begun, room) = (Instant::now(), [kib(2_000)]);
-        assert!(next(&mut reader, Lane::Log, &room).await.is_none());
-        assert!(begun.elapsed() >= FRAME && begun.elapsed() < FRAME * 2);
-        assert_eq!(room[0].available_permits(), 2_000);
+        let (begun, slots) = (Instant::now(), [kib(2_000)]);
+        assert!(
+            next(&mut reader, ConnectionKind::Log, &slots)
+                .await
+                .is_none()
+        );
+        assert!(begun.elapsed() >= FRAME_TIMEOUT && begun.elapsed() < FRAME_TIMEOUT * 2);
+        assert_eq!(slots[0].available_permits(), 2_000);
     }
 
     #[tokio::test]
-    async fn a_request_is_read_when_there_is_room_for_it() {
+    async fn a_request_is_read_once_memory_is_available() {
         let (mut peer, here) = tokio::io::duplex(100 * 1_024);
         let mut reader = BufReader::new(here);
         let mut frame = 9_009_u32.to_le_bytes().to_vec();
         frame.resize(9_013, 0);
         peer.write_all(&frame.repeat(3)).await.expect("room for it");
-        let room = [kib(20), kib(100)];
-        let first = next(&mut reader, Lane::Log, &room).await.expect("a frame");
-        let _second = next(&mut reader, Lane::Log, &room).await.expect("a frame");
-        let mut third = std::pin::pin!(next(&mut reader, Lane::Log, &room));
+        let slots = [kib(20), kib(100)];
+        let first = next(&mut reader, ConnectionKind::Log, &slots)
+            .await
+            .expect("a frame");
+        let _second = next(&mut reader, ConnectionKind::Log, &slots)
+            .await
+            .expect("a frame");
+        let mut third = std::pin::pin!(next(&mut reader, ConnectionKind::Log, &slots));
         assert!(futures::poll!(third.as_mut()).is_pending());
         drop(first);
         assert!(third.await.is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_ends_when_nothing_is_asked_on_it() {
+    async fn an_idle_connection_is_closed() {
         let (_peer, here) = tokio::io::duplex(1_024);
         let (mut reader, begun) = (BufReader::new(here), Instant::now());
         // Simulate a long poll that is in progress during the first idle period.
         let was_asked = AtomicBool::new(true);
         let is_asked = || was_asked.swap(false, Ordering::SeqCst);
-        assert!(!wakes(&mut reader, is_asked).await);
+        assert!(!wait_for_data(&mut reader, is_asked).await);
         assert!(begun.elapsed() >= IDLE * 2 && begun.elapsed() < IDLE * 3);
     }
 }

@@ -32,19 +32,21 @@
 //! With [`PeerTls`], all of this runs inside mutual TLS. Without it, nothing is encrypted and frames are not signed, so
 //! the network itself must prevent eavesdropping and tampering.
 
+mod authenticate;
 mod connect;
 mod frame;
 mod handshake;
 mod listen;
-mod meeting;
-mod presence;
+mod peer_identity;
 mod secret;
 mod stream;
 
 pub(crate) use connect::PAUSE_MAX;
 pub use connect::TcpTransport;
-pub use listen::{CONNECTIONS_MAX, ListenParts, listen};
-pub use presence::{OnRefused, Presence, Refusal, Refusals, Standing, introduce};
+pub use listen::{CONNECTIONS_MAX, ListenerDependencies, listen};
+pub use peer_identity::{
+    LocalPeer, MembershipView, PeerRejection, PeerRejections, RejectionHook, handshake_with_all,
+};
 pub use secret::PeerSecrets;
 pub use stream::{PeerTls, Stream, stream_of};
 

@@ -18,12 +18,12 @@ use punctual_base::text::{self, MARK};
 /// Size of an HMAC proof in bytes.
 pub(super) const PROOF: usize = 32;
 /// Allowed length of a secret. A shorter one could be guessed from a recorded handshake.
-const LETTERS: std::ops::RangeInclusive<usize> = 32..=256;
+const SECRET_LENGTH: std::ops::RangeInclusive<usize> = 32..=256;
 const HOW: &str = "generate one with: openssl rand -hex 32";
 
 /// The side of the connection that creates a proof. One side's proof is not valid for the other.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Side {
+pub(super) enum HandshakeSide {
     /// The node that opened the connection.
     Caller,
     /// The node that accepted the connection.
@@ -39,7 +39,7 @@ impl Secret {
         Self(Sha256::digest(word.as_bytes()).into())
     }
 
-    fn mac(&self, side: Side, said: &[&[u8]]) -> Hmac<Sha256> {
+    fn mac(&self, side: HandshakeSide, said: &[&[u8]]) -> Hmac<Sha256> {
         // Pad the key with zeros to one block, as HMAC does with short keys.
         let mut key = [0; 64];
         for (place, byte) in key.iter_mut().zip(self.0) {
@@ -47,8 +47,8 @@ impl Secret {
         }
         let mut mac = Hmac::<Sha256>::new(&key.into());
         mac.update(match side {
-            Side::Caller => b"punctual peer caller",
-            Side::Listener => b"punctual peer listen",
+            HandshakeSide::Caller => b"punctual peer caller",
+            HandshakeSide::Listener => b"punctual peer listen",
         });
         for part in said {
             mac.update(&(part.len() as u64).to_le_bytes());
@@ -58,7 +58,7 @@ impl Secret {
     }
 
     /// Computes the HMAC over the handshake messages `said`, which proves that `side` knows this secret.
-    pub(super) fn prove(&self, side: Side, said: &[&[u8]]) -> [u8; PROOF] {
+    pub(super) fn prove(&self, side: HandshakeSide, said: &[&[u8]]) -> [u8; PROOF] {
         self.mac(side, said).finalize().into_bytes().into()
     }
 }
@@ -66,10 +66,10 @@ impl Secret {
 /// The cluster's current peer secret, and the previous one during a rotation. Without a secret, the handshake
 /// authenticates no one. Clones share their content, so that [`Self::replace`] updates all of them.
 #[derive(Clone, Default)]
-pub struct PeerSecrets(Arc<Mutex<Keys>>);
+pub struct PeerSecrets(Arc<Mutex<SecretKeys>>);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Keys {
+struct SecretKeys {
     /// The secrets that this node proves to a caller.
     offered: [Secret; 2],
     /// Both secrets, with and without a byte order mark. Version 0.1 takes the mark of a file as part of its first secret.
@@ -111,8 +111,8 @@ impl PeerSecrets {
         let marked = |word: &str| format!("{MARK}{word}");
         let is_marked = text.starts_with(&marked(new));
         let fits = |word: &str| {
-            LETTERS.contains(&word.len())
-                || (is_marked && word == new && LETTERS.contains(&marked(word).len()))
+            SECRET_LENGTH.contains(&word.len())
+                || (is_marked && word == new && SECRET_LENGTH.contains(&marked(word).len()))
         };
         if !fits(new) || !fits(earlier) {
             return Err(format!(
@@ -122,7 +122,7 @@ impl PeerSecrets {
         let accepted = [new, earlier, &marked(new), &marked(earlier)].map(Secret::of);
         let [new, earlier, marked_new, _] = accepted;
         let offered = [if is_marked { marked_new } else { new }, earlier];
-        Ok(Self::of(Keys { offered, accepted }))
+        Ok(Self::of(SecretKeys { offered, accepted }))
     }
 
     /// Reads the secrets from a file.
@@ -140,11 +140,11 @@ impl PeerSecrets {
         }
     }
 
-    fn of(keys: Keys) -> Self {
+    fn of(keys: SecretKeys) -> Self {
         Self(Arc::new(Mutex::new(keys)))
     }
 
-    fn keys(&self) -> Keys {
+    fn keys(&self) -> SecretKeys {
         *self.0.lock()
     }
 
@@ -157,16 +157,21 @@ impl PeerSecrets {
     /// Whether a secret is configured.
     #[must_use]
     pub fn are_set(&self) -> bool {
-        self.keys() != Keys::default()
+        self.keys() != SecretKeys::default()
     }
 
     /// Creates one proof per secret, so that the other side can verify whichever it knows.
-    pub(super) fn prove(&self, side: Side, said: &[&[u8]]) -> [[u8; PROOF]; 2] {
+    pub(super) fn prove(&self, side: HandshakeSide, said: &[&[u8]]) -> [[u8; PROOF]; 2] {
         self.keys().offered.map(|secret| secret.prove(side, said))
     }
 
     /// The secret that both sides know, if one of `proofs` was made with it.
-    pub(super) fn shared(&self, side: Side, said: &[&[u8]], proofs: &[u8]) -> Option<Secret> {
+    pub(super) fn shared(
+        &self,
+        side: HandshakeSide,
+        said: &[&[u8]],
+        proofs: &[u8],
+    ) -> Option<Secret> {
         let proven = |secret: &Secret| {
             let mut each = proofs.chunks_exact(PROOF);
             each.any(|proof| secret.mac(side, said).verify_slice(proof).is_ok())
@@ -183,21 +188,24 @@ mod tests {
     const NEW: &str = "fedcba9876543210fedcba9876543210";
 
     #[test]
-    fn a_proof_holds_for_its_secret_its_side_and_its_words() {
+    fn a_proof_is_valid_only_for_its_secret_side_and_messages() {
         let (old, new) = (PeerSecrets::read(OLD), PeerSecrets::read(NEW));
         let (old, new) = (old.expect("a secret"), new.expect("a secret"));
         let said: &[&[u8]] = &[b"ab", b"c"];
-        let proofs = old.prove(Side::Caller, said).concat();
-        assert!(old.shared(Side::Caller, said, &proofs).is_some());
-        assert!(new.shared(Side::Caller, said, &proofs).is_none());
-        assert!(old.shared(Side::Listener, said, &proofs).is_none());
-        assert!(old.shared(Side::Caller, &[b"a", b"bc"], &proofs).is_none());
+        let proofs = old.prove(HandshakeSide::Caller, said).concat();
+        assert!(old.shared(HandshakeSide::Caller, said, &proofs).is_some());
+        assert!(new.shared(HandshakeSide::Caller, said, &proofs).is_none());
+        assert!(old.shared(HandshakeSide::Listener, said, &proofs).is_none());
         assert!(
-            PeerSecrets::default()
-                .shared(Side::Caller, said, &proofs)
+            old.shared(HandshakeSide::Caller, &[b"a", b"bc"], &proofs)
                 .is_none()
         );
-        assert!(old.shared(Side::Caller, said, &[]).is_none());
+        assert!(
+            PeerSecrets::default()
+                .shared(HandshakeSide::Caller, said, &proofs)
+                .is_none()
+        );
+        assert!(old.shared(HandshakeSide::Caller, said, &[]).is_none());
     }
 
     #[test]
@@ -205,8 +213,8 @@ mod tests {
         let read = |text: &str| PeerSecrets::read(text).expect("secrets");
         let (old, both, new) = (read(OLD), read(&format!("{NEW}\n{OLD}\n")), read(NEW));
         let meet = |a: &PeerSecrets, b: &PeerSecrets| {
-            let proofs = a.prove(Side::Listener, &[]).concat();
-            b.shared(Side::Listener, &[], &proofs).is_some()
+            let proofs = a.prove(HandshakeSide::Listener, &[]).concat();
+            b.shared(HandshakeSide::Listener, &[], &proofs).is_some()
         };
         for (a, b) in [(&old, &both), (&both, &old), (&both, &new), (&new, &both)] {
             assert!(meet(a, b));
@@ -216,10 +224,14 @@ mod tests {
 
     /// The handshake: the caller finds a secret among the listener's proofs, and proves that one.
     fn connects(caller: &PeerSecrets, listener: &PeerSecrets) -> bool {
-        let proofs = listener.prove(Side::Listener, &[]).concat();
-        let secret = caller.shared(Side::Listener, &[], &proofs);
-        let proof = secret.map(|secret| secret.prove(Side::Caller, &[]));
-        proof.is_some_and(|proof| listener.shared(Side::Caller, &[], &proof).is_some())
+        let proofs = listener.prove(HandshakeSide::Listener, &[]).concat();
+        let secret = caller.shared(HandshakeSide::Listener, &[], &proofs);
+        let proof = secret.map(|secret| secret.prove(HandshakeSide::Caller, &[]));
+        proof.is_some_and(|proof| {
+            listener
+                .shared(HandshakeSide::Caller, &[], &proof)
+                .is_some()
+        })
     }
 
     #[test]
@@ -229,7 +241,7 @@ mod tests {
             let words: Vec<_> = text.split_whitespace().map(Secret::of).collect();
             let offered = [words[0], words[words.len() - 1]];
             let accepted = [offered[0], offered[1], offered[0], offered[1]];
-            PeerSecrets::of(Keys { offered, accepted })
+            PeerSecrets::of(SecretKeys { offered, accepted })
         };
         let talk = |a: &PeerSecrets, b: &PeerSecrets| connects(a, b) && connects(b, a);
         let clean = [OLD.to_owned(), format!("{NEW}\r\n{OLD}"), NEW.to_owned()];
@@ -246,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_about_a_secret_holds_it() {
+    fn errors_and_debug_output_never_contain_the_secret() {
         let short = PeerSecrets::read("hunter2").expect_err("too short");
         assert!(!short.contains("hunter2") && short.contains("openssl rand -hex 32"));
         assert!(PeerSecrets::read(" \n").is_err());

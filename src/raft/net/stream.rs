@@ -8,18 +8,18 @@ use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, Join};
 use tokio::net::TcpStream;
 
-pub(super) type Reading = Box<dyn AsyncRead + Send + Unpin>;
+pub(super) type BoxedReader = Box<dyn AsyncRead + Send + Unpin>;
 
 /// Both directions of a connection; after the handshake each goes to a task of its own.
-pub type Stream = Join<Reading, Box<dyn AsyncWrite + Send + Unpin>>;
+pub type Stream = Join<BoxedReader, Box<dyn AsyncWrite + Send + Unpin>>;
 
 /// Adds mutual TLS to peer connections. The implementation manages the certificates.
 pub trait PeerTls: Send + Sync + 'static {
     /// Accepts a TLS connection. Fails unless the caller's certificate is from the cluster's certificate authority.
-    fn answer(&self, stream: Stream) -> BoxFuture<'static, io::Result<Stream>>;
+    fn accept(&self, stream: Stream) -> BoxFuture<'static, io::Result<Stream>>;
 
     /// Opens a TLS connection. Fails unless the listener's certificate is valid for the host in `address`.
-    fn call(&self, address: &str, stream: Stream) -> BoxFuture<'static, io::Result<Stream>>;
+    fn connect(&self, address: &str, stream: Stream) -> BoxFuture<'static, io::Result<Stream>>;
 }
 
 /// Wraps a stream that needs a lock to be split into halves, such as a TLS stream.

@@ -12,38 +12,39 @@ use tokio::sync::Notify;
 
 use super::connect::within;
 use super::{
-    ListenParts, OnRefused, PeerSecrets, Presence, Refusals, Standing, TcpTransport, listen,
+    ListenerDependencies, LocalPeer, MembershipView, PeerRejections, PeerSecrets, RejectionHook,
+    TcpTransport, listen,
 };
 use crate::NodeAddress;
-use crate::transport::{Lane, PeerError, PeerHandler, PeerTransport};
+use crate::transport::{ConnectionKind, PeerError, PeerHandler, PeerTransport};
 use punctual_base::record;
 use punctual_base::rt::{AbortOnDrop, Runtime, SystemClock, TokioRuntime};
-use punctual_store::log::births::Births;
+use punctual_store::log::directory_ids::DirectoryIds;
 
-mod strangers;
+mod unauthorized_peers;
 
-const WIDE: Duration = Duration::from_secs(20);
+const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(200);
 
 /// Echoes requests. The request `stall` hangs and signals when it is dropped, and `big` returns 5 MiB.
 #[derive(Default)]
-struct Echo {
+struct EchoHandler {
     calls: AtomicUsize,
     dropped: Arc<Notify>,
 }
 
-struct SaysDropped(Arc<Notify>);
+struct NotifyOnDrop(Arc<Notify>);
 
-impl Drop for SaysDropped {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
         self.0.notify_one();
     }
 }
 
-impl PeerHandler for Echo {
-    fn handle(&self, from: u64, _: Lane, request: Bytes) -> BoxFuture<'static, Bytes> {
+impl PeerHandler for EchoHandler {
+    fn handle(&self, from: u64, _: ConnectionKind, request: Bytes) -> BoxFuture<'static, Bytes> {
         self.calls.fetch_add(1, Ordering::SeqCst);
-        let says = SaysDropped(Arc::clone(&self.dropped));
+        let says = NotifyOnDrop(Arc::clone(&self.dropped));
         Box::pin(async move {
             if request == "stall" {
                 let _held = says;
@@ -58,8 +59,8 @@ impl PeerHandler for Echo {
 }
 
 /// A cluster of nodes 1 and 2.
-fn standing() -> Standing {
-    Standing {
+fn two_members() -> MembershipView {
+    MembershipView {
         level: 1,
         cluster_id: 7,
         members: BTreeSet::from([1, 2]),
@@ -68,38 +69,38 @@ fn standing() -> Standing {
     }
 }
 
-fn know(now: Standing) -> Arc<dyn Fn() -> Standing + Send + Sync> {
+fn fixed_view(now: MembershipView) -> Arc<dyn Fn() -> MembershipView + Send + Sync> {
     Arc::new(move || now.clone())
 }
 
 /// Builds a test node's identity. If the node is told to stop, `told` receives the id of the node that rejected it.
-fn presence(cluster: &str, id: u64, birth: u64, told: &Arc<AtomicUsize>) -> Presence {
+fn local_peer(cluster: &str, id: u64, directory_id: u64, told: &Arc<AtomicUsize>) -> LocalPeer {
     let told = Arc::clone(told);
-    let tell: OnRefused =
+    let tell: RejectionHook =
         Arc::new(move |_, by| told.store(usize::try_from(by).unwrap_or(0), Ordering::SeqCst));
-    Presence {
+    LocalPeer {
         id,
         cluster: cluster.into(),
-        births: Arc::new(Births::in_memory(birth)),
+        directory_ids: Arc::new(DirectoryIds::in_memory(directory_id)),
         secrets: PeerSecrets::default(),
         tls: None,
-        standing: know(standing()),
-        refusals: Refusals::default(),
-        on_refused: tell,
+        membership: fixed_view(two_members()),
+        rejections: PeerRejections::default(),
+        on_rejected: tell,
     }
 }
 
-struct Pair {
+struct PeerPair {
     transport: TcpTransport,
     address: NodeAddress,
-    echo: Arc<Echo>,
+    echo: Arc<EchoHandler>,
     /// Id of the node whose rejection made the other one stop, or 0 if none did.
-    told: Arc<AtomicUsize>,
+    stopped_by: Arc<AtomicUsize>,
     listener: Option<AbortOnDrop>,
     rt: Arc<dyn Runtime>,
 }
 
-async fn pair_of(server_cluster: &str, server_id: u64) -> Pair {
+async fn pair_of(server_cluster: &str, server_id: u64) -> PeerPair {
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(
         tokio::runtime::Handle::current(),
         Arc::new(SystemClock),
@@ -108,71 +109,71 @@ async fn pair_of(server_cluster: &str, server_id: u64) -> Pair {
         .await
         .expect("a free port");
     let peer = socket.local_addr().expect("an address").to_string();
-    let echo = Arc::new(Echo::default());
+    let echo = Arc::new(EchoHandler::default());
     let told = Arc::default();
-    let parts = ListenParts {
-        presence: presence(server_cluster, server_id, 2_000, &told),
+    let parts = ListenerDependencies {
+        local: local_peer(server_cluster, server_id, 2_000, &told),
         handler: Arc::clone(&echo) as Arc<dyn PeerHandler>,
         rt: Arc::clone(&rt),
         forward_rt: Arc::clone(&rt),
     };
     let listener = Some(listen(socket, parts).into());
-    let transport = TcpTransport::new(presence("c", 1, 1_000, &told), Arc::clone(&rt));
+    let transport = TcpTransport::new(local_peer("c", 1, 1_000, &told), Arc::clone(&rt));
     let address = NodeAddress {
         peer,
         api: String::new(),
     };
-    Pair {
+    PeerPair {
         transport,
         address,
         echo,
-        told,
+        stopped_by: told,
         listener,
         rt,
     }
 }
 
-async fn call(pair: &Pair, text: &'static str, deadline: Duration) -> Result<Bytes, PeerError> {
+async fn call(pair: &PeerPair, text: &'static str, deadline: Duration) -> Result<Bytes, PeerError> {
     let body = Bytes::from_static(text.as_bytes());
     pair.transport
-        .call(2, &pair.address, Lane::Forward, body, deadline)
+        .call(2, &pair.address, ConnectionKind::Forward, body, deadline)
         .await
 }
 
 #[tokio::test]
-async fn calls_are_answered_each_with_its_own_answer() {
+async fn each_request_gets_its_own_response() {
     let pair = pair_of("c", 2).await;
     let calls = (0..500).map(|i| {
         let body = Bytes::from(i.to_string());
-        let lane = if i % 2 == 0 {
-            Lane::Forward
+        let priority = if i % 2 == 0 {
+            ConnectionKind::Forward
         } else {
-            Lane::Control
+            ConnectionKind::Control
         };
-        let call = pair.transport.call(2, &pair.address, lane, body, WIDE);
+        let call = pair.transport.call(2, &pair.address, priority, body, LONG);
         async move { (i, call.await) }
     });
     for (i, answer) in join_all(calls).await {
         assert_eq!(answer.expect("an answer"), format!("1:{i}"));
     }
-    let big = call(&pair, "big", WIDE).await.expect("an answer");
+    let big = call(&pair, "big", LONG).await.expect("an answer");
     assert_eq!(big.len(), 5 * 1024 * 1024);
 }
 
 #[tokio::test]
-async fn a_dropped_call_drops_the_handler_on_the_other_side() {
+async fn a_dropped_request_cancels_the_remote_handler() {
     let pair = pair_of("c", 2).await;
     let dropped = Arc::clone(&pair.echo.dropped);
     assert!(
-        within(Duration::from_millis(300), call(&pair, "stall", WIDE))
+        within(Duration::from_millis(300), call(&pair, "stall", LONG))
             .await
             .is_none()
     );
-    within(WIDE, dropped.notified())
+    within(LONG, dropped.notified())
         .await
         .expect("the handler's future is dropped");
     assert_eq!(
-        call(&pair, "x", WIDE)
+        call(&pair, "x", LONG)
             .await
             .expect("the connection lives on"),
         "1:x"
@@ -185,13 +186,13 @@ async fn a_silent_peer_costs_the_deadline_and_the_connection() {
     let lost = call(&pair, "stall", Duration::from_millis(200)).await;
     assert!(matches!(lost, Err(PeerError::Lost(_))), "{lost:?}");
     assert_eq!(
-        call(&pair, "x", WIDE).await.expect("a new connection"),
+        call(&pair, "x", LONG).await.expect("a new connection"),
         "1:x"
     );
 }
 
 #[tokio::test]
-async fn a_handshake_that_outlasts_one_call_serves_a_later_one() {
+async fn a_handshake_that_outlasts_one_request_serves_a_later_one() {
     let mut pair = pair_of("c", 2).await;
     let far = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = far.local_addr().expect("an address").to_string();
@@ -212,25 +213,25 @@ async fn a_handshake_that_outlasts_one_call_serves_a_later_one() {
     };
     tokio::select! {
         () = slow_to_connect => panic!("the proxy ended"),
-        answered = within(WIDE, heartbeats) => assert!(answered.is_some()),
+        answered = within(LONG, heartbeats) => assert!(answered.is_some()),
     }
 }
 
 #[tokio::test]
-async fn another_cluster_or_node_is_refused_with_the_reason() {
-    let other = call(&pair_of("other", 2).await, "x", WIDE).await;
+async fn another_cluster_or_node_is_rejected_with_the_reason() {
+    let other = call(&pair_of("other", 2).await, "x", LONG).await;
     assert!(matches!(&other, Err(PeerError::Unreachable(why)) if why.contains("cluster_name")));
-    let wrong = call(&pair_of("c", 3).await, "x", WIDE).await;
+    let wrong = call(&pair_of("c", 3).await, "x", LONG).await;
     assert!(matches!(&wrong, Err(PeerError::Unreachable(why)) if why.contains("node_id")));
 }
 
 /// Restarts the listener on the same port, with the given data directory id.
-async fn serve_again(pair: &mut Pair, birth: u64) {
-    let own = presence("c", 2, birth, &pair.told);
+async fn serve_again(pair: &mut PeerPair, directory_id: u64) {
+    let own = local_peer("c", 2, directory_id, &pair.stopped_by);
     serve_as(pair, own).await;
 }
 
-async fn serve_as(pair: &mut Pair, presence: Presence) {
+async fn serve_as(pair: &mut PeerPair, presence: LocalPeer) {
     // Retry, because the previous listener frees the port only when its task is next scheduled.
     let bound = async {
         loop {
@@ -240,9 +241,9 @@ async fn serve_as(pair: &mut Pair, presence: Presence) {
             }
         }
     };
-    let socket = within(WIDE, bound).await.expect("the same port");
-    let parts = ListenParts {
-        presence,
+    let socket = within(LONG, bound).await.expect("the same port");
+    let parts = ListenerDependencies {
+        local: presence,
         handler: Arc::clone(&pair.echo) as Arc<dyn PeerHandler>,
         rt: Arc::clone(&pair.rt),
         forward_rt: Arc::clone(&pair.rt),
@@ -251,75 +252,80 @@ async fn serve_as(pair: &mut Pair, presence: Presence) {
 }
 
 #[tokio::test]
-async fn a_node_that_comes_back_without_its_data_is_refused_and_told_when_it_calls() {
+async fn a_wiped_node_is_rejected_and_stops_when_it_connects() {
     let mut pair = pair_of("c", 2).await;
     let address = pair.address.clone();
-    assert!(pair.transport.greet(2, &address, WIDE).await.is_ok());
+    assert!(pair.transport.check_peer(2, &address, LONG).await.is_ok());
     let is_named = |r: &Result<(), PeerError>| format!("{r:?}").contains("another data directory");
     // The wiped node is the listener. The handshake fails, but neither node stops.
     pair.listener = None;
     serve_again(&mut pair, 2_001).await;
-    let refused = pair.transport.greet(2, &address, WIDE).await;
+    let refused = pair.transport.check_peer(2, &address, LONG).await;
     assert!(is_named(&refused), "{refused:?}");
-    assert_eq!(pair.told.load(Ordering::SeqCst), 0);
+    assert_eq!(pair.stopped_by.load(Ordering::SeqCst), 0);
     // The wiped node is the caller, and the only other member has recorded its old data directory.
     pair.listener = None;
     serve_again(&mut pair, 2_002).await;
-    let first = TcpTransport::new(presence("c", 1, 1_000, &pair.told), Arc::clone(&pair.rt));
-    assert!(first.greet(2, &address, WIDE).await.is_ok());
+    let first = TcpTransport::new(
+        local_peer("c", 1, 1_000, &pair.stopped_by),
+        Arc::clone(&pair.rt),
+    );
+    assert!(first.check_peer(2, &address, LONG).await.is_ok());
     assert!(
         call_as(&first, &address).await.is_ok(),
         "the meeting is noted"
     );
-    let caller = presence("c", 1, 1_001, &pair.told);
+    let caller = local_peer("c", 1, 1_001, &pair.stopped_by);
     let replaced = TcpTransport::new(caller, Arc::clone(&pair.rt));
-    let refused = replaced.greet(2, &address, WIDE).await;
+    let refused = replaced.check_peer(2, &address, LONG).await;
     assert!(is_named(&refused), "{refused:?}");
-    assert_eq!(pair.told.swap(0, Ordering::SeqCst), 2);
+    assert_eq!(pair.stopped_by.swap(0, Ordering::SeqCst), 2);
 }
 
 async fn call_as(caller: &TcpTransport, to: &NodeAddress) -> Result<Bytes, PeerError> {
     let body = Bytes::from_static(b"x");
-    caller.call(2, to, Lane::Forward, body, WIDE).await
+    caller
+        .call(2, to, ConnectionKind::Forward, body, LONG)
+        .await
 }
 
 #[tokio::test]
-async fn a_node_that_is_too_old_for_the_cluster_is_refused_and_told_when_it_calls() {
-    let ahead = Standing {
+async fn an_outdated_node_is_rejected_and_stops_when_it_connects() {
+    let ahead = MembershipView {
         level: record::level() + 1,
-        ..standing()
+        ..two_members()
     };
     let mut pair = pair_of("c", 2).await;
-    let (second, address) = (WIDE, pair.address.clone());
+    let (second, address) = (LONG, pair.address.clone());
     let is_named = |r: &Result<(), PeerError>| format!("{r:?}").contains("too old for the cluster");
     // The old node is the caller, and the listener knows that the cluster has a higher feature level.
-    let own = Presence {
-        standing: know(ahead.clone()),
-        ..presence("c", 2, 2_000, &pair.told)
+    let own = LocalPeer {
+        membership: fixed_view(ahead.clone()),
+        ..local_peer("c", 2, 2_000, &pair.stopped_by)
     };
     pair.listener = None;
     serve_as(&mut pair, own).await;
-    let refused = pair.transport.greet(2, &address, second).await;
+    let refused = pair.transport.check_peer(2, &address, second).await;
     assert!(is_named(&refused), "{refused:?}");
-    assert_eq!(pair.told.swap(0, Ordering::SeqCst), 2);
+    assert_eq!(pair.stopped_by.swap(0, Ordering::SeqCst), 2);
     // The old node is the listener. It must not stop, because any caller could claim a higher level.
     pair.listener = None;
     serve_again(&mut pair, 2_000).await;
-    let caller = Presence {
-        standing: know(ahead),
-        ..presence("c", 1, 1_000, &pair.told)
+    let caller = LocalPeer {
+        membership: fixed_view(ahead),
+        ..local_peer("c", 1, 1_000, &pair.stopped_by)
     };
     let caller = TcpTransport::new(caller, Arc::clone(&pair.rt));
-    let refused = caller.greet(2, &address, second).await;
+    let refused = caller.check_peer(2, &address, second).await;
     assert!(is_named(&refused), "{refused:?}");
-    assert_eq!(pair.told.load(Ordering::SeqCst), 0);
+    assert_eq!(pair.stopped_by.load(Ordering::SeqCst), 0);
     assert_eq!(pair.echo.calls.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
 async fn a_dead_listener_is_unreachable_and_comes_back() {
     let mut pair = pair_of("c", 2).await;
-    assert!(call(&pair, "x", WIDE).await.is_ok());
+    assert!(call(&pair, "x", LONG).await.is_ok());
     pair.listener = None;
     let mut failed = call(&pair, "x", Duration::from_secs(1)).await;
     while matches!(failed, Ok(_) | Err(PeerError::Lost(_))) {
@@ -327,43 +333,43 @@ async fn a_dead_listener_is_unreachable_and_comes_back() {
     }
     serve_again(&mut pair, 2_000).await;
     let back = async {
-        while call(&pair, "x", WIDE).await.is_err() {
+        while call(&pair, "x", LONG).await.is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    within(WIDE, back)
+    within(LONG, back)
         .await
         .expect("reconnects after the pause");
 }
 
 #[tokio::test]
-async fn a_process_has_ended_when_its_machine_refuses_calls_not_when_a_connection_breaks() {
+async fn a_broken_connection_is_no_exit_but_a_closed_port_is() {
     let mut pair = pair_of("c", 2).await;
-    let mut ended = pair.transport.ended(2, &pair.address);
+    let mut ended = pair.transport.wait_for_exit(2, &pair.address);
     assert!(within(SHORT, &mut ended).await.is_none());
     // The request times out, so the connection is closed.
     let stall = Bytes::from_static(b"stall");
     let call = pair
         .transport
-        .call(2, &pair.address, Lane::Control, stall, SHORT);
+        .call(2, &pair.address, ConnectionKind::Control, stall, SHORT);
     assert!(matches!(call.await, Err(PeerError::Lost(_))));
     assert!(within(SHORT, &mut ended).await.is_none());
     pair.listener = None;
-    within(WIDE, ended).await.expect("the end is told");
-    let late = pair.transport.ended(2, &pair.address);
-    within(WIDE, late).await.expect("also to who asks after it");
+    within(LONG, ended).await.expect("the end is told");
+    let late = pair.transport.wait_for_exit(2, &pair.address);
+    within(LONG, late).await.expect("also to who asks after it");
     // A node that was never reached does not count as exited, because others may be able to reach it.
-    let unknown = pair.transport.ended(3, &pair.address);
+    let unknown = pair.transport.wait_for_exit(3, &pair.address);
     assert!(within(SHORT, unknown).await.is_none());
 }
 
 #[tokio::test]
-async fn a_request_over_the_lane_s_bound_is_not_sent() {
+async fn a_request_over_the_size_limit_is_not_sent() {
     let pair = pair_of("c", 2).await;
     let body = Bytes::from(vec![0; 2 * 1024 * 1024]);
     let refused = pair
         .transport
-        .call(2, &pair.address, Lane::Control, body, WIDE)
+        .call(2, &pair.address, ConnectionKind::Control, body, LONG)
         .await;
     assert!(matches!(refused, Err(PeerError::Unreachable(_))));
     assert_eq!(pair.echo.calls.load(Ordering::SeqCst), 0);

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use super::loopback::{Cluster, NEVER_MS, io};
-use crate::{Consensus, Forward, MembershipError, NodeAddress, RaftSettings};
+use super::loopback::{LoopbackCluster, NEVER_MS, io};
+use crate::{Consensus, MembershipError, NodeAddress, RaftSettings, RequestForwarder};
 use punctual_base::fault::Fault;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_dies_writes_go_on_and_it_catches_up() -> Result<(), Fault> {
-    let mut cluster = Cluster::new(3, RaftSettings::default()).await?;
+    let mut cluster = LoopbackCluster::new(3, RaftSettings::default()).await?;
     cluster.write(30).await?;
     for _ in 0..2 {
         let leader = cluster.leader().await?;
@@ -37,7 +37,7 @@ async fn replace_without_a_time_out(is_told_early: bool) -> Result<(), Fault> {
         election_max_ms: 2 * NEVER_MS,
         ..RaftSettings::default()
     };
-    let mut cluster = Cluster::on(is_told_early, 3, patient).await?;
+    let mut cluster = LoopbackCluster::on(is_told_early, 3, patient).await?;
     cluster.write(10).await?;
     cluster.settle().await?;
     // Make every node connect to the leader, because a node only detects the exit of a peer that it has reached.
@@ -60,10 +60,10 @@ async fn last_entries_that_are_read_after_the_end_was_seen_delay_no_election() -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn network_that_lies_about_ends_cannot_keep_a_cluster_in_elections() -> Result<(), Fault> {
+async fn false_exit_signals_cannot_cause_endless_elections() -> Result<(), Fault> {
     let settings = RaftSettings::default();
     let pause = settings.early_election_pause();
-    let cluster = Cluster::on(true, 3, settings).await?;
+    let cluster = LoopbackCluster::on(true, 3, settings).await?;
     cluster.write(1).await?;
     let (begun, term) = (Instant::now(), cluster.term());
     while begun.elapsed() < pause {
@@ -79,7 +79,7 @@ async fn network_that_lies_about_ends_cannot_keep_a_cluster_in_elections() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_read_and_forward_through_the_leader() -> Result<(), Fault> {
-    let cluster = Cluster::new(3, RaftSettings::default()).await?;
+    let cluster = LoopbackCluster::new(3, RaftSettings::default()).await?;
     cluster.write(10).await?;
     let leader = cluster.leader().await?;
     for (id, running) in &cluster.running {
@@ -99,7 +99,7 @@ async fn followers_read_and_forward_through_the_leader() -> Result<(), Fault> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_moves_on_request() -> Result<(), Fault> {
-    let cluster = Cluster::new(3, RaftSettings::default()).await?;
+    let cluster = LoopbackCluster::new(3, RaftSettings::default()).await?;
     cluster.write(5).await?;
     let first = cluster.leader().await?;
     let mut moved = false;
@@ -116,15 +116,15 @@ async fn leadership_moves_on_request() -> Result<(), Fault> {
 /// openraft would ignore the second request, and its caller would wait forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_snapshot_that_is_asked_for_while_another_is_built_is_built_too() -> Result<(), Fault> {
-    let cluster = Cluster::new(1, RaftSettings::default()).await?;
+    let cluster = LoopbackCluster::new(1, RaftSettings::default()).await?;
     cluster.write(3).await?;
     let node = cluster.node(1)?;
     let machine = cluster.running.get(&1).map(|r| Arc::clone(&r.machine));
     let machine = machine.ok_or_else(|| Fault::invariant("it runs"))?;
-    let (keeper, gate) = std::sync::mpsc::channel();
-    machine.hold_checkpoint(gate);
+    let (keeper, condition) = std::sync::mpsc::channel();
+    machine.hold_checkpoint(condition);
     let first = cluster.rt.spawn("first", node.trigger_snapshot());
-    while !machine.is_at_the_gate() {
+    while !machine.has_reached_barrier() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     cluster.write(3).await?;
@@ -140,8 +140,8 @@ async fn a_snapshot_that_is_asked_for_while_another_is_built_is_built_too() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_that_would_leave_no_majority_is_refused() -> Result<(), Fault> {
-    let mut cluster = Cluster::new(3, RaftSettings::default()).await?;
+async fn a_removal_that_would_leave_no_majority_is_rejected() -> Result<(), Fault> {
+    let mut cluster = LoopbackCluster::new(3, RaftSettings::default()).await?;
     cluster.write(5).await?;
     let leader = cluster.leader().await?;
     let others: Vec<u64> = cluster.members.keys().copied().collect();
@@ -152,7 +152,7 @@ async fn a_removal_that_would_leave_no_majority_is_refused() -> Result<(), Fault
     let refused = leading.remove(living).await;
     let names_it = |why: &String| why.contains(&format!("(node {dead})"));
     assert!(
-        matches!(&refused, Err(MembershipError::Refused(why)) if names_it(why)),
+        matches!(&refused, Err(MembershipError::Rejected(why)) if names_it(why)),
         "{refused:?}"
     );
     assert!(!leading.status().members.joint);
@@ -174,7 +174,7 @@ async fn dead_node_is_replaced_by_an_empty_one_through_a_snapshot() -> Result<()
         upkeep_ms: 50,
         ..RaftSettings::default()
     };
-    let mut cluster = Cluster::new(3, settings).await?;
+    let mut cluster = LoopbackCluster::new(3, settings).await?;
     cluster.write(20).await?;
     let leader = cluster.leader().await?;
     let dead = cluster.members.keys().copied().find(|id| *id != leader);
@@ -231,7 +231,7 @@ async fn dead_node_is_replaced_by_an_empty_one_through_a_snapshot() -> Result<()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_from_an_old_copy_stops_before_it_takes_part() -> Result<(), Fault> {
-    let mut cluster = Cluster::new(3, RaftSettings::default()).await?;
+    let mut cluster = LoopbackCluster::new(3, RaftSettings::default()).await?;
     cluster.write(10).await?;
     let leader = cluster.leader().await?;
     let other = cluster.members.keys().copied().find(|id| *id != leader);
@@ -245,7 +245,7 @@ async fn node_from_an_old_copy_stops_before_it_takes_part() -> Result<(), Fault>
     cluster.kill(other).await;
 
     let held = old.disk.durable().0;
-    cluster.machines.insert(other, old);
+    cluster.storage.insert(other, old);
     cluster.restart(other).await?;
     let why = cluster.stopped(other).await?;
     assert!(
@@ -260,7 +260,7 @@ async fn node_from_an_old_copy_stops_before_it_takes_part() -> Result<(), Fault>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_holds_more_than_the_cluster_is_not_rolled_back() -> Result<(), Fault> {
-    let mut cluster = Cluster::new(3, RaftSettings::default()).await?;
+    let mut cluster = LoopbackCluster::new(3, RaftSettings::default()).await?;
     cluster.write(10).await?;
     cluster.settle().await?;
     let whole = cluster.leader().await?;
@@ -279,13 +279,13 @@ async fn node_that_holds_more_than_the_cluster_is_not_rolled_back() -> Result<()
     cluster.restart(restored).await?;
     cluster.write(30).await?;
     cluster.settle().await?;
-    let held = |cluster: &Cluster| cluster.running.get(&whole).map(|r| r.machine.batches());
+    let held = |cluster: &LoopbackCluster| cluster.running.get(&whole).map(|r| r.machine.batches());
     let before = held(&cluster).transpose()?;
 
     // Start the old copy while no node that remembers its newer log is running.
     cluster.kill(whole).await;
     cluster.kill(restored).await;
-    cluster.machines.insert(restored, old);
+    cluster.storage.insert(restored, old);
     cluster.restart(restored).await?;
     cluster.restart(away).await?;
     cluster.write(5).await?;

@@ -11,29 +11,32 @@ use openraft_rt_tokio::TokioRuntime as OnTokio;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use super::machine::TestMachine;
+use super::fake_state_machine::TestMachine;
 use crate::message::Request;
-use crate::net::{ListenParts, PeerSecrets, Presence, Refusals, Standing, TcpTransport, listen};
+use crate::net::{
+    ListenerDependencies, LocalPeer, MembershipView, PeerRejections, PeerSecrets, TcpTransport,
+    listen,
+};
 use crate::{
-    Consensus, ForwardHandler, Lane, NodeAddress, NodeParts, PeerError, PeerTransport, RaftNode,
-    RaftSettings,
+    ConnectionKind, Consensus, ForwardHandler, NodeAddress, PeerError, PeerTransport,
+    RaftDependencies, RaftNode, RaftSettings,
 };
 use punctual_base::fault::Fault;
 use punctual_base::rt::{AbortOnDrop, Runtime, SystemClock, TokioRuntime};
-use punctual_state::machine::Machine;
+use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_store::MemStore;
 use punctual_store::log::LogStore;
-use punctual_store::log::births::Births;
+use punctual_store::log::directory_ids::DirectoryIds;
 use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
-use punctual_store::log::remembered::Remembered;
+use punctual_store::log::peer_positions::PeerLogPositions;
 
 /// An election timeout longer than any test runs.
 pub(super) const NEVER_MS: u64 = 60_000;
 
 /// Responds with the sender's node id followed by the request.
-struct EchoForwards;
+struct EchoForwardHandler;
 
-impl ForwardHandler for EchoForwards {
+impl ForwardHandler for EchoForwardHandler {
     fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {
         let mut answer = from.to_string().into_bytes();
         answer.extend_from_slice(&request);
@@ -41,7 +44,7 @@ impl ForwardHandler for EchoForwards {
     }
 }
 
-pub(super) struct Running {
+pub(super) struct RunningNode {
     pub(super) node: RaftNode<OnTokio>,
     pub(super) machine: Arc<TestMachine>,
     /// The faults passed to the node's stop hook.
@@ -50,65 +53,65 @@ pub(super) struct Running {
 }
 
 /// A node's storage, which survives when the node is killed.
-pub(super) struct Machines {
+pub(super) struct NodeStorage {
     pub(super) disk: MemDisk,
     store: Arc<MemStore>,
 }
 
-pub(super) struct Cluster {
+pub(super) struct LoopbackCluster {
     pub(super) rt: Arc<dyn Runtime>,
     pub(super) members: BTreeMap<u64, NodeAddress>,
-    pub(super) machines: BTreeMap<u64, Machines>,
-    pub(super) running: BTreeMap<u64, Running>,
+    pub(super) storage: BTreeMap<u64, NodeStorage>,
+    pub(super) running: BTreeMap<u64, RunningNode>,
     settings: RaftSettings,
     /// Whether the transport falsely reports that every leader has exited.
-    lies: bool,
+    false_exits: bool,
     /// The log index of the last acknowledged write. A node's status may show that index a moment later.
     acknowledged: AtomicU64,
 }
 
 /// A working transport that falsely reports every node as exited.
-struct Liar(TcpTransport);
+struct FalseExitTransport(TcpTransport);
 
-impl PeerTransport for Liar {
+impl PeerTransport for FalseExitTransport {
     fn call(
         &self,
         to: u64,
         address: &NodeAddress,
-        lane: Lane,
+        priority: ConnectionKind,
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
-        self.0.call(to, address, lane, request, deadline)
+        self.0.call(to, address, priority, request, deadline)
     }
 
-    fn ended(&self, _to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
+    fn wait_for_exit(&self, _to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
         Box::pin(std::future::ready(()))
     }
 }
 
 /// A transport that loses every second response to a snapshot chunk.
-struct Lossy(TcpTransport, AtomicBool);
+struct LossyTransport(TcpTransport, AtomicBool);
 
-impl PeerTransport for Lossy {
+impl PeerTransport for LossyTransport {
     fn call(
         &self,
         to: u64,
         address: &NodeAddress,
-        lane: Lane,
+        priority: ConnectionKind,
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         let is_piece = matches!(Request::decode(&request), Ok(Request::SnapshotChunk { .. }));
-        let call = self.0.call(to, address, lane, request, deadline);
+        let call = self.0.call(to, address, priority, request, deadline);
         match is_piece && self.1.fetch_not(Ordering::SeqCst) {
             true => Box::pin(async { call.await.and(Err(PeerError::Lost("lost".into()))) }),
             false => call,
         }
     }
 
-    fn ended(&self, to: u64, address: &NodeAddress) -> BoxFuture<'static, ()> {
-        self.0.ended(to, address)
+    fn wait_for_exit(&self, to: u64, address: &NodeAddress) -> BoxFuture<'static, ()> {
+        self.0.wait_for_exit(to, address)
     }
 }
 
@@ -116,7 +119,7 @@ pub(super) fn io(error: std::io::Error) -> Fault {
     Fault::storage("test socket", error)
 }
 
-impl Cluster {
+impl LoopbackCluster {
     pub(super) async fn new(nodes: u64, settings: RaftSettings) -> Result<Self, Fault> {
         Self::on(false, nodes, settings).await
     }
@@ -129,10 +132,10 @@ impl Cluster {
         let mut cluster = Self {
             rt,
             members: BTreeMap::new(),
-            machines: BTreeMap::new(),
+            storage: BTreeMap::new(),
             running: BTreeMap::new(),
             settings,
-            lies,
+            false_exits: lies,
             acknowledged: AtomicU64::new(0),
         };
         let mut sockets = Vec::new();
@@ -151,56 +154,56 @@ impl Cluster {
         let has_time_outs = cluster.settings.election_min_ms < NEVER_MS;
         for id in 1..=if has_time_outs { nodes } else { 1 } {
             let members = cluster.members.clone();
-            cluster.node(id)?.found(members).await?;
+            cluster.node(id)?.bootstrap(members).await?;
         }
         Ok(cluster)
     }
 
     pub(super) async fn start(&mut self, id: u64, socket: TcpListener) -> Result<(), Fault> {
-        let machines = self.machines.entry(id).or_insert_with(|| Machines {
+        let machines = self.storage.entry(id).or_insert_with(|| NodeStorage {
             disk: MemDisk::new(),
             store: Arc::new(MemStore::new()),
         });
         let machine = TestMachine::open(Arc::clone(&machines.store));
         let log = MemLog::open(&machines.disk, Arc::new(InstantSync));
         let (standing, founders) = (Arc::clone(&machine), self.members.keys().copied().collect());
-        let presence = Presence {
+        let presence = LocalPeer {
             tls: None,
             id,
             cluster: "loopback".into(),
-            births: Arc::new(Births::in_memory(id)),
+            directory_ids: Arc::new(DirectoryIds::in_memory(id)),
             secrets: PeerSecrets::default(),
-            standing: Arc::new(move || Standing::of(&standing.applied(), &founders)),
-            refusals: Refusals::default(),
-            on_refused: Arc::new(|why, by| tracing::error!(?why, by, "refused")),
+            membership: Arc::new(move || MembershipView::of(&standing.applied(), &founders)),
+            rejections: PeerRejections::default(),
+            on_rejected: Arc::new(|why, by| tracing::error!(?why, by, "refused")),
         };
         let transport = TcpTransport::new(presence.clone(), Arc::clone(&self.rt));
-        let transport: Arc<dyn PeerTransport> = match self.lies {
-            true => Arc::new(Liar(transport)),
-            false => Arc::new(Lossy(transport, AtomicBool::new(true))),
+        let transport: Arc<dyn PeerTransport> = match self.false_exits {
+            true => Arc::new(FalseExitTransport(transport)),
+            false => Arc::new(LossyTransport(transport, AtomicBool::new(true))),
         };
         let stops: Arc<Mutex<Vec<Fault>>> = Arc::default();
         let noted = Arc::clone(&stops);
-        let (node, handler) = RaftNode::start(NodeParts {
+        let (node, handler) = RaftNode::start(RaftDependencies {
             id,
             cluster: "loopback".into(),
             settings: self.settings.clone(),
             log: Arc::new(log) as Arc<dyn LogStore>,
-            machine: Arc::clone(&machine) as Arc<dyn Machine>,
+            machine: Arc::clone(&machine) as Arc<dyn ReplicatedStateMachine>,
             transport,
-            forwards: Arc::new(EchoForwards),
+            forwards: Arc::new(EchoForwardHandler),
             rt: Arc::clone(&self.rt),
-            remembered: Remembered::default(),
+            peer_progress: PeerLogPositions::default(),
             on_stop: Arc::new(move |fault| noted.lock().push(fault.clone())),
         })
         .await?;
-        let parts = ListenParts {
-            presence,
+        let parts = ListenerDependencies {
+            local: presence,
             handler,
             forward_rt: Arc::clone(&self.rt),
             rt: Arc::clone(&self.rt),
         };
-        let running = Running {
+        let running = RunningNode {
             node,
             machine,
             stops,
@@ -215,7 +218,7 @@ impl Cluster {
         if let Some(running) = self.running.remove(&id) {
             running.node.shutdown().await;
         }
-        if let Some(machines) = self.machines.get_mut(&id) {
+        if let Some(machines) = self.storage.get_mut(&id) {
             machines.disk.crash(usize::MAX, 0);
             machines.store = Arc::new(machines.store.crash(usize::MAX));
         }
@@ -234,10 +237,10 @@ impl Cluster {
     }
 
     /// A copy of a dead node's data directory.
-    pub(super) fn copy(&self, id: u64) -> Result<Machines, Fault> {
-        let machines = self.machines.get(&id);
+    pub(super) fn copy(&self, id: u64) -> Result<NodeStorage, Fault> {
+        let machines = self.storage.get(&id);
         let machines = machines.ok_or_else(|| Fault::invariant("never ran"))?;
-        Ok(Machines {
+        Ok(NodeStorage {
             disk: machines.disk.copied(),
             store: Arc::new(machines.store.copied()),
         })

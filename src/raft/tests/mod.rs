@@ -1,10 +1,10 @@
 //! Tests whole Raft nodes: openraft's storage suite, the safeguards, and three-node clusters over loopback.
 
 mod cluster;
-mod guards;
+mod fake_state_machine;
 mod loopback;
-mod machine;
-mod suite;
+mod openraft_suite;
+mod safeguards;
 
 /// Reserves a local address on which a node can listen again after a restart.
 pub(crate) fn own_address() -> std::net::SocketAddr {

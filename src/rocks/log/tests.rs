@@ -178,7 +178,7 @@ fn newest_wal(dir: &Path) -> Result<std::path::PathBuf, Fault> {
 
 /// Copies an open log's files, which gives the state that a killed process would leave.
 fn killed(log: &RocksLog, from: &Path) -> Result<tempfile::TempDir, Fault> {
-    log.shared.witness.raise()?;
+    log.shared.high_water_mark.raise()?;
     let copy = tempfile::tempdir().map_err(io)?;
     std::fs::create_dir(copy.path().join("log")).map_err(io)?;
     std::fs::copy(from.join("witness"), copy.path().join("witness")).map_err(io)?;
@@ -235,7 +235,7 @@ fn torn_last_record_is_removed_unless_it_was_known_to_be_durable() -> Result<(),
             assert!(RocksLog::open(copy.path()).is_err(), "witnessed: {range:?}");
 
             std::fs::copy(witness(before.path()), witness(unsynced.path())).map_err(io)?;
-            let last = survey(unsynced.path())?.and_then(|status| status.last);
+            let last = read_status(unsynced.path())?.and_then(|status| status.last);
             assert_eq!(last.map(|p| p.index), Some(8), "{range:?}");
             let reopened = RocksLog::open(unsynced.path())?;
             assert_eq!(indexes(&reopened)?.len(), 9, "{range:?}");
@@ -248,7 +248,7 @@ fn torn_last_record_is_removed_unless_it_was_known_to_be_durable() -> Result<(),
 }
 
 #[test]
-fn damage_before_the_last_record_is_rejected_even_without_a_witness() -> Result<(), Fault> {
+fn damage_before_the_last_record_is_rejected_even_without_a_high_water_mark() -> Result<(), Fault> {
     let dir = tempfile::tempdir().map_err(io)?;
     let log = RocksLog::open(dir.path())?;
     for index in 0..3 {
@@ -267,7 +267,7 @@ fn damage_before_the_last_record_is_rejected_even_without_a_witness() -> Result<
 }
 
 #[test]
-fn lost_log_is_refused_and_can_be_accepted_once() -> Result<(), Fault> {
+fn a_lost_log_is_rejected_and_can_be_accepted_once() -> Result<(), Fault> {
     let dir = tempfile::tempdir().map_err(io)?;
     {
         let log = RocksLog::open(dir.path())?;

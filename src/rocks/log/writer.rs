@@ -8,40 +8,43 @@ use std::time::Duration;
 use parking_lot::MutexGuard;
 use rocksdb::{WriteBatch, WriteOptions};
 
-use super::{ENTRIES, META, PURGED, Shared, VOTE, family, fault, key};
+use super::{ENTRIES, META, PURGED, SharedLog, VOTE, family, fault, key};
 use punctual_base::fault::Fault;
 use punctual_store::log::record::{Watermark, encode_entry, encode_vote, encode_watermark};
-use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, Synced};
+use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, SyncCallback};
 
 /// Limit on the bytes of entries that are written and synced together.
 const GROUP_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// How often the log's high-water mark is saved.
-const WITNESS_PAUSE: Duration = Duration::from_secs(1);
+const HIGH_WATER_MARK_EVERY: Duration = Duration::from_secs(1);
 /// A truncation of more entries than this uses one range delete instead of individual deletes.
 const POINT_DELETES_MAX: u64 = 1_024;
 
 /// The chained checksum and byte offset at the end of a log entry.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct End {
+pub(super) struct EntryEnd {
     pub(super) chain: u64,
     pub(super) offset: u64,
 }
 
 /// The state of the log on disk, on which the next write builds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct OnDisk {
+pub(super) struct DiskState {
     pub(super) vote: Option<LogVote>,
     /// The purge watermark.
     pub(super) mark: Option<Watermark>,
     /// Index of the last entry, or of the watermark when there is none.
     pub(super) last: Option<u64>,
     /// The checksum and offset from which the next entry continues.
-    pub(super) end: End,
+    pub(super) end: EntryEnd,
 }
 
-type Queued = (LogWrite, Synced);
+type QueuedWrite = (LogWrite, SyncCallback);
 
-pub(super) fn start(shared: &Arc<Shared>, disk: OnDisk) -> Result<Vec<JoinHandle<()>>, Fault> {
+pub(super) fn start(
+    shared: &Arc<SharedLog>,
+    disk: DiskState,
+) -> Result<Vec<JoinHandle<()>>, Fault> {
     let thread = |name: &str, body: Box<dyn FnOnce() + Send>| {
         std::thread::Builder::new()
             .name(name.to_owned())
@@ -52,13 +55,13 @@ pub(super) fn start(shared: &Arc<Shared>, disk: OnDisk) -> Result<Vec<JoinHandle
     let writing = Arc::clone(shared);
     let watching = Arc::clone(shared);
     Ok(vec![
-        thread("log-writer", Box::new(move || write_on(&writing)))?,
-        thread("log-witness", Box::new(move || watch_on(&watching)))?,
+        thread("log-writer", Box::new(move || writer_loop(&writing)))?,
+        thread("log-witness", Box::new(move || maintenance_loop(&watching)))?,
     ])
 }
 
 /// The writer thread's main loop, which runs until the log is closed.
-fn write_on(shared: &Shared) {
+fn writer_loop(shared: &SharedLog) {
     let mut state = shared.state.lock();
     while !(state.closing && state.queue.is_empty()) {
         match state.queue.is_empty() || state.disk.is_none() {
@@ -70,18 +73,18 @@ fn write_on(shared: &Shared) {
 
 /// Writes and syncs a group of queued writes, then runs their callbacks. Does nothing if another thread is writing.
 #[allow(clippy::disallowed_methods, reason = "a real disk takes real time")]
-pub(super) fn write_group(shared: &Shared, state: &mut MutexGuard<'_, super::State>) {
+pub(super) fn write_group(shared: &SharedLog, state: &mut MutexGuard<'_, super::RocksLogState>) {
     let Some(mut disk) = state.disk.take() else {
         return;
     };
     let (writes, mut callbacks): (Vec<_>, Vec<_>) =
         take_group(&mut state.queue).into_iter().unzip();
     let began = std::time::Instant::now();
-    let outcome = MutexGuard::unlocked(state, || carry_out(shared, &writes, disk));
+    let outcome = MutexGuard::unlocked(state, || write_and_sync(shared, &writes, disk));
     let outcome = outcome.map(|after| disk = after);
     state.syncs.note(began.elapsed());
     match &outcome {
-        Ok(()) => settle(state, &disk),
+        Ok(()) => mark_synced(state, &disk),
         Err(fault) => {
             state.failed = Some(fault.clone());
             callbacks.extend(state.queue.drain(..).map(|(_, synced)| synced));
@@ -96,7 +99,7 @@ pub(super) fn write_group(shared: &Shared, state: &mut MutexGuard<'_, super::Sta
 }
 
 /// Records a completed sync, and evicts old synced entries from memory.
-fn settle(state: &mut super::State, disk: &OnDisk) {
+fn mark_synced(state: &mut super::RocksLogState, disk: &DiskState) {
     state.purged_on_disk = disk.mark.map(|mark| mark.position.index);
     // While a truncation is queued, the disk and memory may hold different entries at the same index.
     let truncating = state
@@ -109,7 +112,7 @@ fn settle(state: &mut super::State, disk: &OnDisk) {
     }
 }
 
-fn take_group(queue: &mut std::collections::VecDeque<Queued>) -> Vec<Queued> {
+fn take_group(queue: &mut std::collections::VecDeque<QueuedWrite>) -> Vec<QueuedWrite> {
     let mut group = Vec::new();
     let mut bytes = 0u64;
     while let Some(next) = queue.pop_front() {
@@ -125,14 +128,18 @@ fn take_group(queue: &mut std::collections::VecDeque<Queued>) -> Vec<Queued> {
 }
 
 /// Writes a group in one batch, syncs once, and updates the high-water mark.
-fn carry_out(shared: &Shared, writes: &[LogWrite], disk: OnDisk) -> Result<OnDisk, Fault> {
+fn write_and_sync(
+    shared: &SharedLog,
+    writes: &[LogWrite],
+    disk: DiskState,
+) -> Result<DiskState, Fault> {
     for write in writes {
         // Lower the high-water mark first, so that it never covers entries that a truncation has removed.
         if let LogWrite::TruncateAfter(after) = write {
-            shared.witness.lower(*after)?;
+            shared.high_water_mark.lower(*after)?;
         }
     }
-    let mut group = Group {
+    let mut group = WriteGroup {
         shared,
         batch: WriteBatch::default(),
         disk,
@@ -141,7 +148,7 @@ fn carry_out(shared: &Shared, writes: &[LogWrite], disk: OnDisk) -> Result<OnDis
     for write in writes {
         group.add(write)?;
     }
-    let Group { batch, disk, .. } = group;
+    let WriteGroup { batch, disk, .. } = group;
     let mut options = WriteOptions::default();
     options.set_sync(false);
     shared
@@ -149,20 +156,20 @@ fn carry_out(shared: &Shared, writes: &[LogWrite], disk: OnDisk) -> Result<OnDis
         .write_opt(batch, &options)
         .map_err(|e| fault("write", e))?;
     shared.db.flush_wal(true).map_err(|e| fault("sync", e))?;
-    shared.witness.observe(disk.vote, disk.last);
+    shared.high_water_mark.observe(disk.vote, disk.last);
     Ok(disk)
 }
 
-struct Group<'a> {
-    shared: &'a Shared,
+struct WriteGroup<'a> {
+    shared: &'a SharedLog,
     batch: WriteBatch,
     /// The state of the log on disk once `batch` is written.
-    disk: OnDisk,
+    disk: DiskState,
     /// Index and end of entries in `batch`, which the database does not hold yet.
-    written: Vec<(u64, End)>,
+    written: Vec<(u64, EntryEnd)>,
 }
 
-impl Group<'_> {
+impl WriteGroup<'_> {
     fn add(&mut self, write: &LogWrite) -> Result<(), Fault> {
         match write {
             LogWrite::Vote(vote) => {
@@ -180,11 +187,11 @@ impl Group<'_> {
     fn append(&mut self, records: &[LogRecord]) -> Result<(), Fault> {
         let entries = family(&self.shared.db, ENTRIES)?;
         for record in records {
-            let End { chain, offset } = self.disk.end;
+            let EntryEnd { chain, offset } = self.disk.end;
             let (bytes, chain) = encode_entry(record, offset, chain);
             let index = record.position.index;
             self.batch.put_cf(&entries, key(index), bytes);
-            self.disk.end = End {
+            self.disk.end = EntryEnd {
                 chain,
                 offset: offset.saturating_add(record.weight()),
             };
@@ -195,12 +202,12 @@ impl Group<'_> {
     }
 
     /// The end of entry `index`, from this batch or the database.
-    fn end_of(&self, index: u64) -> Result<Option<End>, Fault> {
+    fn end_of(&self, index: u64) -> Result<Option<EntryEnd>, Fault> {
         if let Some((_, end)) = self.written.iter().rev().find(|(at, _)| *at == index) {
             return Ok(Some(*end));
         }
         let stored = self.shared.stored(index)?;
-        Ok(stored.map(|stored| End {
+        Ok(stored.map(|stored| EntryEnd {
             chain: stored.chain,
             offset: stored.offset.saturating_add(stored.record.weight()),
         }))
@@ -222,12 +229,12 @@ impl Group<'_> {
             let end = key(last.saturating_add(1));
             self.batch.delete_range_cf(&entries, key(from), end);
         }
-        let marked = self.disk.mark.map(|mark| End {
+        let marked = self.disk.mark.map(|mark| EntryEnd {
             chain: mark.chain,
             offset: mark.offset,
         });
         self.disk.end = match after {
-            None => End::default(),
+            None => EntryEnd::default(),
             Some(after) if Some(after) == purged => marked.unwrap_or_default(),
             Some(after) => self.end_of(after)?.ok_or_else(|| {
                 Fault::corrupt(format!("entry {after} of the Raft log is missing"))
@@ -246,7 +253,7 @@ impl Group<'_> {
         let held = self.disk.last.is_some_and(|last| last >= index);
         let end = if held { self.end_of(index)? } else { None };
         // A purge beyond the last entry (after installing a snapshot) starts a new checksum chain.
-        let end = end.unwrap_or(End {
+        let end = end.unwrap_or(EntryEnd {
             chain: index,
             offset: self.disk.end.offset,
         });
@@ -270,22 +277,22 @@ impl Group<'_> {
 }
 
 /// Once a second, saves the log's high-water mark and deletes files that contain only purged entries.
-fn watch_on(shared: &Shared) {
+fn maintenance_loop(shared: &SharedLog) {
     let mut dropped = None;
     loop {
         let closing = {
             let mut state = shared.state.lock();
             if !state.closing && state.failed.is_none() {
-                shared.closing.wait_for(&mut state, WITNESS_PAUSE);
+                shared.closing.wait_for(&mut state, HIGH_WATER_MARK_EVERY);
             }
             state.closing || state.failed.is_some()
         };
         if closing {
             // The last group may still be being written. The next start adds its entries to the high-water mark.
-            let _closing = shared.witness.raise();
+            let _closing = shared.high_water_mark.raise();
             return;
         }
-        if let Err(fault) = shared.witness.raise() {
+        if let Err(fault) = shared.high_water_mark.raise() {
             shared.state.lock().failed = Some(fault);
             return;
         }
@@ -294,7 +301,7 @@ fn watch_on(shared: &Shared) {
 }
 
 /// Deletes the files of entries purged after index `dropped`, once the purge is synced. Returns the new index.
-pub(super) fn drop_purged(shared: &Shared, dropped: Option<u64>) -> Option<u64> {
+pub(super) fn drop_purged(shared: &SharedLog, dropped: Option<u64>) -> Option<u64> {
     let upto = {
         let state = shared.state.lock();
         punctual_store::log::deletable(state.tail.purged, state.purged_on_disk)
@@ -307,7 +314,7 @@ pub(super) fn drop_purged(shared: &Shared, dropped: Option<u64>) -> Option<u64> 
 
 /// Deletes table files that hold only entries up to `upto`. Those entries are already deleted, so this only frees
 /// space.
-pub(super) fn drop_files(shared: &Shared, upto: Option<u64>) {
+pub(super) fn drop_files(shared: &SharedLog, upto: Option<u64>) {
     let (Some(upto), Ok(entries)) = (upto, family(&shared.db, ENTRIES)) else {
         return;
     };

@@ -237,7 +237,7 @@ fn child_writes_until_the_disk_refuses() {
 }
 
 #[test]
-fn a_refusing_disk_is_an_error_and_what_was_flushed_before_stays() {
+fn a_full_disk_is_an_error_and_flushed_data_survives() {
     let dir = TempDir::new().unwrap();
     // Twenty writes make a table of 1 MB; compaction of the first few runs into the limit.
     let limited = "trap '' XFSZ; ulimit -f 5000; exec \"$0\" \"$@\"";

@@ -1,12 +1,12 @@
 //! Pauses and resumes the cluster, a tenant, a queue, a job kind or a concurrency key. Schedules are paused in
 //! `crate::schedules`.
 
-use super::{review, written};
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use super::{request_admission_review, written};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
-use crate::prefetch::Rows;
-use crate::quotas::{room_for_key, within};
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
+use crate::quotas::{check_key_quota, within};
 use crate::throttles;
 use punctual_base::ids::{QueueNo, Revision, TenantNo};
 use punctual_model::command::Actor;
@@ -19,7 +19,7 @@ use punctual_model::throttle::Ramp;
 pub(crate) const PAUSED_KINDS_MAX: u64 = punctual_base::limits::PAUSED_KINDS_MAX.max;
 
 /// A pause scope whose tenant or queue has been looked up and exists.
-enum Found {
+enum ResolvedScope {
     Cluster,
     Tenant(TenantNo),
     Queue(QueueNo),
@@ -27,7 +27,7 @@ enum Found {
     Key((TenantNo, String)),
 }
 
-impl Found {
+impl ResolvedScope {
     const fn owner(&self) -> TenantNo {
         match self {
             Self::Key((tenant, _)) => *tenant,
@@ -39,21 +39,21 @@ impl Found {
 /// Sets or removes a pause. Pausing a paused object keeps its `since` and replaces the other fields. The leader can
 /// only remove a pause whose `until` has passed, so it never undoes a pause that was just extended.
 impl Apply for SetPause {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let found = find(context, &self.scope)?;
-        let (present, revision) = present(context, &found, &self.scope);
+        let (present, revision) = current_pause(context, &found, &self.scope);
         let wanted = self.pause.clone().map(|pause| PauseInfo {
             since: present.as_ref().map_or(context.now, |p| p.since),
             ..pause
         });
         let is_same =
-            wanted == present || (wanted.is_none() && !may_lift(context, present.as_ref()));
+            wanted == present || (wanted.is_none() && !may_resume(context, present.as_ref()));
         let mut throttle = throttles::in_force(context, &self.scope);
         let from = wanted
             .as_ref()
@@ -69,65 +69,69 @@ impl Apply for SetPause {
         if is_same && ramp == throttle.ramp {
             return Ok(written(Written::Unchanged, revision));
         }
-        room_for(context.state, &found, &self.scope)?;
+        check_pause_quota(context.state, &found, &self.scope)?;
         if ramp != throttle.ramp {
             (throttle.ramp, throttle.ramp_tat_ns) = (ramp, 0);
             throttles::replace(context, throttle)?;
         }
-        let (noun, target) = self.scope.words();
+        let (noun, target) = self.scope.type_and_name();
         let verb = if wanted.is_some() { "pause" } else { "resume" };
         context.audit(found.owner(), &format!("{noun}.{verb}"), target)?;
         set(context, &found, &self.scope, wanted);
-        review(context);
+        request_admission_review(context);
         Ok(written(Written::Updated, context.revision()))
     }
 }
 
-fn find(context: &Context<'_>, scope: &PauseScope) -> Result<Found, Refusal> {
+fn find(context: &Context<'_>, scope: &PauseScope) -> Result<ResolvedScope, Refusal> {
     match scope {
-        PauseScope::Cluster => Ok(Found::Cluster),
-        PauseScope::Tenant(id) => context.tenant(id).map(Found::Tenant),
+        PauseScope::Cluster => Ok(ResolvedScope::Cluster),
+        PauseScope::Tenant(id) => context.tenant(id).map(ResolvedScope::Tenant),
         PauseScope::Queue(id) => context
             .queue(id)
-            .map(Found::Queue)
+            .map(ResolvedScope::Queue)
             .ok_or(Refusal::QueueNotFound),
-        PauseScope::Kind(_) => Ok(Found::Kind),
-        PauseScope::Key { tenant, key } => Ok(Found::Key((context.tenant(tenant)?, key.clone()))),
+        PauseScope::Kind(_) => Ok(ResolvedScope::Kind),
+        PauseScope::Key { tenant, key } => {
+            Ok(ResolvedScope::Key((context.tenant(tenant)?, key.clone())))
+        }
     }
 }
 
 /// Returns the scope's current pause, and the revision of the object that stores it.
-fn present(
+fn current_pause(
     context: &Context<'_>,
-    found: &Found,
+    found: &ResolvedScope,
     scope: &PauseScope,
 ) -> (Option<PauseInfo>, Revision) {
     let state = &context.state;
     let cluster = &state.cluster;
     match (found, scope) {
-        (Found::Key(name), _) => {
+        (ResolvedScope::Key(name), _) => {
             let pause = state.keys.get(name).and_then(|row| row.paused.as_deref());
             (pause.cloned(), Revision::default())
         }
-        (Found::Tenant(no), _) => state
+        (ResolvedScope::Tenant(no), _) => state
             .tenants
             .get(no)
             .map(|row| (row.paused.clone(), row.revision))
             .unwrap_or_default(),
-        (Found::Queue(no), _) => state
+        (ResolvedScope::Queue(no), _) => state
             .queues
             .get(no)
             .map(|row| (row.paused.clone(), row.revision))
             .unwrap_or_default(),
-        (Found::Kind, PauseScope::Kind(kind)) => {
+        (ResolvedScope::Kind, PauseScope::Kind(kind)) => {
             (cluster.paused_kinds.get(kind).cloned(), cluster.revision)
         }
-        (Found::Cluster | Found::Kind, _) => (cluster.paused.clone(), cluster.revision),
+        (ResolvedScope::Cluster | ResolvedScope::Kind, _) => {
+            (cluster.paused.clone(), cluster.revision)
+        }
     }
 }
 
 /// Whether there is a pause and the caller may remove it. The leader may only remove expired pauses.
-pub(crate) fn may_lift(context: &Context<'_>, present: Option<&PauseInfo>) -> bool {
+pub(crate) fn may_resume(context: &Context<'_>, present: Option<&PauseInfo>) -> bool {
     let Some(pause) = present else {
         return false;
     };
@@ -143,10 +147,14 @@ pub(crate) fn owner_of(context: &Context<'_>, scope: &PauseScope) -> Result<Tena
 }
 
 /// Checks the quotas for paused kinds and concurrency keys, which are only stored once something is set for them.
-fn room_for(state: &Resident, found: &Found, scope: &PauseScope) -> Result<(), Refusal> {
+fn check_pause_quota(
+    state: &MemoryState,
+    found: &ResolvedScope,
+    scope: &PauseScope,
+) -> Result<(), Refusal> {
     let kinds = &state.cluster.paused_kinds;
     match (found, scope) {
-        (Found::Key((tenant, key)), _) => room_for_key(state, *tenant, key),
+        (ResolvedScope::Key((tenant, key)), _) => check_key_quota(state, *tenant, key),
         (_, PauseScope::Kind(kind)) if !kinds.contains_key(kind) => {
             within(Quota::PausedKinds, PAUSED_KINDS_MAX, kinds.len() as u64)
         }
@@ -154,25 +162,30 @@ fn room_for(state: &Resident, found: &Found, scope: &PauseScope) -> Result<(), R
     }
 }
 
-fn set(context: &mut Context<'_>, found: &Found, scope: &PauseScope, pause: Option<PauseInfo>) {
+fn set(
+    context: &mut Context<'_>,
+    found: &ResolvedScope,
+    scope: &PauseScope,
+    pause: Option<PauseInfo>,
+) {
     let revision = context.revision();
     match (found, scope) {
-        (Found::Key((tenant, key)), _) => {
+        (ResolvedScope::Key((tenant, key)), _) => {
             context.key_mut(*tenant, key).paused = pause.map(Box::new)
         }
-        (Found::Tenant(no), _) => {
+        (ResolvedScope::Tenant(no), _) => {
             if let Some(row) = context.tenant_mut(*no) {
                 row.paused = pause;
                 row.revision = revision;
             }
         }
-        (Found::Queue(no), _) => {
+        (ResolvedScope::Queue(no), _) => {
             if let Some(row) = context.queue_mut(*no) {
                 row.paused = pause;
                 row.revision = revision;
             }
         }
-        (Found::Kind, PauseScope::Kind(kind)) => {
+        (ResolvedScope::Kind, PauseScope::Kind(kind)) => {
             let cluster = context.cluster_mut();
             match pause {
                 Some(pause) => cluster.paused_kinds.insert(kind.clone(), pause),
@@ -180,7 +193,7 @@ fn set(context: &mut Context<'_>, found: &Found, scope: &PauseScope, pause: Opti
             };
             cluster.revision = revision;
         }
-        (Found::Cluster | Found::Kind, _) => {
+        (ResolvedScope::Cluster | ResolvedScope::Kind, _) => {
             let cluster = context.cluster_mut();
             cluster.paused = pause;
             cluster.revision = revision;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::context::DELETED_QUEUES_MAX;
 use crate::testkit::{
-    START, TENANT, World, a_pause, a_put, complete, minute, queue_id, submission, template,
+    START, StateFixture, TENANT, a_pause, a_put, complete, minute, queue_id, submission, template,
     tenant_id,
 };
 use punctual_base::ids::{Kind, QueueNo, Revision};
@@ -16,7 +16,7 @@ use punctual_model::policy::RateLimit;
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
 
-fn did(outcome: &Outcome) -> Written {
+fn write_kind(outcome: &Outcome) -> Written {
     match outcome {
         Outcome::Written { written, .. } => *written,
         other => panic!("expected a write, got {other:?}"),
@@ -34,31 +34,31 @@ fn by_leader(command: AdminCommand) -> Envelope {
     Envelope::leader(Command::Admin(command))
 }
 
-fn office(world: &mut World, term: u64, node: u64) -> Outcome {
+fn elect(world: &mut StateFixture, term: u64, node: u64) -> Outcome {
     world.term = term;
     world.admin(AdminCommand::TakeOffice(TakeOffice { node }))
 }
 
 #[test]
-fn office_is_taken_by_a_term_that_is_not_earlier_and_renewed_by_the_same_one() {
-    let mut world = World::new();
+fn only_the_same_or_a_later_term_can_become_leader() {
+    let mut world = StateFixture::new();
     world.now = minute(1);
-    assert_eq!(office(&mut world, 3, 2), Outcome::Done);
+    assert_eq!(elect(&mut world, 3, 2), Outcome::Done);
     let cluster = world.state.cluster.clone();
     assert_eq!((cluster.office_term, cluster.office_node), (3, 2));
     assert_eq!(cluster.took_office_at, minute(1));
     world.now = minute(2);
-    assert_eq!(office(&mut world, 3, 2), Outcome::Done, "a renewal");
+    assert_eq!(elect(&mut world, 3, 2), Outcome::Done, "a renewal");
     assert_eq!(world.state.cluster.took_office_at, minute(2));
-    let earlier = office(&mut world, 2, 1);
+    let earlier = elect(&mut world, 2, 1);
     assert_eq!(earlier, Outcome::Refused(Refusal::NotInOffice));
     assert_eq!(world.state.cluster.office_term, 3);
 }
 
 #[test]
-fn a_batch_of_a_term_out_of_office_changes_nothing() {
-    let mut world = World::new();
-    office(&mut world, 3, 2);
+fn a_batch_from_another_term_changes_nothing() {
+    let mut world = StateFixture::new();
+    elect(&mut world, 3, 2);
     for term in [2, 4] {
         world.term = term;
         let answer = world.put_tenant("a", weight(1), Expect::Any);
@@ -69,11 +69,11 @@ fn a_batch_of_a_term_out_of_office_changes_nothing() {
 
 #[test]
 fn an_election_by_itself_expires_nothing() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     let granted = world.grant("w", &id);
     world.now = minute(10);
-    office(&mut world, 2, 2);
+    elect(&mut world, 2, 2);
     assert_eq!(
         world.expire(&granted.lease),
         0,
@@ -85,7 +85,7 @@ fn an_election_by_itself_expires_nothing() {
 
 #[test]
 fn watermarks_only_rise_and_never_above_log_time() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut raise = |level, at| {
         let levels = vec![(level, at)];
         world.admin(AdminCommand::AdvanceWatermarks(AdvanceWatermarks {
@@ -111,7 +111,7 @@ fn watermarks_only_rise_and_never_above_log_time() {
 
 #[test]
 fn retention_only_rises_and_no_further_than_the_span_allows() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let class = RetentionClass::for_span(Millis::hours(1));
     let newest = keys::idempotency_bucket(START);
     let mut raise = |bucket, idempotency| {
@@ -135,12 +135,12 @@ fn retention_only_rises_and_no_further_than_the_span_allows() {
 
 #[test]
 fn a_chosen_id_is_forgotten_only_with_its_history() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut wanted = submission(START);
     wanted.id = ExecutionId::new("order-1").ok();
     let id = world.submit(wanted.clone());
     let class = RetentionClass::for_span(crate::history::KEEP_SUCCEEDED);
-    let forget = |world: &mut World| {
+    let forget = |world: &mut StateFixture| {
         let command = AdvanceRetention {
             classes: vec![(class.0, u32::MAX)],
             idempotency_from: None,
@@ -164,7 +164,7 @@ fn a_chosen_id_is_forgotten_only_with_its_history() {
 
 #[test]
 fn two_changes_in_one_entry_have_revisions_of_their_own() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let put = |max_leased, expect| {
         let spec = QueueSpec {
             max_leased: Some(max_leased),
@@ -208,11 +208,11 @@ fn two_changes_in_one_entry_have_revisions_of_their_own() {
 
 #[test]
 fn a_tenant_is_created_replaced_and_left_alone() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let created = world.put_tenant("a", weight(2), Expect::Absent);
-    assert_eq!(did(&created), Written::Created);
+    assert_eq!(write_kind(&created), Written::Created);
     let again = world.put_tenant("a", weight(2), Expect::Any);
-    assert_eq!(did(&again), Written::Unchanged);
+    assert_eq!(write_kind(&again), Written::Unchanged);
     let Outcome::Written { revision, .. } = again else {
         panic!("a write")
     };
@@ -223,7 +223,7 @@ fn a_tenant_is_created_replaced_and_left_alone() {
         Outcome::Refused(Refusal::RevisionMismatch { current })
     );
     let updated = world.put_tenant("a", weight(3), Expect::Revision(revision));
-    assert_eq!(did(&updated), Written::Updated);
+    assert_eq!(write_kind(&updated), Written::Updated);
     let refused = world.put_tenant("a", weight(4), Expect::Absent);
     assert!(matches!(
         refused,
@@ -242,15 +242,15 @@ fn a_tenant_is_created_replaced_and_left_alone() {
 }
 
 #[test]
-fn a_changed_weight_makes_the_leader_look_again() {
-    let mut world = World::new();
+fn a_changed_weight_triggers_an_admission_review() {
+    let mut world = StateFixture::new();
     world.put_tenant("default", weight(2), Expect::Any);
     assert_eq!(world.effects, vec![Effect::ReviewAdmission]);
 }
 
 #[test]
 fn a_changed_rate_starts_with_its_burst() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let slow = RateLimit {
         count: 1,
         per: Millis::hours(1),
@@ -278,7 +278,7 @@ fn a_changed_rate_starts_with_its_burst() {
 
 #[test]
 fn a_queue_in_use_or_protected_is_not_deleted() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     assert_eq!(
         world.delete_queue("q"),
         Outcome::Refused(Refusal::QueueNotFound)
@@ -302,7 +302,7 @@ fn a_queue_in_use_or_protected_is_not_deleted() {
     assert_eq!(world.delete_queue("q"), held, "an execution is in it");
     let granted = world.grant("w", &id);
     world.report("w", &granted.lease, complete());
-    assert_eq!(did(&world.delete_queue("q")), Written::Deleted);
+    assert_eq!(write_kind(&world.delete_queue("q")), Written::Deleted);
     assert_eq!(
         world.delete_queue("q"),
         Outcome::Refused(Refusal::QueueNotFound)
@@ -318,8 +318,8 @@ fn a_queue_in_use_or_protected_is_not_deleted() {
 }
 
 #[test]
-fn names_of_deleted_queues_are_bounded() {
-    let mut world = World::new();
+fn the_number_of_deleted_queue_names_is_limited() {
+    let mut world = StateFixture::new();
     let put = |n: usize| {
         AdminCommand::PutQueue(PutQueue {
             queue: queue_id(&format!("q{n}")),
@@ -348,7 +348,7 @@ fn names_of_deleted_queues_are_bounded() {
 
 #[test]
 fn a_higher_key_limit_promotes_what_it_admits() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.put_key("k", Some(1));
     let ids: Vec<_> = (0..6)
         .map(|n| {
@@ -362,18 +362,18 @@ fn a_higher_key_limit_promotes_what_it_admits() {
             id
         })
         .collect();
-    let parked = |world: &World| {
+    let parked = |world: &StateFixture| {
         let is_parked = |id: &&ExecutionId| world.open(id).is_some_and(|e| e.parked);
         ids.iter().filter(is_parked).count()
     };
     assert_eq!(parked(&world), 5);
-    assert_eq!(did(&world.put_key("k", Some(3))), Written::Updated);
+    assert_eq!(write_kind(&world.put_key("k", Some(3))), Written::Updated);
     assert_eq!(parked(&world), 3, "two slots are free");
     assert!(
         !world.must_open(&ids[1]).parked,
         "the head of the line goes first"
     );
-    assert_eq!(did(&world.put_key("k", None)), Written::Updated);
+    assert_eq!(write_kind(&world.put_key("k", None)), Written::Updated);
     assert_eq!(parked(&world), 0);
     assert!(
         world.state.keys.is_empty(),
@@ -382,8 +382,8 @@ fn a_higher_key_limit_promotes_what_it_admits() {
 }
 
 #[test]
-fn a_repeat_promotes_the_rest_of_a_long_line() {
-    let mut world = World::new();
+fn repeating_put_key_promotes_the_remaining_parked_executions() {
+    let mut world = StateFixture::new();
     world.put_key("k", Some(0));
     let mut wanted = submission(START);
     wanted.template.concurrency_key = Some("k".into());
@@ -394,12 +394,15 @@ fn a_repeat_promotes_the_rest_of_a_long_line() {
     assert_eq!(world.state.counts[&line].parked, 120);
     world.put_key("k", Some(100));
     assert_eq!(world.state.counts[&line].parked, 20);
-    assert_eq!(did(&world.put_key("k", Some(100))), Written::Unchanged);
+    assert_eq!(
+        write_kind(&world.put_key("k", Some(100))),
+        Written::Unchanged
+    );
     assert_eq!(world.state.counts[&line].parked, 0);
 }
 
 #[test]
-fn a_pause_of_every_level_says_who_why_and_since_and_stops_grants() {
+fn every_pause_scope_records_its_details_and_stops_grants() {
     let kind = template().kind;
     let scopes = [
         PauseScope::Cluster,
@@ -408,15 +411,15 @@ fn a_pause_of_every_level_says_who_why_and_since_and_stops_grants() {
         PauseScope::Kind(kind),
     ];
     for scope in scopes {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         let id = world.plain();
         world.now = minute(1);
         assert_eq!(
-            did(&world.set_pause(scope.clone(), Some(a_pause(None)))),
+            write_kind(&world.set_pause(scope.clone(), Some(a_pause(None)))),
             Written::Updated
         );
         assert_eq!(world.effects, vec![Effect::ReviewAdmission]);
-        let pause = in_force(&world, &scope).expect("a pause");
+        let pause = current_pause(&world, &scope).expect("a pause");
         assert_eq!((pause.by.as_str(), pause.since), ("ops", minute(1)));
         let refused = world.grant_all("w", &[&id]);
         assert!(
@@ -431,22 +434,32 @@ fn a_pause_of_every_level_says_who_why_and_since_and_stops_grants() {
         );
         world.now = minute(2);
         let again = world.set_pause(scope.clone(), Some(a_pause(None)));
-        assert_eq!(did(&again), Written::Unchanged, "a repeat changes nothing");
-        world.set_pause(scope.clone(), Some(a_pause(Some(minute(9)))));
-        let pause = in_force(&world, &scope).expect("a pause");
-        assert_eq!((pause.since, pause.until), (minute(1), Some(minute(9))));
-        assert_eq!(did(&world.set_pause(scope.clone(), None)), Written::Updated);
         assert_eq!(
-            did(&world.set_pause(scope.clone(), None)),
+            write_kind(&again),
+            Written::Unchanged,
+            "a repeat changes nothing"
+        );
+        world.set_pause(scope.clone(), Some(a_pause(Some(minute(9)))));
+        let pause = current_pause(&world, &scope).expect("a pause");
+        assert_eq!((pause.since, pause.until), (minute(1), Some(minute(9))));
+        assert_eq!(
+            write_kind(&world.set_pause(scope.clone(), None)),
+            Written::Updated
+        );
+        assert_eq!(
+            write_kind(&world.set_pause(scope.clone(), None)),
             Written::Unchanged
         );
-        assert_eq!(in_force(&world, &scope), None);
+        assert_eq!(current_pause(&world, &scope), None);
         world.grant("w", &id);
         assert_eq!(world.audited().len(), 3);
     }
 }
 
-fn in_force(world: &World, scope: &PauseScope) -> Option<punctual_model::policy::PauseInfo> {
+fn current_pause(
+    world: &StateFixture,
+    scope: &PauseScope,
+) -> Option<punctual_model::policy::PauseInfo> {
     let state = &world.state;
     match scope {
         PauseScope::Cluster => state.cluster.paused.clone(),
@@ -463,8 +476,8 @@ fn in_force(world: &World, scope: &PauseScope) -> Option<punctual_model::policy:
 }
 
 #[test]
-fn a_pause_of_what_does_not_exist_is_refused() {
-    let mut world = World::new();
+fn pausing_a_missing_object_is_rejected() {
+    let mut world = StateFixture::new();
     let answer = world.set_pause(PauseScope::Tenant(tenant_id("a")), Some(a_pause(None)));
     assert_eq!(answer, Outcome::Refused(Refusal::TenantNotFound));
     let answer = world.set_pause(PauseScope::Queue(queue_id("a")), Some(a_pause(None)));
@@ -473,9 +486,9 @@ fn a_pause_of_what_does_not_exist_is_refused() {
 
 #[test]
 fn the_leader_lifts_a_timed_pause_only_when_its_time_has_come() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.set_pause(PauseScope::Cluster, Some(a_pause(Some(minute(5)))));
-    let lift = |world: &mut World| {
+    let lift = |world: &mut StateFixture| {
         let lift = SetPause {
             scope: PauseScope::Cluster,
             pause: None,
@@ -494,8 +507,8 @@ fn the_leader_lifts_a_timed_pause_only_when_its_time_has_come() {
 }
 
 #[test]
-fn paused_kinds_are_bounded() {
-    let mut world = World::new();
+fn the_number_of_paused_kinds_is_limited() {
+    let mut world = StateFixture::new();
     for n in 0..super::pauses::PAUSED_KINDS_MAX {
         let kind = Kind::new(&format!("k{n}")).expect("a kind");
         world.state.cluster.paused_kinds.insert(kind, a_pause(None));
@@ -513,13 +526,13 @@ fn paused_kinds_are_bounded() {
 
 #[test]
 fn the_index_base_grows_in_steps_and_moves_every_later_token() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut set = |base| {
         let outcome = world.admin(AdminCommand::PutSettings(PutSettings {
             zone_release: None,
             index_base: Some(base),
         }));
-        did(&outcome)
+        write_kind(&outcome)
     };
     assert_eq!(set(5), Written::Unchanged, "no multiple of 2^40");
     assert_eq!(set(1 << 40), Written::Updated);
@@ -533,13 +546,13 @@ fn the_index_base_grows_in_steps_and_moves_every_later_token() {
 
 #[test]
 fn settings_say_which_zone_data_is_used() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut set = |release: &str| {
         let outcome = world.admin(AdminCommand::PutSettings(PutSettings {
             zone_release: Some(release.to_owned()),
             index_base: None,
         }));
-        did(&outcome)
+        write_kind(&outcome)
     };
     assert_eq!(set("2026a"), Written::Updated);
     assert_eq!(set("2026a"), Written::Unchanged);
@@ -547,8 +560,8 @@ fn settings_say_which_zone_data_is_used() {
 }
 
 #[test]
-fn a_repeat_with_the_same_key_answers_the_first_outcome_even_for_a_new_tenant() {
-    let mut world = World::new();
+fn a_repeated_idempotency_key_returns_the_first_outcome_even_for_a_new_tenant() {
+    let mut world = StateFixture::new();
     let key = Idempotency {
         hash: [7; 16],
         fingerprint: 1,
@@ -568,7 +581,7 @@ fn a_repeat_with_the_same_key_answers_the_first_outcome_even_for_a_new_tenant() 
         )),
     };
     let first = world.apply(vec![put(1)]).remove(0);
-    assert_eq!(did(&first), Written::Created);
+    assert_eq!(write_kind(&first), Written::Created);
     let again = world.apply(vec![put(1)]).remove(0);
     assert_eq!(again, Outcome::Replayed(Box::new(first)));
     let other = world.apply(vec![put(2)]).remove(0);

@@ -3,12 +3,12 @@
 //! Invariant: a derived token has no children, expires no later than its parent, and is revoked with its parent.
 
 use super::written;
-use crate::apply::{Apply, NO_TENANT, Verdict};
-use crate::checks;
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
-use crate::prefetch::Rows;
+use crate::memory::MemoryState;
+use crate::preconditions;
+use crate::prefetch::PrefetchKeys;
 use crate::quotas::{has_shares, within, within_share_of};
-use crate::resident::Resident;
 use punctual_base::feature;
 use punctual_base::ids::{Revision, TenantNo, TokenId};
 use punctual_base::time::Timestamp;
@@ -29,19 +29,19 @@ const NOTES_MAX: usize = 100;
 
 /// Creates or replaces a token. An expired token counts as absent.
 impl Apply for PutToken {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let now = context.now;
         let tokens = &context.state.tokens;
-        let present = tokens.get(&self.token).filter(|row| row.holds(now));
+        let present = tokens.get(&self.token).filter(|row| row.is_valid_at(now));
         let present = present.map(|row| (row.created_at, row.last_used_at, row.revision));
-        checks::expect(self.expect, present.map(|(.., revision)| revision))?;
-        fits(self, context.state, present.is_none(), now)?;
+        preconditions::expect(self.expect, present.map(|(.., revision)| revision))?;
+        check_token(self, context.state, present.is_none(), now)?;
         forget_expired(context);
         let revision = context.revision();
         context.put_token(Token {
@@ -61,9 +61,14 @@ impl Apply for PutToken {
 }
 
 /// Checks that no other token has the same secret, that the parent is valid, and that no quota is exceeded.
-fn fits(command: &PutToken, state: &Resident, is_new: bool, now: Timestamp) -> Result<(), Refusal> {
+fn check_token(
+    command: &PutToken,
+    state: &MemoryState,
+    is_new: bool,
+    now: Timestamp,
+) -> Result<(), Refusal> {
     for secret in &command.spec.secrets {
-        let other = state.token_like(&secret.hash);
+        let other = state.token_by_hash_prefix(&secret.hash);
         if let Some(other) = other.filter(|other| other.id != command.token) {
             let revision = other.revision;
             return Err(Refusal::AlreadyExists { revision });
@@ -72,9 +77,9 @@ fn fits(command: &PutToken, state: &Resident, is_new: bool, now: Timestamp) -> R
     if !is_new {
         return Ok(());
     }
-    let live = || state.tokens.values().filter(|row| row.holds(now));
+    let live = || state.tokens.values().filter(|row| row.is_valid_at(now));
     if let Some(id) = &command.spec.parent {
-        let parent = state.tokens.get(id).filter(|row| row.holds(now));
+        let parent = state.tokens.get(id).filter(|row| row.is_valid_at(now));
         if parent.is_none_or(|row| row.spec.parent.is_some()) {
             let current = Revision::default();
             return Err(Refusal::RevisionMismatch { current });
@@ -102,7 +107,9 @@ fn fits(command: &PutToken, state: &Resident, is_new: bool, now: Timestamp) -> R
 fn forget_expired(context: &mut Context<'_>) {
     let now = context.now;
     let rows = context.state.tokens.values();
-    let over = rows.filter(|row| !row.holds(now)).map(|row| row.id.clone());
+    let over = rows
+        .filter(|row| !row.is_valid_at(now))
+        .map(|row| row.id.clone());
     let over: Vec<TokenId> = over.take(FORGET_MAX).collect();
     for id in over {
         context.remove_token(&id);
@@ -111,13 +118,13 @@ fn forget_expired(context: &mut Context<'_>) {
 
 /// Revokes a token and all tokens derived from it.
 impl Apply for RevokeToken {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tokens = &context.state.tokens;
         if !tokens.contains_key(&self.token) {
             let current = Revision::default();
@@ -140,13 +147,13 @@ impl Apply for NoteAccess {
         1 + self.used.len() + self.denied.len() + self.drained.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         for id in self.used.iter().take(NOTES_MAX) {
             if let Some(row) = context.state.tokens.get(id).cloned() {
                 let last_used_at = Some(context.now);

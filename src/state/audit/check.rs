@@ -7,22 +7,22 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{class, follow};
+use super::{class, extend_chain};
 use crate::history::{first_row, kept_range, past_its_tag, watermark};
-use crate::reader::lists::{PageOf, Size};
+use crate::reader::lists::{PageLimits, PageOf};
 use punctual_base::fault::Fault;
 use punctual_base::record::{self, Format};
 use punctual_model::cluster::ClusterState;
 use punctual_model::history::{AuditLink, AuditRecord, ChainPoint};
 use punctual_store::keys::{self, HistoryKey};
-use punctual_store::value::{self, Stored};
+use punctual_store::value::{self, StoredRow};
 use punctual_store::{Family, KeyRange, View};
 
 /// One result of the audit check: a chain link with its records, a record outside any link, or just a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct AuditCheckItem {
     /// Log index of the entry that wrote the records.
-    pub token: u64,
+    pub log_index: u64,
     /// The chain before and after the link.
     pub link: Option<(ChainPoint, ChainPoint)>,
     pub records: Vec<AuditRecord>,
@@ -42,10 +42,10 @@ struct Progress {
     chained_from: u64,
 }
 
-struct Walk<'a> {
+struct AuditScan<'a> {
     view: &'a dyn View,
     /// Log index of the last entry applied to `view`.
-    token: u64,
+    last_index: u64,
     at: Progress,
     /// The key and value of the most recently read link. It is cached because consecutive records often share a link.
     link: (Vec<u8>, Option<AuditLink>),
@@ -60,8 +60,8 @@ pub fn check(
     view: &dyn View,
     (cluster, token): (&ClusterState, u64),
     position: Option<&[u8]>,
-    size: Size,
-) -> Option<PageOf<Checked>> {
+    size: PageLimits,
+) -> Option<PageOf<AuditCheckItem>> {
     let range = kept_range(cluster, class());
     let at = match position {
         Some(bytes) => record::decode(Format::Counted, bytes).ok()?,
@@ -74,9 +74,9 @@ pub fn check(
     if at.key < range.from {
         return None;
     }
-    let mut walk = Walk {
+    let mut walk = AuditScan {
         view,
-        token,
+        last_index: token,
         at,
         link: (Vec::new(), None),
         examined: 0,
@@ -97,29 +97,31 @@ pub fn check(
     Some(page)
 }
 
-fn finding(token: u64, what: String) -> Checked {
-    Checked {
-        token,
+fn finding(token: u64, what: String) -> AuditCheckItem {
+    AuditCheckItem {
+        log_index: token,
         problem: Some(what),
-        ..Checked::default()
+        ..AuditCheckItem::default()
     }
 }
 
 /// Decodes a row only if encoding it again gives the same bytes, so that an equivalent encoding counts as tampering.
-fn exact<T: Stored>(bytes: &[u8]) -> Option<T> {
+fn decode_canonical<T: StoredRow>(bytes: &[u8]) -> Option<T> {
     let row = value::decode(bytes).ok()?;
     (value::encode(&row).ok()? == bytes).then_some(row)
 }
 
-impl Walk<'_> {
+impl AuditScan<'_> {
     fn begin(&mut self, kept: u32) -> Result<(), Fault> {
         if let Some(bytes) = self.view.get(Family::Meta, keys::CHAIN_HEAD)? {
-            self.at.head = exact(&bytes).ok_or_else(|| Fault::corrupt("the head of the chain"))?;
+            self.at.head =
+                decode_canonical(&bytes).ok_or_else(|| Fault::corrupt("the head of the chain"))?;
         }
         let anchors = KeyRange::new(keys::chain_anchor(kept), keys::chain_anchor(u32::MAX));
         let (first, bucket) = match first_row(self.view, Family::Meta, &anchors)? {
             Some((key, bytes)) => (
-                exact(&bytes).ok_or_else(|| Fault::corrupt("the first anchor of the chain"))?,
+                decode_canonical(&bytes)
+                    .ok_or_else(|| Fault::corrupt("the first anchor of the chain"))?,
                 key.last_chunk().copied().map_or(0, u32::from_be_bytes),
             ),
             None => (self.at.head, kept),
@@ -128,7 +130,7 @@ impl Walk<'_> {
         if first.number == 0 {
             let [from, to] = [0, u64::MAX].map(|token| keys::chain_link(class(), bucket, token));
             let link = first_row(self.view, Family::History, &KeyRange::new(from, to))?;
-            let token = link.and_then(|(key, _)| HistoryKey::read(&key).map(|key| key.token()));
+            let token = link.and_then(|(key, _)| HistoryKey::read(&key).map(|key| key.log_index()));
             self.at.chained_from = token.unwrap_or(u64::MAX);
         }
         Ok(())
@@ -137,8 +139,8 @@ impl Walk<'_> {
     fn fill(
         &mut self,
         mut range: KeyRange,
-        size: Size,
-        page: &mut PageOf<Checked>,
+        size: PageLimits,
+        page: &mut PageOf<AuditCheckItem>,
     ) -> Result<(), Fault> {
         while page.items.len() < size.items
             && self.examined < size.examined
@@ -158,11 +160,11 @@ impl Walk<'_> {
             };
             self.examined += 1;
             self.at.key = [key.as_slice(), &[0]].concat();
-            let is_new = |token| self.at.until < token && token <= self.token;
+            let is_new = |token| self.at.until < token && token <= self.last_index;
             match HistoryKey::read(&key) {
                 Some(key)
-                    if matches!(key.tag, keys::CHAIN_LINK | keys::AUDIT) && is_new(key.token()) => {
-                }
+                    if matches!(key.tag, keys::CHAIN_LINK | keys::AUDIT)
+                        && is_new(key.log_index()) => {}
                 Some(key) if key.tag == keys::CHAIN_LINK && key.tenant.0 == 0 => {
                     page.items.push(self.link(key, &bytes)?)
                 }
@@ -176,9 +178,9 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn link(&mut self, key: HistoryKey<'_>, bytes: &[u8]) -> Result<Checked, Fault> {
-        let token = key.token();
-        let Some(link) = exact::<AuditLink>(bytes) else {
+    fn link(&mut self, key: HistoryKey<'_>, bytes: &[u8]) -> Result<AuditCheckItem, Fault> {
+        let token = key.log_index();
+        let Some(link) = decode_canonical::<AuditLink>(bytes) else {
             return Ok(finding(
                 token,
                 "a link of the audit log's hash chain cannot be read".to_owned(),
@@ -191,13 +193,13 @@ impl Walk<'_> {
             let bytes = self.view.get(Family::History, &row)?.unwrap_or_default();
             self.examined += 1;
             self.bytes += bytes.len();
-            records.extend(exact::<AuditRecord>(&bytes));
+            records.extend(decode_canonical::<AuditRecord>(&bytes));
         }
         let is_anchored = bucket == key.bucket || {
             let anchor = self
                 .view
                 .get(Family::Meta, &keys::chain_anchor(key.bucket))?;
-            anchor.and_then(|bytes| exact::<ChainPoint>(&bytes)) == Some(before)
+            anchor.and_then(|bytes| decode_canonical::<ChainPoint>(&bytes)) == Some(before)
         };
         let number = link.point.number;
         let problem = if records.len() < link.records.len() {
@@ -209,13 +211,13 @@ impl Walk<'_> {
                 "the hash chain has a gap: link {number} follows link {}",
                 before.number
             ))
-        } else if follow(before, token, &records) != link.point {
+        } else if extend_chain(before, token, &records) != link.point {
             Some(format!("link {number} does not match its hash"))
         } else {
             (!is_anchored).then(|| format!("link {number} does not match its anchor, the copy of its hash that is stored separately"))
         };
-        Ok(Checked {
-            token,
+        Ok(AuditCheckItem {
+            log_index: token,
             link: Some((before, link.point)),
             records,
             problem,
@@ -223,14 +225,18 @@ impl Walk<'_> {
     }
 
     /// Checks one audit record. Returns `None` if the record is in its link, because it is then reported with the link.
-    fn record(&mut self, key: HistoryKey<'_>, bytes: &[u8]) -> Result<Option<Checked>, Fault> {
-        let token = key.token();
+    fn record(
+        &mut self,
+        key: HistoryKey<'_>,
+        bytes: &[u8],
+    ) -> Result<Option<AuditCheckItem>, Fault> {
+        let token = key.log_index();
         let row = keys::chain_link(class(), key.bucket, token);
         if self.link.0 != row {
             let link = self
                 .view
                 .get(Family::History, &row)?
-                .and_then(|bytes| exact(&bytes));
+                .and_then(|bytes| decode_canonical(&bytes));
             self.link = (row, link);
         }
         let is_whole = key.rest.len() == size_of::<u64>() + size_of::<u32>();
@@ -245,8 +251,8 @@ impl Walk<'_> {
             Some(_) => (token >= self.at.chained_from)
                 .then_some("an audit record is missing from the hash chain"),
         };
-        Ok(Some(Checked {
-            token,
+        Ok(Some(AuditCheckItem {
+            log_index: token,
             link: None,
             records: record.into_iter().collect(),
             problem: problem.map(str::to_owned),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tar::{EntryType, Header};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::manifest::{FOLDER, Listed, Manifest, NAME};
+use super::manifest::{BackupFile, FOLDER, Manifest, NAME};
 use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_store::Checkpoint;
@@ -19,17 +19,17 @@ const BLOCK: usize = 512;
 /// Number of zero bytes that end a tar archive.
 const END: usize = 2 * BLOCK;
 /// Maximum number of file bytes in one chunk of the stream.
-const PIECE: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Streams a store checkpoint as a tar archive.
-pub struct Packing {
+pub struct ArchiveWriter {
     checkpoint: Arc<dyn Checkpoint>,
     manifest: Manifest,
-    step: Step,
+    step: WriteStep,
 }
 
 /// The part of the archive to write next.
-enum Step {
+enum WriteStep {
     Folder,
     /// The header of the file with this index in the manifest.
     File(usize),
@@ -39,11 +39,11 @@ enum Step {
     Done,
 }
 
-impl Packing {
+impl ArchiveWriter {
     /// Creates a writer for `checkpoint`. `about` supplies all manifest fields except the file list.
     #[must_use]
     pub fn new(checkpoint: Arc<dyn Checkpoint>, about: Manifest) -> Self {
-        let listed = |file: &punctual_store::CheckpointFile| Listed {
+        let listed = |file: &punctual_store::CheckpointFile| BackupFile {
             name: file.name.clone(),
             len: file.len,
             sum: 0,
@@ -52,7 +52,7 @@ impl Packing {
         Self {
             manifest: Manifest { files, ..about },
             checkpoint,
-            step: Step::Folder,
+            step: WriteStep::Folder,
         }
     }
 
@@ -65,7 +65,7 @@ impl Packing {
     /// Size of the whole archive in bytes.
     #[must_use]
     pub fn total(&self) -> u64 {
-        let entry = |len: u64| width::to_u64(BLOCK) + len + width::to_u64(filling(len));
+        let entry = |len: u64| width::to_u64(BLOCK) + len + width::to_u64(padding(len));
         let files = self.manifest.files.iter().map(|file| entry(file.len));
         let manifest = width::to_u64(self.manifest.render().len());
         files.fold(entry(0), u64::saturating_add) + entry(manifest) + width::to_u64(END)
@@ -75,38 +75,41 @@ impl Packing {
     ///
     /// # Errors
     /// [`Fault::Corrupt`] or [`Fault::Storage`]. The backup is then unusable.
-    pub fn piece(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Fault> {
         let at = self.manifest.taken_at.millis() / 1_000;
         let time = u64::try_from(at).unwrap_or(0);
-        let (piece, step) = match std::mem::replace(&mut self.step, Step::Done) {
-            Step::Folder => {
+        let (piece, step) = match std::mem::replace(&mut self.step, WriteStep::Done) {
+            WriteStep::Folder => {
                 let name = format!("{FOLDER}/");
-                (head(&name, 0, EntryType::Directory, time)?, Step::File(0))
+                (
+                    head(&name, 0, EntryType::Directory, time)?,
+                    WriteStep::File(0),
+                )
             }
-            Step::File(place) => match self.manifest.files.get(place) {
-                None => (Vec::new(), Step::Manifest),
+            WriteStep::File(place) => match self.manifest.files.get(place) {
+                None => (Vec::new(), WriteStep::Manifest),
                 Some(file) => {
                     let name = format!("{FOLDER}/{}", file.name);
-                    let content = Step::Content(place, 0, Box::new(Xxh3::new()));
+                    let content = WriteStep::Content(place, 0, Box::new(Xxh3::new()));
                     (head(&name, file.len, EntryType::Regular, time)?, content)
                 }
             },
-            Step::Content(place, offset, sum) => self.content(place, offset, sum)?,
-            Step::Manifest => {
+            WriteStep::Content(place, offset, sum) => self.content(place, offset, sum)?,
+            WriteStep::Manifest => {
                 // File checksums only detect later changes. This check shows that the data was intact to begin with.
                 self.checkpoint.verify()?;
                 let text = self.manifest.render().into_bytes();
                 let len = width::to_u64(text.len());
                 let mut piece = head(NAME, len, EntryType::Regular, time)?;
                 piece.extend_from_slice(&text);
-                piece.resize(piece.len() + filling(len) + END, 0);
-                (piece, Step::Done)
+                piece.resize(piece.len() + padding(len) + END, 0);
+                (piece, WriteStep::Done)
             }
-            Step::Done => return Ok(None),
+            WriteStep::Done => return Ok(None),
         };
         self.step = step;
         match piece.is_empty() {
-            true => self.piece(),
+            true => self.next_chunk(),
             false => Ok(Some(piece)),
         }
     }
@@ -116,12 +119,12 @@ impl Packing {
         place: usize,
         offset: u64,
         mut sum: Box<Xxh3>,
-    ) -> Result<(Vec<u8>, Step), Fault> {
+    ) -> Result<(Vec<u8>, WriteStep), Fault> {
         let Some(file) = self.manifest.files.get_mut(place) else {
             return Err(Fault::invariant("only listed files are packed"));
         };
         let mut piece = match offset < file.len {
-            true => self.checkpoint.read(&file.name, offset, PIECE)?,
+            true => self.checkpoint.read(&file.name, offset, CHUNK_BYTES)?,
             false => Vec::new(),
         };
         sum.update(&piece);
@@ -133,16 +136,16 @@ impl Packing {
                     file.name
                 )));
             }
-            return Ok((piece, Step::Content(place, end, sum)));
+            return Ok((piece, WriteStep::Content(place, end, sum)));
         }
         file.sum = sum.digest();
-        piece.resize(piece.len() + filling(file.len), 0);
-        Ok((piece, Step::File(place + 1)))
+        piece.resize(piece.len() + padding(file.len), 0);
+        Ok((piece, WriteStep::File(place + 1)))
     }
 }
 
 /// Number of zero bytes that pad `len` bytes of content to a whole block.
-fn filling(len: u64) -> usize {
+fn padding(len: u64) -> usize {
     let over = width::to_usize(len) % BLOCK;
     (BLOCK - over) % BLOCK
 }
@@ -165,19 +168,19 @@ fn head(name: &str, len: u64, kind: EntryType, time: u64) -> Result<Vec<u8>, Fau
 
 /// Parses a backup archive incrementally, as its bytes arrive.
 #[derive(Debug, Default)]
-pub struct Unpacking {
+pub struct ArchiveReader {
     /// The bytes of the current tar header received so far.
     head: Vec<u8>,
     /// Number of content bytes of the current file that have not arrived yet.
     left: u64,
-    filling: usize,
+    padding: usize,
 }
 
 /// A parsed part of a backup archive.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Part<'a> {
+pub enum ArchivePart<'a> {
     /// A file begins; its content follows.
-    Begins {
+    FileStart {
         /// The file's path in the archive.
         name: String,
         /// The file's length in bytes.
@@ -187,23 +190,26 @@ pub enum Part<'a> {
     Content(&'a [u8]),
 }
 
-impl Unpacking {
+impl ArchiveReader {
     /// Consumes the next part from the front of `bytes`. Returns `None` if more input is needed.
     ///
     /// # Errors
     /// [`Fault::Corrupt`] if the input is not an archive written by [`ArchiveWriter`].
-    pub fn part<'a>(&mut self, bytes: &mut &'a [u8]) -> Result<Option<Part<'a>>, Fault> {
+    pub fn next_part<'a>(
+        &mut self,
+        bytes: &mut &'a [u8],
+    ) -> Result<Option<ArchivePart<'a>>, Fault> {
         while !bytes.is_empty() {
             if self.left > 0 {
-                let content = taken(bytes, width::to_usize(self.left));
+                let content = take_prefix(bytes, width::to_usize(self.left));
                 self.left -= width::to_u64(content.len());
-                return Ok(Some(Part::Content(content)));
+                return Ok(Some(ArchivePart::Content(content)));
             }
-            if self.filling > 0 {
-                self.filling -= taken(bytes, self.filling).len();
+            if self.padding > 0 {
+                self.padding -= take_prefix(bytes, self.padding).len();
                 continue;
             }
-            let more = taken(bytes, BLOCK - self.head.len());
+            let more = take_prefix(bytes, BLOCK - self.head.len());
             self.head.extend_from_slice(more);
             if self.head.len() < BLOCK {
                 break;
@@ -213,25 +219,25 @@ impl Unpacking {
                 continue;
             }
             let damaged = || Fault::corrupt("the archive is damaged, or is not a backup");
-            let (name, len, kind) = read_head(&head).ok_or_else(damaged)?;
+            let (name, len, kind) = read_header(&head).ok_or_else(damaged)?;
             if kind.is_file() {
                 self.left = len;
-                self.filling = filling(len);
-                return Ok(Some(Part::Begins { name, len }));
+                self.padding = padding(len);
+                return Ok(Some(ArchivePart::FileStart { name, len }));
             }
         }
         Ok(None)
     }
 }
 
-fn taken<'a>(bytes: &mut &'a [u8], at_most: usize) -> &'a [u8] {
+fn take_prefix<'a>(bytes: &mut &'a [u8], at_most: usize) -> &'a [u8] {
     let (taken, rest) = bytes.split_at(at_most.min(bytes.len()));
     *bytes = rest;
     taken
 }
 
 /// The path, length and type in a header of [`BLOCK`] bytes; `None` if it is damaged.
-fn read_head(head: &[u8]) -> Option<(String, u64, EntryType)> {
+fn read_header(head: &[u8]) -> Option<(String, u64, EntryType)> {
     let header = Header::from_byte_slice(head);
     let mut recounted = header.clone();
     recounted.set_cksum();
@@ -250,7 +256,7 @@ mod tests {
     fn lengths_beyond_eight_gibibytes_are_written_and_read() {
         for len in [0, 1, (1 << 33) - 1, 1 << 33, u64::MAX / 2] {
             let head = head("state/x", len, EntryType::Regular, 1_800_000_000).expect("a header");
-            let read = read_head(&head).expect("a head");
+            let read = read_header(&head).expect("a head");
             assert_eq!(read, ("state/x".to_owned(), len, EntryType::Regular));
         }
     }

@@ -38,12 +38,12 @@ pub struct Manifest {
     /// The time zone data release that the schedules were planned with.
     pub zones: String,
     /// The backup's files, sorted by name.
-    pub files: Vec<Listed>,
+    pub files: Vec<BackupFile>,
 }
 
 /// A file listed in the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listed {
+pub struct BackupFile {
     /// The file's name in [`FOLDER`].
     pub name: String,
     /// The file's length in bytes.
@@ -68,7 +68,7 @@ impl Manifest {
             self.zones,
         );
         // Writing to a string cannot fail.
-        for Listed { name, len, sum } in &self.files {
+        for BackupFile { name, len, sum } in &self.files {
             let _infallible = writeln!(text, "file {name} {len} {sum:016x}");
         }
         let sum = xxh3_64(text.as_bytes());
@@ -114,7 +114,7 @@ impl Manifest {
                 "file" => {
                     let mut parts = value.split(' ');
                     let name = parts.next().filter(|name| is_plain_file_name(name))?;
-                    read.files.push(Listed {
+                    read.files.push(BackupFile {
                         name: name.to_owned(),
                         len: parts.next()?.parse().ok()?,
                         sum: hex(parts.next()?)?,

@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::archive::{Packing, Part, Unpacking};
+use super::archive::{ArchivePart, ArchiveReader, ArchiveWriter};
 use super::manifest::{Manifest, NAME};
-use super::renew::{New, Renewed, renew};
-use crate::machine::Machine;
-use crate::replica::{BatchAnswer, Replica, token_of};
+use super::restore::{NewCluster, RestorePlan, plan_restore};
+use crate::replica::{CommandBatchResult, Replica, log_index_of};
+use crate::state_machine::ReplicatedStateMachine;
 use crate::testkit::{
-    TENANT, World, by_anyone, complete, is_sound, item_of, reference, report_command,
+    StateFixture, TENANT, by_anyone, complete, is_sound, item_of, reference, report_command,
 };
 use punctual_base::fault::Fault;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::admin::{AdminCommand, TakeOffice};
 use punctual_model::command::leases::{ExpireLeases, LeaseCommand, ReportItem};
 use punctual_model::command::outcome::{Outcome, ReportResult};
-use punctual_model::command::{Batch, Command, codec};
+use punctual_model::command::{Command, CommandBatch, codec};
 use punctual_model::execution::{AttemptOutcome, ExecutionState};
 use punctual_model::lease::Lease;
 use punctual_store::log::{LogBody, LogRecord, Position};
@@ -26,7 +26,7 @@ use punctual_store::{MemStore, StateStore, View};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-fn about() -> Manifest {
+fn sample_manifest() -> Manifest {
     Manifest {
         cluster: "demo".into(),
         cluster_id: 7,
@@ -42,9 +42,9 @@ fn about() -> Manifest {
 
 fn packed(store: &MemStore) -> Vec<u8> {
     let checkpoint = store.checkpoint().expect("a checkpoint");
-    let mut packing = Packing::new(checkpoint, about());
+    let mut packing = ArchiveWriter::new(checkpoint, sample_manifest());
     let (mut archive, total) = (Vec::new(), packing.total());
-    while let Some(piece) = packing.piece().expect("a piece") {
+    while let Some(piece) = packing.next_chunk().expect("a piece") {
         archive.extend(piece);
     }
     assert_eq!(archive.len() as u64, total, "the length is known before");
@@ -53,15 +53,16 @@ fn packed(store: &MemStore) -> Vec<u8> {
 
 /// Extracts the files of an archive, reading it in chunks of `size` bytes.
 fn unpacked(archive: &[u8], size: usize) -> Result<Files, Fault> {
-    let (mut unpacking, mut files, mut last) = (Unpacking::default(), Files::new(), String::new());
+    let (mut unpacking, mut files, mut last) =
+        (ArchiveReader::default(), Files::new(), String::new());
     for mut piece in archive.chunks(size) {
-        while let Some(part) = unpacking.part(&mut piece)? {
+        while let Some(part) = unpacking.next_part(&mut piece)? {
             match part {
-                Part::Begins { name, .. } => {
+                ArchivePart::FileStart { name, .. } => {
                     files.insert(name.clone(), Vec::new());
                     last = name;
                 }
-                Part::Content(bytes) => {
+                ArchivePart::Content(bytes) => {
                     let file = files.get_mut(&last).expect("a file that began");
                     file.extend_from_slice(bytes);
                 }
@@ -72,8 +73,8 @@ fn unpacked(archive: &[u8], size: usize) -> Result<Files, Fault> {
 }
 
 #[test]
-fn an_archive_comes_apart_whatever_the_pieces_and_lists_what_is_in_it() {
-    let mut world = World::new();
+fn an_archive_unpacks_with_any_chunk_size_and_lists_its_files() {
+    let mut world = StateFixture::new();
     world.plain();
     let archive = packed(&world.store);
     let files = unpacked(&archive, archive.len()).expect("an archive");
@@ -89,14 +90,14 @@ fn an_archive_comes_apart_whatever_the_pieces_and_lists_what_is_in_it() {
     }
     let known = Manifest {
         files: manifest.files.clone(),
-        ..about()
+        ..sample_manifest()
     };
     assert_eq!(manifest, known);
 }
 
 #[test]
-fn a_cut_archive_has_no_manifest() {
-    let archive = packed(&World::new().store);
+fn a_truncated_archive_has_no_manifest() {
+    let archive = packed(&StateFixture::new().store);
     let end = archive.len() - 1_024;
     for len in (0..end - 512).step_by(509) {
         let files = unpacked(&archive[..len], 4_096).expect("the beginning of an archive");
@@ -106,8 +107,8 @@ fn a_cut_archive_has_no_manifest() {
 }
 
 #[test]
-fn any_flipped_bit_of_a_manifest_is_found_and_a_newer_one_is_named() {
-    let archive = packed(&World::new().store);
+fn a_flipped_bit_or_a_newer_manifest_format_is_detected() {
+    let archive = packed(&StateFixture::new().store);
     let files = unpacked(&archive, 4_096).expect("an archive");
     let good = &files[NAME];
     assert!(Manifest::parse(good).is_ok());
@@ -125,7 +126,7 @@ fn any_flipped_bit_of_a_manifest_is_found_and_a_newer_one_is_named() {
 }
 
 /// Backs up `world` and restores it into a new store one day later.
-fn restored(world: &World) -> (Arc<MemStore>, Renewed) {
+fn restored(world: &StateFixture) -> (Arc<MemStore>, RestorePlan) {
     let files = unpacked(&packed(&world.store), 4_096).expect("an archive");
     let store = MemStore::new();
     let mut staging = store.stage().expect("a staging");
@@ -136,13 +137,13 @@ fn restored(world: &World) -> (Arc<MemStore>, Renewed) {
     }
     staging.seal().expect("sealed");
     store.install(staging).expect("installed");
-    let new = New {
+    let new = NewCluster {
         cluster_id: 99,
         node: 4,
         members: Bytes::from_static(b"members"),
         wall: world.now.plus(Millis::days(1)),
     };
-    let renewed = renew(&store as &dyn View, &new).expect("renewed");
+    let renewed = plan_restore(&store as &dyn View, &new).expect("renewed");
     store.write(renewed.writes.clone()).expect("written");
     (Arc::new(store), renewed)
 }
@@ -157,7 +158,7 @@ fn apply(
     last.index += 1;
     last.term += 1;
     let envelopes = commands.into_iter().map(|c| by_anyone(c, Some(now)));
-    let batch = Batch {
+    let batch = CommandBatch {
         proposed_at: now,
         term: last.term,
         commands: envelopes.collect(),
@@ -169,18 +170,18 @@ fn apply(
     };
     let answers = replica.apply(vec![record]).expect("applies");
     let answer = answers[0].clone().expect("an answer");
-    let answer = answer.downcast::<BatchAnswer>().expect("of a batch");
+    let answer = answer.downcast::<CommandBatchResult>().expect("of a batch");
     answer.outcomes.clone()
 }
 
 #[test]
-fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
-    let mut world = World::new();
+fn a_restored_cluster_has_one_member_higher_indexes_and_only_expired_leases() {
+    let mut world = StateFixture::new();
     let running = world.plain();
     let old = world.grant("w", &running).lease;
-    let before = token_of(&world.state);
+    let before = log_index_of(&world.state);
     let (store, renewed) = restored(&world);
-    assert!(renewed.token > before);
+    assert!(renewed.log_index > before);
     let held: Vec<_> = renewed.leased.iter().collect();
     assert_eq!(held.len(), 1);
     assert_eq!(
@@ -189,12 +190,12 @@ fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
     );
 
     let replica = Replica::open(store).expect("opens");
-    is_sound(&replica.resident(), replica.store().as_ref() as &dyn View);
-    assert_eq!(token_of(&replica.resident()), renewed.token);
-    assert_eq!(replica.resident().cluster.id, 99);
+    is_sound(&replica.memory(), replica.store().as_ref() as &dyn View);
+    assert_eq!(log_index_of(&replica.memory()), renewed.log_index);
+    assert_eq!(replica.memory().cluster.id, 99);
     let (mut last, now) = (renewed.position, world.now.plus(Millis::days(1)));
-    let office = Command::Admin(AdminCommand::TakeOffice(TakeOffice { node: 4 }));
-    apply(&replica, &mut last, now, vec![office.clone()]);
+    let leadership = Command::Admin(AdminCommand::TakeOffice(TakeOffice { node: 4 }));
+    apply(&replica, &mut last, now, vec![leadership.clone()]);
 
     // The old worker is still running the job. Its report is rejected immediately.
     let item = ReportItem {
@@ -205,7 +206,7 @@ fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
         &replica,
         &mut last,
         now,
-        vec![office.clone(), report_command("w", vec![item])],
+        vec![leadership.clone(), report_command("w", vec![item])],
     );
     let Outcome::Reported(results) = &word[1] else {
         panic!("{word:?}");
@@ -216,14 +217,14 @@ fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
     );
 
     let leases: Vec<Lease> = replica
-        .resident()
+        .memory()
         .leases
         .values()
         .map(|it| Lease::clone(it))
         .collect();
     let items = leases.iter().map(item_of).collect();
     let expire = Command::Lease(LeaseCommand::Expire(ExpireLeases { items }));
-    let ended = apply(&replica, &mut last, now, vec![office, expire]);
+    let ended = apply(&replica, &mut last, now, vec![leadership, expire]);
     assert_eq!(ended[1], Outcome::Processed { done: 1 });
     let found = replica.read().execution(TENANT, &running).expect("reads");
     let found = found.expect("it is there");
@@ -238,27 +239,27 @@ fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
         (AttemptOutcome::LeaseExpired, old.fencing_token)
     );
     assert_eq!(found.execution().state, ExecutionState::BackingOff);
-    is_sound(&replica.resident(), replica.store().as_ref() as &dyn View);
+    is_sound(&replica.memory(), replica.store().as_ref() as &dyn View);
 }
 
 #[test]
 fn consumers_of_the_feed_begin_anew_after_a_restore() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let retention = Some(Millis::days(1));
     world.one(punctual_model::command::admin::PutFeed { retention }.into());
     world.plain();
     let (store, renewed) = restored(&world);
     let replica = Replica::open(store).expect("opens");
-    assert_eq!(crate::feed::horizon(&replica.resident()), renewed.token);
+    assert_eq!(crate::feed::horizon(&replica.memory()), renewed.log_index);
 }
 
 #[test]
-fn a_state_without_a_past_is_not_renewed() {
-    let new = New {
+fn an_empty_state_cannot_be_restored() {
+    let new = NewCluster {
         cluster_id: 1,
         node: 1,
         members: Bytes::new(),
         wall: Timestamp::EPOCH,
     };
-    assert!(renew(&MemStore::new(), &new).is_err());
+    assert!(plan_restore(&MemStore::new(), &new).is_err());
 }

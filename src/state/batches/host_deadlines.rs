@@ -5,7 +5,7 @@
 //! each block.
 
 use crate::context::Context;
-use crate::gates::{self, Gate, Hold, Subject};
+use crate::grant_conditions::{self, BlockReason, GrantCondition, GrantSubject};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
@@ -14,10 +14,10 @@ use punctual_model::host::Host;
 use punctual_store::{Family, keys};
 
 /// Number of times that pauses and limits are checked within one `timeouts.start`.
-const LOOKS: u64 = 5;
-const LOOK_MIN: Millis = Millis::secs(1);
+const CHECKS_PER_TIMEOUT: u64 = 5;
+const CHECK_INTERVAL_MIN: Millis = Millis::secs(1);
 /// Maximum interval between checks. The interval grows while a job stays blocked.
-const LOOK_MAX: Millis = Millis::hours(1);
+const CHECK_INTERVAL_MAX: Millis = Millis::hours(1);
 /// Limits no longer extend the deadline of a host that has been silent for this long, because a busy queue is always at
 /// its limit.
 const SILENCE_MAX: Millis = Millis::days(1);
@@ -27,7 +27,7 @@ const SILENCE_MAX: Millis = Millis::days(1);
 ///
 /// # Errors
 /// A [`Fault`] if the store cannot be read.
-pub(crate) fn next_look(
+pub(crate) fn next_check_at(
     context: &Context<'_>,
     job: &mut Execution,
 ) -> Result<Option<Timestamp>, Fault> {
@@ -35,10 +35,14 @@ pub(crate) fn next_look(
     let Some(start) = job.template.timeouts.start.filter(|_| is_host) else {
         return Ok(job.ready_deadline());
     };
-    let (now, mut pause) = (context.now, Millis(start.0 / LOOKS).max(LOOK_MIN));
-    let hold = hold_on(context, job)?;
+    let (now, mut pause) = (
+        context.now,
+        Millis(start.0 / CHECKS_PER_TIMEOUT).max(CHECK_INTERVAL_MIN),
+    );
+    let hold = block_reason(context, job)?;
     if hold.is_some() {
-        pause = pause.max(Millis(now.since(job.state_since).0 / LOOKS).min(LOOK_MAX));
+        pause = pause
+            .max(Millis(now.since(job.state_since).0 / CHECKS_PER_TIMEOUT).min(CHECK_INTERVAL_MAX));
     }
     let look_at = now.plus(pause);
     if let Some(links) = &mut job.links {
@@ -50,10 +54,19 @@ pub(crate) fn next_look(
     Ok(job.ready_deadline().map(|deadline| deadline.min(look_at)))
 }
 
-fn hold_on<'a>(context: &'a Context<'_>, job: &Execution) -> Result<Option<Hold<'a>>, Fault> {
-    let found = gates::first(Gate::ALL, context.state, context.now, Subject::of(job), 0);
+fn block_reason<'a>(
+    context: &'a Context<'_>,
+    job: &Execution,
+) -> Result<Option<BlockReason<'a>>, Fault> {
+    let found = grant_conditions::first_blocking(
+        GrantCondition::ALL,
+        context.state,
+        context.now,
+        GrantSubject::of(job),
+        0,
+    );
     let hold = found.map(|(_, hold)| hold);
-    if !matches!(hold, Some(Hold::Full { .. } | Hold::Until(_))) {
+    if !matches!(hold, Some(BlockReason::Full { .. } | BlockReason::Until(_))) {
         return Ok(hold);
     }
     for scope in [Some(job.tenant), None] {

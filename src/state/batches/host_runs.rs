@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::steps::{Visit, members};
-use super::{cancel, closed, find, links_of, put_member, store};
-use crate::apply::Verdict;
-use crate::chains::recorded;
-use crate::context::{Context, Counted};
+use super::steps::{MemberProgress, members};
+use super::{cancel, closed_error, find, links_of, put_member, store};
+use crate::apply::ApplyResult;
+use crate::chains::run_lookup;
+use crate::context::{Context, CountedState};
 use crate::executions::{self, NewExecution, replay::replay, submit::submitted};
-use crate::finishing::{self, Final};
+use crate::finishing::{self, ExecutionEnd};
 use crate::firing::overlap;
 use crate::hosts;
 use punctual_base::fault::Fault;
@@ -49,7 +49,7 @@ pub(crate) fn begin(context: &mut Context<'_>, run: &mut Execution) -> Result<()
     run.state_since = context.now;
     run.started_at = Some(context.now);
     run.due_key = None;
-    context.count(run.queue, run.tenant, Counted::Waiting, 1)?;
+    context.count(run.queue, run.tenant, CountedState::Waiting, 1)?;
     context.usage_mut(run.tenant).batches += 1;
     let each = run.links.as_ref().and_then(|links| links.each);
     let batch = JobBatch {
@@ -159,7 +159,7 @@ fn later_runs(
         return Ok(Vec::new());
     };
     let mut later = Vec::new();
-    for id in recorded::finished(context, run.tenant, &own.schedule, at)? {
+    for id in run_lookup::finished(context, run.tenant, &own.schedule, at)? {
         let found = find(&context.txn, run.tenant, &id)?;
         later.extend(found.filter(|batch| batch.created_at > former.created_at));
     }
@@ -173,7 +173,7 @@ pub(super) fn may_be_replayed(context: &Context<'_>, batch: &JobBatch) -> Result
     Ok(context.has(feature::HOST_RUN_GUARANTEES)
         && batch.hosts.is_some()
         && batch.outcome() != BatchState::Succeeded
-        && !batch.is_at(BatchTask::Remove)
+        && !batch.has_task(BatchTask::Remove)
         && context.final_execution(batch.tenant, &batch.id)?.is_some())
 }
 
@@ -210,22 +210,22 @@ pub(super) fn withdraw(
     context: &mut Context<'_>,
     batch: &JobBatch,
     member: &Member,
-) -> Result<Visit, Fault> {
+) -> Result<MemberProgress, Fault> {
     let tenant = batch.tenant;
     let Some(id) = &member.execution else {
-        return Ok(Visit::Done);
+        return Ok(MemberProgress::Done);
     };
     let mut job = overlap::row(context, tenant, id)?;
     let has_started = job.started_at.is_some() || job.replay_of.is_some();
     if has_started || context.state.lease(tenant, id).is_some() {
-        return Ok(Visit::Done);
+        return Ok(MemberProgress::Done);
     }
     job.cancel = Some(CancelRequest {
         at: context.now,
         by: "batch".to_owned(),
         reason: Some("the run has reached max_failures".to_owned()),
     });
-    crate::cancel::withdraw(context, job)?;
+    crate::cancel::cancel_unleased(context, job)?;
     // The member still counts as cancelled. Removing its execution id makes it show as "not run".
     let not_run = Member {
         name: member.name.clone(),
@@ -235,7 +235,7 @@ pub(super) fn withdraw(
     let key = keys::member(tenant, &batch.id, &member.name);
     context
         .put(Family::Live, key, &not_run)
-        .map(|()| Visit::Done)
+        .map(|()| MemberProgress::Done)
 }
 
 /// Creates the execution of a pending host, if the limit on parallel hosts allows it.
@@ -243,15 +243,15 @@ pub(super) fn start(
     context: &mut Context<'_>,
     batch: &JobBatch,
     member: &Member,
-) -> Result<Visit, Fault> {
+) -> Result<MemberProgress, Fault> {
     if batch.is_full() {
-        return Ok(Visit::Waits);
+        return Ok(MemberProgress::Waits);
     }
     let run = run_of(context, batch)?;
-    match executions::room_for(context, run.tenant, Some(run.queue), None) {
+    match executions::check_quota(context, run.tenant, Some(run.queue), None) {
         // Waiting runs count against the quotas too. Each may always have one host, or they could block each other for ever.
         Err(Refusal::QuotaExceeded { .. }) if batch.counts.open == 0 => {}
-        Err(refusal) => return Ok(Visit::Blocked(refusal)),
+        Err(refusal) => return Ok(MemberProgress::Blocked(refusal)),
         Ok(()) => {}
     }
     let mut template = run.template;
@@ -288,7 +288,7 @@ pub(super) fn start(
         is_host: true,
     });
     links.parents = run.links.map(|own| own.parents).unwrap_or_default();
-    executions::insert(context, new, Some(links), None).map(|_| Visit::Done)
+    executions::insert(context, new, Some(links), None).map(|_| MemberProgress::Done)
 }
 
 /// The JSON result of a run on every host: a message and the number of hosts with each outcome.
@@ -326,10 +326,10 @@ pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), 
         missed: counts.expired,
         cancelled: counts.cancelled,
     };
-    let end = Final {
+    let end = ExecutionEnd {
         // Text and numbers always encode.
         result: serde_json::to_vec(&summary).unwrap_or_default(),
-        ..Final::plain(state, reason)
+        ..ExecutionEnd::plain(state, reason)
     };
     finishing::finish(context, run, end)
 }
@@ -390,14 +390,16 @@ pub(crate) fn check_replay(
     };
     Ok(match find(&context.txn, original.tenant, &member.batch)? {
         None => Err(Refusal::BatchNotFound),
-        Some(batch) if batch.ended_at.is_some() || batch.cancel.is_some() => Err(closed(&batch)),
+        Some(batch) if batch.ended_at.is_some() || batch.cancel.is_some() => {
+            Err(closed_error(&batch))
+        }
         Some(batch) if is_strict && batch.is_full() => Err(Refusal::Overlap { blocker: batch.id }),
         Some(_) => Ok(()),
     })
 }
 
 /// Replays the run of a batch that has ended, on the hosts that did not succeed.
-pub(super) fn retry(context: &mut Context<'_>, batch: &JobBatch) -> Verdict {
+pub(super) fn retry(context: &mut Context<'_>, batch: &JobBatch) -> ApplyResult {
     let (tenant, id) = (batch.tenant, &batch.id);
     match batch.state() {
         BatchState::Running => return Err(Refusal::NotFinal.into()),
@@ -410,7 +412,7 @@ pub(super) fn retry(context: &mut Context<'_>, batch: &JobBatch) -> Verdict {
     if let Some(again) = done.replayed_as {
         return Ok(submitted(Written::Existing, tenant, again));
     }
-    let again = replay(context, ((class, bucket), done), (false, None))??;
+    let again = replay(context, ((class, bucket), done), false, None)??;
     let target = context.execution_name(tenant, id);
     context.audit(tenant, "batch.retry", target)?;
     Ok(submitted(Written::Created, tenant, again))

@@ -6,20 +6,20 @@
 
 use super::{expire, host_runs, put_member, store};
 use crate::cancel;
-use crate::context::{Context, shift};
+use crate::context::{Context, adjust_count};
 use crate::executions::{self, NewExecution, replay::replay};
-use crate::history::{Place, first_rows};
+use crate::history::{HistoryBucket, first_rows};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::Millis;
-use punctual_model::after::RunIf;
 use punctual_model::batch::{
     BatchId, BatchState, BatchTask, FollowUp, FollowUps, JobBatch, KEEP, Links, Member,
     STEP_MEMBERS,
 };
 use punctual_model::command::outcome::{Effect, GroupEvent, Refusal};
+use punctual_model::dependency::RunIf;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{
     CancelRequest, Cause, Execution, ExecutionState, FinalExecution, FinalReason,
@@ -27,10 +27,10 @@ use punctual_model::execution::{
 use punctual_store::{Direction, Family, KeyRange, keys};
 
 /// Delay before retrying a step that could not create an execution, for example because of a quota.
-const BLOCKED_FOR: Millis = Millis::secs(10);
+const BLOCKED_RETRY_DELAY: Millis = Millis::secs(10);
 
 /// The result of processing one member in a batch task.
-pub(super) enum Visit {
+pub(super) enum MemberProgress {
     Done,
     /// The task waits at this member until another one ends.
     Waits,
@@ -66,16 +66,16 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         batch.kept_until = Some(context.now.plus(KEEP));
         return store(context, batch).map(|()| true);
     }
-    if is_old || batch.is_at(BatchTask::Remove) {
+    if is_old || batch.has_task(BatchTask::Remove) {
         return remove(context, batch, STEP_MEMBERS).map(|()| true);
     }
     batch.blocked = None;
     expire(context, &mut batch);
-    if batch.is_at(BatchTask::ListHosts) {
+    if batch.has_task(BatchTask::ListHosts) {
         host_runs::list(context, &mut batch)?;
     }
     if let Some((task, after)) = batch.task.clone() {
-        batch = work(context, batch, task, after)?;
+        batch = continue_task(context, batch, task, after)?;
     }
     let is_drained = batch.task.is_none() && batch.counts.unfinished() == 0;
     match is_drained && batch.state() == BatchState::Running {
@@ -96,11 +96,11 @@ pub(super) fn members(
     if let Some(name) = after {
         range.from = keys::member(batch.tenant, &batch.id, &format!("{name}\0"));
     }
-    first_rows(&context.txn, (&range, Direction::Forward), max)
+    first_rows(&context.txn, &range, Direction::Forward, max)
 }
 
 /// Continues a task for up to [`STEP_MEMBERS`] members. The caller writes the batch that it returns.
-fn work(
+fn continue_task(
     context: &mut Context<'_>,
     mut batch: JobBatch,
     task: BatchTask,
@@ -113,9 +113,9 @@ fn work(
     for member in page {
         let visit = match task {
             BatchTask::Retry => retry(context, &batch, &member)?,
-            _ if member.end.is_some() => Visit::Done,
+            _ if member.end.is_some() => MemberProgress::Done,
             BatchTask::StartHosts if !batch.is_stopped() => match member.execution {
-                Some(_) => Visit::Done,
+                Some(_) => MemberProgress::Done,
                 None => host_runs::start(context, &batch, &member)?,
             },
             BatchTask::StartHosts if member.execution.is_some() => {
@@ -125,12 +125,14 @@ fn work(
         };
         batch = load(context, tenant, &id)?;
         match visit {
-            Visit::Done => {
+            MemberProgress::Done => {
                 after = Some(member.name);
                 continue;
             }
-            Visit::Waits => {}
-            Visit::Blocked(why) => batch.blocked = Some((why, context.now.plus(BLOCKED_FOR))),
+            MemberProgress::Waits => {}
+            MemberProgress::Blocked(why) => {
+                batch.blocked = Some((why, context.now.plus(BLOCKED_RETRY_DELAY)))
+            }
         }
         is_complete = false;
         break;
@@ -143,14 +145,14 @@ fn cancel_member(
     context: &mut Context<'_>,
     mut batch: JobBatch,
     member: &Member,
-) -> Result<Visit, Fault> {
+) -> Result<MemberProgress, Fault> {
     let Some(id) = &member.execution else {
         let not_run = Member {
             end: Some(ExecutionState::Cancelled),
             ..member.clone()
         };
         put_member(context, &mut batch, Some(member), &not_run)?;
-        return store(context, batch).map(|()| Visit::Done);
+        return store(context, batch).map(|()| MemberProgress::Done);
     };
     let found: Option<Execution> = context.get(Family::Live, &keys::execution(batch.tenant, id))?;
     if let Some((mut execution, mode)) = found.zip(batch.cancel) {
@@ -161,7 +163,7 @@ fn cancel_member(
         });
         cancel::stop(context, execution, mode)?;
     }
-    Ok(Visit::Done)
+    Ok(MemberProgress::Done)
 }
 
 /// Returns a member's history row if a retry should replay it: it failed, or was cancelled because of an unmet
@@ -170,7 +172,7 @@ fn to_retry(
     context: &Context<'_>,
     batch: &JobBatch,
     member: &Member,
-) -> Result<Option<(Place, FinalExecution)>, Fault> {
+) -> Result<Option<(HistoryBucket, FinalExecution)>, Fault> {
     let is_cancelled = member.end == Some(ExecutionState::Cancelled);
     let is_wanted = matches!(
         member.end,
@@ -210,13 +212,17 @@ pub(super) fn may_retry_any(context: &Context<'_>, batch: &JobBatch) -> Result<b
 
 /// Replays one failed member. A member that cannot be replayed, for example because its history has expired, stays
 /// failed. Dependents come after their dependencies in the batch, so their replays wait in the right order.
-fn retry(context: &mut Context<'_>, batch: &JobBatch, member: &Member) -> Result<Visit, Fault> {
+fn retry(
+    context: &mut Context<'_>,
+    batch: &JobBatch,
+    member: &Member,
+) -> Result<MemberProgress, Fault> {
     if let Some(original) = to_retry(context, batch, member)?
-        && let Err(why @ Refusal::QuotaExceeded { .. }) = replay(context, original, (false, None))?
+        && let Err(why @ Refusal::QuotaExceeded { .. }) = replay(context, original, false, None)?
     {
-        return Ok(Visit::Blocked(why));
+        return Ok(MemberProgress::Blocked(why));
     }
-    Ok(Visit::Done)
+    Ok(MemberProgress::Done)
 }
 
 /// Submits the follow-ups that are due, and ends the batch once all of them are submitted.
@@ -229,9 +235,9 @@ fn end(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
     let definitions = stored.into_iter().flat_map(|row| row.items);
     for (follow_up, (_, submitted)) in definitions.zip(&mut batch.follow_ups) {
         if outcome.meets(follow_up.run_if) && (submitted.is_none() || planted("follow_up_twice")) {
-            match submit(context, (tenant, &id), follow_up)? {
+            match submit(context, tenant, &id, follow_up)? {
                 Ok(execution) => *submitted = Some(execution),
-                Err(why) => batch.blocked = Some((why, context.now.plus(BLOCKED_FOR))),
+                Err(why) => batch.blocked = Some((why, context.now.plus(BLOCKED_RETRY_DELAY))),
             }
         }
     }
@@ -239,7 +245,7 @@ fn end(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
         return store(context, batch);
     }
     batch.ended_at = Some(context.now);
-    shift(&mut context.usage_mut(tenant).batches, -1)?;
+    adjust_count(&mut context.usage_mut(tenant).batches, -1)?;
     context
         .effects
         .push(Effect::NoteGroup(GroupEvent::BatchEnded));
@@ -252,10 +258,11 @@ fn end(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
 
 fn submit(
     context: &mut Context<'_>,
-    (tenant, batch): (TenantNo, &BatchId),
+    tenant: TenantNo,
+    batch: &BatchId,
     follow_up: FollowUp,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
-    if let Err(refusal) = context.queue_admits(&follow_up.queue, tenant) {
+    if let Err(refusal) = context.check_queue_access(&follow_up.queue, tenant) {
         return Ok(Err(refusal));
     }
     let new = NewExecution {
@@ -293,7 +300,7 @@ pub(crate) fn remove(
     let (tenant, id) = (batch.tenant, batch.id.clone());
     if batch.ended_at.is_none() {
         batch.ended_at = Some(context.now);
-        shift(&mut context.usage_mut(tenant).batches, -1)?;
+        adjust_count(&mut context.usage_mut(tenant).batches, -1)?;
     }
     let removing = batch
         .task

@@ -1,12 +1,11 @@
 //! Tests batches, from their creation to their removal.
 
 use crate::testkit::{
-    TENANT, World, a_batch, a_follower, a_host, a_put, by_anyone, queue_id, submission,
+    StateFixture, TENANT, a_batch, a_follower, a_host, a_put, by_anyone, queue_id, submission,
     submit_command, tenant_id,
 };
 use punctual_base::ids::{ExecutionId, OperationId, TenantId};
 use punctual_base::time::Millis;
-use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::batch::{
     AddToBatch, BatchAction, BatchId, BatchState, CreateBatch, KEEP, STEP_MEMBERS,
 };
@@ -16,6 +15,7 @@ use punctual_model::command::executions::{CancelMode, OnConflict, SubmitExecutio
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{PutSchedule, TriggerSchedule};
+use punctual_model::dependency::{After, Otherwise, RunIf};
 use punctual_model::host::NoteHosts;
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
@@ -24,7 +24,7 @@ use punctual_store::{Family, keys};
 const ALL: [RunIf; 3] = [RunIf::Succeeded, RunIf::Failed, RunIf::Ended];
 
 /// Returns the `run_if` conditions of the batch's open follow-up jobs, oldest first.
-fn follow_ups(world: &World, id: &BatchId) -> Vec<RunIf> {
+fn follow_ups(world: &StateFixture, id: &BatchId) -> Vec<RunIf> {
     let recorded = world.batch(id).follow_ups;
     let mut open = world.all_open();
     open.retain(|row| {
@@ -43,7 +43,7 @@ fn follow_ups(world: &World, id: &BatchId) -> Vec<RunIf> {
 }
 
 /// Completes all open executions, and returns the conditions of the follow-ups among them.
-fn run_follow_ups(world: &mut World, id: &BatchId) -> Vec<RunIf> {
+fn run_follow_ups(world: &mut StateFixture, id: &BatchId) -> Vec<RunIf> {
     let conditions = follow_ups(world, id);
     for row in world.all_open() {
         world.succeed(&row.id);
@@ -57,7 +57,7 @@ fn closed(state: BatchState) -> Outcome {
 
 #[test]
 fn a_batch_ends_only_when_it_is_sealed_and_its_members_have_ended() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&ALL));
     let first = world.add_members(&id, 1).remove(0);
     world.succeed(&first);
@@ -75,7 +75,7 @@ fn a_batch_ends_only_when_it_is_sealed_and_its_members_have_ended() {
 
 #[test]
 fn a_sealed_batch_accepts_members_only_from_its_own_open_members() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&[]));
     let (member, stranger) = (world.add_members(&id, 1).remove(0), world.plain());
     world.steer_batch(&id, BatchAction::Seal);
@@ -101,7 +101,7 @@ fn a_sealed_batch_accepts_members_only_from_its_own_open_members() {
 
 #[test]
 fn a_retry_replays_the_failures_and_repeats_no_follow_up() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&ALL));
     let members = world.add_members(&id, 2);
     world.steer_batch(&id, BatchAction::Seal);
@@ -133,8 +133,8 @@ fn a_retry_replays_the_failures_and_repeats_no_follow_up() {
 }
 
 #[test]
-fn a_batch_that_fails_again_says_so_again() {
-    let mut world = World::with_groups();
+fn a_batch_that_fails_again_submits_its_follow_ups_again() {
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&ALL));
     let mut member = world.add_members(&id, 1).remove(0);
     world.steer_batch(&id, BatchAction::Seal);
@@ -154,11 +154,16 @@ fn a_batch_that_fails_again_says_so_again() {
     }
 }
 
-fn add_after(world: &mut World, id: &BatchId, first: &ExecutionId) -> ExecutionId {
+fn add_after(world: &mut StateFixture, id: &BatchId, first: &ExecutionId) -> ExecutionId {
     add_if(world, id, first, RunIf::Succeeded)
 }
 
-fn add_if(world: &mut World, id: &BatchId, first: &ExecutionId, run_if: RunIf) -> ExecutionId {
+fn add_if(
+    world: &mut StateFixture,
+    id: &BatchId,
+    first: &ExecutionId,
+    run_if: RunIf,
+) -> ExecutionId {
     let after = After {
         executions: vec![first.clone()],
         run_if,
@@ -177,7 +182,7 @@ fn add_if(world: &mut World, id: &BatchId, first: &ExecutionId, run_if: RunIf) -
 #[test]
 fn a_retry_includes_the_dependents_that_never_ran() {
     for is_replayed_first in [false, true] {
-        let mut world = World::with_groups();
+        let mut world = StateFixture::with_groups();
         let id = world.create_batch(a_batch(&[]));
         let first = world.add_members(&id, 1).remove(0);
         let second = add_after(&mut world, &id, &first);
@@ -201,8 +206,8 @@ fn a_retry_includes_the_dependents_that_never_ran() {
 }
 
 #[test]
-fn a_member_for_failures_is_no_reason_to_retry() {
-    let mut world = World::with_groups();
+fn a_member_that_runs_only_on_failure_is_no_reason_to_retry() {
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&[]));
     let charge = world.add_members(&id, 1).remove(0);
     add_if(&mut world, &id, &charge, RunIf::Failed);
@@ -216,7 +221,7 @@ fn a_member_for_failures_is_no_reason_to_retry() {
 
 #[test]
 fn a_retry_leaves_out_what_a_person_cancelled() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&[]));
     let member = world.add_members(&id, 1).remove(0);
     world.steer_batch(&id, BatchAction::Seal);
@@ -243,7 +248,7 @@ fn only_a_member_can_stand_in_for_a_new_member() {
         (ExecutionId::new("chosen").ok(), None),
         (None, Some(unique)),
     ] {
-        let mut world = World::with_groups();
+        let mut world = StateFixture::with_groups();
         let [own, other] = [(); 2].map(|()| world.create_batch(a_batch(&[])));
         let plain = SubmitExecution {
             id,
@@ -266,7 +271,7 @@ fn only_a_member_can_stand_in_for_a_new_member() {
 
 #[test]
 fn a_batch_that_is_not_sealed_in_time_expires_and_counts_as_failed() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&ALL));
     let member = world.add_members(&id, 1).remove(0);
     world.advance(Millis::hours(1));
@@ -287,7 +292,7 @@ fn a_batch_that_is_not_sealed_in_time_expires_and_counts_as_failed() {
 
 #[test]
 fn a_large_batch_is_cancelled_and_removed_in_bounded_steps() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&ALL));
     let members = world.add_members(&id, STEP_MEMBERS + 2);
     world.grant("w", &members[0]);
@@ -313,8 +318,8 @@ fn a_large_batch_is_cancelled_and_removed_in_bounded_steps() {
 }
 
 #[test]
-fn a_follow_up_waits_for_room_in_its_queue() {
-    let mut world = World::with_groups();
+fn a_follow_up_waits_while_its_queue_is_full() {
+    let mut world = StateFixture::with_groups();
     let spec = QueueSpec {
         max_pending: Some(1),
         ..QueueSpec::default()
@@ -324,7 +329,7 @@ fn a_follow_up_waits_for_room_in_its_queue() {
     let id = world.create_batch(a_batch(&ALL));
     world.steer_batch(&id, BatchAction::Seal);
     world.settle();
-    let blocked = |world: &World| {
+    let blocked = |world: &StateFixture| {
         world
             .read(|reader| reader.blocked_batches(TENANT, 9))
             .expect("reads")
@@ -345,7 +350,7 @@ fn a_follow_up_waits_for_room_in_its_queue() {
 
 #[test]
 fn deleting_a_tenant_removes_its_batches_chains_and_hosts() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     world.put_tenant("acme", TenantSpec::default(), Expect::Any);
     let acme = || -> TenantId { tenant_id("acme") };
     let batch = world.create_batch(CreateBatch {
@@ -373,7 +378,7 @@ fn deleting_a_tenant_removes_its_batches_chains_and_hosts() {
         .into(),
         TriggerSchedule {
             tenant: acme(),
-            ..World::a_trigger("a")
+            ..StateFixture::a_trigger("a")
         }
         .into(),
         NoteHosts {

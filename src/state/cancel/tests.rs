@@ -9,12 +9,12 @@ use punctual_model::command::executions::ExecutionCommand;
 use punctual_model::command::outcome::{Effect, LostReason, ReportResult};
 use punctual_model::command::{Command, Expect};
 
-const fn did(what: CancelDid) -> Outcome {
+const fn cancel_outcome(what: CancelDid) -> Outcome {
     Outcome::Cancelled(what)
 }
 
 /// Makes one execution in each state that is not leased.
-fn one_in_each_state(world: &mut World) -> Vec<(&'static str, ExecutionId)> {
+fn one_in_each_state(world: &mut StateFixture) -> Vec<(&'static str, ExecutionId)> {
     world.one(Command::Admin(AdminCommand::PutKey(PutKey {
         tenant: TenantId::default_tenant(),
         key: "k".into(),
@@ -52,18 +52,18 @@ fn one_in_each_state(world: &mut World) -> Vec<(&'static str, ExecutionId)> {
 #[test]
 fn whatever_is_not_leased_is_cancelled_at_once_and_never_granted() {
     for mode in [CancelMode::Request, CancelMode::Now] {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         for (state, id) in one_in_each_state(&mut world) {
             assert_eq!(
                 world.cancel(&id, mode),
-                did(CancelDid::Cancelled),
+                cancel_outcome(CancelDid::Cancelled),
                 "{state}"
             );
             let done = world.must_have_ended(&id);
             assert_eq!(done.execution.state, ExecutionState::Cancelled, "{state}");
             assert_eq!(done.reason, FinalReason::CancelRequested, "{state}");
             assert!(done.execution.cancel.is_some(), "{state}");
-            let again = did(CancelDid::AlreadyFinal(ExecutionState::Cancelled));
+            let again = cancel_outcome(CancelDid::AlreadyFinal(ExecutionState::Cancelled));
             assert_eq!(world.cancel(&id, mode), again, "{state}");
             let grant = world.grant_all("w1", &[&id]);
             let refused = punctual_model::command::outcome::GrantResult::Refused {
@@ -77,13 +77,13 @@ fn whatever_is_not_leased_is_cancelled_at_once_and_never_granted() {
 }
 
 #[test]
-fn a_leased_one_is_asked_once() {
-    let mut world = World::new();
+fn cancelling_a_leased_execution_is_requested_once() {
+    let mut world = StateFixture::new();
     let id = world.plain();
     world.grant("w1", &id);
     assert_eq!(
         world.cancel(&id, CancelMode::Request),
-        did(CancelDid::Requested)
+        cancel_outcome(CancelDid::Requested)
     );
     let asked = world.must_open(&id).cancel.expect("it is on record");
     assert_eq!((asked.at, asked.by.as_str()), (world.now, "anonymous"));
@@ -91,7 +91,7 @@ fn a_leased_one_is_asked_once() {
     world.advance(Millis::secs(1));
     assert_eq!(
         world.cancel(&id, CancelMode::Request),
-        did(CancelDid::Requested)
+        cancel_outcome(CancelDid::Requested)
     );
     assert_eq!(
         world.must_open(&id).cancel,
@@ -108,7 +108,7 @@ fn a_leased_one_is_asked_once() {
 #[test]
 fn mode_now_ends_the_lease_also_after_a_request() {
     for asked_before in [false, true] {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         let id = world.plain();
         let lease = world.grant("w1", &id).lease;
         if asked_before {
@@ -116,7 +116,7 @@ fn mode_now_ends_the_lease_also_after_a_request() {
         }
         assert_eq!(
             world.cancel(&id, CancelMode::Now),
-            did(CancelDid::Cancelled)
+            cancel_outcome(CancelDid::Cancelled)
         );
         assert_eq!(world.lease(&id), None);
         let done = world.must_have_ended(&id);
@@ -135,8 +135,8 @@ fn mode_now_ends_the_lease_also_after_a_request() {
 }
 
 #[test]
-fn a_final_one_stays_as_it_is() {
-    let mut world = World::new();
+fn a_finished_execution_is_unchanged() {
+    let mut world = StateFixture::new();
     let id = world.plain();
     let lease = world.grant("w1", &id).lease;
     world.report("w1", &lease, complete());
@@ -144,15 +144,15 @@ fn a_final_one_stays_as_it_is() {
     let outcome = world.cancel(&id, CancelMode::Now);
     assert_eq!(
         outcome,
-        did(CancelDid::AlreadyFinal(ExecutionState::Succeeded))
+        cancel_outcome(CancelDid::AlreadyFinal(ExecutionState::Succeeded))
     );
     assert_eq!(world.must_have_ended(&id), before);
     assert!(world.audits().is_empty(), "nothing was changed");
 }
 
 #[test]
-fn what_does_not_exist_or_is_not_as_expected_is_refused() {
-    let mut world = World::new();
+fn a_missing_execution_or_wrong_revision_is_rejected() {
+    let mut world = StateFixture::new();
     let nobody = ExecutionId::new("nobody").unwrap();
     assert_eq!(
         world.cancel(&nobody, CancelMode::Now),
@@ -173,8 +173,8 @@ fn what_does_not_exist_or_is_not_as_expected_is_refused() {
 }
 
 #[test]
-fn the_leader_is_told_to_withdraw_what_it_holds() {
-    let mut world = World::new();
+fn cancelling_removes_the_execution_from_the_leaders_memory() {
+    let mut world = StateFixture::new();
     let ready = world.plain();
     world.cancel(&ready, CancelMode::Request);
     let withdrawn = |e: &Effect| matches!(e, Effect::WithdrawReady { .. });

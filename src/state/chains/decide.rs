@@ -3,8 +3,8 @@
 //! Invariant: every scheduled time of a schedule's first parent gets one outcome. A time that only other parents have
 //! gets none. If all parents defined the times, two of them could skip the same range, and it would be recorded twice.
 
-use super::parents::{self, Prospect, Prospects};
-use super::{WAIT, joins, outcome, recorded};
+use super::parents::{self, ParentForecast, RunLikelihood};
+use super::{WAIT, joins, outcome, run_lookup};
 use crate::context::Context;
 use crate::{operations, schedules};
 use punctual_base::canary::planted;
@@ -14,8 +14,8 @@ use punctual_base::ids::ScheduleId;
 use punctual_base::limits::PARENTS;
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::after::RunIf;
 use punctual_model::chain::{Join, ParentReason, ParentRun, ParentSkip, ParentState};
+use punctual_model::dependency::RunIf;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::ExecutionState;
 use punctual_model::operation::OperationState;
@@ -24,8 +24,8 @@ use punctual_store::{Family, keys};
 
 /// Minimum interval at which a waiting join checks its parents. Joins poll because pauses, edits and deletions send no
 /// report.
-const LOOK_MIN: Millis = Millis::secs(10);
-const LOOK_MAX: Millis = Millis::hours(1);
+const CHECK_INTERVAL_MIN: Millis = Millis::secs(10);
+const CHECK_INTERVAL_MAX: Millis = Millis::hours(1);
 
 /// Takes a join's next step. Returns whether the join still had this due entry.
 ///
@@ -55,7 +55,7 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         joins::wake(context, join.tenant, &join.schedule, &later)?;
     }
     if due_at.is_none() || join.skipped_at.is_some() || join.backfill.is_none() {
-        operations::note(context, join.operation.take(), |tally| {
+        operations::update_tally(context, join.operation.take(), |tally| {
             tally.made = tally.made.saturating_sub(1);
         })?;
     }
@@ -91,7 +91,7 @@ fn decide(
         // An edit can move a parent to first place after that parent has reported, perhaps for a time that is already
         // decided.
         let is_decided = has_lookups && join.run.nominal_at().is_some_and(|at| at <= status.cursor);
-        let is_coming = has_first_reported(join) || prospects.first == Prospect::Expected;
+        let is_coming = has_first_reported(join) || prospects.first == RunLikelihood::Expected;
         if is_decided || !is_coming {
             return Ok(None);
         }
@@ -101,7 +101,7 @@ fn decide(
         Some((_, ParentState::Skipped(_, count))) => *count != 1 || !rule.includes_upstream(),
         _ => false,
     };
-    if !is_final && let Some(pause) = next_look(context, join, prospects) {
+    if !is_final && let Some(pause) = next_check_delay(context, join, prospects) {
         return Ok(Some(context.now.plus(pause)));
     }
     let upstream = match rule.includes_upstream() && !is_final {
@@ -109,7 +109,7 @@ fn decide(
         false => None,
     };
     let run_if = rule.parents().map(|(_, run_if)| run_if).unwrap_or_default();
-    let Some(cause) = objection(join, run_if).filter(|_| upstream.is_none()) else {
+    let Some(cause) = skip_cause(join, run_if).filter(|_| upstream.is_none()) else {
         return run(
             context,
             join,
@@ -123,9 +123,9 @@ fn decide(
     let is_first_skipped = matches!(states.clone().next(), Some(ParentState::Skipped(..)));
     let can_change = states.any(|state| *state == ParentState::Blocked)
         || cause.reason == ParentReason::Failed
-        || prospects.best == Prospect::Perhaps;
+        || prospects.best == RunLikelihood::Perhaps;
     let is_kept = can_change && !is_first_skipped;
-    outcome::skip(context, join, (schedule, status), (cause, is_kept))?;
+    outcome::skip(context, join, schedule, status, cause, is_kept)?;
     join.is_dormant = has_lookups;
     match is_kept {
         true => kept_until(context, join),
@@ -149,29 +149,33 @@ fn run(
     let operation = backfill.and_then(|id| context.state.operations.get(&id));
     match operation.map(|row| &row.state) {
         Some(OperationState::Aborted { .. }) => return Ok(None),
-        Some(OperationState::Paused(_)) => return Ok(Some(context.now.plus(LOOK_MIN))),
+        Some(OperationState::Paused(_)) => return Ok(Some(context.now.plus(CHECK_INTERVAL_MIN))),
         _ => {}
     }
-    let is_done = outcome::run(context, join, (schedule, status), failed_upstream)?;
+    let is_done = outcome::run(context, join, schedule, status, failed_upstream)?;
     let first = join.parents.first().map(|(_, state)| state);
     join.has_run = is_done && matches!(first, Some(ParentState::Blocked | ParentState::Awaited));
     join.skipped_at = join.has_run.then_some(context.now);
     match is_done {
         true if join.has_run => kept_until(context, join),
-        true => Ok(planted("chain_runs_twice").then(|| context.now.plus(LOOK_MAX))),
-        false => Ok(Some(context.now.plus(LOOK_MIN))),
+        true => Ok(planted("chain_runs_twice").then(|| context.now.plus(CHECK_INTERVAL_MAX))),
+        false => Ok(Some(context.now.plus(CHECK_INTERVAL_MIN))),
     }
 }
 
 /// Returns the delay before the parents are checked again, or `None` if no parent is running or expected to run.
-fn next_look(context: &Context<'_>, join: &Join, prospects: Prospects) -> Option<Millis> {
-    if prospects.best == Prospect::Expected {
+fn next_check_delay(
+    context: &Context<'_>,
+    join: &Join,
+    prospects: ParentForecast,
+) -> Option<Millis> {
+    if prospects.best == RunLikelihood::Expected {
         let age = context.now.since(join.created_at);
-        return Some(Millis(age.0 / 2).clamp(LOOK_MIN, LOOK_MAX));
+        return Some(Millis(age.0 / 2).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX));
     }
     let mut states = join.parents.iter().map(|(_, state)| state);
     let is_running = states.any(|state| matches!(state, ParentState::Running(_)));
-    is_running.then_some(LOOK_MAX)
+    is_running.then_some(CHECK_INTERVAL_MAX)
 }
 
 /// Returns when to check a skipped join again, or `None` if no parent can run any more and the join can be deleted.
@@ -185,7 +189,7 @@ fn kept_until(context: &Context<'_>, join: &Join) -> Result<Option<Timestamp>, F
         if *state == ParentState::Blocked
             && joins::find(context, join.tenant, id, &join.run)?.is_some()
         {
-            return Ok(Some(context.now.plus(LOOK_MAX)));
+            return Ok(Some(context.now.plus(CHECK_INTERVAL_MAX)));
         }
     }
     Ok(None)
@@ -202,7 +206,7 @@ fn meets_upstream(
     join: &Join,
     rule: &RuleSpec,
 ) -> Result<Option<Vec<ParentRun>>, Fault> {
-    let above = recorded::above_parents(context, join, rule)?;
+    let above = run_lookup::upstream_runs(context, join, rule)?;
     let of_parents = join.parents.iter().filter_map(|(_, state)| match state {
         ParentState::Ended(_, end) => Some(*end),
         _ => None,
@@ -218,7 +222,7 @@ fn meets_upstream(
 }
 
 /// Returns the reason to skip the schedule, or `None` if it should run. No parent may be running or still expected.
-fn objection(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
+fn skip_cause(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
     let skip = |schedule: &ScheduleId, reason| {
         let schedule = schedule.clone();
         Some(ParentSkip { schedule, reason })

@@ -30,7 +30,8 @@ fn first_parent(schedule: &Schedule) -> Option<&ScheduleId> {
 /// parent may report times that the schedule has already decided.
 pub(crate) fn cursor(
     context: &Context<'_>,
-    (former, edited): (&Schedule, &Schedule),
+    former: &Schedule,
+    edited: &Schedule,
     status: &ScheduleStatus,
     planned: Timestamp,
 ) -> Timestamp {
@@ -54,8 +55,10 @@ pub(crate) fn cursor(
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn follow_rule(
     context: &mut Context<'_>,
-    (former, edited): (&Schedule, &Schedule),
-    (former_cursor, cursor): (Timestamp, Timestamp),
+    former: &Schedule,
+    edited: &Schedule,
+    former_cursor: Timestamp,
+    cursor: Timestamp,
 ) -> Result<(), Fault> {
     let Some(old) = first_parent(former) else {
         return Ok(());
@@ -71,7 +74,7 @@ pub(crate) fn follow_rule(
     if new == Some(old) {
         return Ok(());
     }
-    let mut times = still_to_come(context, tenant, old, former_cursor)?;
+    let mut times = unreported_times(context, tenant, old, former_cursor)?;
     if let Some(new) = new {
         times.extend(running(context, tenant, new)?.filter(|at| *at > cursor));
     }
@@ -105,7 +108,7 @@ fn running(
 
 /// Returns the scheduled times after `cursor` that `parent` has yet to report, because they are waiting in `parent` or
 /// further up its line of first parents.
-fn still_to_come(
+fn unreported_times(
     context: &Context<'_>,
     tenant: TenantNo,
     parent: &ScheduleId,

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::context::Context;
+use crate::memory::MemoryState;
 use crate::quotas::{has_shares, within, within_share};
-use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::limits::{FOLLOWED_SCHEDULES, FOLLOWERS};
@@ -20,7 +20,7 @@ use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::schedule::Schedule;
 use punctual_store::{Family, keys};
 
-impl Resident {
+impl MemoryState {
     /// The schedules that run after `parent`, by name.
     #[must_use]
     pub fn followers_of(&self, tenant: TenantNo, parent: &ScheduleId) -> Vec<ScheduleId> {
@@ -35,7 +35,7 @@ impl Resident {
 /// # Errors
 /// [`Refusal::ScheduleCycle`] or [`Refusal::QuotaExceeded`].
 pub(crate) fn check(
-    state: &Resident,
+    state: &MemoryState,
     tenant: TenantNo,
     id: &ScheduleId,
     rule: &RuleSpec,
@@ -80,7 +80,7 @@ pub(crate) fn check(
 
 /// The shortest path from `id` through one of `parents` back to `id`.
 fn cycle(
-    state: &Resident,
+    state: &MemoryState,
     tenant: TenantNo,
     id: &ScheduleId,
     parents: &[ScheduleId],

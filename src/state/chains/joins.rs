@@ -1,7 +1,7 @@
 //! Reads and writes joins, the rows that track a chained schedule's parents for one run. Each stored join has one entry
 //! in the due index, for its next step.
 
-use super::recorded::Times;
+use super::run_lookup::ScheduledTimeRange;
 use crate::context::Context;
 use crate::history::first_rows;
 use punctual_base::fault::Fault;
@@ -29,12 +29,12 @@ pub(super) fn among(
     context: &Context<'_>,
     tenant: TenantNo,
     id: &ScheduleId,
-    times: &Times,
+    times: &ScheduledTimeRange,
     direction: Direction,
 ) -> Result<Option<Join>, Fault> {
     let key = |at| keys::join(tenant, &ChainRun::At(at).join_name(id));
     let range = KeyRange::new(key(*times.start()), key(times.end().plus(Millis(1))));
-    Ok(first_rows(&context.txn, (&range, direction), 1)?.pop())
+    Ok(first_rows(&context.txn, &range, direction, 1)?.pop())
 }
 
 /// The newest joins of a schedule that wait for a parent.
@@ -44,7 +44,7 @@ pub(super) fn newest(
     id: &ScheduleId,
 ) -> Result<Vec<Join>, Fault> {
     let all = KeyRange::prefix(&keys::join(tenant, &format!("{id}@")));
-    let mut found: Vec<Join> = first_rows(&context.txn, (&all, Direction::Backward), NEWEST_MAX)?;
+    let mut found: Vec<Join> = first_rows(&context.txn, &all, Direction::Backward, NEWEST_MAX)?;
     found.retain(|join| join.skipped_at.is_none());
     Ok(found)
 }
@@ -55,7 +55,7 @@ pub(super) fn wake(
     context: &mut Context<'_>,
     tenant: TenantNo,
     id: &ScheduleId,
-    times: &Times,
+    times: &ScheduledTimeRange,
 ) -> Result<(), Fault> {
     if times.is_empty() {
         return Ok(());

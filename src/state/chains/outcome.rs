@@ -2,12 +2,12 @@
 //!
 //! A backfill records no skips, because its scheduled time may already have an outcome.
 
-use super::{Opens, report, report_skip};
-use crate::context::{Context, shift};
+use super::{JoinCreation, report, report_skip};
+use crate::context::{Context, adjust_count};
 use crate::firing::steps::{self, NewRun};
 use crate::firing::{backfill, skips};
 use crate::history::{self, KEEP_OTHER};
-use crate::notices::{self, News};
+use crate::notifications::{self, EventDetails};
 use crate::schedules;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -17,7 +17,7 @@ use punctual_model::chain::{ChainRun, Join, ParentReason, ParentRun, ParentSkip,
 use punctual_model::command::outcome::{Effect, GroupEvent};
 use punctual_model::execution::Cause;
 use punctual_model::history::LedgerRow;
-use punctual_model::notice::NoticeEvent;
+use punctual_model::notification::NoticeEvent;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord};
 use punctual_store::Family;
@@ -70,7 +70,7 @@ fn count_skip(
 ) -> Result<(), Fault> {
     status.parent_skips = status.parent_skips.saturating_add(record.count);
     note_decided(context, status, Some(record.to));
-    context.feed_schedule("skipped", schedule, Some(record.word()));
+    context.feed_schedule("skipped", schedule, Some(record.reason_name()));
     context
         .effects
         .push(Effect::NoteGroup(GroupEvent::ParentSkips(record.count)));
@@ -82,8 +82,10 @@ fn count_skip(
 pub(super) fn skip(
     context: &mut Context<'_>,
     join: &mut Join,
-    (schedule, status): (&Schedule, &mut ScheduleStatus),
-    (cause, is_kept): (ParentSkip, bool),
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    cause: ParentSkip,
+    is_kept: bool,
 ) -> Result<(), Fault> {
     let has_lookups = context.has(feature::CHAIN_LOOKUPS);
     // Do not notify if the parent itself was skipped, such as on a holiday, or if the schedule only runs after failures
@@ -106,10 +108,16 @@ pub(super) fn skip(
             Some(record) => ParentState::Skipped(record.from, 1),
             None => ParentState::Blocked,
         };
-        return report(context, own, &join.run, (&state, Opens::None));
+        return report(context, own, &join.run, &state, JoinCreation::None);
     }
     if is_kept {
-        report(context, own, &join.run, (&ParentState::Blocked, Opens::All))?;
+        report(
+            context,
+            own,
+            &join.run,
+            &ParentState::Blocked,
+            JoinCreation::All,
+        )?;
     }
     let Some(record) = record else {
         return Ok(());
@@ -118,8 +126,8 @@ pub(super) fn skip(
         report_skip(context, schedule, &record)?;
     }
     if has_lookups && is_news {
-        let news = News::Skipped(&record);
-        notices::of_schedule(context, schedule, status, NoticeEvent::Skipped, &news)?;
+        let news = EventDetails::Skipped(&record);
+        notifications::on_schedule_event(context, schedule, status, NoticeEvent::Skipped, &news)?;
     }
     count_skip(context, schedule, status, record)?;
     schedules::store_status(context, schedule, status)
@@ -188,7 +196,8 @@ pub(super) fn supersede(
 pub(super) fn run(
     context: &mut Context<'_>,
     join: &Join,
-    (schedule, status): (&Schedule, &mut ScheduleStatus),
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
     failed_upstream: Vec<ParentRun>,
 ) -> Result<bool, Fault> {
     let nominal_at = join.run.nominal_at();
@@ -204,7 +213,7 @@ pub(super) fn run(
     links.parents.extend(failed_upstream);
     if let Some((options, at)) = join.backfill.zip(nominal_at) {
         context.operation = join.operation;
-        let created = backfill::create(context, (schedule, status), (at, options), Some(links));
+        let created = backfill::create(context, schedule, status, (at, options), Some(links));
         context.operation = None;
         return Ok(created?.is_ok());
     }
@@ -212,7 +221,7 @@ pub(super) fn run(
         // The new outcome replaces the skip.
         let key = skips::key_of(skipped_at, schedule, &skip_record(at, None));
         context.delete(Family::History, key);
-        shift(&mut status.parent_skips, -1)?;
+        adjust_count(&mut status.parent_skips, -1)?;
     }
     if let ChainRun::Manual(root) = &join.run {
         links.started_by = Some(root.clone());

@@ -1,7 +1,7 @@
 //! Refreshes the parent states stored in a join, and determines whether the chained schedule must keep waiting for
 //! them.
 
-use super::recorded::{self, Times};
+use super::run_lookup::{self, ScheduledTimeRange};
 use super::{WAIT, joins};
 use crate::context::Context;
 use crate::schedules;
@@ -21,7 +21,7 @@ const ANCESTORS_MAX: usize = 64;
 
 /// How likely it is that a parent that has not reported yet will still run for the join's scheduled time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Prospect {
+pub(super) enum RunLikelihood {
     Never,
     /// The parent is paused and may catch up, or the join has reached its maximum waiting time.
     Perhaps,
@@ -30,10 +30,10 @@ pub(super) enum Prospect {
 
 /// Summarizes whether the parents that have not run yet are still expected to run.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Prospects {
-    pub(super) first: Prospect,
+pub(super) struct ParentForecast {
+    pub(super) first: RunLikelihood,
     /// The highest likelihood among all parents, including the first.
-    pub(super) best: Prospect,
+    pub(super) best: RunLikelihood,
     /// A parent can still run within the join's window, and so within the windows of all later joins.
     pub(super) is_window_open: bool,
 }
@@ -43,10 +43,10 @@ pub(super) fn refresh(
     context: &Context<'_>,
     join: &mut Join,
     rule: &RuleSpec,
-) -> Result<Prospects, Fault> {
-    let mut prospects = Prospects {
-        first: Prospect::Never,
-        best: Prospect::Never,
+) -> Result<ParentForecast, Fault> {
+    let mut prospects = ParentForecast {
+        first: RunLikelihood::Never,
+        best: RunLikelihood::Never,
         is_window_open: false,
     };
     let known = std::mem::take(&mut join.parents);
@@ -63,7 +63,7 @@ pub(super) fn refresh(
             state = ParentState::Awaited;
         }
         let at = join.run.nominal_at();
-        let times = at.map(|at| recorded::parent_times(rule, position, &(at..=at)));
+        let times = at.map(|at| run_lookup::parent_times(rule, position, &(at..=at)));
         let is_window = at.is_some() && rule.parent_window(position) > Millis::ZERO;
         let is_settled = matches!(state, ParentState::Ended(_, ExecutionState::Succeeded));
         if state == ParentState::Awaited || (is_window && !is_settled) {
@@ -72,11 +72,11 @@ pub(super) fn refresh(
             // does not belong to this schedule.
             let may_look_up =
                 context.has(feature::CHAIN_LOOKUPS) && (position > 0 || join.is_inherited);
-            if prospect == Prospect::Expected {
+            if prospect == RunLikelihood::Expected {
                 state = ParentState::Awaited;
                 prospects.is_window_open |= is_window;
             } else if let Some(times) = times.filter(|_| may_look_up) {
-                state = recorded::latest(context, join.tenant, parent, &times)?.unwrap_or(state);
+                state = run_lookup::latest(context, join.tenant, parent, &times)?.unwrap_or(state);
             }
             if state == ParentState::Awaited {
                 prospects.best = prospects.best.max(prospect);
@@ -97,14 +97,14 @@ fn prospect(
     context: &Context<'_>,
     join: &Join,
     parent: &ScheduleId,
-    times: Option<&Times>,
-) -> Result<Prospect, Fault> {
+    times: Option<&ScheduledTimeRange>,
+) -> Result<RunLikelihood, Fault> {
     let is_overdue = context.now.since(join.created_at) >= WAIT;
     let found = prospect_by_rules(context, join, parent, times)?;
     Ok(match found {
-        Prospect::Expected if !is_overdue => found,
-        _ if context.has(feature::CHAIN_LOOKUPS) => found.min(Prospect::Perhaps),
-        _ => Prospect::Never,
+        RunLikelihood::Expected if !is_overdue => found,
+        _ if context.has(feature::CHAIN_LOOKUPS) => found.min(RunLikelihood::Perhaps),
+        _ => RunLikelihood::Never,
     })
 }
 
@@ -113,12 +113,12 @@ fn prospect_by_rules(
     context: &Context<'_>,
     join: &Join,
     parent: &ScheduleId,
-    times: Option<&Times>,
-) -> Result<Prospect, Fault> {
+    times: Option<&ScheduledTimeRange>,
+) -> Result<RunLikelihood, Fault> {
     let (tenant, mut id) = (join.tenant, parent.clone());
     for _ in 0..ANCESTORS_MAX {
         let Some((schedule, status)) = schedules::load(context, tenant, &id)? else {
-            return Ok(Prospect::Never);
+            return Ok(RunLikelihood::Never);
         };
         let first = schedule.spec.rule.parent_ids().first();
         let own = match times {
@@ -127,19 +127,19 @@ fn prospect_by_rules(
         };
         let will_run = |own: &Join| first.is_some() || own.backfill.is_some();
         if own.is_some_and(|own| own.skipped_at.is_none() && will_run(&own)) {
-            return Ok(Prospect::Expected);
+            return Ok(RunLikelihood::Expected);
         }
         let Some(first) = first else {
             let is_paused = matches!(status.state, ScheduleState::Paused(_));
             return Ok(match times.map(|times| *times.end()) {
                 Some(end) if status.next.is_some_and(|next| next.nominal_at <= end) => {
-                    Prospect::Expected
+                    RunLikelihood::Expected
                 }
-                Some(end) if is_paused && status.cursor < end => Prospect::Perhaps,
-                _ => Prospect::Never,
+                Some(end) if is_paused && status.cursor < end => RunLikelihood::Perhaps,
+                _ => RunLikelihood::Never,
             });
         };
         id = first.clone();
     }
-    Ok(Prospect::Expected)
+    Ok(RunLikelihood::Expected)
 }

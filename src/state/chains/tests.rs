@@ -1,16 +1,16 @@
 //! Tests schedules that run after other schedules.
 
-mod crossing;
+mod interactions;
 
-use crate::reader::lists::{Listing, Size};
-use crate::testkit::{TENANT, World, a_follower, a_put, minute, plan, skip, submission};
+use crate::reader::lists::{ListReader, PageLimits};
+use crate::testkit::{StateFixture, TENANT, a_follower, a_put, minute, plan, skip, submission};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_base::limits::{CHAIN_WAIT_MS, FOLLOWERS, RESULT_BYTES};
 use punctual_base::time::Millis;
-use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::SubmitExecution;
 use punctual_model::command::outcome::{Outcome, Quota, Refusal};
 use punctual_model::command::schedules::Step;
+use punctual_model::dependency::{After, Otherwise, RunIf};
 use punctual_model::history::LedgerRow;
 use punctual_model::schedule::{ScheduleState, SkipReason};
 use punctual_store::{Family, keys};
@@ -20,8 +20,8 @@ fn name(id: &str) -> ScheduleId {
 }
 
 /// Creates the given schedules with their parents. A schedule without parents fires every minute.
-fn chain(schedules: &[(&str, &[&str])]) -> World {
-    let mut world = World::with_groups();
+fn chain(schedules: &[(&str, &[&str])]) -> StateFixture {
+    let mut world = StateFixture::with_groups();
     for (id, parents) in schedules {
         world.put_seen(match parents.is_empty() {
             true => a_put(id),
@@ -31,19 +31,19 @@ fn chain(schedules: &[(&str, &[&str])]) -> World {
     world
 }
 
-fn diamond() -> World {
+fn diamond() -> StateFixture {
     chain(&[("a", &[]), ("b", &["a"]), ("c", &["a"]), ("d", &["b", "c"])])
 }
 
 /// Processes all due work, then returns the schedule's only open execution.
-fn only_run(world: &mut World, id: &str) -> ExecutionId {
+fn only_run(world: &mut StateFixture, id: &str) -> ExecutionId {
     world.settle();
     let open = world.status(id).open;
     assert_eq!(open.len(), 1, "{id}");
     open[0].clone()
 }
 
-fn run_all(world: &mut World, schedules: &[&str]) {
+fn run_all(world: &mut StateFixture, schedules: &[&str]) {
     for id in schedules {
         let run = only_run(world, id);
         world.succeed_with(&run, &format!("\"{id}\""));
@@ -52,31 +52,36 @@ fn run_all(world: &mut World, schedules: &[&str]) {
 }
 
 /// A schedule's outcomes, oldest first, as `minute outcome`.
-fn ledger(world: &World, id: &str) -> Vec<String> {
-    let page = Listing::of_world(world).ledger((TENANT, &name(id)), (0, &[]), None, Size::of(100));
+fn occurrences(world: &StateFixture, id: &str) -> Vec<String> {
+    let page = ListReader::of_world(world).occurrence_history(
+        (TENANT, &name(id)),
+        (0, &[]),
+        None,
+        PageLimits::of(100),
+    );
     let number = |at: punctual_base::time::Timestamp| at.since(minute(0)).0 / 60_000;
     let line = |row: &LedgerRow| match row {
         LedgerRow::Ran {
             nominal_at, state, ..
         } => format!("{} {}", number(*nominal_at), state.as_str()),
         LedgerRow::Skipped { record, .. } if record.count == 1 => {
-            format!("{} {}", number(record.from), record.word())
+            format!("{} {}", number(record.from), record.reason_name())
         }
         LedgerRow::Skipped { record, .. } => format!(
             "{}-{} {}",
             number(record.from),
             number(record.to),
-            record.word()
+            record.reason_name()
         ),
     };
     page.expect("reads").items.iter().rev().map(line).collect()
 }
 
-fn joins(world: &World) -> usize {
+fn joins(world: &StateFixture) -> usize {
     world.rows(Family::Live, &[keys::JOIN]).len()
 }
 
-fn results(world: &World, id: &ExecutionId) -> Vec<(Vec<u8>, bool)> {
+fn results(world: &StateFixture, id: &ExecutionId) -> Vec<(Vec<u8>, bool)> {
     let found = world.read(|reader| reader.parent_results(&world.must_open(id)));
     found
         .expect("reads")
@@ -108,7 +113,7 @@ fn a_diamond_runs_once_with_the_nominal_time_and_the_results_of_its_parents() {
         [(b"\"b\"".to_vec(), false), (b"\"c\"".to_vec(), false)]
     );
     run_all(&mut world, &["d"]);
-    assert_eq!(ledger(&world, "d"), ["1 succeeded"]);
+    assert_eq!(occurrences(&world, "d"), ["1 succeeded"]);
     assert_eq!(
         (joins(&world), world.status("d").state),
         (0, ScheduleState::Active)
@@ -124,8 +129,8 @@ fn replaying_a_failed_parent_continues_the_chain_once() {
     let second = world.replayed(&first, false);
     world.dead_letter(&second);
     world.settle();
-    assert_eq!(ledger(&world, "b"), ["1 parent_failed"]);
-    assert_eq!(ledger(&world, "d"), ["1 parent_skipped"]);
+    assert_eq!(occurrences(&world, "b"), ["1 parent_failed"]);
+    assert_eq!(occurrences(&world, "d"), ["1 parent_skipped"]);
     world.advance(Millis::days(3));
     world.replayed(&second, false);
     run_all(&mut world, &["a", "b", "c", "d"]);
@@ -133,7 +138,7 @@ fn replaying_a_failed_parent_continues_the_chain_once() {
     run_all(&mut world, &["a"]);
     assert_eq!(world.all_open(), []);
     for id in ["b", "c", "d"] {
-        assert_eq!(ledger(&world, id), ["1 succeeded"]);
+        assert_eq!(occurrences(&world, id), ["1 succeeded"]);
         assert_eq!(world.status(id).parent_skips, 0);
     }
 }
@@ -147,7 +152,7 @@ fn a_revived_parent_gives_no_second_outcome_where_another_parent_is_missing() {
     world.advance(Millis::days(3));
     world.replayed(&first, false);
     run_all(&mut world, &["a", "b"]);
-    assert_eq!(ledger(&world, "c"), ["1 parent_missing"]);
+    assert_eq!(occurrences(&world, "c"), ["1 parent_missing"]);
     world.advance(Millis(CHAIN_WAIT_MS.max));
     world.settle();
     assert_eq!(joins(&world), 0);
@@ -164,10 +169,10 @@ fn run_if_decides_which_followers_run() {
     world.dead_letter(&second);
     run_all(&mut world, &["failed", "ended"]);
     assert_eq!(
-        ledger(&world, "failed"),
+        occurrences(&world, "failed"),
         ["1 parent_not_failed", "2 succeeded"]
     );
-    assert_eq!(ledger(&world, "ended"), ["1 succeeded", "2 succeeded"]);
+    assert_eq!(occurrences(&world, "ended"), ["1 succeeded", "2 succeeded"]);
 }
 
 #[test]
@@ -186,7 +191,10 @@ fn with_different_rules_the_first_parent_gives_the_nominal_times() {
     world.delete_schedule("a");
     world.tick("b", 3);
     run_all(&mut world, &["b"]);
-    assert_eq!(ledger(&world, "c"), ["1 parent_missing", "2 succeeded"]);
+    assert_eq!(
+        occurrences(&world, "c"),
+        ["1 parent_missing", "2 succeeded"]
+    );
     assert_eq!(joins(&world), 0);
 }
 
@@ -199,9 +207,9 @@ fn a_range_that_all_parents_skip_is_recorded_once() {
         world.fire(id, vec![missed], plan(minute(5), Some(minute(6))));
         world.settle();
     }
-    assert_eq!(ledger(&world, "c"), ["1-5 parent_skipped"]);
-    assert_eq!(ledger(&world, "d"), ["1-5 parent_skipped"]);
-    let found = Listing::of_world(&world).ledger_at(TENANT, &name("d"), minute(3));
+    assert_eq!(occurrences(&world, "c"), ["1-5 parent_skipped"]);
+    assert_eq!(occurrences(&world, "d"), ["1-5 parent_skipped"]);
+    let found = ListReader::of_world(&world).occurrence_at(TENANT, &name("d"), minute(3));
     assert!(matches!(found, Ok(Some(LedgerRow::Skipped { .. }))));
     assert_eq!((world.status("d").parent_skips, joins(&world)), (5, 0));
 }
@@ -215,8 +223,8 @@ fn pausing_a_follower_or_an_awaited_parent_skips_the_run() {
     world.pause("b", None);
     world.advance(Millis::secs(10));
     world.settle();
-    assert_eq!(ledger(&world, "c"), ["1 parent_missing"]);
-    assert_eq!(ledger(&world, "d"), ["1 paused"]);
+    assert_eq!(occurrences(&world, "c"), ["1 parent_missing"]);
+    assert_eq!(occurrences(&world, "d"), ["1 paused"]);
 }
 
 #[test]
@@ -230,7 +238,7 @@ fn a_manual_trigger_and_its_replay_run_the_chain_below_it() {
     run_all(&mut world, &["a", "b", "c", "d"]);
     world.trigger("b");
     run_all(&mut world, &["b"]);
-    assert_eq!(ledger(&world, "d"), ["0 succeeded"]);
+    assert_eq!(occurrences(&world, "d"), ["0 succeeded"]);
     assert_eq!((world.all_open().len(), joins(&world)), (0, 0));
 }
 
@@ -259,7 +267,7 @@ fn a_cycle_is_rejected_with_its_path() {
 
 #[test]
 fn a_schedule_has_a_limited_number_of_followers() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let mut put = |n: u64| world.put_seen(a_follower(&format!("f{n}"), &["a"], RunIf::Ended));
     let last = (0..=FOLLOWERS.max).map(&mut put).collect::<Vec<_>>().pop();
     let (quota, limit) = (Quota::Followers, FOLLOWERS.max);
@@ -275,7 +283,7 @@ fn a_schedule_has_a_limited_number_of_followers() {
 
 #[test]
 fn the_results_of_after_are_limited_and_reach_a_replay() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     let executions: Vec<_> = (0..5).map(|_| world.plain()).collect();
     for id in &executions {
         world.succeed_with(id, &"1".repeat(RESULT_BYTES.longest()));

@@ -10,7 +10,7 @@ use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::Expect;
 use punctual_model::command::leases::{ExpireItem, ExpireLeases, LeaseRef, ReportAction};
-use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_store::{Family, keys};
 
 fn settings(channels: &[&str]) -> Notify {
@@ -31,14 +31,14 @@ fn settings(channels: &[&str]) -> Notify {
     }
 }
 
-fn subscribe(world: &mut World, subscriber: Subscriber, notify: Notify) {
+fn subscribe(world: &mut StateFixture, subscriber: Subscriber, notify: Notify) {
     let notify = Some(Box::new(notify));
     world.one(PutSubscription { subscriber, notify }.into());
 }
 
 /// Creates the channels `ops` and `pager`, and subscribes the default tenant to `ops`.
-fn world() -> World {
-    let mut world = World::new();
+fn world() -> StateFixture {
+    let mut world = StateFixture::new();
     world.raise_level(3);
     for name in ["ops", "pager"] {
         let put = PutChannel {
@@ -54,7 +54,7 @@ fn world() -> World {
     world
 }
 
-fn submit(world: &mut World, kind: &str, notify: Option<Notify>) -> ExecutionId {
+fn submit(world: &mut StateFixture, kind: &str, notify: Option<Notify>) -> ExecutionId {
     let mut job = submission(world.now);
     job.template.kind = Kind::new(kind).unwrap();
     job.template.retry.max_attempts = 1;
@@ -62,17 +62,17 @@ fn submit(world: &mut World, kind: &str, notify: Option<Notify>) -> ExecutionId 
     world.submit(job)
 }
 
-fn finish(world: &mut World, id: &ExecutionId, action: ReportAction) {
+fn finish(world: &mut StateFixture, id: &ExecutionId, action: ReportAction) {
     let granted = world.grant("w", id);
     world.report("w", &granted.lease, action);
 }
 
-fn run(world: &mut World, kind: &str, action: ReportAction) {
+fn run(world: &mut StateFixture, kind: &str, action: ReportAction) {
     let id = submit(world, kind, None);
     finish(world, &id, action);
 }
 
-fn deliveries(world: &World) -> Vec<Execution> {
+fn deliveries(world: &StateFixture) -> Vec<Execution> {
     let rows = world.rows(Family::Live, &[keys::EXECUTION]).into_values();
     let rows = rows.map(|bytes| punctual_store::value::decode::<Execution>(&bytes).unwrap());
     rows.filter(|row| row.template.kind.as_str() == KIND)
@@ -80,7 +80,7 @@ fn deliveries(world: &World) -> Vec<Execution> {
 }
 
 /// Channel, source and event of each open notification, oldest first.
-fn sent(world: &World) -> Vec<String> {
+fn sent(world: &StateFixture) -> Vec<String> {
     let describe = |row: Execution| {
         let payload: Value = serde_json::from_slice(&row.template.payload).unwrap();
         let words = [
@@ -93,7 +93,7 @@ fn sent(world: &World) -> Vec<String> {
     deliveries(world).into_iter().map(describe).collect()
 }
 
-fn ops(world: &World) -> Channel {
+fn ops(world: &StateFixture) -> Channel {
     let key = keys::channel(TenantNo::DEFAULT, "ops");
     let bytes = world.rows(Family::Meta, &key).into_values().next().unwrap();
     punctual_store::value::decode(&bytes).unwrap()

@@ -5,7 +5,7 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Effect;
 use punctual_model::due::{DueEntry, DueKey, DueKind};
-use punctual_store::due;
+use punctual_store::due_keys;
 
 impl Context<'_> {
     /// Adds an entry to the due index and notifies the leader. The caller must have removed the object's previous
@@ -18,8 +18,11 @@ impl Context<'_> {
             kind,
             id: id.to_owned(),
         };
-        self.txn
-            .insert(due::family(key.level), due::encode(&entry), Vec::new());
+        self.txn.insert(
+            due_keys::family(key.level),
+            due_keys::encode(&entry),
+            Vec::new(),
+        );
         self.effects.push(Effect::ArmDue(entry));
         key
     }
@@ -49,7 +52,8 @@ impl Context<'_> {
             kind,
             id: id.to_owned(),
         };
-        self.txn.delete(due::family(key.level), due::encode(&entry));
+        self.txn
+            .delete(due_keys::family(key.level), due_keys::encode(&entry));
         if key.at > self.now {
             self.effects.push(Effect::DisarmDue(entry));
         }

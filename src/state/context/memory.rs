@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 
 use super::Context;
 use crate::channels::ChannelKey;
-use crate::resident::QueueTotals;
+use crate::memory::QueueTotals;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo, TokenId};
 use punctual_model::access::Token;
-use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::channel::Channel;
+use punctual_model::circuit_breaker::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::PauseScope;
 use punctual_model::command::outcome::Refusal;
@@ -21,7 +21,7 @@ use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue, QueueSpec
 use punctual_model::tenant::{Tenant, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::txn::Txn;
-use punctual_store::value::{self, Stored};
+use punctual_store::value::{self, StoredRow};
 use punctual_store::{Family, keys};
 
 /// Maximum number of queues in a cluster.
@@ -33,7 +33,7 @@ pub const TENANTS_MAX: u64 = punctual_base::limits::TENANTS_MAX.max;
 
 /// The in-memory rows that the current entry has changed.
 #[derive(Debug, Default)]
-pub(super) struct Dirty {
+pub(super) struct DirtyRows {
     cluster: bool,
     tenants: BTreeSet<TenantNo>,
     usage: BTreeSet<TenantNo>,
@@ -138,7 +138,7 @@ impl Context<'_> {
             *count = count.saturating_sub(1);
             self.state.queues_created.retain(|_, count| *count > 0);
         }
-        self.remove_brake(&BrakeScope::Queue(row.id.clone()));
+        self.remove_breaker(&BrakeScope::Queue(row.id.clone()));
         self.remove_throttle(&PauseScope::Queue(row.id.clone()));
         self.state.with_defaults.remove(&no);
         let left = DeletedQueue {
@@ -164,13 +164,13 @@ impl Context<'_> {
         self.state.remove_token(id);
     }
 
-    pub fn put_brake(&mut self, row: Brake) {
+    pub fn put_breaker(&mut self, row: Brake) {
         self.dirty.brakes.insert(row.scope.clone());
-        self.state.brakes.insert(row.scope.clone(), row);
+        self.state.breakers.insert(row.scope.clone(), row);
     }
 
-    pub fn remove_brake(&mut self, scope: &BrakeScope) {
-        if let Some(row) = self.state.brakes.remove(scope) {
+    pub fn remove_breaker(&mut self, scope: &BrakeScope) {
+        if let Some(row) = self.state.breakers.remove(scope) {
             self.dirty.brakes.insert(row.scope);
         }
     }
@@ -246,18 +246,20 @@ impl Context<'_> {
         &mut self,
         queue: QueueNo,
         tenant: TenantNo,
-        to: Counted,
+        to: CountedState,
         by: i64,
     ) -> Result<(), Fault> {
-        shift(to.field(self.counts_mut(queue, tenant)), by)?;
+        adjust_count(to.field(self.counts_mut(queue, tenant)), by)?;
         let totals = self.state.queue_totals.entry(queue).or_default();
         match to {
-            Counted::Waiting | Counted::Ready | Counted::Parked => shift(&mut totals.pending, by)?,
-            Counted::Leased => shift(&mut totals.leased, by)?,
-            Counted::BackingOff => {}
+            CountedState::Waiting | CountedState::Ready | CountedState::Parked => {
+                adjust_count(&mut totals.pending, by)?
+            }
+            CountedState::Leased => adjust_count(&mut totals.leased, by)?,
+            CountedState::BackingOff => {}
         }
-        if to == Counted::Leased {
-            shift(&mut self.usage_mut(tenant).leased, by)?;
+        if to == CountedState::Leased {
+            adjust_count(&mut self.usage_mut(tenant).leased, by)?;
         }
         Ok(())
     }
@@ -287,8 +289,8 @@ impl Context<'_> {
             write_or_delete(&mut self.txn, keys::token(&id), row)?;
         }
         for scope in dirty.brakes {
-            let row = self.state.brakes.get(&scope);
-            write_or_delete(&mut self.txn, keys::brake(&scope), row)?;
+            let row = self.state.breakers.get(&scope);
+            write_or_delete(&mut self.txn, keys::circuit_breaker(&scope), row)?;
         }
         for key in dirty.channels {
             let row = self.state.channels.get(&key);
@@ -337,7 +339,7 @@ impl Context<'_> {
     }
 }
 
-fn write_or_delete<T: Stored>(
+fn write_or_delete<T: StoredRow>(
     txn: &mut Txn<'_>,
     key: Vec<u8>,
     row: Option<&T>,
@@ -351,7 +353,7 @@ fn write_or_delete<T: Stored>(
 
 /// The states by which a queue counts its open executions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Counted {
+pub enum CountedState {
     /// Not due yet.
     Waiting,
     /// In the ready queue.
@@ -362,7 +364,7 @@ pub enum Counted {
     BackingOff,
 }
 
-impl Counted {
+impl CountedState {
     fn field(self, counts: &mut LineCounts) -> &mut u64 {
         match self {
             Self::Waiting => &mut counts.waiting,
@@ -378,7 +380,7 @@ impl Counted {
 ///
 /// # Errors
 /// [`Fault::Invariant`] if the count would fall below zero.
-pub fn shift(count: &mut u64, by: i64) -> Result<(), Fault> {
+pub fn adjust_count(count: &mut u64, by: i64) -> Result<(), Fault> {
     *count = count
         .checked_add_signed(by)
         .ok_or_else(|| Fault::invariant(format!("a count of {count} cannot move by {by}")))?;

@@ -8,15 +8,15 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::execution::FinalExecution;
 use punctual_model::retention::RetentionClass;
-use punctual_store::value::{self, Stored};
-use punctual_store::{Family, Hot, Row, View};
+use punctual_store::value::{self, StoredRow};
+use punctual_store::{Family, HotRow, Row, View};
 
 impl Context<'_> {
     /// Reads and decodes a row, including the changes that this entry has made so far.
     ///
     /// # Errors
     /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-    pub fn get<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
+    pub fn get<T: StoredRow>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         self.txn.decode(family, key)
     }
 
@@ -48,7 +48,12 @@ impl Context<'_> {
     ///
     /// # Errors
     /// [`Fault::Invariant`] if the encoded value exceeds the size limit.
-    pub fn put<T: Stored>(&mut self, family: Family, key: Vec<u8>, row: &T) -> Result<(), Fault> {
+    pub fn put<T: StoredRow>(
+        &mut self,
+        family: Family,
+        key: Vec<u8>,
+        row: &T,
+    ) -> Result<(), Fault> {
         self.txn.put(family, key, value::encode(row)?);
         Ok(())
     }
@@ -57,7 +62,7 @@ impl Context<'_> {
     ///
     /// # Errors
     /// As [`Self::put`].
-    pub fn put_hot<T: Hot>(&mut self, key: Vec<u8>, row: T) -> Result<(), Fault> {
+    pub fn put_hot<T: HotRow>(&mut self, key: Vec<u8>, row: T) -> Result<(), Fault> {
         self.txn.put(Family::Live, key, Row::hot(Arc::new(row))?);
         Ok(())
     }
@@ -66,7 +71,7 @@ impl Context<'_> {
     ///
     /// # Errors
     /// As [`Self::put`].
-    pub fn insert<T: Stored>(
+    pub fn insert<T: StoredRow>(
         &mut self,
         family: Family,
         key: Vec<u8>,

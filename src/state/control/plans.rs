@@ -1,11 +1,11 @@
 //! Stores change plans, with their approvals, rejections and policy evaluations.
 
-use super::{Registry, signed};
-use crate::apply::{Apply, NO_TENANT, Verdict};
+use super::{ResourceRegistry, signed};
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
-use crate::desired::{gate, verdict};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::desired_state::{evaluation_summary, plan_status};
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::TenantNo;
@@ -24,13 +24,13 @@ pub(super) fn open(
     context: &Context<'_>,
     hash: &str,
 ) -> Result<Result<ChangePlan, ControlRefusal>, Fault> {
-    let Some(plan) = Registry(&context.txn)
+    let Some(plan) = ResourceRegistry(&context.txn)
         .plan(hash)?
         .filter(|plan| plan.frozen.hash == hash)
     else {
         return Ok(Err(ControlRefusal::PlanNotFound));
     };
-    Ok(gate::closed(&plan, context.now)
+    Ok(plan_status::closed(&plan, context.now)
         .map_or(Ok(plan), |status| Err(ControlRefusal::Status(status))))
 }
 
@@ -52,15 +52,16 @@ fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
 
 /// Deletes the oldest plan if the plan limit is reached. Approved, started and rejected plans are deleted last.
 /// Rejections never expire, so only up to half of the limit is protected for them.
-fn make_room(context: &mut Context<'_>) -> Result<(), Fault> {
-    let (plans, now) = (Registry(&context.txn).plans()?, context.now);
+fn evict_if_full(context: &mut Context<'_>) -> Result<(), Fault> {
+    let (plans, now) = (ResourceRegistry(&context.txn).plans()?, context.now);
     let rejected = plans.iter().rev().filter(|plan| plan.rejected.is_some());
     let protected = rejected.take(limits::PLANS.longest() / 2).last();
     let protected = protected.filter(|_| context.has(feature::LASTING_REJECTIONS));
     let is_wanted = |plan: &&ChangePlan| match plan.rejected {
         Some(_) => protected.is_some_and(|oldest| plan.revision >= oldest.revision),
         None => {
-            gate::closed(plan, now).is_none() && (plan.applied > 0 || !plan.approvals.is_empty())
+            plan_status::closed(plan, now).is_none()
+                && (plan.applied > 0 || !plan.approvals.is_empty())
         }
     };
     if plans.len() >= limits::PLANS.longest()
@@ -73,7 +74,7 @@ fn make_room(context: &mut Context<'_>) -> Result<(), Fault> {
 
 /// Returns the audit action: `plan.deny` if a policy denied the plan, otherwise `action`.
 fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str {
-    match gate::says(evaluation, RuleEffect::Deny) {
+    match plan_status::has_effect(evaluation, RuleEffect::Deny) {
         true => "plan.deny",
         false => action,
     }
@@ -81,8 +82,8 @@ fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str 
 
 /// Records which policies, versions and rules allowed or blocked a plan.
 fn audit_verdict(context: &mut Context<'_>, plan: &ChangePlan) -> Result<(), Fault> {
-    let text =
-        verdict::describe(&plan.evaluation).filter(|_| context.has(feature::POLICY_EVIDENCE));
+    let text = evaluation_summary::describe(&plan.evaluation)
+        .filter(|_| context.has(feature::POLICY_EVIDENCE));
     let record = ("plan.verdict", plan.frozen.hash.clone());
     text.map_or(Ok(()), |text| {
         context.audit_note(NO_TENANT, record, text, None)
@@ -90,15 +91,15 @@ fn audit_verdict(context: &mut Context<'_>, plan: &ChangePlan) -> Result<(), Fau
 }
 
 /// Reopens a rejected plan. If a person rejected it, its approvals are discarded.
-fn reopen(context: &mut Context<'_>, hash: &str, by: &str) -> Verdict {
-    let found = Registry(&context.txn).plan(hash)?;
+fn reopen(context: &mut Context<'_>, hash: &str, by: &str) -> ApplyResult {
+    let found = ResourceRegistry(&context.txn).plan(hash)?;
     let Some(mut plan) = found.filter(|plan| plan.frozen.hash == hash) else {
         return Err(ControlRefusal::PlanNotFound.into());
     };
-    if let Err(refusal) = gate::may_reopen(&plan, by, context.caller.actor.as_str()) {
+    if let Err(refusal) = plan_status::may_reopen(&plan, by, context.caller.actor.as_str()) {
         return Err(refusal.into());
     }
-    let is_stopped = gate::is_stopped(&plan);
+    let is_stopped = plan_status::is_stopped(&plan);
     if plan.rejected.take().is_some() {
         plan.approvals.retain(|_| is_stopped);
         store(context, &plan, "plan.reopen")?;
@@ -111,15 +112,15 @@ impl Apply for PutPlan {
         100
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let (registry, now) = (Registry(&context.txn), context.now);
-        if !gate::is_current(&self.evaluation, &registry.state()?, now) {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        let (registry, now) = (ResourceRegistry(&context.txn), context.now);
+        if !plan_status::is_current(&self.evaluation, &registry.state()?, now) {
             return Err(ControlRefusal::PolicyMoved.into());
         }
         let mut plan = ChangePlan {
@@ -135,13 +136,13 @@ impl Apply for PutPlan {
             ..ChangePlan::default()
         };
         match registry.plan(&self.frozen.hash)? {
-            None => make_room(context)?,
+            None => evict_if_full(context)?,
             // Two callers created the same plan concurrently, and the other caller has started to apply it.
             Some(former)
                 if former.frozen == self.frozen
                     && former.applied > 0
                     && registry
-                        .moved(context.state, &registry.part_from(&former, 0)?)?
+                        .first_stale(context.state, &registry.part_from(&former, 0)?)?
                         .is_some() =>
             {
                 return Err(Refusal::Superseded.into());
@@ -185,20 +186,23 @@ impl Apply for PutPlanPart {
         10
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let fits = |plan: &ChangePlan| {
             let count = plan.frozen.parts.get(self.number as usize);
             (&plan.frozen.hash, &plan.frozen.base_hash) == (&self.hash, &self.base_hash)
                 && self.number <= plan.parts_stored
                 && count.is_some_and(|count| *count as usize == self.part.changes.len())
         };
-        let Some(mut plan) = Registry(&context.txn).plan(&self.hash)?.filter(fits) else {
+        let Some(mut plan) = ResourceRegistry(&context.txn)
+            .plan(&self.hash)?
+            .filter(fits)
+        else {
             return Err(Refusal::Superseded.into());
         };
         if self.number == plan.parts_stored {
@@ -215,20 +219,20 @@ impl Apply for PutPlanPart {
 }
 
 impl Apply for ReviewPlan {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         if let PlanReview::Reopen(by) = &self.review {
             return reopen(context, &self.hash, by);
         }
         let mut plan = open(context, &self.hash)??;
         let action = match &self.review {
             PlanReview::Approve(by) => {
-                gate::may_approve(&plan, by)?;
+                plan_status::may_approve(&plan, by)?;
                 plan.approvals.retain(|approval| approval.by != *by);
                 if plan.approvals.len() >= limits::APPROVALS.longest() {
                     plan.approvals.remove(0);
@@ -249,7 +253,11 @@ impl Apply for ReviewPlan {
                 "plan.stale"
             }
             PlanReview::Evaluate(evaluation) => {
-                if !gate::is_current(evaluation, &Registry(&context.txn).state()?, context.now) {
+                if !plan_status::is_current(
+                    evaluation,
+                    &ResourceRegistry(&context.txn).state()?,
+                    context.now,
+                ) {
                     return Err(ControlRefusal::PolicyMoved.into());
                 }
                 plan.evaluation = evaluation.clone();

@@ -1,10 +1,10 @@
 //! Stores and removes providers, and checks whether a plan may change a schedule at a provider.
 
-use super::Registry;
+use super::ResourceRegistry;
 use crate::apply::Apply;
 use crate::context::Context;
-use crate::desired::drift::is_enabled;
-use crate::resident::{Resident, read};
+use crate::desired_state::drift::is_enabled;
+use crate::memory::{MemoryState, read};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, ScheduleId, TenantId};
 use punctual_base::system;
@@ -22,7 +22,7 @@ use punctual_model::schedule::{ScheduleState, ScheduleStatus};
 use punctual_store::keys::control as keys;
 use punctual_store::{Family, KeyRange, value};
 
-impl Registry<'_> {
+impl ResourceRegistry<'_> {
     pub fn provider(self, name: &str) -> Result<Option<ProviderInstance>, Fault> {
         read(self.0, Family::Live, &keys::provider(name))
     }
@@ -62,7 +62,7 @@ impl Registry<'_> {
     /// Returns a provider-related reason why the change cannot be applied now, if there is one.
     pub fn obstacle(
         self,
-        state: &Resident,
+        state: &MemoryState,
         change: &PlannedChange,
     ) -> Result<Option<String>, Fault> {
         let own = change.renamed_from.as_ref().unwrap_or(&change.name);
@@ -132,7 +132,7 @@ impl Registry<'_> {
 
     pub(super) fn status(
         self,
-        state: &Resident,
+        state: &MemoryState,
         name: &ResourceName,
     ) -> Result<Option<ScheduleStatus>, Fault> {
         let key = name.schedule().and_then(|(tenant, id)| {
@@ -168,7 +168,9 @@ pub(super) fn put(
         created_at: context.now,
         ..ProviderInstance::default()
     };
-    let mut row = Registry(&context.txn).provider(name)?.unwrap_or_else(new);
+    let mut row = ResourceRegistry(&context.txn)
+        .provider(name)?
+        .unwrap_or_else(new);
     row.settings = settings.clone();
     if let Some((tenant, id)) = scans(name) {
         let _unless_one_is_open = TriggerSchedule {
@@ -185,13 +187,13 @@ pub(super) fn put(
 
 /// Removes a provider. Returns `false` if it still has resources, or if more calls are needed to delete all its rows.
 pub(super) fn remove(context: &mut Context<'_>, name: &str) -> Result<bool, Fault> {
-    let (names, expect) = (Registry(&context.txn).externals(name)?, Expect::Any);
+    let (names, expect) = (ResourceRegistry(&context.txn).externals(name)?, Expect::Any);
     if names.iter().any(|entry| entry.resource.is_some()) {
         return Ok(false);
     }
     if let Some((tenant, id)) = scans(name) {
         let status =
-            Registry(&context.txn).status(context.state, &super::schedule(&tenant, &id))?;
+            ResourceRegistry(&context.txn).status(context.state, &super::schedule(&tenant, &id))?;
         for id in status.into_iter().flat_map(|status| status.open) {
             let _it_is_open = CancelExecution {
                 tenant: tenant.clone(),

@@ -2,10 +2,10 @@
 //!
 //! Invariant: a schedule that is being moved exists on two sides, and counts once.
 
-use super::Registry;
+use super::ResourceRegistry;
 use crate::context::Context;
+use crate::memory::MemoryState;
 use crate::quotas::within;
-use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_model::command::outcome::{Quota, Refusal};
@@ -13,7 +13,7 @@ use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_store::KeyRange;
 use punctual_store::keys::control as keys;
 
-impl Registry<'_> {
+impl ResourceRegistry<'_> {
     /// The tenant's schedules that are at a provider, or were moved from one.
     fn reconciled(self, tenant: &str) -> Result<Vec<ResourceName>, Fault> {
         let all = ResourceName::new(ResourceKind::Schedule, format_args!("{tenant}/"));
@@ -25,7 +25,7 @@ impl Registry<'_> {
     }
 
     /// The number of the tenant's schedules, in this scheduler and at providers.
-    pub fn schedule_count(self, state: &Resident, tenant: &str) -> Result<u64, Fault> {
+    pub fn schedule_count(self, state: &MemoryState, tenant: &str) -> Result<u64, Fault> {
         let mut count = native_count(state, tenant);
         for name in self.reconciled(tenant)? {
             count += u64::from(self.status(state, &name)?.is_none());
@@ -34,7 +34,7 @@ impl Registry<'_> {
     }
 }
 
-fn native_count(state: &Resident, tenant: &str) -> u64 {
+fn native_count(state: &MemoryState, tenant: &str) -> u64 {
     let usage = state
         .tenant_numbers
         .get(tenant)
@@ -43,11 +43,11 @@ fn native_count(state: &Resident, tenant: &str) -> u64 {
 }
 
 /// Checks that creating the schedule `name` does not exceed its tenant's quota.
-pub(crate) fn room_for_schedule(
+pub(crate) fn check_schedule_quota(
     context: &Context<'_>,
     name: &ResourceName,
 ) -> Result<Result<(), Refusal>, Fault> {
-    let (state, registry) = (&*context.state, Registry(&context.txn));
+    let (state, registry) = (&*context.state, ResourceRegistry(&context.txn));
     let tenant = name.tenant().unwrap_or_default();
     let row = state
         .tenant_numbers

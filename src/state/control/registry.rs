@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use crate::resident::{Resident, read};
+use crate::memory::{MemoryState, read};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantId;
 use punctual_base::limits;
@@ -17,7 +17,7 @@ use punctual_store::{Direction, Family, KeyRange, View, value};
 
 /// Reads control plane rows from a view of the store. Every method returns a [`Fault`] if reading or decoding fails.
 #[derive(Clone, Copy)]
-pub struct Registry<'a>(pub &'a dyn View);
+pub struct ResourceRegistry<'a>(pub &'a dyn View);
 
 /// Returns the range of earlier version numbers that are retained when the current version is `newest`.
 pub(super) fn earlier(newest: u64) -> Range<u64> {
@@ -26,7 +26,7 @@ pub(super) fn earlier(newest: u64) -> Range<u64> {
         .max(1)..newest
 }
 
-impl Registry<'_> {
+impl ResourceRegistry<'_> {
     pub fn state(self) -> Result<ControlState, Fault> {
         Ok(read(self.0, Family::Live, &[keys::STATE])?.unwrap_or_default())
     }
@@ -146,7 +146,7 @@ impl Registry<'_> {
 
     /// Reads a plan's changes from index `from` to the end of the stored part that contains that index.
     pub fn part_from(self, plan: &ChangePlan, from: u32) -> Result<Vec<PlannedChange>, Fault> {
-        let Some((number, place)) = plan.frozen.place_of(from) else {
+        let Some((number, place)) = plan.frozen.position_of(from) else {
             return Ok(Vec::new());
         };
         let part: Option<PlanPart> =
@@ -169,9 +169,9 @@ impl Registry<'_> {
     }
 
     /// Returns the first resource in `changes` that has been modified since the plan was made.
-    pub fn moved(
+    pub fn first_stale(
         self,
-        state: &Resident,
+        state: &MemoryState,
         changes: &[PlannedChange],
     ) -> Result<Option<ResourceName>, Fault> {
         for change in changes {
@@ -186,7 +186,7 @@ impl Registry<'_> {
         Ok(None)
     }
 
-    fn base(self, state: &Resident, name: &ResourceName) -> Result<ChangeBase, Fault> {
+    fn base(self, state: &MemoryState, name: &ResourceName) -> Result<ChangeBase, Fault> {
         if let Some(row) = self.resource(name)? {
             return Ok(ChangeBase::Managed(row.revision));
         }
@@ -207,7 +207,13 @@ impl Registry<'_> {
                 None => None,
             },
             ResourceKind::Calendar => tenant.zip(name.calendar()).and_then(|(no, (_, id))| {
-                Some(state.almanac.versions(*no, id.as_str()).first()?.revision)
+                Some(
+                    state
+                        .calendar_data
+                        .versions(*no, id.as_str())
+                        .first()?
+                        .revision,
+                )
             }),
             ResourceKind::Channel => name
                 .channel()

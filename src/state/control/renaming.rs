@@ -2,7 +2,7 @@
 //!
 //! Invariant: the id, versions and ownership marker stay the same, so the provider's job need not be changed.
 
-use super::{Registry, foreign};
+use super::{ResourceRegistry, provider_resources};
 use crate::context::Context;
 use punctual_base::fault::Fault;
 use punctual_model::control::{ResourceName, ResourceSpec};
@@ -16,7 +16,7 @@ pub(super) fn rename(
     from: &ResourceName,
     to: &ResourceName,
 ) -> Result<(), Fault> {
-    let registry = Registry(&context.txn);
+    let registry = ResourceRegistry(&context.txn);
     let Some((spec, row)) = registry.resource(from)?.zip(registry.reconciliation(from)?) else {
         return Err(Fault::invariant(format!(
             "{from} is renamed and is not at a provider"
@@ -50,7 +50,7 @@ pub(super) fn rename(
         ..row
     };
     context.put(Family::Live, keys::reconciliation(to), &row)?;
-    let tenant = foreign::owner_of(context, to);
+    let tenant = provider_resources::owner_of(context, to);
     for name in [from, to] {
         let text = format!("{from} is now {to}");
         context.audit_note(tenant, ("resource.rename", name.to_string()), text, None)?;

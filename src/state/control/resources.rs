@@ -1,13 +1,16 @@
 //! Changes managed resources: it applies the steps of plans, and deletes resources whose hold period has ended.
 
 use super::registry::earlier;
-use super::{Registry, deleted, foreign, plans, providers, quota, renaming, signed};
-use crate::apply::{Apply, NO_TENANT, Verdict, body};
+use super::{
+    ResourceRegistry, deleted_resources, plans, provider_resources, providers, quota, renaming,
+    signed,
+};
+use crate::apply::{Apply, ApplyResult, NO_TENANT, body};
 use crate::context::Context;
-use crate::desired::{gate, rules};
-use crate::prefetch::Rows;
+use crate::desired_state::{plan_status, rules};
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::quotas::within;
-use crate::resident::Resident;
 use crate::schedules;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, TenantNo};
@@ -32,28 +35,28 @@ impl Apply for StepPlan {
         1 + 2 * self.items.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let mut plan = match plans::open(context, &self.hash)? {
             Ok(plan) if plan.applied == self.seen => plan,
             Ok(_) => return Err(Refusal::Superseded.into()),
             Err(refusal) => return Err(refusal.into()),
         };
-        let registry = Registry(&context.txn);
+        let registry = ResourceRegistry(&context.txn);
         let (mut state, changes) = (registry.state()?, registry.part_from(&plan, self.seen)?);
-        if let Err(refusal) = gate::may_step(&plan, &state, &changes, context.now) {
+        if let Err(refusal) = plan_status::may_step(&plan, &state, &changes, context.now) {
             return Err(refusal.into());
         }
-        if let Some(name) = registry.moved(context.state, &changes)? {
+        if let Some(name) = registry.first_stale(context.state, &changes)? {
             return Err(ControlRefusal::BaseMoved(name).into());
         }
         for (change, item) in changes.iter().zip(&self.items) {
-            match carry_out(context, &mut state, &plan, change, item)? {
+            match apply_change(context, &mut state, &plan, change, item)? {
                 Ok(true) => plan.applied += 1,
                 Err(refusal) if plan.applied == self.seen => return Err(refusal.into()),
                 Ok(false) | Err(_) => break,
@@ -69,7 +72,7 @@ impl Apply for StepPlan {
 
 /// Applies one planned change. Returns `false` if a write after the first was rejected. The next step then repeats all
 /// the writes, and those already applied change nothing.
-fn carry_out(
+fn apply_change(
     context: &mut Context<'_>,
     state: &mut ControlState,
     plan: &ChangePlan,
@@ -77,17 +80,17 @@ fn carry_out(
     item: &PlanItem,
 ) -> Result<Result<bool, Refusal>, Fault> {
     let name = change.renamed_from.as_ref().unwrap_or(&change.name);
-    let former = Registry(&context.txn).resource(name)?;
+    let former = ResourceRegistry(&context.txn).resource(name)?;
     if former.is_none()
         && let Err(refusal) = may_manage(context.state, state, &change.name)
     {
         return Ok(Err(refusal));
     }
-    if let Some(refusal) = refusal_of_providers(context, change)? {
+    if let Some(refusal) = provider_rejection(context, change)? {
         return Ok(Err(refusal));
     }
     let is_held = change.action == ChangeAction::Delete;
-    let paused_by_hold = is_held && fires(context, &change.name)?;
+    let paused_by_hold = is_held && is_active_schedule(context, &change.name)?;
     for (place, write) in item.writes.iter().enumerate() {
         if let Err(refusal) = body(&write.command()).try_apply(context)? {
             return Ok(if place == 0 { Err(refusal) } else { Ok(false) });
@@ -104,8 +107,8 @@ fn carry_out(
     }
     let name = change.name.clone();
     let former = match former {
-        Some(row) => keep(context, ResourceSpec { name, ..row })?,
-        None => enrol(context, state, plan, &change.name),
+        Some(row) => save_version(context, ResourceSpec { name, ..row })?,
+        None => register(context, state, plan, &change.name),
     };
     let row = ResourceSpec {
         resource_id: former.resource_id,
@@ -132,12 +135,12 @@ fn carry_out(
         providers::put(context, &row.name.name, settings)?;
     }
     store(context, &row)?;
-    foreign::intend(context, &former.desired, &row, plan, change.action)?;
+    provider_resources::start_operation(context, &former.desired, &row, plan, change.action)?;
     Ok(Ok(true))
 }
 
 fn store(context: &mut Context<'_>, row: &ResourceSpec) -> Result<(), Fault> {
-    if let Some(until) = row.swept_at() {
+    if let Some(until) = row.cleanup_at() {
         context
             .txn
             .put(Family::Live, keys::hold(until, &row.name), Vec::new());
@@ -146,7 +149,7 @@ fn store(context: &mut Context<'_>, row: &ResourceSpec) -> Result<(), Fault> {
 }
 
 /// Adds a new resource to its collection and to the resource count. Returns its empty version 0.
-fn enrol(
+fn register(
     context: &mut Context<'_>,
     state: &mut ControlState,
     plan: &ChangePlan,
@@ -164,11 +167,11 @@ fn enrol(
     }
 }
 
-fn refusal_of_providers(
+fn provider_rejection(
     context: &Context<'_>,
     change: &PlannedChange,
 ) -> Result<Option<Refusal>, Fault> {
-    let registry = Registry(&context.txn);
+    let registry = ResourceRegistry(&context.txn);
     let why = match change
         .after
         .as_ref()
@@ -188,14 +191,18 @@ fn refusal_of_providers(
         _ => registry.obstacle(context.state, change)?,
     };
     if why.is_none() && change.version == 0 && change.is_foreign() {
-        return Ok(quota::room_for_schedule(context, &change.name)?.err());
+        return Ok(quota::check_schedule_quota(context, &change.name)?.err());
     }
     Ok(why.map(|why| ControlRefusal::Busy(why).into()))
 }
 
 /// Checks that a new resource may be added. Existing resources need no check, because a tenant with resources cannot be
 /// deleted.
-fn may_manage(memory: &Resident, state: &ControlState, name: &ResourceName) -> Result<(), Refusal> {
+fn may_manage(
+    memory: &MemoryState,
+    state: &ControlState,
+    name: &ResourceName,
+) -> Result<(), Refusal> {
     let tenant = name
         .tenant()
         .and_then(|tenant| memory.tenant_numbers.get(tenant));
@@ -217,7 +224,10 @@ fn may_manage(memory: &Resident, state: &ControlState, name: &ResourceName) -> R
 }
 
 /// Saves `row` in the resource's version history, and drops versions beyond the limit.
-pub(super) fn keep(context: &mut Context<'_>, row: ResourceSpec) -> Result<ResourceSpec, Fault> {
+pub(super) fn save_version(
+    context: &mut Context<'_>,
+    row: ResourceSpec,
+) -> Result<ResourceSpec, Fault> {
     context.put(Family::Live, keys::version(&row.name, row.version), &row)?;
     for dropped in earlier(row.version).start..earlier(row.version + 1).start {
         context.delete(Family::Live, keys::version(&row.name, dropped));
@@ -259,7 +269,7 @@ pub(super) fn forget(
     row: &ResourceSpec,
     action: &str,
 ) -> Result<(), Fault> {
-    deleted::archive(context, state, row)?;
+    deleted_resources::archive(context, state, row)?;
     let name = &row.name;
     let own = [keys::resource(name), keys::member(&row.collection, name)];
     let versions = earlier(row.version).map(|version| keys::version(name, version));
@@ -269,7 +279,7 @@ pub(super) fn forget(
     {
         context.delete(Family::Live, key);
     }
-    foreign::forget(context, name)?;
+    provider_resources::forget(context, name)?;
     state.resource_count = state.resource_count.saturating_sub(1);
     if name.kind == ResourceKind::Policy {
         state.policies.remove(&name.name);
@@ -279,7 +289,7 @@ pub(super) fn forget(
 }
 
 /// Whether the resource is an active schedule.
-fn fires(context: &Context<'_>, name: &ResourceName) -> Result<bool, Fault> {
+fn is_active_schedule(context: &Context<'_>, name: &ResourceName) -> Result<bool, Fault> {
     let Some((Ok(tenant), id)) = name
         .schedule()
         .map(|(tenant, id)| (context.tenant(&tenant), id))
@@ -326,18 +336,21 @@ impl Apply for EndHolds {
         1 + 2 * self.names.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, _: &mut Rows<'_>) {}
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let (mut state, mut done) = (Registry(&context.txn).state()?, 0);
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        let (mut state, mut done) = (ResourceRegistry(&context.txn).state()?, 0);
         for name in self.names.iter().take(PART_CHANGES) {
             let is_over =
-                |row: &ResourceSpec| row.swept_at().is_some_and(|until| until <= context.now);
-            let Some(row) = Registry(&context.txn).resource(name)?.filter(is_over) else {
+                |row: &ResourceSpec| row.cleanup_at().is_some_and(|until| until <= context.now);
+            let Some(row) = ResourceRegistry(&context.txn)
+                .resource(name)?
+                .filter(is_over)
+            else {
                 continue;
             };
             if name.kind == ResourceKind::Provider && !providers::remove(context, &name.name)? {
@@ -351,7 +364,7 @@ impl Apply for EndHolds {
             }
             let is_deleted = match deletion(name) {
                 // Someone resumed the schedule during the hold period, so keep it.
-                Some(_) if fires(context, name)? => false,
+                Some(_) if is_active_schedule(context, name)? => false,
                 Some(command) => body(&command).try_apply(context)?.is_ok(),
                 None => true,
             };

@@ -1,7 +1,7 @@
 //! Tests the eviction of old plans, which the randomized tests are too short to reach.
 
-use super::Registry;
-use crate::testkit::{World, by_anyone};
+use super::ResourceRegistry;
+use crate::testkit::{StateFixture, by_anyone};
 use punctual_base::limits;
 use punctual_model::command::Command;
 use punctual_model::command::control::{PlanReview, PutPlan, PutPlanPart, ReviewPlan};
@@ -38,8 +38,8 @@ fn stored(number: u64) -> [Command; 2] {
 }
 
 #[test]
-fn the_oldest_plan_that_nobody_approved_makes_room() {
-    let mut world = World::new();
+fn the_oldest_unapproved_plan_is_evicted() {
+    let mut world = StateFixture::new();
     let approve = ReviewPlan {
         hash: "0".into(),
         review: PlanReview::Approve("ada".into()),
@@ -49,7 +49,7 @@ fn the_oldest_plan_that_nobody_approved_makes_room() {
         .chain([approve.into()])
         .chain((1..=limits::PLANS.max).flat_map(stored));
     world.apply(commands.map(|command| by_anyone(command, None)).collect());
-    let plans = Registry(&world.store).plans().unwrap();
+    let plans = ResourceRegistry(&world.store).plans().unwrap();
     assert_eq!(
         (plans.len(), &*plans[0].frozen.hash, &*plans[1].frozen.hash),
         (500, "0", "2")

@@ -4,11 +4,11 @@ use super::*;
 use crate::testkit::*;
 use ExecutionState::{Cancelled, DeadLettered, Expired, Ready, Succeeded, Waiting};
 use punctual_base::time::Millis;
-use punctual_model::after::RunIf;
 use punctual_model::command::executions::{
     CancelMode, OnConflict, ReplayExecution, SubmitExecution, UniqueKey,
 };
 use punctual_model::command::outcome::Outcome;
+use punctual_model::dependency::RunIf;
 
 fn after(ids: &[&ExecutionId], run_if: RunIf, otherwise: Otherwise) -> SubmitExecution {
     let executions = ids.iter().copied().cloned().collect();
@@ -27,14 +27,14 @@ fn after_success(id: &ExecutionId) -> SubmitExecution {
 }
 
 /// Submits an execution that [`end`] can bring to `state`.
-fn bound_for(world: &mut World, state: ExecutionState) -> ExecutionId {
+fn submit_to_end_as(world: &mut StateFixture, state: ExecutionState) -> ExecutionId {
     let mut wanted = submission(world.now);
     wanted.template.retry.max_attempts = 1;
     wanted.template.timeouts.start = (state == Expired).then_some(Millis(1));
     world.submit(wanted)
 }
 
-fn end(world: &mut World, id: &ExecutionId, state: ExecutionState) {
+fn end(world: &mut StateFixture, id: &ExecutionId, state: ExecutionState) {
     match state {
         Cancelled => drop(world.cancel(id, CancelMode::Now)),
         Expired => {
@@ -64,8 +64,8 @@ fn each_condition_meets_each_end_before_and_after_the_submission() {
         (Cancelled, [false, false, true]),
     ] {
         for (run_if, runs) in RunIf::ALL.iter().zip(runs) {
-            let mut world = World::new();
-            let (one, other) = (bound_for(&mut world, state), world.plain());
+            let mut world = StateFixture::new();
+            let (one, other) = (submit_to_end_as(&mut world, state), world.plain());
             let wanted = after(&[&one, &other], *run_if, Otherwise::Cancel);
             let early = world.submit(wanted.clone());
             end(&mut world, &one, state);
@@ -94,7 +94,7 @@ fn each_condition_meets_each_end_before_and_after_the_submission() {
 
 #[test]
 fn it_is_due_when_the_last_has_ended_and_not_before_its_own_time() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let first = world.plain();
     let mut hurried = after_success(&first);
     hurried.template.timeouts.start = Some(Millis::secs(1));
@@ -113,8 +113,8 @@ fn it_is_due_when_the_last_has_ended_and_not_before_its_own_time() {
 }
 
 #[test]
-fn a_chain_falls_link_by_link() {
-    let mut world = World::new();
+fn a_failure_spreads_through_a_chain_one_link_at_a_time() {
+    let mut world = StateFixture::new();
     let first = world.plain();
     let last = (0..20).fold(first.clone(), |id, _| world.submit(after_success(&id)));
     end(&mut world, &first, Cancelled);
@@ -126,7 +126,7 @@ fn a_chain_falls_link_by_link() {
 
 #[test]
 fn nothing_waits_for_itself_or_for_the_one_that_it_replaces() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let execution = ExecutionId::new("me").unwrap();
     let own = SubmitExecution {
         id: Some(execution.clone()),
@@ -149,12 +149,15 @@ fn nothing_waits_for_itself_or_for_the_one_that_it_replaces() {
         unique,
         ..after_success(&holder)
     });
-    assert_eq!(world.must_open(&next).verdict(), Verdict::Unmet);
+    assert_eq!(
+        world.must_open(&next).dependency_status(),
+        DependencyStatus::Unmet
+    );
 }
 
 #[test]
-fn dependents_are_bounded_and_one_that_left_makes_room() {
-    let mut world = World::new();
+fn dependents_are_limited_and_an_ended_one_frees_its_slot() {
+    let mut world = StateFixture::new();
     let first = world.plain();
     let limit = limits::DEPENDENTS.max;
     let mut all: Vec<_> = (0..limit)
@@ -176,7 +179,7 @@ fn dependents_are_bounded_and_one_that_left_makes_room() {
     assert!(all.iter().all(|id| world.must_open(id).state == Ready));
 }
 
-fn replay(world: &mut World, id: &ExecutionId, force: bool) -> Result<ExecutionId, Refusal> {
+fn replay(world: &mut StateFixture, id: &ExecutionId, force: bool) -> Result<ExecutionId, Refusal> {
     let command = ReplayExecution {
         tenant: tenant_id("default"),
         id: id.clone(),
@@ -192,8 +195,8 @@ fn replay(world: &mut World, id: &ExecutionId, force: bool) -> Result<ExecutionI
 
 #[test]
 fn replays_keep_the_order_unless_forced() {
-    let mut world = World::new();
-    let mut first = bound_for(&mut world, DeadLettered);
+    let mut world = StateFixture::new();
+    let mut first = submit_to_end_as(&mut world, DeadLettered);
     let next = world.submit(after_success(&first));
     for _ in 0..2 {
         end(&mut world, &first, DeadLettered);
@@ -214,9 +217,9 @@ fn replays_keep_the_order_unless_forced() {
 }
 
 #[test]
-fn verify_finds_one_that_nobody_will_tell() {
+fn verify_finds_a_dependent_missing_from_its_dependency() {
     use punctual_store::{StateStore, WriteBatch, value};
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let first = world.plain();
     let row = value::encode(&world.must_open(&first)).unwrap();
     world.submit(after_success(&first));

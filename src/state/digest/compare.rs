@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use super::rows::{Rows, rewritten};
+use super::rows::{RowScanner, rewritten};
 use crate::apply::apply_batch;
+use crate::memory::MemoryState;
 use crate::replica::bare_entry;
-use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_model::command::codec;
 use punctual_store::log::{LogBody, LogRecord};
@@ -18,9 +18,9 @@ use punctual_store::{Family, Txn, View};
 pub const REPLAY_BYTES_MAX: u64 = 256 << 20;
 
 /// Reads the log entries from the first index up to, but not including, the second.
-pub type Log<'a> = &'a dyn Fn(u64, u64) -> Result<Vec<LogRecord>, Fault>;
+pub type ReadLogEntries<'a> = &'a dyn Fn(u64, u64) -> Result<Vec<LogRecord>, Fault>;
 /// A node's state, and its log.
-pub type Side<'a> = (Arc<dyn View>, Log<'a>);
+pub type StateAndLog<'a> = (Arc<dyn View>, ReadLogEntries<'a>);
 
 /// Calls `differs` with each row that differs between the nodes, and a description. Returns the log index at which they
 /// were compared, or `None` if the entries between the two states are purged or exceed 256 MiB.
@@ -28,13 +28,13 @@ pub type Side<'a> = (Arc<dyn View>, Log<'a>);
 /// # Errors
 /// Any [`Fault`] from reading rows or applying entries.
 pub fn compare(
-    own: Side<'_>,
-    peer: Side<'_>,
+    own: StateAndLog<'_>,
+    peer: StateAndLog<'_>,
     mut differs: impl FnMut(Family, &[u8], &'static str),
 ) -> Result<Option<u64>, Fault> {
     let mut states = (
-        Resident::load(own.0.as_ref())?,
-        Resident::load(peer.0.as_ref())?,
+        MemoryState::load(own.0.as_ref())?,
+        MemoryState::load(peer.0.as_ref())?,
     );
     let end = next_index(&states.0).max(next_index(&states.1));
     let here = replayed(&mut states.0, own.0, peer.1, end)?;
@@ -44,7 +44,7 @@ pub fn compare(
     };
     for (one, other, is_here) in [(&here, &there, true), (&there, &here, false)] {
         let mut failed = Ok(());
-        let mut rows = Rows::new(Arc::clone(one), &states.0.cluster, &Family::ALL);
+        let mut rows = RowScanner::new(Arc::clone(one), &states.0.cluster, &Family::ALL);
         rows.read(
             usize::MAX,
             &mut |family, key, value| match other.get(family, key) {
@@ -63,15 +63,15 @@ pub fn compare(
     Ok(Some(end.saturating_sub(1)))
 }
 
-fn next_index(state: &Resident) -> u64 {
+fn next_index(state: &MemoryState) -> u64 {
     state.applied.position.map_or(0, |at| at.index + 1)
 }
 
 /// Applies the entries of `log` before `end` on top of `view`, in memory. Returns `None` if entries are missing.
 fn replayed(
-    state: &mut Resident,
+    state: &mut MemoryState,
     view: Arc<dyn View>,
-    log: Log<'_>,
+    log: ReadLogEntries<'_>,
     end: u64,
 ) -> Result<Option<Arc<dyn View>>, Fault> {
     let from = next_index(state);
@@ -86,7 +86,7 @@ fn replayed(
     {
         return Ok(None);
     }
-    let mut overlay = Txn::keeping(view);
+    let mut overlay = Txn::with_shared_base(view);
     for entry in entries {
         let at = entry.position;
         let writes = match entry.body {

@@ -10,7 +10,7 @@ use punctual_model::cluster::ClusterState;
 use punctual_model::due::Level;
 use punctual_model::retention::RetentionClass;
 use punctual_store::keys::{self, history_bucket, idempotency_bucket_start};
-use punctual_store::{Direction, Family, KeyRange, View, due, value};
+use punctual_store::{Direction, Family, KeyRange, View, due_keys, value};
 
 /// Returns the key ranges that count as deleted even if a node still stores them, in ascending order within each
 /// family.
@@ -18,8 +18,8 @@ use punctual_store::{Direction, Family, KeyRange, View, due, value};
 pub fn below_watermarks(cluster: &ClusterState) -> Vec<(Family, KeyRange)> {
     let mut ranges = Vec::new();
     for (level, from) in Level::ALL.into_iter().zip(cluster.due_from) {
-        let to = due::bucket_start(level.bucket(from));
-        ranges.push((due::family(level), KeyRange::new(Vec::new(), to)));
+        let to = due_keys::bucket_start(level.bucket(from));
+        ranges.push((due_keys::family(level), KeyRange::new(Vec::new(), to)));
     }
     for (class, from) in RetentionClass::all().zip(cluster.history_from) {
         let range = KeyRange::new(history_bucket(class, 0), history_bucket(class, from));
@@ -41,12 +41,12 @@ pub(super) fn rewritten(family: Family, key: &[u8], bytes: &[u8]) -> Option<Vec<
     }
 }
 
-pub(super) struct Rows {
+pub(super) struct RowScanner {
     view: Arc<dyn View>,
     left: VecDeque<(Family, KeyRange)>,
 }
 
-impl Rows {
+impl RowScanner {
     pub(super) fn new(view: Arc<dyn View>, cluster: &ClusterState, families: &[Family]) -> Self {
         let absent = below_watermarks(cluster);
         let mut left = VecDeque::new();

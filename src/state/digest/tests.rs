@@ -1,12 +1,12 @@
 //! Tests that digests differ exactly when the states differ.
 
 use super::*;
-use crate::testkit::{World, a_put, complete};
+use crate::testkit::{StateFixture, a_put, complete};
 use punctual_model::retention::RetentionClass;
 use punctual_store::{WriteBatch, keys, value};
 
-fn used() -> World {
-    let mut world = World::new();
+fn used() -> StateFixture {
+    let mut world = StateFixture::new();
     world.put_seen(a_put("nightly"));
     let done = world.plain();
     let granted = world.grant("w", &done);
@@ -15,7 +15,7 @@ fn used() -> World {
     world
 }
 
-fn marked(world: &World, before: Timestamp) -> Digests {
+fn marked(world: &StateFixture, before: Timestamp) -> Digests {
     let digests = Digests::default();
     digests.mark(before, &world.state, &world.store);
     digests
@@ -28,11 +28,11 @@ fn finish(digests: &Digests, step: usize) -> Vec<Digest> {
     digests.done()
 }
 
-fn of(world: &World) -> Vec<Digest> {
+fn of(world: &StateFixture) -> Vec<Digest> {
     finish(&marked(world, Timestamp::EPOCH), usize::MAX)
 }
 
-fn write(world: &World, family: Family, key: &[u8], value: Option<Vec<u8>>) {
+fn write(world: &StateFixture, family: Family, key: &[u8], value: Option<Vec<u8>>) {
     let ops = vec![(family, key.to_vec().into(), value.map(Into::into))];
     world
         .store
@@ -62,7 +62,7 @@ fn every_row_counts() {
 }
 
 #[test]
-fn it_is_of_its_place_however_slowly_it_is_read() {
+fn a_digest_ignores_entries_applied_while_it_is_computed() {
     let mut world = used();
     let (wanted, slow) = (of(&world), marked(&world, Timestamp::EPOCH));
     slow.step(1).unwrap();
@@ -72,7 +72,7 @@ fn it_is_of_its_place_however_slowly_it_is_read() {
 }
 
 #[test]
-fn the_first_entry_of_a_minute_or_a_week_is_a_place() {
+fn the_first_entry_of_a_minute_or_a_week_starts_a_digest() {
     let mut world = used();
     let week = FIRST_SPAN.plus(Millis::days(7 * 3_000));
     for (after, count) in [(0, 2), (1, 0), (59_999, 0), (60_000, 1)] {
@@ -86,7 +86,7 @@ fn the_first_entry_of_a_minute_or_a_week_is_a_place() {
 }
 
 #[test]
-fn what_differs_between_sound_nodes_does_not_count() {
+fn expired_rows_and_record_formats_do_not_affect_the_digest() {
     let mut world = used();
     world.state.cluster.history_from[1] = 5;
     let sound = of(&world);
@@ -109,7 +109,7 @@ fn a_comparison_names_each_row_that_differs() {
     write(&peer, Family::Body, b"b", Some(vec![2]));
     write(&peer, Family::Body, b"c", Some(vec![1]));
     let log = |_, _| Ok(Vec::new());
-    let compared = |peer: &World| {
+    let compared = |peer: &StateFixture| {
         let mut keys = Vec::new();
         let note = |_, key: &[u8], _| keys.extend_from_slice(key);
         let index = compare::compare(
@@ -126,7 +126,7 @@ fn a_comparison_names_each_row_that_differs() {
 
 #[cfg(feature = "disk")]
 #[test]
-fn the_weekly_one_finds_a_damaged_table_that_nobody_asks_for() {
+fn the_weekly_digest_finds_a_damaged_table_that_is_never_read() {
     use punctual_rocks::{RocksMemory, RocksStore};
     let dir = tempfile::tempdir().unwrap();
     let open = || RocksStore::open(dir.path(), &RocksMemory::default()).unwrap();
@@ -158,7 +158,8 @@ fn the_weekly_one_finds_a_damaged_table_that_nobody_asks_for() {
             std::fs::write(&path, bytes).unwrap();
         }
     }
-    let store = punctual_store::Watched::new(Arc::new(open()), Arc::new(|_: &Fault| {}));
+    let store =
+        punctual_store::ErrorReportingStore::new(Arc::new(open()), Arc::new(|_: &Fault| {}));
     let digests = Digests::default();
     digests.mark(Timestamp::EPOCH, &used().state, &store);
     while digests.is_reading() && digests.step(4_096).is_ok() {}

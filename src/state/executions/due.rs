@@ -1,13 +1,13 @@
 //! Processes due index entries: executions that become ready or time out, schedule alarms, and the steps of batches and
 //! chains.
 
-use crate::apply::{Apply, Verdict};
+use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_deadlines;
-use crate::context::{Context, Counted};
-use crate::finishing::{self, Final};
-use crate::notices::alarm;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::context::{Context, CountedState};
+use crate::finishing::{self, ExecutionEnd};
+use crate::memory::MemoryState;
+use crate::notifications::alarm;
+use crate::prefetch::PrefetchKeys;
 use crate::{batches, chains, dependencies};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
@@ -31,11 +31,11 @@ impl Apply for ProcessDue {
         self.items.iter().map(weight).sum()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         for entry in &self.items {
             if let (DueKind::Alarm, Ok(id)) = (entry.kind, ScheduleId::new(&entry.id)) {
                 rows.schedule(Some(entry.tenant), &id);
@@ -47,7 +47,7 @@ impl Apply for ProcessDue {
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let mut done = 0_u32;
         for entry in &self.items {
             if process(context, entry)? {
@@ -61,7 +61,7 @@ impl Apply for ProcessDue {
 fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     let is_early = entry.key.at > context.now && !planted("ready_before_its_time");
     match entry.kind {
-        DueKind::Alarm => return Ok(!is_early && alarm::look(context, entry)?),
+        DueKind::Alarm => return Ok(!is_early && alarm::on_timer(context, entry)?),
         DueKind::Batch => return Ok(!is_early && batches::step(context, entry)?),
         DueKind::Join => return Ok(!is_early && chains::step(context, entry)?),
         _ => {}
@@ -77,7 +77,7 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
         return Ok(false);
     }
     if execution.retime(&context.state.cluster.corrections) {
-        finishing::take_out(context, &mut execution)?;
+        finishing::remove_from_indexes(context, &mut execution)?;
         super::place(context, &mut execution)?;
         return context.put(Family::Live, row, &execution).map(|()| true);
     }
@@ -91,7 +91,7 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
         (ExecutionState::Waiting | ExecutionState::BackingOff, DueKind::Execution) => {
             match dependencies::unmet(&execution) {
                 Some(end) => finishing::finish(context, execution, end)?,
-                None => ripen(context, execution)?,
+                None => make_ready(context, execution)?,
             }
         }
         (ExecutionState::Ready, DueKind::StartDeadline) => time_out(context, execution)?,
@@ -103,7 +103,7 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
 /// Ends a ready execution at its deadline. The timer of a host's job also fires earlier, and is then set again.
 fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Fault> {
     let is_strict_host = execution.host().is_some() && context.has(feature::HOST_RUN_GUARANTEES);
-    let look_at = host_deadlines::next_look(context, &mut execution)?;
+    let look_at = host_deadlines::next_check_at(context, &mut execution)?;
     if is_strict_host && look_at > Some(context.now) {
         let (tenant, id) = (execution.tenant, &execution.id);
         let owner = (tenant, DueKind::StartDeadline, id.as_str());
@@ -117,7 +117,7 @@ fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), F
         None => not_started(),
         // The job itself may have taken the host down, so the host counts as failed and not as missed.
         Some(_) if is_strict_host && has_time => {
-            Final::plain(ExecutionState::DeadLettered, FinalReason::StartTimeout)
+            ExecutionEnd::plain(ExecutionState::DeadLettered, FinalReason::StartTimeout)
         }
         Some(_) if execution.host().is_some() && has_time => not_started(),
         Some(_) => out_of_time(),
@@ -125,23 +125,23 @@ fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), F
     finishing::finish(context, execution, end)
 }
 
-const fn not_started() -> Final {
-    Final::plain(ExecutionState::Expired, FinalReason::StartTimeout)
+const fn not_started() -> ExecutionEnd {
+    ExecutionEnd::plain(ExecutionState::Expired, FinalReason::StartTimeout)
 }
 
-const fn out_of_time() -> Final {
-    Final::plain(ExecutionState::DeadLettered, FinalReason::TotalTimeout)
+const fn out_of_time() -> ExecutionEnd {
+    ExecutionEnd::plain(ExecutionState::DeadLettered, FinalReason::TotalTimeout)
 }
 
 /// Makes a waiting or backing-off execution ready, or ends it if its total timeout has passed.
-fn ripen(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Fault> {
+fn make_ready(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Fault> {
     let is_over = |end| end <= context.now;
     if execution.total_deadline().is_some_and(is_over) {
         return finishing::finish(context, execution, out_of_time());
     }
     let counted = match execution.state {
-        ExecutionState::BackingOff => Counted::BackingOff,
-        _ => Counted::Waiting,
+        ExecutionState::BackingOff => CountedState::BackingOff,
+        _ => CountedState::Waiting,
     };
     context.count(execution.queue, execution.tenant, counted, -1)?;
     if let Some(key) = execution.due_key.take() {
@@ -149,7 +149,7 @@ fn ripen(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Faul
         context.disarm(execution.tenant, DueKind::Execution, id, key);
     }
     let line_at = execution.next_attempt_at.unwrap_or(execution.due_at);
-    context.offer(&mut execution, line_at)?;
+    context.make_ready(&mut execution, line_at)?;
     let row = keys::execution(execution.tenant, &execution.id);
     context.put_hot(row, execution)
 }

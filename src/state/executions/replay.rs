@@ -2,13 +2,13 @@
 
 use super::submit::submitted;
 use super::{NewExecution, create_linked};
-use crate::apply::{Apply, Verdict};
+use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_runs;
 use crate::context::Context;
 use crate::firing::overlap;
-use crate::history::Place;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::history::HistoryBucket;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::schedules;
 use crate::{chains, dependencies};
 use punctual_base::fault::Fault;
@@ -26,15 +26,15 @@ use punctual_store::{Family, keys};
 /// schedule's open executions, and later runs see it as an overlap. With `force`, any finished execution can be
 /// replayed.
 impl Apply for ReplayExecution {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.execution(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         if let Some(open) = context.get::<Execution>(Family::Live, &row)? {
@@ -58,7 +58,8 @@ impl Apply for ReplayExecution {
         let execution = replay(
             context,
             ((class, bucket), done),
-            (self.force, self.traceparent.clone()),
+            self.force,
+            self.traceparent.clone(),
         )??;
         let target = context.execution_name(tenant, &self.id);
         context.audit(tenant, "execution.replay", target)?;
@@ -72,8 +73,9 @@ impl Apply for ReplayExecution {
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn replay(
     context: &mut Context<'_>,
-    ((class, bucket), mut done): (Place, FinalExecution),
-    (force, traceparent): (bool, Option<String>),
+    ((class, bucket), mut done): (HistoryBucket, FinalExecution),
+    force: bool,
+    traceparent: Option<String>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
     let schedule = schedule_of(context, &done.execution)?;
     let created = match may_run_again(context, &done.execution, schedule.as_ref(), force)? {
@@ -84,7 +86,7 @@ pub(crate) fn replay(
         return Ok(created);
     };
     if let Some((schedule, mut status)) = schedule {
-        schedules::take_on(context, &schedule, &mut status, execution.clone());
+        schedules::add_open_execution(context, &schedule, &mut status, execution.clone());
         schedules::store_status(context, &schedule, &status)?;
     }
     done.replayed_as = Some(execution.clone());
@@ -129,7 +131,7 @@ fn may_run_again(
             policy: Overlap::Allow,
             ..schedule.spec.overlap
         };
-        if let Err(blocker) = overlap::judge(policy, status) {
+        if let Err(blocker) = overlap::must_buffer(policy, status) {
             return Ok(Err(Refusal::Overlap { blocker }));
         }
     }
@@ -137,8 +139,9 @@ fn may_run_again(
     let Some(queue) = context.state.queue_name(dead.queue) else {
         return Ok(Err(Refusal::QueueNotFound));
     };
-    let room = context.queue_admits(queue, dead.tenant);
-    Ok(room.and_then(|()| super::room_for(context, dead.tenant, context.queue(queue), None)))
+    let space_left = context.check_queue_access(queue, dead.tenant);
+    Ok(space_left
+        .and_then(|()| super::check_quota(context, dead.tenant, context.queue(queue), None)))
 }
 
 fn run_again(
@@ -151,7 +154,7 @@ fn run_again(
     let Some(queue) = context.state.queue_name(dead.queue).cloned() else {
         return Ok(Err(Refusal::QueueNotFound));
     };
-    let awaited = match dependencies::look_up_again(context, dead)? {
+    let awaited = match dependencies::look_up_for_replay(context, dead)? {
         _ if force => None,
         Ok(awaited) => awaited,
         Err(refusal) => return Ok(Err(refusal)),

@@ -1,12 +1,12 @@
 //! Changes the time at which an unleased execution may run.
 
-use crate::apply::{Apply, Verdict};
-use crate::checks;
+use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
 use crate::firing::overlap;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
-use crate::{finishing, lease_end, parking};
+use crate::memory::MemoryState;
+use crate::preconditions;
+use crate::prefetch::PrefetchKeys;
+use crate::{finishing, lease_end, parked_executions};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
@@ -18,15 +18,15 @@ use punctual_store::{Family, keys};
 /// Before the first lease, moves the due time and the start deadline with it. Afterwards, moves the next attempt
 /// without using one up. Log order decides races with a grant or a deadline.
 impl Apply for RescheduleExecution {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.execution(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         let Some(mut execution) = context.get::<Execution>(Family::Live, &row)? else {
@@ -39,7 +39,7 @@ impl Apply for RescheduleExecution {
             }
             .into());
         };
-        checks::expect(self.expect, Some(execution.revision))?;
+        preconditions::expect(self.expect, Some(execution.revision))?;
         if let Some(blocker) = execution
             .awaited
             .as_ref()
@@ -57,7 +57,7 @@ impl Apply for RescheduleExecution {
         if is_leased && self.due_at.is_some() {
             return Err(Refusal::Leased.into());
         }
-        if is_leased || is_so_already(&execution, self.due_at, context.now) {
+        if is_leased || is_unchanged(&execution, self.due_at, context.now) {
             return Ok(Outcome::Written {
                 written: Written::Unchanged,
                 revision: execution.revision,
@@ -78,7 +78,7 @@ impl Apply for RescheduleExecution {
     }
 }
 
-fn is_so_already(execution: &Execution, wanted: Option<Timestamp>, now: Timestamp) -> bool {
+fn is_unchanged(execution: &Execution, wanted: Option<Timestamp>, now: Timestamp) -> bool {
     if execution.state == ExecutionState::Ready {
         return wanted.is_none_or(|at| at <= now);
     }
@@ -95,7 +95,7 @@ fn move_to(
         _ => ExecutionState::Waiting,
     };
     let was_offered = execution.state == ExecutionState::Ready && !execution.parked;
-    finishing::take_out(context, &mut execution)?;
+    finishing::remove_from_indexes(context, &mut execution)?;
     execution.revision = context.revision();
     execution.next_attempt_at = None;
     if execution.started_at.is_none() {
@@ -104,7 +104,7 @@ fn move_to(
         execution.next_attempt_at = Some(at);
     }
     if at <= context.now {
-        context.offer(&mut execution, at)?;
+        context.make_ready(&mut execution, at)?;
         let row = keys::execution(execution.tenant, &execution.id);
         return context.put(Family::Live, row, &execution);
     }
@@ -112,7 +112,7 @@ fn move_to(
     let tenant = execution.tenant;
     lease_end::wait(context, execution, state, at)?;
     match key {
-        Some(key) if was_offered => parking::fill_slot(context, tenant, &key, 1),
+        Some(key) if was_offered => parked_executions::fill_slot(context, tenant, &key, 1),
         _ => Ok(()),
     }
 }

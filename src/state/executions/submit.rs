@@ -1,16 +1,16 @@
 //! Applies direct job submissions. It checks client-chosen ids, unique keys and quotas, then creates the execution.
 
-use super::{NewExecution, create_timed, room_for};
-use crate::apply::{Apply, Verdict};
+use super::{NewExecution, check_quota, create_timed};
+use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::{batches, cancel, dependencies, history};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
-use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{OnConflict, SubmitExecution};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::dependency::{After, Otherwise, RunIf};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::history::{ChosenId, UniqueHolder};
 use punctual_model::retention::RetentionClass;
@@ -26,11 +26,11 @@ impl Apply for SubmitExecution {
             .map_or(0, |after| after.executions.len())
     }
 
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         let Some(tenant) = self.tenant(rows.state) else {
             return;
         };
@@ -48,40 +48,40 @@ impl Apply for SubmitExecution {
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         if let Some(id) = &self.id
             && let Some(known) = by_chosen_id(context, tenant, id, self.fingerprint)?
         {
             known?;
-            batches::check_stand_in(context, tenant, self.batch.as_ref(), id)??;
+            batches::check_existing_member(context, tenant, self.batch.as_ref(), id)??;
             return Ok(submitted(Written::Existing, tenant, id.clone()));
         }
         let (replaced, behind) = match by_unique_key(context, tenant, self)? {
-            Taken::Free => (None, None),
-            Taken::Started(after) => (None, Some(after)),
-            Taken::Refused(refusal) => return Err(refusal.into()),
-            Taken::Existing(id) => {
-                batches::check_stand_in(context, tenant, self.batch.as_ref(), &id)??;
+            UniqueKeyDecision::Free => (None, None),
+            UniqueKeyDecision::Started(after) => (None, Some(after)),
+            UniqueKeyDecision::Rejected(refusal) => return Err(refusal.into()),
+            UniqueKeyDecision::Existing(id) => {
+                batches::check_existing_member(context, tenant, self.batch.as_ref(), &id)??;
                 return Ok(submitted(Written::Existing, tenant, id));
             }
-            Taken::Replaceable(former, after) => (Some(*former), after),
+            UniqueKeyDecision::Replaceable(former, after) => (Some(*former), after),
         };
         let links = match &self.batch {
             Some(add) => Some(batches::admit(context, tenant, add)??),
             None => None,
         };
-        context.queue_admits(&self.queue, tenant)?;
+        context.check_queue_access(&self.queue, tenant)?;
         let queue = context.queue(&self.queue);
-        room_for(context, tenant, queue, replaced.as_ref())?;
+        check_quota(context, tenant, queue, replaced.as_ref())?;
         let after = self.after.as_ref().or(behind.as_ref());
         let mut awaited = dependencies::look_up(context, tenant, after)??;
         let written = match replaced {
             Some(holder) => {
                 if let Some(awaited) = &mut awaited {
-                    awaited.note(&holder.id, ExecutionState::Cancelled);
+                    awaited.record_end(&holder.id, ExecutionState::Cancelled);
                 }
-                cancel::withdraw(context, holder)?;
+                cancel::cancel_unleased(context, holder)?;
                 Written::Replaced
             }
             None => Written::Created,
@@ -153,7 +153,7 @@ fn by_chosen_id(
     }))
 }
 
-enum Taken {
+enum UniqueKeyDecision {
     /// No unique key, or nobody holds it.
     Free,
     /// Return this existing execution instead of creating one.
@@ -163,16 +163,16 @@ enum Taken {
     /// The key's holder has started, so the new execution waits for it.
     Started(After),
     /// Reject the submission, and keep the key's holder.
-    Refused(Refusal),
+    Rejected(Refusal),
 }
 
 fn by_unique_key(
     context: &Context<'_>,
     tenant: TenantNo,
     command: &SubmitExecution,
-) -> Result<Taken, Fault> {
+) -> Result<UniqueKeyDecision, Fault> {
     let Some(unique) = &command.unique else {
-        return Ok(Taken::Free);
+        return Ok(UniqueKeyDecision::Free);
     };
     let row = keys::unique(tenant, &unique.key);
     let Some(UniqueHolder {
@@ -180,7 +180,7 @@ fn by_unique_key(
         next,
     }) = context.get(Family::Keys, &row)?
     else {
-        return Ok(Taken::Free);
+        return Ok(UniqueKeyDecision::Free);
     };
     let is_leased = context.state.lease(tenant, &holder).is_some();
     let row = |id: &ExecutionId| {
@@ -195,20 +195,22 @@ fn by_unique_key(
     let keeps_latest = unique.keep_latest && command.after.is_none();
     Ok(match (unique.on_conflict, next) {
         (OnConflict::BufferOne, Some(next)) if keeps_latest => {
-            Taken::Replaceable(Box::new(row(&next)?), Some(behind(holder)))
+            UniqueKeyDecision::Replaceable(Box::new(row(&next)?), Some(behind(holder)))
         }
-        (OnConflict::BufferOne, Some(next)) => Taken::Existing(next),
+        (OnConflict::BufferOne, Some(next)) => UniqueKeyDecision::Existing(next),
         (OnConflict::BufferOne, None) if !is_leased && row(&holder)?.started_at.is_none() => {
             match keeps_latest {
-                true => Taken::Replaceable(Box::new(row(&holder)?), None),
-                false => Taken::Existing(holder),
+                true => UniqueKeyDecision::Replaceable(Box::new(row(&holder)?), None),
+                false => UniqueKeyDecision::Existing(holder),
             }
         }
-        (OnConflict::BufferOne, None) if command.after.is_none() => Taken::Started(behind(holder)),
-        (OnConflict::ReturnExisting, _) => Taken::Existing(holder),
-        (OnConflict::Replace, None) if !is_leased => {
-            Taken::Replaceable(Box::new(row(&holder)?), None)
+        (OnConflict::BufferOne, None) if command.after.is_none() => {
+            UniqueKeyDecision::Started(behind(holder))
         }
-        _ => Taken::Refused(Refusal::UniqueKeyHeld { holder }),
+        (OnConflict::ReturnExisting, _) => UniqueKeyDecision::Existing(holder),
+        (OnConflict::Replace, None) if !is_leased => {
+            UniqueKeyDecision::Replaceable(Box::new(row(&holder)?), None)
+        }
+        _ => UniqueKeyDecision::Rejected(Refusal::UniqueKeyHeld { holder }),
     })
 }

@@ -16,14 +16,14 @@ use punctual_model::execution::FinalReason;
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
 
-fn created(world: &mut World, submission: SubmitExecution) -> Written {
+fn created(world: &mut StateFixture, submission: SubmitExecution) -> Written {
     match world.one(submit_command(submission)) {
         Outcome::Submitted { written, .. } => written,
         other => panic!("{other:?}"),
     }
 }
 
-fn refused(world: &mut World, submission: SubmitExecution) -> Refusal {
+fn rejection_of(world: &mut StateFixture, submission: SubmitExecution) -> Refusal {
     match world.one(submit_command(submission)) {
         Outcome::Refused(refusal) => refusal,
         other => panic!("{other:?}"),
@@ -40,7 +40,7 @@ fn delete_command(id: &ExecutionId) -> Command {
 
 #[test]
 fn what_is_due_is_ready_and_what_is_not_waits() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let now = world.now;
     for (due_at, state) in [
         (now.minus(Millis::days(20_000)), ExecutionState::Ready),
@@ -49,7 +49,7 @@ fn what_is_due_is_ready_and_what_is_not_waits() {
         (now.plus(Millis::days(400)), ExecutionState::Waiting),
     ] {
         let id = world.submit(submission(due_at));
-        assert_eq!(world.budget(), 2, "row and place");
+        assert_eq!(world.keys_written(), 2, "row and place");
         let row = world.must_open(&id);
         assert_eq!((row.state, row.due_at), (state, due_at));
     }
@@ -57,7 +57,7 @@ fn what_is_due_is_ready_and_what_is_not_waits() {
 
 #[test]
 fn a_waiting_one_becomes_ready_at_its_time_and_keeps_it_as_its_place() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let due_at = world.now.plus(Millis::secs(5));
     let id = world.submit(submission(due_at));
     world.advance(Millis::secs(60));
@@ -74,7 +74,7 @@ fn a_waiting_one_becomes_ready_at_its_time_and_keeps_it_as_its_place() {
 
 #[test]
 fn due_entries_that_are_early_moved_or_of_another_kind_are_passed_over() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let due_at = world.now.plus(Millis::secs(5));
     let id = world.submit(submission(due_at));
     let entry = world.due_entries().remove(0);
@@ -97,7 +97,7 @@ fn due_entries_that_are_early_moved_or_of_another_kind_are_passed_over() {
 
 #[test]
 fn a_start_deadline_counts_from_the_due_time_and_expires() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let due_at = world.now.plus(Millis::secs(10));
     let mut late = submission(due_at);
     late.template.timeouts.start = Some(Millis::secs(5));
@@ -116,7 +116,7 @@ fn a_start_deadline_counts_from_the_due_time_and_expires() {
 
 #[test]
 fn a_large_payload_is_stored_apart_while_open_and_inside_when_final() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     for (len, apart) in [(INLINE_PAYLOAD_MAX, false), (INLINE_PAYLOAD_MAX + 1, true)] {
         let mut large = submission(world.now);
         large.template.payload = vec![b'7'; len];
@@ -137,7 +137,7 @@ fn a_large_payload_is_stored_apart_while_open_and_inside_when_final() {
 
 #[test]
 fn a_chosen_id_names_one_execution_for_as_long_as_it_is_kept() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = ExecutionId::new("order-77").unwrap();
     let mine = SubmitExecution {
         id: Some(id.clone()),
@@ -148,9 +148,9 @@ fn a_chosen_id_names_one_execution_for_as_long_as_it_is_kept() {
         ..mine.clone()
     };
     assert_eq!(created(&mut world, mine.clone()), Written::Created);
-    assert_eq!(world.budget(), 3, "row, line, pointer");
+    assert_eq!(world.keys_written(), 3, "row, line, pointer");
     assert_eq!(created(&mut world, mine.clone()), Written::Existing);
-    assert_eq!(refused(&mut world, other.clone()), Refusal::IdConflict);
+    assert_eq!(rejection_of(&mut world, other.clone()), Refusal::IdConflict);
     // A duplicate within the same log entry is detected too.
     let second = SubmitExecution {
         id: Some(ExecutionId::new("order-78").unwrap()),
@@ -177,7 +177,7 @@ fn a_chosen_id_names_one_execution_for_as_long_as_it_is_kept() {
     let lease = world.grant("w1", &id).lease;
     world.report("w1", &lease, complete());
     assert_eq!(created(&mut world, mine), Written::Existing);
-    assert_eq!(refused(&mut world, other.clone()), Refusal::IdConflict);
+    assert_eq!(rejection_of(&mut world, other.clone()), Refusal::IdConflict);
     // Deleting the execution frees the id.
     world.one(delete_command(&id));
     assert_eq!(created(&mut world, other), Written::Created);
@@ -185,7 +185,7 @@ fn a_chosen_id_names_one_execution_for_as_long_as_it_is_kept() {
 
 #[test]
 fn a_chosen_id_whose_history_has_passed_is_free() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mine = SubmitExecution {
         id: Some(ExecutionId::new("order-77").unwrap()),
         ..submission(world.now)
@@ -196,7 +196,8 @@ fn a_chosen_id_whose_history_has_passed_is_free() {
     world.advance(Millis::days(5));
     let class = history::class_for(
         &world.state,
-        (TenantNo::DEFAULT, QueueNo::DEFAULT),
+        TenantNo::DEFAULT,
+        QueueNo::DEFAULT,
         ExecutionState::Succeeded,
     );
     world.one(Command::Admin(AdminCommand::AdvanceRetention(
@@ -211,20 +212,20 @@ fn a_chosen_id_whose_history_has_passed_is_free() {
 }
 
 #[test]
-fn an_id_that_could_be_minted_cannot_be_chosen() {
-    let mut world = World::new();
-    let minted = world.plain();
-    let future = ExecutionId::mint(world.next_token() + 5, 0, TENANT);
-    for id in [minted, future] {
+fn an_id_that_could_be_generated_cannot_be_chosen() {
+    let mut world = StateFixture::new();
+    let generated = world.plain();
+    let future = ExecutionId::mint(world.next_log_index() + 5, 0, TENANT);
+    for id in [generated, future] {
         let mine = SubmitExecution {
             id: Some(id),
             ..submission(world.now)
         };
-        assert_eq!(refused(&mut world, mine), Refusal::IdConflict);
+        assert_eq!(rejection_of(&mut world, mine), Refusal::IdConflict);
     }
 }
 
-fn unique(world: &World, on_conflict: OnConflict) -> SubmitExecution {
+fn unique(world: &StateFixture, on_conflict: OnConflict) -> SubmitExecution {
     SubmitExecution {
         unique: Some(UniqueKey {
             key: "u".into(),
@@ -237,14 +238,14 @@ fn unique(world: &World, on_conflict: OnConflict) -> SubmitExecution {
 
 #[test]
 fn a_unique_key_has_one_open_holder() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let first = unique(&world, OnConflict::Reject);
     let holder = world.submit(first.clone());
-    assert_eq!(world.budget(), 3, "row, line, holder");
+    assert_eq!(world.keys_written(), 3, "row, line, holder");
     let held = Refusal::UniqueKeyHeld {
         holder: holder.clone(),
     };
-    assert_eq!(refused(&mut world, first.clone()), held);
+    assert_eq!(rejection_of(&mut world, first.clone()), held);
     let existing = unique(&world, OnConflict::ReturnExisting);
     let outcome = world.one(submit_command(existing));
     let answer = Outcome::Submitted {
@@ -260,7 +261,7 @@ fn a_unique_key_has_one_open_holder() {
 
 #[test]
 fn a_replacement_cancels_a_holder_that_is_not_leased_and_only_such() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let first = world.submit(unique(&world, OnConflict::Reject));
     let replacement = unique(&world, OnConflict::Replace);
     assert_eq!(created(&mut world, replacement.clone()), Written::Replaced);
@@ -272,14 +273,14 @@ fn a_replacement_cancels_a_holder_that_is_not_leased_and_only_such() {
     };
     world.grant("w1", &execution);
     let held = Refusal::UniqueKeyHeld { holder: execution };
-    assert_eq!(refused(&mut world, replacement), held);
+    assert_eq!(rejection_of(&mut world, replacement), held);
 }
 
 #[test]
 fn with_keep_latest_the_last_payload_runs_after_the_holder() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.raise_level(3);
-    let latest = |world: &mut World, payload: &str| {
+    let latest = |world: &mut StateFixture, payload: &str| {
         let mut wanted = unique(world, OnConflict::BufferOne);
         wanted.unique.as_mut().expect("a key").keep_latest = true;
         wanted.template.payload = payload.into();
@@ -315,7 +316,7 @@ fn with_keep_latest_the_last_payload_runs_after_the_holder() {
 
 #[test]
 fn a_unique_key_is_free_after_its_holders_crash_and_not_before() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut first = unique(&world, OnConflict::Reject);
     first.template.retry.max_attempts = 1;
     let holder = world.submit(first.clone());
@@ -324,7 +325,7 @@ fn a_unique_key_is_free_after_its_holders_crash_and_not_before() {
     let held = Refusal::UniqueKeyHeld {
         holder: holder.clone(),
     };
-    assert_eq!(refused(&mut world, first.clone()), held);
+    assert_eq!(rejection_of(&mut world, first.clone()), held);
     world.advance(LEASE);
     world.expire(&lease);
     assert_eq!(created(&mut world, first), Written::Created);
@@ -332,7 +333,7 @@ fn a_unique_key_is_free_after_its_holders_crash_and_not_before() {
     assert_eq!(done.execution.attempts[0].outcome.as_str(), "lease_expired");
 }
 
-fn put_tenant(world: &mut World, open_executions_max: Option<u64>) {
+fn put_tenant(world: &mut StateFixture, open_executions_max: Option<u64>) {
     world.one(Command::Admin(AdminCommand::PutTenant(PutTenant {
         tenant: TenantId::default_tenant(),
         spec: TenantSpec {
@@ -343,7 +344,7 @@ fn put_tenant(world: &mut World, open_executions_max: Option<u64>) {
     })));
 }
 
-fn put_queue(world: &mut World, spec: QueueSpec) {
+fn put_queue(world: &mut StateFixture, spec: QueueSpec) {
     world.one(Command::Admin(AdminCommand::PutQueue(PutQueue {
         queue: QueueId::default_queue(),
         spec,
@@ -353,7 +354,7 @@ fn put_queue(world: &mut World, spec: QueueSpec) {
 
 #[test]
 fn a_tenant_opens_no_more_than_its_quota() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put_tenant(&mut world, Some(2));
     let first = world.plain();
     world.plain();
@@ -363,17 +364,17 @@ fn a_tenant_opens_no_more_than_its_quota() {
         current: 2,
     };
     let more = submission(world.now);
-    assert_eq!(refused(&mut world, more.clone()), full);
+    assert_eq!(rejection_of(&mut world, more.clone()), full);
     // A leased execution still counts as open.
     let lease = world.grant("w1", &first).lease;
-    assert_eq!(refused(&mut world, more.clone()), full);
+    assert_eq!(rejection_of(&mut world, more.clone()), full);
     world.report("w1", &lease, complete());
     assert_eq!(created(&mut world, more), Written::Created);
 }
 
 #[test]
-fn a_queue_holds_no_more_pending_than_its_bound_and_retries_come_back_over_it() {
-    let mut world = World::new();
+fn max_pending_limits_submissions_but_not_retries() {
+    let mut world = StateFixture::new();
     put_queue(
         &mut world,
         QueueSpec {
@@ -390,7 +391,7 @@ fn a_queue_holds_no_more_pending_than_its_bound_and_retries_come_back_over_it() 
         current: 2,
     };
     let more = submission(world.now);
-    assert_eq!(refused(&mut world, more.clone()), full);
+    assert_eq!(rejection_of(&mut world, more.clone()), full);
     let lease = world.grant("w1", &first).lease;
     assert_eq!(created(&mut world, more.clone()), Written::Created);
     world.report("w1", &lease, fail());
@@ -401,12 +402,12 @@ fn a_queue_holds_no_more_pending_than_its_bound_and_retries_come_back_over_it() 
         limit: 2,
         current: 3,
     };
-    assert_eq!(refused(&mut world, more), over);
+    assert_eq!(rejection_of(&mut world, more), over);
 }
 
 #[test]
-fn a_replacement_needs_no_room_of_its_own() {
-    let mut world = World::new();
+fn a_replacement_needs_no_extra_quota() {
+    let mut world = StateFixture::new();
     put_tenant(&mut world, Some(1));
     put_queue(
         &mut world,
@@ -421,8 +422,8 @@ fn a_replacement_needs_no_room_of_its_own() {
 }
 
 #[test]
-fn a_queue_that_names_its_tenants_refuses_others() {
-    let mut world = World::new();
+fn a_queue_that_names_its_tenants_rejects_others() {
+    let mut world = StateFixture::new();
     put_queue(
         &mut world,
         QueueSpec {
@@ -431,25 +432,25 @@ fn a_queue_that_names_its_tenants_refuses_others() {
         },
     );
     let mine = submission(world.now);
-    assert_eq!(refused(&mut world, mine), Refusal::QueueNotAllowed);
+    assert_eq!(rejection_of(&mut world, mine), Refusal::QueueNotAllowed);
 }
 
 #[test]
-fn the_queue_comes_into_being_and_the_tenant_does_not() {
-    let mut world = World::new();
+fn a_submission_creates_a_missing_queue_but_not_a_tenant() {
+    let mut world = StateFixture::new();
     let mut mine = submission(world.now);
     mine.queue = QueueId::new("mail").unwrap();
     assert_eq!(created(&mut world, mine.clone()), Written::Created);
     assert!(world.state.queue_numbers.contains_key("mail"));
     mine.tenant = TenantId::new("nobody").unwrap();
     mine.queue = QueueId::new("other").unwrap();
-    assert_eq!(refused(&mut world, mine), Refusal::TenantNotFound);
+    assert_eq!(rejection_of(&mut world, mine), Refusal::TenantNotFound);
     assert!(!world.state.queue_numbers.contains_key("other"));
 }
 
 #[test]
 fn a_final_one_is_deleted_with_one_record_and_an_open_one_is_not() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     let refused = Outcome::Refused(Refusal::NotFinal);
     assert_eq!(world.one(delete_command(&id)), refused);
@@ -471,9 +472,9 @@ fn a_final_one_is_deleted_with_one_record_and_an_open_one_is_not() {
 }
 
 #[test]
-fn an_idempotency_key_answers_the_first_outcome_for_a_day() {
-    let mut world = World::new();
-    let keyed = |world: &World, fingerprint| {
+fn an_idempotency_key_returns_the_first_outcome_for_a_day() {
+    let mut world = StateFixture::new();
+    let keyed = |world: &StateFixture, fingerprint| {
         let mut envelope = by_anyone(submit_command(submission(world.now)), None);
         envelope.idempotency = Some(Idempotency {
             hash: [7; 16],
@@ -492,7 +493,7 @@ fn an_idempotency_key_answers_the_first_outcome_for_a_day() {
 
 #[test]
 fn a_replay_points_at_its_dead_letter() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut first = submission(world.now);
     first.template.retry.max_attempts = 1;
     let id = world.submit(first.clone());

@@ -5,8 +5,8 @@
 use std::ops::ControlFlow;
 
 use super::{ROW_EVENTS, horizon};
-use crate::reader::lists::Size;
-use crate::replica::{Replica, token_of};
+use crate::reader::lists::PageLimits;
+use crate::replica::{Replica, log_index_of};
 use punctual_base::fault::Fault;
 use punctual_model::feed::{FeedEvent, FeedPosition, FeedRow};
 use punctual_model::retention::RetentionClass;
@@ -20,12 +20,12 @@ pub struct FeedPage {
     /// The position to continue after. It covers every event examined, including those filtered out.
     pub next: FeedPosition,
     /// Whether the page stopped at a size limit before the end of the feed.
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 /// The reason why the feed cannot be read from a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missed {
+pub enum FeedUnavailable {
     Off,
     /// The position is too old. Only events after this log index are retained.
     Before(u64),
@@ -40,27 +40,30 @@ pub enum Missed {
 pub fn read(
     replica: &Replica,
     after: FeedPosition,
-    mut size: Size,
+    mut size: PageLimits,
     keep: impl Fn(&FeedEvent) -> bool,
-) -> Result<Result<FeedPage, Missed>, Fault> {
-    let state = replica.resident();
-    let (oldest, newest) = (horizon(&state), token_of(&state));
+) -> Result<Result<FeedPage, FeedUnavailable>, Fault> {
+    let state = replica.memory();
+    let (oldest, newest) = (horizon(&state), log_index_of(&state));
     if state.feed.retention.is_none() {
-        return Ok(Err(Missed::Off));
+        return Ok(Err(FeedUnavailable::Off));
     } else if after < FeedPosition::after(oldest) {
-        return Ok(Err(Missed::Before(oldest)));
-    } else if after.token > newest {
-        return Ok(Err(Missed::Beyond(newest)));
+        return Ok(Err(FeedUnavailable::Before(oldest)));
+    } else if after.log_index > newest {
+        return Ok(Err(FeedUnavailable::Beyond(newest)));
     }
     let (view, stretches) = (replica.store().snapshot(), state.feed.stretches.clone());
     drop(state);
     let mut page = FeedPage {
         events: Vec::new(),
         next: after,
-        is_cut: false,
+        is_truncated: false,
     };
     for stretch in stretches {
-        let FeedPosition { token, event } = page.next;
+        let FeedPosition {
+            log_index: token,
+            event,
+        } = page.next;
         if FeedPosition::after(stretch.last) <= page.next {
             continue;
         }
@@ -78,14 +81,14 @@ pub fn read(
             Direction::Forward,
             &mut |key, bytes| {
                 taken = page.take(key, bytes, &mut size, &keep);
-                match taken.is_err() || page.is_cut {
+                match taken.is_err() || page.is_truncated {
                     true => ControlFlow::Break(()),
                     false => ControlFlow::Continue(()),
                 }
             },
         )?;
         taken?;
-        if page.is_cut {
+        if page.is_truncated {
             return Ok(Ok(page));
         }
     }
@@ -98,7 +101,7 @@ impl FeedPage {
         &mut self,
         key: &[u8],
         bytes: &[u8],
-        left: &mut Size,
+        left: &mut PageLimits,
         keep: &impl Fn(&FeedEvent) -> bool,
     ) -> Result<(), Fault> {
         let key = HistoryKey::read(key)
@@ -106,14 +109,14 @@ impl FeedPage {
         let row: FeedRow = value::decode(bytes)?;
         for (found, event) in row.events.into_iter().zip(key.slot()..) {
             let position = FeedPosition {
-                token: key.token(),
+                log_index: key.log_index(),
                 event,
             };
             if position <= self.next {
                 continue;
             }
-            self.is_cut = self.events.len() >= left.items || left.examined == 0;
-            if self.is_cut {
+            self.is_truncated = self.events.len() >= left.items || left.examined == 0;
+            if self.is_truncated {
                 break;
             }
             left.examined -= 1;

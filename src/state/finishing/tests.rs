@@ -31,7 +31,7 @@ fn planned(at: Timestamp) -> Planned {
 }
 
 /// Creates the schedule, with its first occurrence due now.
-fn put(world: &mut World, spec: ScheduleSpec) {
+fn put(world: &mut StateFixture, spec: ScheduleSpec) {
     let now = world.now;
     let outcome = world.one(Command::Schedule(ScheduleCommand::Put(Box::new(
         PutSchedule {
@@ -53,20 +53,20 @@ fn put(world: &mut World, spec: ScheduleSpec) {
     assert!(matches!(outcome, Outcome::Schedule { .. }), "{outcome:?}");
 }
 
-fn schedule(world: &World) -> Schedule {
+fn schedule(world: &StateFixture) -> Schedule {
     let key = keys::schedule(TENANT, &daily());
     let bytes = world.rows(Family::Live, &key).remove(&key);
     punctual_store::value::decode(&bytes.expect("the schedule exists")).unwrap()
 }
 
-fn status(world: &World) -> ScheduleStatus {
+fn status(world: &StateFixture) -> ScheduleStatus {
     let key = keys::status(TENANT, &daily());
     let bytes = world.rows(Family::Live, &key).remove(&key);
     punctual_store::value::decode(&bytes.expect("the status exists")).unwrap()
 }
 
 /// Fires the planned occurrence, and plans the following one at `next`.
-fn fire(world: &mut World, next: Option<Timestamp>) -> ExecutionId {
+fn fire(world: &mut StateFixture, next: Option<Timestamp>) -> ExecutionId {
     let (row, at) = (schedule(world), status(world));
     let planned_now = at.next.expect("something is planned");
     world.now = world.now.max(planned_now.due_at);
@@ -95,28 +95,36 @@ fn fire(world: &mut World, next: Option<Timestamp>) -> ExecutionId {
     }
 }
 
-fn run(world: &mut World, id: &ExecutionId, action: punctual_model::command::leases::ReportAction) {
+fn run(
+    world: &mut StateFixture,
+    id: &ExecutionId,
+    action: punctual_model::command::leases::ReportAction,
+) {
     let lease = world.grant("w1", id).lease;
     world.report("w1", &lease, action);
 }
 
-fn ledger(world: &World) -> Vec<LedgerRow> {
+fn occurrences(world: &StateFixture) -> Vec<LedgerRow> {
     let mut rows = world.rows(Family::History, &[]);
     // The key starts with the class (u8), bucket (u32) and tenant (u32), so the tag is byte 9.
-    rows.retain(|key, _| key.get(9) == Some(&keys::LEDGER));
+    rows.retain(|key, _| key.get(9) == Some(&keys::OCCURRENCE));
     let decode = |bytes: Vec<u8>| punctual_store::value::decode(&bytes).unwrap();
     rows.into_values().map(decode).collect()
 }
 
 #[test]
 fn a_schedule_learns_how_its_executions_end() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put(&mut world, spec(When::Cron("* * * * *".into())));
     let minute = |n| START.plus(Millis::minutes(n));
     let good = fire(&mut world, Some(minute(1)));
     assert_eq!(status(&world).open, std::slice::from_ref(&good));
     run(&mut world, &good, complete());
-    assert_eq!(world.budget(), 5, "lease, row, history, ledger, status");
+    assert_eq!(
+        world.keys_written(),
+        5,
+        "lease, row, history, ledger, status"
+    );
     let bad = fire(&mut world, Some(minute(2)));
     run(&mut world, &bad, fail());
     let dropped = fire(&mut world, Some(minute(3)));
@@ -137,7 +145,7 @@ fn a_schedule_learns_how_its_executions_end() {
             (&dropped, ExecutionState::Cancelled),
         ]
     );
-    let outcomes: Vec<_> = ledger(&world)
+    let outcomes: Vec<_> = occurrences(&world)
         .into_iter()
         .map(|row| match row {
             LedgerRow::Ran {
@@ -155,7 +163,7 @@ fn a_schedule_learns_how_its_executions_end() {
 
 #[test]
 fn the_last_ten_outcomes_are_kept() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put(&mut world, spec(When::Cron("* * * * *".into())));
     let mut ids = Vec::new();
     for n in 1..=13 {
@@ -174,7 +182,7 @@ fn the_last_ten_outcomes_are_kept() {
 
 #[test]
 fn a_schedule_without_a_future_completes_when_its_last_execution_ends() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put(&mut world, spec(When::At(START)));
     let id = fire(&mut world, None);
     assert_eq!(status(&world).state, ScheduleState::Active);
@@ -187,12 +195,12 @@ fn a_schedule_without_a_future_completes_when_its_last_execution_ends() {
 
 #[test]
 fn failures_in_a_row_pause_the_schedule_and_a_success_between_them_does_not() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut definition = spec(When::Cron("* * * * *".into()));
     definition.pause_after_failures = Some(2);
     put(&mut world, definition);
     let mut next = 0;
-    let mut fire_next = |world: &mut World, action| {
+    let mut fire_next = |world: &mut StateFixture, action| {
         next += 1;
         let id = fire(world, Some(START.plus(Millis::minutes(next))));
         run(world, &id, action);
@@ -214,7 +222,7 @@ fn failures_in_a_row_pause_the_schedule_and_a_success_between_them_does_not() {
 
 #[test]
 fn an_expired_or_cancelled_execution_is_no_failure_of_the_work() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut definition = spec(When::Cron("* * * * *".into()));
     definition.pause_after_failures = Some(1);
     definition.template.timeouts.start = Some(Millis::secs(5));
@@ -231,7 +239,7 @@ fn an_expired_or_cancelled_execution_is_no_failure_of_the_work() {
 
 #[test]
 fn an_after_end_rule_plans_from_the_end_of_what_ran() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut definition = spec(When::AfterEnd(Millis::minutes(10)));
     definition.rule.end_at = Some(START.plus(Millis::minutes(40)));
     put(&mut world, definition);
@@ -263,7 +271,7 @@ fn an_after_end_rule_plans_from_the_end_of_what_ran() {
 
 #[test]
 fn the_end_of_an_after_end_rule_is_inclusive() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut definition = spec(When::AfterEnd(Millis::minutes(10)));
     definition.rule.end_at = Some(minute(10));
     put(&mut world, definition);
@@ -274,7 +282,7 @@ fn the_end_of_an_after_end_rule_is_inclusive() {
 
 #[test]
 fn an_after_end_rule_waits_for_everything_open() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put(&mut world, spec(When::AfterEnd(Millis::minutes(10))));
     let ruled = fire(&mut world, None);
     let outcome = world.one(Command::Schedule(ScheduleCommand::Trigger(
@@ -291,14 +299,14 @@ fn an_after_end_rule_waits_for_everything_open() {
     assert_eq!(status(&world).next, None);
     let manual = status(&world).open[0].clone();
     run(&mut world, &manual, complete());
-    assert_eq!(ledger(&world).len(), 2);
+    assert_eq!(occurrences(&world).len(), 2);
     let expected = world.now.plus(Millis::minutes(10));
     assert_eq!(status(&world).next, Some(planned(expected)));
 }
 
 #[test]
-fn what_was_fired_by_hand_is_in_the_ledger_and_counts_to_no_bound() {
-    let mut world = World::new();
+fn manual_runs_are_in_the_history_and_count_towards_no_limit() {
+    let mut world = StateFixture::new();
     put(&mut world, spec(When::Cron("* * * * *".into())));
     let nominal_at = world.now;
     // Trigger two manual runs at exactly the scheduled time. None of the three history rows may overwrite another.
@@ -310,7 +318,7 @@ fn what_was_fired_by_hand_is_in_the_ledger_and_counts_to_no_bound() {
     for id in &open {
         run(&mut world, id, complete());
     }
-    let mut ran: Vec<_> = ledger(&world)
+    let mut ran: Vec<_> = occurrences(&world)
         .into_iter()
         .map(|row| match row {
             LedgerRow::Ran {
@@ -337,7 +345,7 @@ fn what_was_fired_by_hand_is_in_the_ledger_and_counts_to_no_bound() {
 
 #[test]
 fn executions_outlive_their_schedule() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put(&mut world, spec(When::Cron("* * * * *".into())));
     let id = fire(&mut world, Some(START.plus(Millis::minutes(1))));
     let old = schedule(&world).incarnation;
@@ -354,12 +362,12 @@ fn executions_outlive_their_schedule() {
     assert_ne!(schedule(&world).incarnation, old);
     run(&mut world, &id, complete());
     assert_eq!(status(&world).succeeded, 0);
-    assert_eq!(ledger(&world).len(), 1);
+    assert_eq!(occurrences(&world).len(), 1);
 }
 
 #[test]
 fn retention_follows_the_final_state() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let (good, bad) = (world.plain(), world.plain());
     run(&mut world, &good, complete());
     let lease = world.grant("w1", &bad).lease;

@@ -4,12 +4,12 @@
 //! because of an overlap or a quota, a backfill waits.
 
 use super::overlap;
-use crate::apply::{Apply, Verdict};
-use crate::chains::{joins, recorded};
+use crate::apply::{Apply, ApplyResult};
+use crate::chains::{joins, run_lookup};
 use crate::context::Context;
 use crate::executions::{self, NewExecution, submit::submitted};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use crate::{operations, quotas, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -36,7 +36,7 @@ fn check_overlap(
         // A backfill has no deadline, so it neither buffers nor cancels anything.
         _ => Overlap::Skip,
     };
-    let judged = overlap::judge(OverlapPolicy { policy, ..own }, status);
+    let judged = overlap::must_buffer(OverlapPolicy { policy, ..own }, status);
     judged
         .map(drop)
         .map_err(|blocker| Refusal::Overlap { blocker })
@@ -48,7 +48,8 @@ fn check_overlap(
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn create(
     context: &mut Context<'_>,
-    (schedule, status): (&Schedule, &mut ScheduleStatus),
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
     (nominal_at, options): (Timestamp, BackfillOptions),
     links: Option<Box<Links>>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
@@ -57,7 +58,7 @@ pub(crate) fn create(
     }
     // Treat a run on every host as a replay, so that it skips the hosts that already succeeded.
     let replay_of = match options.skip_succeeded && schedule.spec.each.is_some() {
-        true => recorded::unsuccessful(context, schedule.tenant, &schedule.id, nominal_at)?,
+        true => run_lookup::unsuccessful(context, schedule.tenant, &schedule.id, nominal_at)?,
         false => None,
     };
     let mut template = schedule.spec.template.clone();
@@ -84,22 +85,22 @@ pub(crate) fn create(
     };
     let created = executions::create_linked(context, new, links)?;
     if let Ok(execution) = &created {
-        schedules::take_on(context, schedule, status, execution.clone());
+        schedules::add_open_execution(context, schedule, status, execution.clone());
         schedules::store_status(context, schedule, status)?;
     }
     Ok(created)
 }
 
 impl Apply for BackfillOccurrence {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let found = schedules::load(context, tenant, &self.id)?;
         let found = found.filter(|(schedule, _)| schedule.incarnation == self.incarnation);
@@ -112,7 +113,7 @@ impl Apply for BackfillOccurrence {
             (self.nominal_at, options),
             Links::of_schedule(&schedule.spec),
         );
-        let execution = create(context, (&schedule, &mut status), wanted, links)??;
+        let execution = create(context, &schedule, &mut status, wanted, links)??;
         Ok(submitted(Written::Created, tenant, execution))
     }
 }
@@ -123,17 +124,17 @@ impl Apply for BackfillChain {
         self.runs.len()
     }
 
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         for (id, _) in &self.runs {
             rows.schedule(self.tenant(rows.state), id);
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let others = width::to_u64(self.runs.len().saturating_sub(1));
         quotas::within(Quota::ChainBackfill, CHAIN_REACH.max, others)?;
@@ -143,7 +144,7 @@ impl Apply for BackfillChain {
             let (schedule, status) = found.ok_or(Refusal::Superseded)?;
             // Checking the children too keeps the backfill from getting far ahead of them.
             check_overlap(&schedule, &status, self.options)?;
-            executions::room_for(context, tenant, Some(schedule.queue), None)?;
+            executions::check_quota(context, tenant, Some(schedule.queue), None)?;
             // If the time is already in progress, the schedule would run only once for two runs of its parents.
             let join = joins::find(context, tenant, id, &ChainRun::At(*at))?;
             if join.is_some_and(|join| join.is_inherited && join.skipped_at.is_none()) {
@@ -156,7 +157,7 @@ impl Apply for BackfillChain {
             let mut status = schedules::load_status(context, schedule)?;
             let (wanted, links) = ((*at, self.options), Links::of_schedule(&schedule.spec));
             let is_started = schedule.spec.rule.parents().is_none()
-                && create(context, (schedule, &mut status), wanted, links)?.is_ok();
+                && create(context, schedule, &mut status, wanted, links)?.is_ok();
             if !is_started {
                 wait_in_join(context, schedule, wanted)?;
             }
@@ -179,6 +180,6 @@ fn wait_in_join(
     let mut join = Join::new(schedule, run, context.now);
     (join.is_inherited, join.backfill) = (true, Some(options));
     join.operation = context.operation;
-    operations::note(context, join.operation, |tally| tally.made += 1)?;
+    operations::update_tally(context, join.operation, |tally| tally.made += 1)?;
     joins::store(context, join, context.now)
 }

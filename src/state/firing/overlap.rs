@@ -11,7 +11,7 @@
 use super::skips;
 use crate::batches::host_runs;
 use crate::context::Context;
-use crate::finishing::{self, Final};
+use crate::finishing::{self, ExecutionEnd};
 use crate::{cancel, executions, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -35,7 +35,7 @@ pub fn running(status: &ScheduleStatus) -> impl Iterator<Item = &ExecutionId> {
 ///
 /// # Errors
 /// The id of the blocking execution, if the policy allows no new one.
-pub fn judge(policy: OverlapPolicy, status: &ScheduleStatus) -> Result<bool, ExecutionId> {
+pub fn must_buffer(policy: OverlapPolicy, status: &ScheduleStatus) -> Result<bool, ExecutionId> {
     let Some(blocker) = running(status).next() else {
         return Ok(false);
     };
@@ -57,7 +57,7 @@ pub fn judge(policy: OverlapPolicy, status: &ScheduleStatus) -> Result<bool, Exe
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
-pub(crate) fn enter(
+pub(crate) fn buffer_newest(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &mut ScheduleStatus,
@@ -99,7 +99,7 @@ fn stop_running(
         let mut execution = row(context, tenant, &id)?;
         execution.cancel.get_or_insert_with(|| request(context));
         if context.state.lease(tenant, &id).is_some() {
-            cancel::ask(context, &execution)?;
+            cancel::ask_worker_to_stop(context, &execution)?;
         } else if !host_runs::stop(context, &execution, CancelMode::Request)? {
             displace(context, schedule, status, &id)?;
         }
@@ -117,8 +117,8 @@ fn displace(
 ) -> Result<(), Fault> {
     let mut execution = row(context, schedule.tenant, id)?;
     execution.cancel.get_or_insert_with(|| request(context));
-    let end = Final::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
-    let ended = finishing::conclude(context, execution, end)?;
+    let end = ExecutionEnd::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
+    let ended = finishing::move_to_history(context, execution, end)?;
     status.open.retain(|open| open != id);
     status.buffered.retain(|buffered| buffered != id);
     if let Some(nominal_at) = never_ran(&ended.done.execution) {
@@ -130,7 +130,7 @@ fn displace(
         skips::record(context, schedule, status, &record)?;
         status.last_skip = None;
     } else {
-        finishing::enter_ledger(context, &ended)?;
+        finishing::record_occurrence(context, &ended)?;
         finishing::count_outcome(context, status, &ended.done);
     }
     finishing::announce(context, &ended)
@@ -207,7 +207,7 @@ fn start(
     }
     let id = status.buffered.remove(0);
     let mut execution = row(context, tenant, &id)?;
-    finishing::take_out(context, &mut execution)?;
+    finishing::remove_from_indexes(context, &mut execution)?;
     execution.buffered = false;
     executions::place(context, &mut execution)?;
     context.put(Family::Live, keys::execution(tenant, &id), &execution)

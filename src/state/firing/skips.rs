@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::history::KEEP_OTHER;
-use crate::{chains, notices};
+use crate::{chains, notifications};
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Effect;
@@ -47,14 +47,15 @@ pub(crate) fn record(
     context.put(Family::History, key.clone(), &row)?;
     status.last_skip = Some(LastSkip { key, record: whole });
     chains::note_skip(context, schedule, record)?;
-    notices::of_skip(context, schedule, status, record)
+    notifications::on_skip(context, schedule, status, record)
 }
 
 /// Returns the history key for a skip record that is first written at `now`.
 pub(crate) fn key_of(now: Timestamp, schedule: &Schedule, record: &SkipRecord) -> Vec<u8> {
     let class = RetentionClass::for_span(KEEP_OTHER);
-    keys::ledger_skip(
-        (class, class.bucket(now)),
+    keys::skipped_occurrence(
+        class,
+        class.bucket(now),
         schedule.tenant,
         &schedule.id,
         (record.from, schedule.incarnation),

@@ -17,7 +17,7 @@ use punctual_model::schedule::{Planned, Schedule, ScheduleStatus, SkipReason, Sk
 
 /// The result of applying a schedule's planned steps.
 #[derive(Debug, Default)]
-pub(crate) struct Decided {
+pub(crate) struct FiringResult {
     /// Executions created, oldest first.
     pub(crate) created: Vec<ExecutionId>,
     /// Number of scheduled times skipped.
@@ -49,8 +49,8 @@ pub(crate) fn decide(
     schedule: &Schedule,
     status: &mut ScheduleStatus,
     steps: &[Step],
-) -> Result<Decided, Fault> {
-    let mut decided = Decided::default();
+) -> Result<FiringResult, Fault> {
+    let mut decided = FiringResult::default();
     let mut previous = Some(status.cursor);
     for step in steps {
         if schedules::is_used_up(schedule, status) || planted("cursor_without_occurrence") {
@@ -63,7 +63,7 @@ pub(crate) fn decide(
             }
             Step::Create { planned, cause } => {
                 let before = previous.replace(planned.nominal_at);
-                match create(context, schedule, status, (before, *planned), *cause)? {
+                match create(context, schedule, status, before, *planned, *cause)? {
                     Ok(execution) => {
                         decided.created.push(execution);
                         continue;
@@ -82,7 +82,8 @@ fn create(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &mut ScheduleStatus,
-    (previous, planned): (Option<Timestamp>, Planned),
+    previous: Option<Timestamp>,
+    planned: Planned,
     cause: Cause,
 ) -> Result<Result<ExecutionId, SkipRecord>, Fault> {
     let at = planned.nominal_at;
@@ -112,7 +113,7 @@ pub(crate) struct NewRun {
 }
 
 /// The reason why a run was not created, and the open execution that blocked it, if any.
-type NotStarted = (SkipReason, Option<ExecutionId>);
+type SkipCause = (SkipReason, Option<ExecutionId>);
 
 /// Creates a run under the schedule's overlap policy. The caller writes the status, and records a skip.
 ///
@@ -123,9 +124,9 @@ pub(crate) fn start(
     schedule: &Schedule,
     status: &mut ScheduleStatus,
     run: NewRun,
-) -> Result<Result<ExecutionId, NotStarted>, Fault> {
+) -> Result<Result<ExecutionId, SkipCause>, Fault> {
     let policy = schedule.spec.overlap;
-    let buffered = match overlap::judge(policy, status) {
+    let buffered = match overlap::must_buffer(policy, status) {
         Ok(buffered) => buffered,
         Err(blocker) => return Ok(Err((SkipReason::Overlap, Some(blocker)))),
     };
@@ -157,7 +158,7 @@ pub(crate) fn start(
                 .saturating_add(run.nominal_at.is_some().into());
             status.last_skip = None;
             if buffered {
-                overlap::enter(context, schedule, status, policy)?;
+                overlap::buffer_newest(context, schedule, status, policy)?;
             }
             Ok(Ok(execution))
         }

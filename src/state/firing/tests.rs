@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testkit::{
-    LEASE, TENANT, World, a_put, complete, create, fail, minute, plan, retry, skip,
+    LEASE, StateFixture, TENANT, a_put, complete, create, fail, minute, plan, retry, skip,
 };
 use punctual_base::ids::{ExecutionId, QueueId};
 use punctual_base::rule::When;
@@ -16,8 +16,8 @@ use punctual_model::queue::QueueSpec;
 use punctual_model::schedule::{Planned, SkipReason};
 
 /// Creates the schedule `s`, and advances to minute 1, when it is due.
-fn due(overlap: Overlap) -> World {
-    let mut world = World::new();
+fn due(overlap: Overlap) -> StateFixture {
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.overlap.policy = overlap;
     world.put_seen(put);
@@ -25,7 +25,7 @@ fn due(overlap: Overlap) -> World {
     world
 }
 
-fn succeed(world: &mut World, id: &ExecutionId) {
+fn succeed(world: &mut StateFixture, id: &ExecutionId) {
     let granted = world.grant("w", id);
     world.report("w", &granted.lease, complete());
     assert!(world.ended(id).is_some());
@@ -114,7 +114,7 @@ fn a_deleted_paused_or_completed_schedule_does_not_fire() {
 }
 
 #[test]
-fn steps_that_would_decide_a_time_twice_are_refused() {
+fn steps_that_would_decide_a_time_twice_are_rejected() {
     let superseded = Outcome::Refused(Refusal::Superseded);
     let mut world = due(Overlap::Allow);
     world.fired(
@@ -201,7 +201,7 @@ fn an_open_execution_makes_the_occurrence_a_skip_that_names_it() {
 
 #[test]
 fn allow_stops_at_max_open() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.overlap.max_open = 2;
     world.put_seen(put);
@@ -253,7 +253,7 @@ fn a_trigger_against_a_skip_names_the_blocker_unless_told_allow() {
         world.trigger("s"),
         Outcome::Refused(Refusal::Overlap { blocker })
     );
-    let mut told = World::a_trigger("s");
+    let mut told = StateFixture::a_trigger("s");
     told.overlap = Some(Overlap::Allow);
     told.payload = Some(b"{\"by\":\"hand\"}".to_vec());
     told.traceparent = Some("00-aa-bb-01".into());
@@ -281,7 +281,7 @@ fn a_trigger_works_while_paused_and_leaves_the_schedule_as_it_is() {
 }
 
 #[test]
-fn a_trigger_of_what_is_not_there_or_over_is_refused() {
+fn triggering_a_missing_or_completed_schedule_is_rejected() {
     let mut world = due(Overlap::Skip);
     assert_eq!(
         world.trigger("t"),
@@ -295,7 +295,7 @@ fn a_trigger_of_what_is_not_there_or_over_is_refused() {
 }
 
 #[test]
-fn an_occurrence_over_a_quota_is_a_skip_and_a_trigger_a_refusal() {
+fn a_full_quota_skips_an_occurrence_and_rejects_a_trigger() {
     let mut world = due(Overlap::Allow);
     let spec = QueueSpec {
         max_pending: Some(1),
@@ -364,7 +364,7 @@ fn a_run_of_skips_has_a_row_in_each_bucket_of_history() {
 }
 
 #[test]
-fn a_lower_bound_stays_one_when_runs_join() {
+fn merged_skips_keep_the_at_least_flag() {
     let mut world = due(Overlap::Allow);
     let mut first = skip(minute(1), minute(2), 1_000_000, SkipReason::Misfire);
     first.at_least = true;
@@ -382,7 +382,7 @@ fn a_lower_bound_stays_one_when_runs_join() {
 
 #[test]
 fn max_occurrences_ends_the_schedule_and_it_completes_with_its_last_execution() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.rule.max_occurrences = Some(2);
     world.put_seen(put);
@@ -428,7 +428,7 @@ fn an_execution_keeps_the_payload_and_generation_it_was_created_with() {
 
 #[test]
 fn failures_in_a_row_pause_the_schedule_by_its_own_rule() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.pause_after_failures = Some(2);
     put.spec.template.retry.max_attempts = 1;
@@ -455,7 +455,7 @@ fn failures_in_a_row_pause_the_schedule_by_its_own_rule() {
 /// Case overlap-forbid-after-crash-recovers: a run whose end was never reported does not block its schedule for ever.
 #[test]
 fn a_crashed_run_blocks_its_schedule_only_until_its_lease_is_over() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.overlap.policy = Overlap::Skip;
     put.spec.template.retry.max_attempts = 1;
@@ -504,7 +504,7 @@ fn a_cancelled_forced_run_lets_the_next_occurrence_start() {
 /// Case queue-cap-counts-all-keys: occurrences over the queue's limit are skipped, but retries of existing jobs are not
 /// rejected.
 #[test]
-fn a_retry_is_not_refused_by_the_cap_that_skips_an_occurrence() {
+fn a_retry_is_not_rejected_by_the_limit_that_skips_an_occurrence() {
     let mut world = due(Overlap::Allow);
     let next = |n| plan(minute(n), Some(minute(n + 1)));
     let made = world.fired("s", vec![create(minute(1))], next(1));
@@ -529,7 +529,7 @@ fn a_retry_is_not_refused_by_the_cap_that_skips_an_occurrence() {
 
 #[test]
 fn an_after_end_rule_goes_on_when_its_only_occurrence_was_skipped() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.rule.when = When::AfterEnd(Millis::minutes(10));
     world.put_seen(put);

@@ -15,7 +15,7 @@ use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
 
-fn why(world: &mut World, id: &ExecutionId) -> Option<GrantRefusal> {
+fn grant_rejection(world: &mut StateFixture, id: &ExecutionId) -> Option<GrantRefusal> {
     match world.grant_all("w1", &[id]).pop() {
         Some(GrantResult::Refused { why, .. }) => Some(why),
         _ => None,
@@ -24,10 +24,10 @@ fn why(world: &mut World, id: &ExecutionId) -> Option<GrantRefusal> {
 
 #[test]
 fn a_lease_says_who_what_and_until_when() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     world.advance(Millis::secs(3));
-    let token = world.next_token();
+    let token = world.next_log_index();
     let granted = world.grant("w1", &id);
     let lease = &granted.lease;
     assert_eq!(lease.fencing_token, token);
@@ -40,20 +40,23 @@ fn a_lease_says_who_what_and_until_when() {
 }
 
 #[test]
-fn a_grant_writes_the_lease_and_leaves_the_line_only() {
-    let mut world = World::new();
+fn a_grant_writes_only_the_lease_and_the_ready_queue() {
+    let mut world = StateFixture::new();
     let id = world.plain();
-    assert_eq!(world.budget(), 2, "a create: row and line");
+    assert_eq!(world.keys_written(), 2, "a create: row and line");
     world.grant("w1", &id);
-    assert_eq!(world.budget(), 2);
+    assert_eq!(world.keys_written(), 2);
 }
 
 #[test]
 fn a_leased_execution_is_not_granted_again() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     world.grant("w1", &id);
-    assert_eq!(why(&mut world, &id), Some(GrantRefusal::NotReady));
+    assert_eq!(
+        grant_rejection(&mut world, &id),
+        Some(GrantRefusal::NotReady)
+    );
     // A single log entry cannot grant the same execution twice either.
     let other = world.plain();
     let results = world.grant_all("w2", &[&other, &other]);
@@ -71,7 +74,7 @@ fn a_leased_execution_is_not_granted_again() {
 /// token, a report for one execution could end the other's lease.
 #[test]
 fn one_entry_never_grants_two_executions_of_one_id() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.put_tenant("b", TenantSpec::default(), Expect::Any);
     let id = ExecutionId::new("same").expect("a good name");
     let mut items = Vec::new();
@@ -108,11 +111,11 @@ fn one_entry_never_grants_two_executions_of_one_id() {
 }
 
 #[test]
-fn an_execution_given_back_and_granted_again_by_one_entry_would_share_a_token_and_is_not() {
-    let mut world = World::new();
+fn one_entry_cannot_grant_an_execution_again_after_revoking_it() {
+    let mut world = StateFixture::new();
     let id = world.plain();
     let item = world.grant_item(&id);
-    let token = world.next_token();
+    let token = world.next_log_index();
     let undo = punctual_model::command::leases::RevokeLeases {
         cause: punctual_model::command::leases::RevokeCause::Undelivered,
         items: vec![punctual_model::command::leases::ExpireItem {
@@ -149,7 +152,7 @@ fn an_execution_given_back_and_granted_again_by_one_entry_would_share_a_token_an
 
 #[test]
 fn tokens_grow_and_attempts_count_over_retries() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     let first = world.grant("w1", &id).lease;
     world.report("w1", &first, fail());
@@ -160,7 +163,7 @@ fn tokens_grow_and_attempts_count_over_retries() {
     assert_eq!(second.attempt, 2);
 }
 
-fn pause(world: &mut World, scope: PauseScope, until: Option<Timestamp>) {
+fn pause(world: &mut StateFixture, scope: PauseScope, until: Option<Timestamp>) {
     let pause = Some(PauseInfo {
         by: "me".into(),
         reason: None,
@@ -183,23 +186,27 @@ fn nothing_is_granted_under_a_pause_of_any_level_until_it_ends() {
         PauseScope::Kind(Kind::new("mail").unwrap()),
     ];
     for scope in scopes {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         let id = world.plain();
         let until = world.now.plus(Millis::secs(5));
         pause(&mut world, scope.clone(), Some(until));
         assert_eq!(
-            why(&mut world, &id),
+            grant_rejection(&mut world, &id),
             Some(GrantRefusal::Paused),
             "{scope:?}"
         );
         world.advance(Millis::secs(5));
-        assert_eq!(why(&mut world, &id), None, "{scope:?} has ended");
+        assert_eq!(
+            grant_rejection(&mut world, &id),
+            None,
+            "{scope:?} has ended"
+        );
     }
 }
 
 #[test]
 fn a_pause_lets_leases_live() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     let lease = world.grant("w1", &id).lease;
     pause(&mut world, PauseScope::Cluster, None);
@@ -210,7 +217,7 @@ fn a_pause_lets_leases_live() {
     ));
 }
 
-fn put_queue(world: &mut World, spec: QueueSpec) {
+fn put_queue(world: &mut StateFixture, spec: QueueSpec) {
     world.one(Command::Admin(AdminCommand::PutQueue(PutQueue {
         queue: QueueId::default_queue(),
         spec,
@@ -218,7 +225,7 @@ fn put_queue(world: &mut World, spec: QueueSpec) {
     })));
 }
 
-fn put_key(world: &mut World, max_leased: Option<u32>, rate: Option<RateLimit>) {
+fn put_key(world: &mut StateFixture, max_leased: Option<u32>, rate: Option<RateLimit>) {
     world.one(Command::Admin(AdminCommand::PutKey(PutKey {
         tenant: TenantId::default_tenant(),
         key: "k".into(),
@@ -227,7 +234,7 @@ fn put_key(world: &mut World, max_leased: Option<u32>, rate: Option<RateLimit>) 
     })));
 }
 
-fn keyed(world: &mut World) -> ExecutionId {
+fn keyed(world: &mut StateFixture) -> ExecutionId {
     let mut submission = submission(world.now);
     submission.template.concurrency_key = Some("k".into());
     world.submit(submission)
@@ -235,7 +242,7 @@ fn keyed(world: &mut World) -> ExecutionId {
 
 #[test]
 fn leases_of_a_queue_stay_at_its_limit() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put_queue(
         &mut world,
         QueueSpec {
@@ -245,14 +252,17 @@ fn leases_of_a_queue_stay_at_its_limit() {
     );
     let (a, b) = (world.plain(), world.plain());
     let lease = world.grant("w1", &a).lease;
-    assert_eq!(why(&mut world, &b), Some(GrantRefusal::QueueFull));
+    assert_eq!(
+        grant_rejection(&mut world, &b),
+        Some(GrantRefusal::QueueFull)
+    );
     world.report("w1", &lease, complete());
-    assert_eq!(why(&mut world, &b), None);
+    assert_eq!(grant_rejection(&mut world, &b), None);
 }
 
 #[test]
 fn leases_of_a_tenant_stay_at_its_limit() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.one(Command::Admin(AdminCommand::PutTenant(PutTenant {
         tenant: TenantId::default_tenant(),
         spec: TenantSpec {
@@ -263,12 +273,15 @@ fn leases_of_a_tenant_stay_at_its_limit() {
     })));
     let (a, b) = (world.plain(), world.plain());
     world.grant("w1", &a);
-    assert_eq!(why(&mut world, &b), Some(GrantRefusal::TenantFull));
+    assert_eq!(
+        grant_rejection(&mut world, &b),
+        Some(GrantRefusal::TenantFull)
+    );
 }
 
 #[test]
 fn a_tenant_that_a_queue_no_longer_allows_gets_nothing_from_it() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     put_queue(
         &mut world,
@@ -277,18 +290,21 @@ fn a_tenant_that_a_queue_no_longer_allows_gets_nothing_from_it() {
             ..QueueSpec::default()
         },
     );
-    assert_eq!(why(&mut world, &id), Some(GrantRefusal::NotAllowed));
+    assert_eq!(
+        grant_rejection(&mut world, &id),
+        Some(GrantRefusal::NotAllowed)
+    );
 }
 
 #[test]
 fn what_a_full_key_blocks_is_parked_and_takes_the_slot_when_it_is_free() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put_key(&mut world, Some(1), None);
     let (a, b, c) = (keyed(&mut world), keyed(&mut world), keyed(&mut world));
     let lease = world.grant("w1", &a).lease;
     // `b` and `c` entered the ready queue while the key still had a free slot.
-    assert_eq!(why(&mut world, &b), Some(GrantRefusal::KeyFull));
-    assert_eq!(why(&mut world, &c), Some(GrantRefusal::KeyFull));
+    assert_eq!(grant_rejection(&mut world, &b), Some(GrantRefusal::KeyFull));
+    assert_eq!(grant_rejection(&mut world, &c), Some(GrantRefusal::KeyFull));
     assert!(world.must_open(&b).parked && world.must_open(&c).parked);
     // An execution submitted while the key is full is parked immediately.
     let d = keyed(&mut world);
@@ -306,33 +322,33 @@ fn what_a_full_key_blocks_is_parked_and_takes_the_slot_when_it_is_free() {
 #[test]
 fn a_parked_execution_takes_a_free_slot_out_of_turn_from_level_2_on() {
     for level in [1, 2] {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         world.raise_level(level);
         put_key(&mut world, Some(1), None);
         let a = keyed(&mut world);
         let lease = world.grant("w1", &a).lease;
         let (b, c) = (keyed(&mut world), keyed(&mut world));
-        assert_eq!(why(&mut world, &c), Some(GrantRefusal::KeyFull));
+        assert_eq!(grant_rejection(&mut world, &c), Some(GrantRefusal::KeyFull));
         world.report("w1", &lease, complete());
         let full_at = |n| (level == n).then_some(GrantRefusal::KeyFull);
-        assert_eq!(why(&mut world, &c), full_at(1));
-        assert_eq!(why(&mut world, &b), full_at(2));
+        assert_eq!(grant_rejection(&mut world, &c), full_at(1));
+        assert_eq!(grant_rejection(&mut world, &b), full_at(2));
         assert_eq!(world.must_open(&b).parked, level == 2);
     }
 }
 
 #[test]
 fn an_offered_execution_that_goes_away_leaves_its_slot_to_a_parked_one() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put_key(&mut world, Some(1), None);
     let (a, b, c) = (keyed(&mut world), keyed(&mut world), keyed(&mut world));
     let lease = world.grant("w1", &a).lease;
-    why(&mut world, &b);
-    why(&mut world, &c);
+    grant_rejection(&mut world, &b);
+    grant_rejection(&mut world, &c);
     world.report("w1", &lease, complete());
     world.cancel(&b, punctual_model::command::executions::CancelMode::Request);
     assert!(!world.must_open(&c).parked);
-    assert!(why(&mut world, &c).is_none());
+    assert!(grant_rejection(&mut world, &c).is_none());
 }
 
 #[test]
@@ -342,7 +358,7 @@ fn a_rate_admits_its_burst_and_then_one_every_interval() {
         per: Millis::secs(1),
         burst: 2,
     };
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put_queue(
         &mut world,
         QueueSpec {
@@ -351,26 +367,26 @@ fn a_rate_admits_its_burst_and_then_one_every_interval() {
         },
     );
     let ids: Vec<_> = (0..4).map(|_| world.plain()).collect();
-    assert_eq!(why(&mut world, &ids[0]), None);
-    assert_eq!(why(&mut world, &ids[1]), None);
+    assert_eq!(grant_rejection(&mut world, &ids[0]), None);
+    assert_eq!(grant_rejection(&mut world, &ids[1]), None);
     let until = world.now.plus(Millis(500));
     let limited = Some(GrantRefusal::RateLimited { until });
-    assert_eq!(why(&mut world, &ids[2]), limited);
+    assert_eq!(grant_rejection(&mut world, &ids[2]), limited);
     world.advance(Millis(499));
-    assert_eq!(why(&mut world, &ids[2]), limited);
+    assert_eq!(grant_rejection(&mut world, &ids[2]), limited);
     world.advance(Millis(1));
-    assert_eq!(why(&mut world, &ids[2]), None);
-    assert!(why(&mut world, &ids[3]).is_some());
+    assert_eq!(grant_rejection(&mut world, &ids[2]), None);
+    assert!(grant_rejection(&mut world, &ids[3]).is_some());
 }
 
 #[test]
-fn a_grant_that_one_rate_refuses_spends_nothing_of_the_others() {
+fn a_grant_rejected_by_one_rate_limit_charges_no_other() {
     let hourly = RateLimit {
         count: 1,
         per: Millis::hours(1),
         burst: 1,
     };
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put_key(&mut world, None, Some(hourly));
     put_queue(
         &mut world,
@@ -382,41 +398,44 @@ fn a_grant_that_one_rate_refuses_spends_nothing_of_the_others() {
     let (a, b) = (keyed(&mut world), keyed(&mut world));
     // Use up the queue's rate with a job that has no key, so that the queue's limit rejects the keyed job.
     let plain = world.plain();
-    assert_eq!(why(&mut world, &plain), None);
-    assert!(why(&mut world, &a).is_some());
+    assert_eq!(grant_rejection(&mut world, &plain), None);
+    assert!(grant_rejection(&mut world, &a).is_some());
     let key = &world.state.keys[&(TENANT, "k".to_owned())];
     assert_eq!(key.rate_tat_ns, 0, "the key's token is not spent");
     world.advance(Millis::hours(1));
-    assert_eq!(why(&mut world, &a), None);
+    assert_eq!(grant_rejection(&mut world, &a), None);
     world.advance(Millis::hours(1));
-    assert_eq!(why(&mut world, &b), None);
+    assert_eq!(grant_rejection(&mut world, &b), None);
 }
 
 #[test]
-fn a_start_deadline_is_let_go_of_by_the_first_lease() {
-    let mut world = World::new();
+fn the_first_lease_removes_the_start_deadline() {
+    let mut world = StateFixture::new();
     let mut submission = submission(world.now);
     submission.template.timeouts.start = Some(Millis::secs(5));
     let id = world.submit(submission);
     assert!(world.must_open(&id).due_key.is_some());
     world.grant("w1", &id);
-    assert_eq!(world.budget(), 4, "line, lease, due entry, row");
+    assert_eq!(world.keys_written(), 4, "line, lease, due entry, row");
     assert_eq!(world.must_open(&id).due_key, None);
 }
 
 #[test]
 fn an_execution_whose_start_deadline_has_come_is_not_granted() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut submission = submission(world.now);
     submission.template.timeouts.start = Some(Millis::secs(5));
     let id = world.submit(submission);
     world.advance(Millis::secs(5));
-    assert_eq!(why(&mut world, &id), Some(GrantRefusal::NotReady));
+    assert_eq!(
+        grant_rejection(&mut world, &id),
+        Some(GrantRefusal::NotReady)
+    );
 }
 
 #[test]
-fn time_outs_bound_the_lease() {
-    let mut world = World::new();
+fn timeouts_limit_the_lease() {
+    let mut world = StateFixture::new();
     let mut submission = submission(world.now);
     submission.template.timeouts.attempt = Some(Millis::secs(60));
     submission.template.timeouts.total = Some(Millis::secs(90));
@@ -444,13 +463,19 @@ fn time_outs_bound_the_lease() {
 }
 
 #[test]
-fn what_is_gone_waiting_or_elsewhere_is_refused() {
-    let mut world = World::new();
+fn a_missing_waiting_or_moved_execution_is_not_granted() {
+    let mut world = StateFixture::new();
     let gone = ExecutionId::new("gone").unwrap();
-    assert_eq!(why(&mut world, &gone), Some(GrantRefusal::NotReady));
+    assert_eq!(
+        grant_rejection(&mut world, &gone),
+        Some(GrantRefusal::NotReady)
+    );
     let later = world.now.plus(Millis::secs(1));
     let waiting = world.submit(submission(later));
-    assert_eq!(why(&mut world, &waiting), Some(GrantRefusal::NotReady));
+    assert_eq!(
+        grant_rejection(&mut world, &waiting),
+        Some(GrantRefusal::NotReady)
+    );
     let id = world.plain();
     let mut item = world.grant_item(&id);
     item.queue = punctual_base::ids::QueueNo(9);

@@ -2,19 +2,19 @@
 //! after every entry.
 
 use super::*;
-use crate::testkit::{World, submission};
+use crate::testkit::{StateFixture, submission};
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::executions::{CancelMode, DeleteExecution};
 use punctual_model::command::outcome::Refusal;
 
-fn world() -> World {
-    let mut world = World::new();
+fn world() -> StateFixture {
+    let mut world = StateFixture::new();
     world.raise_level(3);
     world
 }
 
-fn put(world: &mut World, names: &[&str]) -> Outcome {
+fn put(world: &mut StateFixture, names: &[&str]) -> Outcome {
     let put = PutIndexedLabels {
         tenant: TenantId::default_tenant(),
         labels: names.iter().map(|name| (*name).to_owned()).collect(),
@@ -23,14 +23,14 @@ fn put(world: &mut World, names: &[&str]) -> Outcome {
 }
 
 /// Runs one indexing step, and returns whether more steps are needed.
-fn step(world: &mut World) -> bool {
+fn step(world: &mut StateFixture) -> bool {
     let tenant = TenantNo::DEFAULT;
     world.one(AdvanceLabelIndex { tenant }.into());
     let index = world.state.tenants[&tenant].label_index.as_ref();
     index.is_some_and(LabelIndex::is_changing)
 }
 
-fn submit(world: &mut World, count: usize) -> Vec<ExecutionId> {
+fn submit(world: &mut StateFixture, count: usize) -> Vec<ExecutionId> {
     let mut job = submission(world.now);
     job.template.labels = [("customer".to_owned(), "42".to_owned())].into();
     let command = punctual_model::command::Envelope::leader(job.into());
@@ -45,7 +45,7 @@ fn submit(world: &mut World, count: usize) -> Vec<ExecutionId> {
         .collect()
 }
 
-fn cancel(world: &mut World, ids: &[ExecutionId]) {
+fn cancel(world: &mut StateFixture, ids: &[ExecutionId]) {
     let command = |id| crate::testkit::cancel_command(id, CancelMode::Now);
     world.apply(
         ids.iter()
@@ -56,7 +56,7 @@ fn cancel(world: &mut World, ids: &[ExecutionId]) {
 }
 
 /// The number of entries for open and for finished executions.
-fn entry_counts(world: &World) -> (usize, usize) {
+fn entry_counts(world: &StateFixture) -> (usize, usize) {
     let history = world.rows(Family::History, &[]).into_keys();
     (
         world.rows(Family::Live, &[keys::LABEL]).len(),
@@ -130,7 +130,7 @@ fn labels_that_wait_to_be_dropped_are_limited() {
 
 #[test]
 fn a_search_examines_only_executions_with_the_label() {
-    use crate::reader::lists::{Listing, Search, Size};
+    use crate::reader::lists::{ExecutionSearch, ListReader, PageLimits};
     let mut world = world();
     put(&mut world, &["customer"]);
     step(&mut world);
@@ -138,13 +138,13 @@ fn a_search_examines_only_executions_with_the_label() {
     let others: Vec<_> = (0..20).map(|_| world.plain()).collect();
     cancel(&mut world, &others[..10]);
     cancel(&mut world, &wanted[..1]);
-    let search = Search {
+    let search = ExecutionSearch {
         indexed_label: Some(("customer".to_owned(), "42".to_owned())),
-        ..Search::default()
+        ..ExecutionSearch::default()
     };
-    let (listing, tenant) = (Listing::of_world(&world), TenantNo::DEFAULT);
-    let open = listing.search_open(tenant, &search, None, Size::of(9), |_| true);
-    let ended = listing.search_final(tenant, &search, None, Size::of(9), |_| true);
+    let (listing, tenant) = (ListReader::of_world(&world), TenantNo::DEFAULT);
+    let open = listing.search_open(tenant, &search, None, PageLimits::of(9), |_| true);
+    let ended = listing.search_final(tenant, &search, None, PageLimits::of(9), |_| true);
     let found = [ended, open]
         .into_iter()
         .flat_map(|page| page.expect("readable").items);

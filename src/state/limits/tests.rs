@@ -80,7 +80,7 @@ fn a_long_run_is_never_faster_than_the_rate() {
 }
 
 #[test]
-fn a_refusal_names_the_first_time_that_admits() {
+fn a_rejection_reports_the_earliest_allowed_time() {
     for rate in [
         rate(3, Millis::secs(1), 1),
         rate(7, Millis::minutes(1), 4),

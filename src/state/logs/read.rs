@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use crate::reader::Found;
+use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::terminal::{self, Colours};
@@ -18,7 +18,7 @@ const TAIL_BYTES: u64 = 16 * 1024;
 
 /// Identifies the log written under one lease. Releasing a lease uses no attempt, so one attempt can have several logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct LeaseLog {
     pub tenant: TenantNo,
     pub execution: ExecutionId,
     pub attempt: u32,
@@ -31,7 +31,7 @@ pub struct Span {
 
 /// Consecutive bytes of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Segment {
+pub struct LogSlice {
     pub offset: u64,
     /// Number of bytes missing immediately before this segment.
     pub dropped: u64,
@@ -39,7 +39,7 @@ pub struct Segment {
     pub bytes: Vec<u8>,
 }
 
-impl Segment {
+impl LogSlice {
     /// The log offset just after the segment's last byte.
     #[must_use]
     pub fn end(&self) -> u64 {
@@ -70,9 +70,9 @@ pub(crate) fn decompress(chunk: &LogChunk) -> Result<Vec<u8>, Fault> {
 
 /// The logs of an execution's kept attempts and of its live lease, oldest first. Empty ones are included.
 #[must_use]
-pub fn spans(found: &Found) -> Vec<Span> {
+pub fn spans(found: &StoredExecution) -> Vec<LeaseLog> {
     let row = found.execution();
-    let span = |attempt, token, end, is_open| Span {
+    let span = |attempt, token, end, is_open| LeaseLog {
         tenant: row.tenant,
         execution: row.id.clone(),
         attempt,
@@ -81,10 +81,10 @@ pub fn spans(found: &Found) -> Vec<Span> {
         is_open,
     };
     let ended = row.attempts.iter();
-    let mut all: Vec<Span> = ended
+    let mut all: Vec<LeaseLog> = ended
         .map(|a| span(a.attempt, a.fencing_token, a.log_bytes, false))
         .collect();
-    if let Found::Open(_, Some(lease)) = found {
+    if let StoredExecution::Open(_, Some(lease)) = found {
         let end = lease.log.map_or(0, |log| log.end);
         all.push(span(lease.attempt, lease.fencing_token, end, true));
     }
@@ -97,10 +97,10 @@ pub fn spans(found: &Found) -> Vec<Span> {
 /// [`Fault::Storage`] or [`Fault::Corrupt`].
 pub fn segments(
     view: &dyn View,
-    span: &Span,
+    span: &LeaseLog,
     from: u64,
     max_bytes: usize,
-) -> Result<Vec<Segment>, Fault> {
+) -> Result<Vec<LogSlice>, Fault> {
     let key = |end: u64| {
         keys::log_chunk(
             span.tenant,
@@ -109,7 +109,7 @@ pub fn segments(
             end.saturating_add(1),
         )
     };
-    let mut found: Vec<Segment> = Vec::new();
+    let mut found: Vec<LogSlice> = Vec::new();
     if from >= span.end {
         return Ok(found);
     }
@@ -121,7 +121,7 @@ pub fn segments(
         let bytes = bytes.get(repeated..).unwrap_or_default();
         match found.last_mut() {
             Some(last) if chunk.offset <= at => last.bytes.extend_from_slice(bytes),
-            _ => found.push(Segment {
+            _ => found.push(LogSlice {
                 offset: at.max(chunk.offset),
                 dropped: chunk.offset.saturating_sub(at),
                 bytes: bytes.to_vec(),
@@ -133,17 +133,17 @@ pub fn segments(
     };
     let range = KeyRange::new(key(from), key(span.end));
     view.scan(Family::Body, &range, Direction::Forward, &mut |_, row| {
-        let has_room = add(row).unwrap_or_else(|error| {
+        let has_space = add(row).unwrap_or_else(|error| {
             fault = Some(error);
             false
         });
-        match has_room {
+        match has_space {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),
         }
     })?;
     if total < max_bytes && at < span.end {
-        found.push(Segment {
+        found.push(LogSlice {
             offset: span.end,
             dropped: span.end - at,
             bytes: Vec::new(),
@@ -155,13 +155,13 @@ pub fn segments(
 /// The last lines of an attempt (`None`: the latest) as plain text.
 pub(crate) fn last_lines(
     view: &dyn View,
-    found: &Found,
+    found: &StoredExecution,
     attempt: Option<u32>,
     lines: usize,
 ) -> Result<String, Fault> {
     let spans = spans(found);
     let attempt = attempt.or_else(|| spans.last().map(|span| span.attempt));
-    let is_meant = |span: &&Span| Some(span.attempt) == attempt && span.end > 0;
+    let is_meant = |span: &&LeaseLog| Some(span.attempt) == attempt && span.end > 0;
     let Some(span) = spans.iter().rfind(is_meant) else {
         return Ok(String::new());
     };

@@ -1,8 +1,8 @@
 //! Tests appending to, trimming, reading and deleting job logs.
 
-use super::read::{self, Segment, compress};
-use crate::reader::Found;
-use crate::testkit::{self, World, complete, queue_id, release};
+use super::read::{self, LogSlice, compress};
+use crate::reader::StoredExecution;
+use crate::testkit::{self, StateFixture, complete, queue_id, release};
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdvanceRetention, RaiseLevel};
@@ -13,8 +13,8 @@ use punctual_model::lease::Lease;
 use punctual_model::log::{DeleteLogs, LogExpiry, PutLogLimit};
 use punctual_store::{Family, keys, value};
 
-fn running() -> (World, ExecutionId, Lease) {
-    let mut world = World::new();
+fn running() -> (StateFixture, ExecutionId, Lease) {
+    let mut world = StateFixture::new();
     world.one(
         RaiseLevel {
             to: 3,
@@ -27,21 +27,21 @@ fn running() -> (World, ExecutionId, Lease) {
     (world, id, lease)
 }
 
-fn append(world: &mut World, lease: &Lease, offset: u64, bytes: &[u8]) -> ReportResult {
+fn append(world: &mut StateFixture, lease: &Lease, offset: u64, bytes: &[u8]) -> ReportResult {
     world.report("w", lease, ReportAction::Log(compress(offset, bytes)))
 }
 
-fn found(world: &World, id: &ExecutionId) -> Found {
+fn found(world: &StateFixture, id: &ExecutionId) -> StoredExecution {
     match world.open(id) {
-        Some(row) => Found::Open(Box::new(row), world.lease(id).map(Box::new)),
-        None => Found::Final(Box::new(world.must_have_ended(id))),
+        Some(row) => StoredExecution::Open(Box::new(row), world.lease(id).map(Box::new)),
+        None => StoredExecution::Final(Box::new(world.must_have_ended(id))),
     }
 }
 
 /// The latest log, with `[n]` for a gap of n bytes.
-fn shown(world: &World, id: &ExecutionId) -> String {
+fn shown(world: &StateFixture, id: &ExecutionId) -> String {
     let span = read::spans(&found(world, id)).pop().unwrap();
-    let show = |s: Segment| match (s.dropped, String::from_utf8(s.bytes).unwrap()) {
+    let show = |s: LogSlice| match (s.dropped, String::from_utf8(s.bytes).unwrap()) {
         (0, text) => text,
         (dropped, text) => format!("[{dropped}]{text}"),
     };
@@ -49,14 +49,14 @@ fn shown(world: &World, id: &ExecutionId) -> String {
     all.into_iter().map(show).collect()
 }
 
-fn sweep(world: &mut World) -> Outcome {
+fn delete_expired_logs(world: &mut StateFixture) -> Outcome {
     let rows = world.rows(Family::Body, &[keys::LOG_EXPIRY]);
     let decode = |bytes: &Vec<u8>| value::decode::<LogExpiry>(bytes).unwrap();
     let logs = rows.values().map(decode).collect();
     world.one(DeleteLogs { logs }.into())
 }
 
-fn chunk_count(world: &World) -> usize {
+fn chunk_count(world: &StateFixture) -> usize {
     world.rows(Family::Body, &[keys::LOG_CHUNK]).len()
 }
 
@@ -118,7 +118,10 @@ fn logs_expire_with_their_execution_and_no_earlier() {
     let (mut world, _, lease) = running();
     append(&mut world, &lease, 0, b"done\n");
     world.report("w", &lease, complete());
-    assert_eq!(sweep(&mut world), Outcome::Processed { done: 0 });
+    assert_eq!(
+        delete_expired_logs(&mut world),
+        Outcome::Processed { done: 0 }
+    );
     world.advance(Millis::days(4));
     let expire = AdvanceRetention {
         classes: vec![(3, u32::MAX)],
@@ -126,7 +129,10 @@ fn logs_expire_with_their_execution_and_no_earlier() {
         forget: Vec::new(),
     };
     world.one(expire.into());
-    assert_eq!(sweep(&mut world), Outcome::Processed { done: 1 });
+    assert_eq!(
+        delete_expired_logs(&mut world),
+        Outcome::Processed { done: 1 }
+    );
     assert!(world.rows(Family::Body, &[]).is_empty());
 }
 
@@ -148,9 +154,9 @@ fn the_log_of_a_deleted_execution_is_deleted_in_bounded_steps() {
         }
         .into(),
     );
-    sweep(&mut world);
+    delete_expired_logs(&mut world);
     assert_eq!(chunk_count(&world), 200);
-    sweep(&mut world);
+    delete_expired_logs(&mut world);
     assert!(world.rows(Family::Body, &[]).is_empty());
 }
 
@@ -162,7 +168,7 @@ fn only_kept_attempts_keep_their_logs() {
         world.report("w", &lease, release(Millis::ZERO));
         lease = world.grant("w", &id).lease;
     }
-    sweep(&mut world);
+    delete_expired_logs(&mut world);
     assert_eq!(chunk_count(&world), 20);
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testkit::{
-    TENANT, World, a_put, by_anyone, complete, create, fail, minute, plan, submission,
+    StateFixture, TENANT, a_put, by_anyone, complete, create, fail, minute, plan, submission,
 };
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantId};
 use punctual_base::time::Millis;
@@ -18,7 +18,7 @@ use punctual_model::policy::Overlap;
 use punctual_model::schedule::ScheduleState;
 use punctual_model::tenant::TenantSpec;
 
-fn begin_with(world: &mut World, action: OperationAction, canary: u32) -> OperationId {
+fn begin_with(world: &mut StateFixture, action: OperationAction, canary: u32) -> OperationId {
     let create = CreateOperation {
         tenant: TenantId::default_tenant(),
         spec: OperationSpec {
@@ -46,16 +46,21 @@ fn begin_with(world: &mut World, action: OperationAction, canary: u32) -> Operat
     }
 }
 
-fn begin(world: &mut World, action: OperationAction) -> OperationId {
+fn begin(world: &mut StateFixture, action: OperationAction) -> OperationId {
     begin_with(world, action, 0)
 }
 
-fn row(world: &World, id: OperationId) -> Operation {
+fn row(world: &StateFixture, id: OperationId) -> Operation {
     world.state.operations[&id].clone()
 }
 
-fn step(world: &mut World, id: OperationId, items: Vec<OperationItem>, is_last: bool) -> Outcome {
-    let next = items.last().map(OperationItem::place);
+fn step(
+    world: &mut StateFixture,
+    id: OperationId,
+    items: Vec<OperationItem>,
+    is_last: bool,
+) -> Outcome {
+    let next = items.last().map(OperationItem::cursor);
     let command = StepOperation {
         operation: id,
         seen: row(world, id).steps,
@@ -65,12 +70,12 @@ fn step(world: &mut World, id: OperationId, items: Vec<OperationItem>, is_last: 
     world.one(command.into())
 }
 
-fn steer(world: &mut World, operation: OperationId, to: Steer) -> Outcome {
+fn steer(world: &mut StateFixture, operation: OperationId, to: Steer) -> Outcome {
     world.one(SteerOperation { operation, to }.into())
 }
 
 /// Creates a dead letter.
-fn dead(world: &mut World) -> ExecutionId {
+fn dead(world: &mut StateFixture) -> ExecutionId {
     let mut wanted = submission(world.now);
     wanted.template.retry.max_attempts = 1;
     let id = world.submit(wanted);
@@ -88,14 +93,14 @@ fn replay(id: &ExecutionId) -> OperationItem {
     })
 }
 
-fn again(world: &World, dead: &ExecutionId) -> ExecutionId {
+fn again(world: &StateFixture, dead: &ExecutionId) -> ExecutionId {
     let done = world.must_have_ended(dead);
     done.replayed_as.expect("it was replayed")
 }
 
 #[test]
 fn a_dead_letter_is_found_in_few_reads_and_its_neighbour_in_one() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let letter = dead(&mut world);
     let find = |now, near: &[_]| {
         let mut reads = 0;
@@ -116,8 +121,8 @@ fn a_dead_letter_is_found_in_few_reads_and_its_neighbour_in_one() {
 }
 
 #[test]
-fn a_step_is_carried_out_once_in_the_name_of_who_asked() {
-    let mut world = World::new();
+fn a_step_is_applied_once_as_the_operations_creator() {
+    let mut world = StateFixture::new();
     let letters = [dead(&mut world), dead(&mut world)];
     let id = begin(&mut world, OperationAction::Replay);
     let first = StepOperation {
@@ -150,8 +155,8 @@ fn a_step_is_carried_out_once_in_the_name_of_who_asked() {
 }
 
 #[test]
-fn what_cannot_be_yet_is_tried_again_and_what_never_can_is_counted() {
-    let mut world = World::new();
+fn temporary_rejections_are_retried_and_permanent_ones_counted() {
+    let mut world = StateFixture::new();
     let letters = [dead(&mut world), dead(&mut world)];
     let open = world.plain();
     let spec = TenantSpec {
@@ -186,13 +191,17 @@ fn what_cannot_be_yet_is_tried_again_and_what_never_can_is_counted() {
 
 #[test]
 fn it_pauses_itself_when_its_canaries_fail() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let letters = [dead(&mut world), dead(&mut world), dead(&mut world)];
     let id = begin_with(&mut world, OperationAction::Replay, 2);
-    assert_eq!(row(&world, id).room(), 2);
+    assert_eq!(row(&world, id).remaining_capacity(), 2);
     let canaries = letters[..2].iter().map(replay).collect();
     step(&mut world, id, canaries, false);
-    assert_eq!(row(&world, id).room(), 0, "they are seen through first");
+    assert_eq!(
+        row(&world, id).remaining_capacity(),
+        0,
+        "they are seen through first"
+    );
     for dead in &letters[..2] {
         let granted = world.grant("w", &again(&world, dead));
         world.report("w", &granted.lease, fail());
@@ -208,7 +217,11 @@ fn it_pauses_itself_when_its_canaries_fail() {
     let refused = step(&mut world, id, vec![replay(&letters[2])], true);
     assert_eq!(refused, Outcome::Refused(Refusal::Superseded));
     steer(&mut world, id, Steer::Resume);
-    assert_eq!(row(&world, id).room(), 2, "it begins with canaries again");
+    assert_eq!(
+        row(&world, id).remaining_capacity(),
+        2,
+        "it begins with canaries again"
+    );
     step(&mut world, id, vec![replay(&letters[2])], true);
     let last = again(&world, &letters[2]);
     let granted = world.grant("w", &last);
@@ -219,7 +232,7 @@ fn it_pauses_itself_when_its_canaries_fail() {
 
 #[test]
 fn it_is_paused_resumed_and_aborted_once() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = begin(&mut world, OperationAction::Cancel);
     let did = |outcome| match outcome {
         Outcome::Written { written, .. } => Ok(written),
@@ -244,7 +257,7 @@ fn it_is_paused_resumed_and_aborted_once() {
 
 #[test]
 fn executions_are_cancelled_and_dead_letters_discarded() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let (gone, changed, open) = (dead(&mut world), world.plain(), world.plain());
     let tenant = TenantId::default_tenant();
     let id = begin(&mut world, OperationAction::Cancel);
@@ -273,7 +286,7 @@ fn executions_are_cancelled_and_dead_letters_discarded() {
 
 #[test]
 fn schedules_are_paused_and_deleted() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.put_seen(a_put("a"));
     world.put_seen(a_put("b"));
     let id = begin(&mut world, OperationAction::PauseSchedules);
@@ -300,8 +313,8 @@ fn schedules_are_paused_and_deleted() {
 }
 
 #[test]
-fn a_backfill_stands_beside_what_ran_and_keeps_to_the_overlap_policy() {
-    let mut world = World::new();
+fn a_backfill_keeps_earlier_runs_and_obeys_the_overlap_policy() {
+    let mut world = StateFixture::new();
     world.put_seen(a_put("s"));
     world.now = minute(1);
     let ran = world.fired(
@@ -350,15 +363,15 @@ fn a_backfill_stands_beside_what_ran_and_keeps_to_the_overlap_policy() {
     assert_eq!(status.cursor, minute(1), "the rule goes on where it was");
     // The occurrence history has both the regular run and the backfill of that minute.
     let rows = world.rows(punctual_store::Family::History, &[]);
-    let ledger = rows
+    let occurrences = rows
         .keys()
-        .filter(|key| key.get(9) == Some(&punctual_store::keys::LEDGER));
-    assert_eq!(ledger.count(), 3);
+        .filter(|key| key.get(9) == Some(&punctual_store::keys::OCCURRENCE));
+    assert_eq!(occurrences.count(), 3);
 }
 
 #[test]
-fn only_so_many_are_under_way_and_ended_ones_are_forgotten() {
-    let mut world = World::new();
+fn running_operations_are_limited_and_ended_ones_are_deleted() {
+    let mut world = StateFixture::new();
     let all: Vec<_> = (0..UNDER_WAY_MAX)
         .map(|_| begin(&mut world, OperationAction::Cancel))
         .collect();

@@ -10,15 +10,15 @@ use punctual_model::command::executions::{CancelMode, OnConflict, ProcessDue, Un
 use punctual_model::command::leases::{ExpireLeases, ReportItem};
 use punctual_model::command::{Envelope, Idempotency};
 use punctual_store::log::Position;
-use punctual_store::{Direction, KeyRange, View, Visit};
+use punctual_store::{Direction, KeyRange, ScanVisitor, View};
 
 /// A view that counts reads of single rows.
-struct Counting<'a> {
+struct ReadCountingView<'a> {
     inner: &'a dyn View,
     gets: AtomicUsize,
 }
 
-impl View for Counting<'_> {
+impl View for ReadCountingView<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         self.gets.fetch_add(1, Ordering::Relaxed);
         self.inner.get(family, key)
@@ -33,24 +33,24 @@ impl View for Counting<'_> {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         self.inner.scan(family, range, direction, visit)
     }
 }
 
 /// Counts the command's single-row reads in a trial run, then applies it to `world`.
-fn single_reads(world: &mut World, envelope: Envelope) -> usize {
-    let view = Counting {
+fn single_reads(world: &mut StateFixture, envelope: Envelope) -> usize {
+    let view = ReadCountingView {
         inner: &world.store,
         gets: AtomicUsize::new(0),
     };
     let position = Position {
         term: world.term,
         leader: 1,
-        index: world.next_token(),
+        index: world.next_log_index(),
     };
-    let batch = Batch {
+    let batch = CommandBatch {
         proposed_at: world.now,
         term: world.term,
         commands: vec![envelope.clone()],
@@ -64,7 +64,7 @@ fn single_reads(world: &mut World, envelope: Envelope) -> usize {
 
 #[test]
 fn creating_granting_and_finishing_read_no_single_row() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut named = submission(world.now);
     named.id = ExecutionId::new("order-77").ok();
     named.unique = Some(UniqueKey {

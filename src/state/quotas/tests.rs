@@ -5,17 +5,17 @@ use crate::testkit::*;
 use punctual_base::ids::{TenantNo, TokenId};
 use punctual_base::time::Millis;
 use punctual_model::access::{Role, Token, TokenSpec};
-use punctual_model::brake::{BrakeScope, BrakeSpec};
+use punctual_model::circuit_breaker::{BrakeScope, BrakeSpec};
 use punctual_model::command::admin::{PauseScope, PutBrake, PutKey, PutThrottle, PutToken};
 use punctual_model::command::outcome::{Outcome, Refusal};
-use punctual_model::command::{Batch, Command, Expect};
+use punctual_model::command::{Command, CommandBatch, Expect};
 use punctual_model::queue::KeyState;
 use punctual_model::tenant::TenantSpec;
 use punctual_model::throttle::ThrottleSpec;
 use punctual_store::log::Position;
 
-fn world(level: u16, tenants: &[&str]) -> World {
-    let mut world = World::new();
+fn world(level: u16, tenants: &[&str]) -> StateFixture {
+    let mut world = StateFixture::new();
     world.raise_level(level);
     for name in tenants {
         world.put_tenant(name, TenantSpec::default(), Expect::Any);
@@ -26,7 +26,7 @@ fn world(level: u16, tenants: &[&str]) -> World {
 /// Applies the given number of commands for each tenant in turn, and returns how many were accepted. Skips the
 /// invariant checks of [`StateFixture::apply`], which take seconds with this many rows.
 fn accepted(
-    mut world: World,
+    mut world: StateFixture,
     tries: &[(&str, usize)],
     command: fn(&str, usize) -> Command,
 ) -> Vec<usize> {
@@ -35,8 +35,8 @@ fn accepted(
         .flat_map(|(tenant, n)| (0..*n).map(move |n| command(tenant, n)));
     let commands: Vec<_> = each.map(|command| by_anyone(command, None)).collect();
     let mut outcomes = Vec::new();
-    for (index, commands) in (world.next_token()..).zip(commands.chunks(200)) {
-        let batch = Batch {
+    for (index, commands) in (world.next_log_index()..).zip(commands.chunks(200)) {
+        let batch = CommandBatch {
             proposed_at: world.now,
             term: 1,
             commands: commands.to_vec(),
@@ -100,7 +100,7 @@ fn deleting_a_queue_frees_the_share_of_its_creator() {
 }
 
 #[test]
-fn a_tenant_leaves_throttles_and_brakes_for_others() {
+fn a_tenant_leaves_throttles_and_circuit_breakers_for_others() {
     let throttle: fn(&str, usize) -> Command = |tenant, n| {
         let scope = PauseScope::Key {
             tenant: tenant_id(tenant),

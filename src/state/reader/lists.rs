@@ -8,31 +8,31 @@
 
 mod audit;
 mod batches;
+mod dead_letter_groups;
 mod dead_letters;
-mod groups;
 mod labels;
 mod merge;
 mod page;
-mod sample;
+mod prefix_scan;
+mod schedule_names;
 mod search;
 mod selector;
-mod succeeded;
-mod walk;
+mod succeeded_times;
 
-pub use audit::{AuditRange, Audited};
-pub use dead_letters::{OverLimit, Ungrouped};
-pub use page::{EXAMINED_MAX, PageOf, Size};
-pub use search::Search;
-pub use selector::{Selector, has_label};
+pub use audit::{AuditRange, IndexedAuditRecord};
+pub use dead_letters::{ExcessDeadLetters, UngroupedDeadLetters};
+pub use page::{EXAMINED_MAX, PageLimits, PageOf};
+pub use search::ExecutionSearch;
+pub use selector::{JobSelector, has_label};
 
 use std::sync::Arc;
 
-use crate::history::Place;
-use crate::reader::Found;
-use crate::reader::lists::merge::Bucket;
-use crate::reader::lists::page::{Filling, Weighed, weighed};
-use crate::replica::{Replica, token_of};
-use crate::resident::read;
+use crate::history::HistoryBucket;
+use crate::memory::read;
+use crate::reader::StoredExecution;
+use crate::reader::lists::merge::BucketCursor;
+use crate::reader::lists::page::{PageBuilder, SizedItem, with_size};
+use crate::replica::{Replica, log_index_of};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
@@ -42,7 +42,7 @@ use punctual_model::history::LedgerRow;
 use punctual_model::lease::Lease;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{Schedule, ScheduleStatus, SkipRecord};
-use punctual_store::value::{self, Stored};
+use punctual_store::value::{self, StoredRow};
 use punctual_store::{Direction, Family, View, keys};
 
 /// Rows fetched at a time while filtering.
@@ -54,11 +54,11 @@ const NAMED_CHUNK: usize = 32;
 
 /// Reads paginated lists from one snapshot of the store.
 #[derive(Clone)]
-pub struct Listing {
+pub struct ListReader {
     view: Arc<dyn View>,
     cluster: ClusterState,
     now: Timestamp,
-    token: u64,
+    log_index: u64,
 }
 
 /// An undecoded row: its key suffix and value.
@@ -66,17 +66,17 @@ type Row = (Vec<u8>, Vec<u8>);
 /// Key suffixes, each with data extracted from its row's value.
 type Rows<V> = Vec<(Vec<u8>, V)>;
 
-impl Listing {
+impl ListReader {
     /// Takes a snapshot of `replica`'s current state.
     #[must_use]
     pub fn of(replica: &Replica) -> Self {
         // Entries are applied under the write lock, so the in-memory state and the snapshot match.
-        let resident = replica.resident();
+        let memory = replica.memory();
         Self {
             view: replica.store().snapshot(),
-            cluster: resident.cluster.clone(),
-            now: resident.applied.now,
-            token: token_of(&resident),
+            cluster: memory.cluster.clone(),
+            now: memory.applied.now,
+            log_index: log_index_of(&memory),
         }
     }
 
@@ -88,8 +88,8 @@ impl Listing {
 
     /// Log index of the last entry in the snapshot.
     #[must_use]
-    pub const fn token(&self) -> u64 {
-        self.token
+    pub const fn log_index(&self) -> u64 {
+        self.log_index
     }
 
     /// Lists a tenant's schedules whose names start with `beginning`, in name order. The position `after` is a name
@@ -99,16 +99,17 @@ impl Listing {
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn schedules(
         &self,
-        (tenant, beginning): (TenantNo, &str),
+        tenant: TenantNo,
+        beginning: &str,
         after: Option<&[u8]>,
-        size: Size,
+        size: PageLimits,
         mut keep: impl FnMut(&Schedule, &ScheduleStatus) -> bool,
     ) -> Result<PageOf<(Schedule, ScheduleStatus)>, Fault> {
         let range = |tag| [&named_prefix(tag, tenant), beginning.as_bytes()].concat();
         let (prefix, statuses) = (range(keys::SCHEDULE), range(keys::STATUS));
-        let page = Filling::new(size);
+        let page = PageBuilder::new(size);
         self.filtered(&prefix, (after, Direction::Forward), page, |rows| {
-            let values = self.companions(&statuses, rows)?;
+            let values = self.related_rows(&statuses, rows)?;
             let mut out = Vec::with_capacity(rows.len());
             for ((_, bytes), status) in rows.iter().zip(values) {
                 let mut schedule: Schedule = value::decode(bytes)?;
@@ -136,9 +137,9 @@ impl Listing {
         tenant: TenantNo,
         id: &ScheduleId,
         before: Option<&[u8]>,
-        size: Size,
+        size: PageLimits,
     ) -> Result<Option<PageOf<Schedule>>, Fault> {
-        let convert = |bytes: &[u8]| -> Result<Weighed<Schedule>, Fault> {
+        let convert = |bytes: &[u8]| -> Result<SizedItem<Schedule>, Fault> {
             let mut schedule: Schedule = value::decode(bytes)?;
             let weight = size.weigh(&mut schedule.spec.template.payload, bytes.len());
             Ok((weight, schedule))
@@ -150,9 +151,9 @@ impl Listing {
         let present = convert(&present)?;
         let prefix = keys::generations(tenant, id, present.1.incarnation);
         let newest = present.1.generation.to_be_bytes();
-        let mut page = Filling::new(size);
+        let mut page = PageBuilder::new(size);
         if before.is_none() {
-            page.takes(present);
+            page.try_push(present);
         }
         let start = Some(before.unwrap_or(&newest));
         let page = self.filtered(&prefix, (start, Direction::Backward), page, |rows| {
@@ -171,29 +172,29 @@ impl Listing {
         &self,
         tenant: TenantNo,
         before: Option<&[u8]>,
-        size: Size,
-        keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
-        self.search_open(tenant, &Search::default(), before, size, keep)
+        size: PageLimits,
+        keep: impl FnMut(&StoredExecution) -> bool,
+    ) -> Result<PageOf<StoredExecution>, Fault> {
+        self.search_open(tenant, &ExecutionSearch::default(), before, size, keep)
     }
 
     fn walk_open(
         &self,
         (tenant, beginning): (TenantNo, &str),
         before: Option<&[u8]>,
-        page: Filling<Found>,
-        mut keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
+        page: PageBuilder<StoredExecution>,
+        mut keep: impl FnMut(&StoredExecution) -> bool,
+    ) -> Result<PageOf<StoredExecution>, Fault> {
         let range = |tag| [&named_prefix(tag, tenant), beginning.as_bytes()].concat();
         let (prefix, leases) = (range(keys::EXECUTION), range(keys::LEASE));
         let size = page.size;
         self.filtered(&prefix, (before, Direction::Backward), page, |rows| {
-            let values = self.companions(&leases, rows)?;
+            let values = self.related_rows(&leases, rows)?;
             let mut out = Vec::with_capacity(rows.len());
             for ((_, bytes), lease) in rows.iter().zip(values) {
                 let stored = bytes.len() + lease.as_ref().map_or(0, Vec::len);
                 let found = open(bytes, lease.as_deref())?;
-                out.push(keep(&found).then(|| weighed(found, stored, size)));
+                out.push(keep(&found).then(|| with_size(found, stored, size)));
             }
             Ok(out)
         })
@@ -211,21 +212,21 @@ impl Listing {
         tenant: TenantNo,
         schedule: &ScheduleId,
         before: Option<&[u8]>,
-        size: Size,
-        mut keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
+        size: PageLimits,
+        mut keep: impl FnMut(&StoredExecution) -> bool,
+    ) -> Result<PageOf<StoredExecution>, Fault> {
         let present: Option<Schedule> =
             self.row(Family::Live, &keys::schedule(tenant, schedule))?;
         let status: Option<ScheduleStatus> =
             self.row(Family::Live, &keys::status(tenant, schedule))?;
         // A schedule's executions have generated ids, which sort by log index. The entry that created the schedule may
         // also have created executions for its predecessor.
-        let newest = present.map_or(self.token, |present| present.incarnation);
+        let newest = present.map_or(self.log_index, |present| present.incarnation);
         let older = ExecutionId::mint(newest.saturating_add(1), 0, TenantNo(0));
         let mut ids = status.map(|s| s.open).unwrap_or_default();
         ids.sort_unstable_by(|a, b| b.cmp(a));
         ids.retain(|id| *id >= older && before.is_none_or(|b| id.as_str().as_bytes() < b));
-        let mut page = Filling::new(size);
+        let mut page = PageBuilder::new(size);
         let mut last = None;
         for ids in ids.chunks(NAMED_CHUNK) {
             for (stored, found) in self.stored_by_id(tenant, ids)? {
@@ -233,7 +234,7 @@ impl Listing {
                     continue;
                 }
                 let id = found.execution().id.as_str().as_bytes().to_vec();
-                if !page.takes(weighed(found, stored, size)) {
+                if !page.try_push(with_size(found, stored, size)) {
                     return Ok(page.ends_at(last));
                 }
                 last = Some(id);
@@ -253,22 +254,24 @@ impl Listing {
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
-    pub fn ledger(
+    pub fn occurrence_history(
         &self,
         (tenant, schedule): (TenantNo, &ScheduleId),
         (incarnation, lapsed): (u64, &[SkipRecord]),
         before: Option<&[u8]>,
-        size: Size,
+        size: PageLimits,
     ) -> Result<PageOf<LedgerRow>, Fault> {
         let mut buckets =
-            self.buckets(|class, bucket| keys::ledger_prefix(class, bucket, tenant, schedule));
+            self.buckets(|class, bucket| keys::occurrence_prefix(class, bucket, tenant, schedule));
         let class = RetentionClass::for_span(Millis::ZERO);
-        let mut unwritten =
-            Bucket::new((class, 0), keys::ledger_prefix(class, 0, tenant, schedule));
+        let mut unwritten = BucketCursor::new(
+            (class, 0),
+            keys::occurrence_prefix(class, 0, tenant, schedule),
+        );
         unwritten.is_done = true;
         for record in lapsed {
             let (at, reason) = ((record.from, incarnation), record.reason);
-            let key = keys::ledger_skip((class, 0), tenant, schedule, at, reason);
+            let key = keys::skipped_occurrence(class, 0, tenant, schedule, at, reason);
             let end = key.get(unwritten.prefix.len()..).unwrap_or_default();
             if before.is_none_or(|before| end < before) {
                 let record = record.clone();
@@ -297,11 +300,11 @@ impl Listing {
         tenant: TenantNo,
         schedule: &ScheduleId,
         before: Option<&[u8]>,
-        size: Size,
-        mut keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
+        size: PageLimits,
+        mut keep: impl FnMut(&StoredExecution) -> bool,
+    ) -> Result<PageOf<StoredExecution>, Fault> {
         let prefixes =
-            self.buckets(|class, bucket| keys::ledger_prefix(class, bucket, tenant, schedule));
+            self.buckets(|class, bucket| keys::occurrence_prefix(class, bucket, tenant, schedule));
         self.merged(prefixes, before, size, |(class, bucket), _, bytes| {
             let LedgerRow::Ran { execution, .. } = value::decode(bytes)? else {
                 return Ok(None);
@@ -311,8 +314,8 @@ impl Listing {
             let Some(bytes) = self.view.get(Family::History, &key)? else {
                 return Ok(None);
             };
-            let found = Found::Final(Box::new(value::decode(&bytes)?));
-            Ok(keep(&found).then(|| weighed(found, bytes.len(), size)))
+            let found = StoredExecution::Final(Box::new(value::decode(&bytes)?));
+            Ok(keep(&found).then(|| with_size(found, bytes.len(), size)))
         })
     }
 
@@ -321,13 +324,13 @@ impl Listing {
         &self,
         tenant: TenantNo,
         ids: &[ExecutionId],
-    ) -> Result<Vec<Weighed<Found>>, Fault> {
+    ) -> Result<Vec<SizedItem<StoredExecution>>, Fault> {
         let rows: Vec<Row> = ids
             .iter()
             .map(|id| (id.as_str().as_bytes().to_vec(), Vec::new()))
             .collect();
-        let executions = self.companions(&named_prefix(keys::EXECUTION, tenant), &rows)?;
-        let leases = self.companions(&named_prefix(keys::LEASE, tenant), &rows)?;
+        let executions = self.related_rows(&named_prefix(keys::EXECUTION, tenant), &rows)?;
+        let leases = self.related_rows(&named_prefix(keys::LEASE, tenant), &rows)?;
         let mut out = Vec::with_capacity(ids.len());
         for (bytes, lease) in executions.into_iter().zip(leases) {
             let Some(bytes) = bytes else { continue };
@@ -345,12 +348,12 @@ impl Listing {
         self.view.get(Family::Body, &keys::body(tenant, id))
     }
 
-    fn row<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
+    fn row<T: StoredRow>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         read(self.view.as_ref(), family, key)
     }
 
     /// For each of `rows`, reads the row with the same key suffix under `prefix`, such as a schedule's status.
-    fn companions(&self, prefix: &[u8], rows: &[Row]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+    fn related_rows(&self, prefix: &[u8], rows: &[Row]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
         let mut keys: Vec<(usize, Vec<u8>)> = rows
             .iter()
             .map(|(name, _)| [prefix, name.as_slice()].concat())
@@ -371,10 +374,13 @@ impl Listing {
 }
 
 /// Decodes an open execution and its lease.
-fn open(execution: &[u8], lease: Option<&[u8]>) -> Result<Found, Fault> {
+fn open(execution: &[u8], lease: Option<&[u8]>) -> Result<StoredExecution, Fault> {
     let execution: Execution = value::decode(execution)?;
     let lease: Option<Lease> = lease.map(value::decode).transpose()?;
-    Ok(Found::Open(Box::new(execution), lease.map(Box::new)))
+    Ok(StoredExecution::Open(
+        Box::new(execution),
+        lease.map(Box::new),
+    ))
 }
 
 fn named_prefix(tag: u8, tenant: TenantNo) -> Vec<u8> {

@@ -2,18 +2,18 @@
 
 use std::ops::ControlFlow;
 
-use crate::reader::Reader;
+use crate::reader::StateReader;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_model::due::{DueEntry, DueKind, Level};
-use punctual_store::{Direction, KeyRange, due};
+use punctual_store::{Direction, KeyRange, due_keys};
 
 /// Maximum number of entries read from one shard of one due index bucket.
 const ENTRIES: usize = 1_000;
 const BUCKETS: usize = 50;
 
-impl Reader<'_> {
+impl StateReader<'_> {
     /// Returns up to `max` occurrences from `now` on, in time order, for the tenants that `keep` accepts. Only a
     /// limited part of the due index is read, so occurrences after thousands of other entries may be missed.
     ///
@@ -34,9 +34,9 @@ impl Reader<'_> {
                 let Some(at) = from.filter(|_| found.len() < max) else {
                     break;
                 };
-                for shard in 0..due::SHARDS {
-                    let end = [due::bucket_start(level.bucket(at)), vec![shard + 1]].concat();
-                    let range = KeyRange::new(due::seek(level, shard, at), end);
+                for shard in 0..due_keys::SHARDS {
+                    let end = [due_keys::bucket_start(level.bucket(at)), vec![shard + 1]].concat();
+                    let range = KeyRange::new(due_keys::seek(level, shard, at), end);
                     self.some_due(level, &range, max, &is_wanted, &mut found)?;
                 }
                 from = self.next_bucket(level, at)?;
@@ -60,7 +60,7 @@ impl Reader<'_> {
         let (mut read, mut taken) = (0, 0);
         let mut take = |key: &[u8], _: &[u8]| {
             read += 1;
-            if let Some(entry) = due::decode(level, key).filter(is_wanted) {
+            if let Some(entry) = due_keys::decode(level, key).filter(is_wanted) {
                 found.push(entry);
                 taken += 1;
             }
@@ -69,7 +69,11 @@ impl Reader<'_> {
                 false => ControlFlow::Break(()),
             }
         };
-        self.store
-            .scan(due::family(level), range, Direction::Forward, &mut take)
+        self.store.scan(
+            due_keys::family(level),
+            range,
+            Direction::Forward,
+            &mut take,
+        )
     }
 }

@@ -1,9 +1,11 @@
 //! Models the commands for the cluster, tenants, queues, concurrency keys and pauses.
 
-use super::{Answer, CLASS_HOURS, HOUR, Limits, Model, class_bucket, demand, half_days};
+use super::{
+    CLASS_HOURS, CommandResult, HOUR, KeyLimits, Model, check_revision, class_bucket, half_days,
+};
 use punctual_base::ids::{QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::brake::BrakeScope;
+use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::Actor;
 use punctual_model::command::admin::{
     AdminCommand, AdvanceRetention, PauseScope, PutKey, PutQueue, PutSettings, PutTenant, SetPause,
@@ -14,12 +16,12 @@ use punctual_model::policy::PauseInfo;
 use punctual_model::queue::DeletedQueue;
 use punctual_model::tenant::Tenant;
 
-pub(super) fn wrote(written: Written, revision: Revision) -> Answer {
+pub(super) fn wrote(written: Written, revision: Revision) -> CommandResult {
     Ok(Outcome::Written { written, revision })
 }
 
 impl Model {
-    pub(super) fn take_office(&mut self, term: u64, node: u64) -> Outcome {
+    pub(super) fn become_leader(&mut self, term: u64, node: u64) -> Outcome {
         if term < self.cluster.office_term {
             return Outcome::Refused(Refusal::NotInOffice);
         }
@@ -29,7 +31,7 @@ impl Model {
         Outcome::Done
     }
 
-    pub(super) fn admin(&mut self, command: &AdminCommand) -> Answer {
+    pub(super) fn admin(&mut self, command: &AdminCommand) -> CommandResult {
         match command {
             AdminCommand::TakeOffice(_) => Ok(Outcome::Done),
             AdminCommand::CorrectClock(c) => Ok(self.correct(c.offset)),
@@ -58,7 +60,7 @@ impl Model {
             AdminCommand::PutKey(c) => self.put_key(c),
             AdminCommand::PromoteParked(c) => Ok(self.promote_parked(c)),
             AdminCommand::PutThrottle(c) => self.put_throttle(c),
-            AdminCommand::PutBrake(c) => self.put_brake(c),
+            AdminCommand::PutBrake(c) => self.put_breaker(c),
             AdminCommand::PutChannel(c) => self.put_channel(c),
             AdminCommand::PutSubscription(c) => self.put_subscription(c),
             AdminCommand::SetPause(c) => self.set_pause(c),
@@ -81,7 +83,7 @@ impl Model {
         }
     }
 
-    fn retention(&mut self, command: &AdvanceRetention) -> Answer {
+    fn retention(&mut self, command: &AdvanceRetention) -> CommandResult {
         for (class, first) in &command.classes {
             let Some(hours) = CLASS_HOURS.get(usize::from(*class)) else {
                 continue;
@@ -110,10 +112,10 @@ impl Model {
         Ok(Outcome::Done)
     }
 
-    fn put_tenant(&mut self, command: &PutTenant) -> Answer {
+    fn put_tenant(&mut self, command: &PutTenant) -> CommandResult {
         let no = self.tenant(&command.tenant).ok();
         let row = no.map(|no| self.tenants[&no].clone());
-        demand(command.expect, row.as_ref().map(|row| row.revision))?;
+        check_revision(command.expect, row.as_ref().map(|row| row.revision))?;
         let mut tenant = match &row {
             Some(row) if row.spec == command.spec => {
                 return wrote(Written::Unchanged, row.revision);
@@ -150,11 +152,11 @@ impl Model {
         wrote(did, self.revision())
     }
 
-    fn put_queue(&mut self, command: &PutQueue) -> Answer {
+    fn put_queue(&mut self, command: &PutQueue) -> CommandResult {
         let row = self
             .queue(&command.queue)
             .map(|no| self.queues[&no].clone());
-        demand(command.expect, row.as_ref().map(|row| row.revision))?;
+        check_revision(command.expect, row.as_ref().map(|row| row.revision))?;
         if let Some(row) = &row
             && row.spec == command.spec
         {
@@ -177,9 +179,13 @@ impl Model {
         wrote(did, self.revision())
     }
 
-    fn delete_queue(&mut self, id: &QueueId, expect: punctual_model::command::Expect) -> Answer {
+    fn delete_queue(
+        &mut self,
+        id: &QueueId,
+        expect: punctual_model::command::Expect,
+    ) -> CommandResult {
         let no = self.queue(id).ok_or(Refusal::QueueNotFound)?;
-        demand(expect, Some(self.queues[&no].revision))?;
+        check_revision(expect, Some(self.queues[&no].revision))?;
         if id.as_str() == "default" {
             return Err(Refusal::Protected);
         }
@@ -189,7 +195,7 @@ impl Model {
             return Err(Refusal::QueueInUse { open: open as u64 });
         }
         self.queues.remove(&no);
-        self.brakes.remove(&BrakeScope::Queue(id.clone()));
+        self.breakers.remove(&BrakeScope::Queue(id.clone()));
         self.throttles.remove(&PauseScope::Queue(id.clone()));
         let left = DeletedQueue {
             id: id.clone(),
@@ -200,11 +206,11 @@ impl Model {
         wrote(Written::Deleted, self.revision())
     }
 
-    fn put_key(&mut self, command: &PutKey) -> Answer {
+    fn put_key(&mut self, command: &PutKey) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.key.clone());
         let before = self.limits.get(&name).cloned().unwrap_or_default();
-        let mut after = Limits {
+        let mut after = KeyLimits {
             max_leased: command.max_leased,
             rate: command.rate,
             ..before.clone()
@@ -230,7 +236,7 @@ impl Model {
         wrote(did, self.revision())
     }
 
-    fn set_pause(&mut self, command: &SetPause) -> Answer {
+    fn set_pause(&mut self, command: &SetPause) -> CommandResult {
         let (pause, revision) = self.pause_of(&command.scope)?;
         let wanted = command.pause.clone().map(|mut wanted| {
             wanted.since = pause.as_ref().map_or(self.now, |pause| pause.since);
@@ -321,7 +327,7 @@ impl Model {
         Ok(())
     }
 
-    fn put_settings(&mut self, command: &PutSettings) -> Answer {
+    fn put_settings(&mut self, command: &PutSettings) -> CommandResult {
         let mut after = self.cluster.clone();
         if let Some(release) = &command.zone_release {
             after.zone_release.clone_from(release);
@@ -357,7 +363,7 @@ impl Model {
     }
 
     /// Whether a pause is in effect now.
-    pub(super) fn holds(&self, pause: Option<&PauseInfo>) -> bool {
+    pub(super) fn is_paused(&self, pause: Option<&PauseInfo>) -> bool {
         let until = |pause: &PauseInfo| pause.until.unwrap_or(Timestamp::MAX);
         pause.is_some_and(|pause| until(pause) > self.now)
     }

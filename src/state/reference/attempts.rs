@@ -1,7 +1,7 @@
 //! Models an execution's next state after an attempt, and the response to a repeated report.
 
 use super::Model;
-use super::leases::Ending;
+use super::leases::LeaseEnd;
 use super::retries::backoff;
 use punctual_base::ids::WorkerId;
 use punctual_base::time::Millis;
@@ -11,7 +11,7 @@ use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, Final
 use punctual_model::lease::Lease;
 
 /// The state that an execution enters after its lease ends.
-pub(super) enum Next {
+pub(super) enum NextState {
     Final(ExecutionState, FinalReason),
     Again(ExecutionState, Millis),
 }
@@ -35,11 +35,11 @@ pub(super) fn lost(outcome: AttemptOutcome) -> ReportResult {
 
 impl Model {
     /// Decides whether an execution finishes or is retried after an attempt.
-    pub(super) fn next(&self, row: &Execution, ending: &Ending) -> Next {
+    pub(super) fn next(&self, row: &Execution, ending: &LeaseEnd) -> NextState {
         use AttemptOutcome as Did;
         let retry = &row.template.retry;
-        let dead = |reason| Next::Final(ExecutionState::DeadLettered, reason);
-        let cancelled = Next::Final(ExecutionState::Cancelled, FinalReason::CancelRequested);
+        let dead = |reason| NextState::Final(ExecutionState::DeadLettered, reason);
+        let cancelled = NextState::Final(ExecutionState::Cancelled, FinalReason::CancelRequested);
         let gave_back = matches!(
             ending.outcome,
             Did::Released | Did::Undelivered | Did::StartUnconfirmed
@@ -48,7 +48,7 @@ impl Model {
         let is_over = total.is_some_and(|(total, from)| from.plus(total) <= self.now);
         match ending.outcome {
             Did::Succeeded => {
-                return Next::Final(ExecutionState::Succeeded, FinalReason::Completed);
+                return NextState::Final(ExecutionState::Succeeded, FinalReason::Completed);
             }
             Did::Cancelled => return cancelled,
             _ if row.cancel.is_some() => return cancelled,
@@ -57,9 +57,9 @@ impl Model {
             _ if gave_back && is_over => return dead(FinalReason::TotalTimeout),
             _ if gave_back && row.releases > 100 && ending.delay == Millis::ZERO => {
                 let delay = backoff(retry, row.releases - 100, ending.draw);
-                return Next::Again(ExecutionState::Waiting, delay);
+                return NextState::Again(ExecutionState::Waiting, delay);
             }
-            _ if gave_back => return Next::Again(ExecutionState::Waiting, ending.delay),
+            _ if gave_back => return NextState::Again(ExecutionState::Waiting, ending.delay),
             _ => {}
         }
         let was_lost = matches!(ending.outcome, Did::LeaseExpired | Did::Revoked);
@@ -85,12 +85,12 @@ impl Model {
         if is_over {
             return dead(FinalReason::TotalTimeout);
         }
-        Next::Again(ExecutionState::BackingOff, delay)
+        NextState::Again(ExecutionState::BackingOff, delay)
     }
 }
 
 /// Updates an execution's counters for an ended lease.
-pub(super) fn settle(row: &mut Execution, lease: &Lease, outcome: AttemptOutcome) {
+pub(super) fn count_attempt(row: &mut Execution, lease: &Lease, outcome: AttemptOutcome) {
     use AttemptOutcome as Did;
     let began = !matches!(outcome, Did::Undelivered | Did::StartUnconfirmed);
     if began && row.started_at.is_none() {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::executions::{Name, New};
-use super::{Answer, Caller, Model, timer};
+use super::executions::{NewExecution, TenantAndId};
+use super::{Caller, CommandResult, Model, timer};
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::batch::{
@@ -21,13 +21,13 @@ const PAGE: usize = 200;
 
 /// A batch with its members and follow-up jobs.
 #[derive(Clone, Debug)]
-pub(super) struct Group {
+pub(super) struct ModelBatch {
     pub(super) row: JobBatch,
     pub(super) members: BTreeMap<String, Member>,
     pub(super) follow_ups: Vec<FollowUp>,
 }
 
-impl Group {
+impl ModelBatch {
     /// An open batch without members.
     pub(super) fn new(tenant: u32, id: ExecutionId, command: &CreateBatch, now: Timestamp) -> Self {
         let row = JobBatch {
@@ -86,10 +86,10 @@ impl Model {
     }
 
     /// Changes a batch, and then recounts it and sets its next step.
-    pub(super) fn change(&mut self, name: &Name, change: impl FnOnce(&mut Group)) {
+    pub(super) fn change(&mut self, name: &TenantAndId, change: impl FnOnce(&mut ModelBatch)) {
         let mut group = self.batches.remove(name).expect("a batch");
         change(&mut group);
-        if !group.row.is_at(BatchTask::Remove) {
+        if !group.row.has_task(BatchTask::Remove) {
             group.row.counts = Counts::default();
             for member in group.members.values() {
                 *group.row.counts.of(member) += 1;
@@ -99,24 +99,24 @@ impl Model {
         self.batches.insert(name.clone(), group);
     }
 
-    pub(super) fn batch(&self, name: &Name) -> Result<&Group, Refusal> {
+    pub(super) fn batch(&self, name: &TenantAndId) -> Result<&ModelBatch, Refusal> {
         let group = self.batches.get(name);
-        let group = group.filter(|group| !group.row.is_at(BatchTask::Remove));
+        let group = group.filter(|group| !group.row.has_task(BatchTask::Remove));
         group.ok_or(Refusal::BatchNotFound)
     }
 
     // ---- commands ---------------------------------------------------------------------------------------------
 
     /// Creates a batch. The limits on batches and members are not modelled, because generated tests never reach them.
-    pub(super) fn create_batch(&mut self, command: &CreateBatch) -> Answer {
+    pub(super) fn create_batch(&mut self, command: &CreateBatch) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let queues = command.follow_ups.iter().map(|follow_up| &follow_up.queue);
         for queue in [&command.queue].into_iter().chain(queues) {
             self.may_put_into(&command.tenant, queue)?;
         }
-        let id = ExecutionId::mint(self.token, self.slot(), TenantNo(tenant));
+        let id = ExecutionId::mint(self.log_index, self.slot(), TenantNo(tenant));
         let name = (tenant, id.to_string());
-        let group = Group::new(tenant, id.clone(), command, self.now);
+        let group = ModelBatch::new(tenant, id.clone(), command, self.now);
         self.batches.insert(name.clone(), group);
         self.change(&name, |_| {});
         Ok(Outcome::Submitted {
@@ -126,7 +126,7 @@ impl Model {
         })
     }
 
-    pub(super) fn steer_batch(&mut self, command: &SteerBatch) -> Answer {
+    pub(super) fn steer_batch(&mut self, command: &SteerBatch) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let group = self.batch(&name)?;
@@ -159,7 +159,7 @@ impl Model {
                 self.audit(tenant, "batch.cancel", target);
             }
             BatchAction::Retry => {
-                self.change(&name, |Group { row, .. }| {
+                self.change(&name, |ModelBatch { row, .. }| {
                     (row.ended_at, row.blocked) = (None, None);
                     row.task = Some((BatchTask::Retry, None));
                 });
@@ -173,8 +173,8 @@ impl Model {
         })
     }
 
-    pub(super) fn cancel_batch(&mut self, name: &Name, mode: CancelMode) {
-        self.change(name, |Group { row, .. }| {
+    pub(super) fn cancel_batch(&mut self, name: &TenantAndId, mode: CancelMode) {
+        self.change(name, |ModelBatch { row, .. }| {
             (row.cancel, row.blocked) = (Some(mode), None);
             row.task = Some((BatchTask::Cancel, None));
         });
@@ -279,9 +279,9 @@ impl Model {
         is_due
     }
 
-    fn expire_batch(&mut self, name: &Name) {
+    fn expire_batch(&mut self, name: &TenantAndId) {
         let now = self.now;
-        self.change(name, |Group { row, .. }| {
+        self.change(name, |ModelBatch { row, .. }| {
             if row.state() == BatchState::Open && row.expires_at <= now {
                 row.intake = Intake::Expired;
             }
@@ -289,13 +289,13 @@ impl Model {
     }
 
     /// Removes up to `most` members. If there are fewer, it removes the batch too.
-    fn remove_members(&mut self, name: &Name, most: usize) {
+    fn remove_members(&mut self, name: &TenantAndId, most: usize) {
         if self.batches[name].members.len() < most {
             self.batches.remove(name);
             return;
         }
         let now = self.now;
-        self.change(name, |Group { row, members, .. }| {
+        self.change(name, |ModelBatch { row, members, .. }| {
             for _ in 0..most {
                 let last = members.pop_first().map(|(name, _)| name);
                 row.task = Some((BatchTask::Remove, last));
@@ -304,28 +304,28 @@ impl Model {
         });
     }
 
-    fn step_batch(&mut self, name: &Name) {
+    fn step_batch(&mut self, name: &TenantAndId) {
         let now = self.now;
         let row = &mut self.batches.get_mut(name).expect("there").row;
         row.due_key = None;
         let is_old = row
             .ended_at
             .is_some_and(|at| at.plus(Millis::days(14)) <= now);
-        if is_old || row.is_at(BatchTask::Remove) {
+        if is_old || row.has_task(BatchTask::Remove) {
             return self.remove_members(name, PAGE);
         }
         self.expire_batch(name);
-        if self.batches[name].row.is_at(BatchTask::ListHosts) {
+        if self.batches[name].row.has_task(BatchTask::ListHosts) {
             self.list_hosts(name);
         }
         let result = self.advance_task(name).and_then(|()| self.end_batch(name));
-        self.change(name, |Group { row, .. }| {
+        self.change(name, |ModelBatch { row, .. }| {
             row.blocked = result.err().map(|why| (why, now.plus(Millis(10_000))));
             row.due_key = None;
         });
     }
 
-    fn advance_task(&mut self, name: &Name) -> Result<(), Refusal> {
+    fn advance_task(&mut self, name: &TenantAndId) -> Result<(), Refusal> {
         let Some((task, last)) = self.batches[name].row.task.clone() else {
             return Ok(());
         };
@@ -348,7 +348,7 @@ impl Model {
         Ok(())
     }
 
-    fn cancel_member(&mut self, name: &Name, member: &Member) {
+    fn cancel_member(&mut self, name: &TenantAndId, member: &Member) {
         let mode = self.batches[name].row.cancel.expect("cancelled");
         match &member.execution {
             _ if member.end.is_some() => {}
@@ -367,7 +367,7 @@ impl Model {
     }
 
     /// Only a full quota stops the task. Any other rejection leaves the member failed.
-    fn retry_member(&mut self, name: &Name, member: &Member) -> Result<(), Refusal> {
+    fn retry_member(&mut self, name: &TenantAndId, member: &Member) -> Result<(), Refusal> {
         let (Some(id), Some(ExecutionState::DeadLettered | ExecutionState::Expired)) =
             (&member.execution, member.end)
         else {
@@ -393,8 +393,8 @@ impl Model {
     }
 
     /// Ends a batch that has nothing left to do.
-    fn end_batch(&mut self, name: &Name) -> Result<(), Refusal> {
-        let Group {
+    fn end_batch(&mut self, name: &TenantAndId) -> Result<(), Refusal> {
+        let ModelBatch {
             row, follow_ups, ..
         } = self.batches[name].clone();
         if row.state() != BatchState::Running || row.task.is_some() || row.counts.unfinished() > 0 {
@@ -429,21 +429,21 @@ impl Model {
             after_batch: Some(batch.id.clone()),
             ..Links::default()
         };
-        let new = New {
+        let new = NewExecution {
             tenant,
             queue: self.queue_for(&follow_up.queue, Some(tenant)),
             cause: Cause::Dependency,
             template: follow_up.template,
             due_at: self.now,
             links: Some(Box::new(links)),
-            ..New::default()
+            ..NewExecution::default()
         };
         self.create(new)
     }
 
     /// Removes one row of a tenant that is being deleted. Returns the key of its batch, host or join.
     pub(super) fn remove_group_row(&mut self, tenant: u32) -> Option<Vec<u8>> {
-        let is_own = |name: &&Name| name.0 == tenant;
+        let is_own = |name: &&TenantAndId| name.0 == tenant;
         let (tag, name) = if let Some(name) = self.batches.keys().find(is_own).cloned() {
             self.remove_members(&name, 1);
             (b'B', name)

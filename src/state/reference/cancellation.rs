@@ -1,14 +1,14 @@
 //! Models cancelling and deleting executions.
 
-use super::executions::Name;
-use super::leases::Ending;
-use super::{Answer, Model};
+use super::executions::TenantAndId;
+use super::leases::LeaseEnd;
+use super::{CommandResult, Model};
 use punctual_model::command::executions::{CancelExecution, CancelMode, DeleteExecution};
 use punctual_model::command::outcome::{CancelDid, Outcome, Refusal, Written};
 use punctual_model::execution::{AttemptOutcome, CancelRequest, ExecutionState, FinalReason};
 
 impl Model {
-    pub(super) fn cancel(&mut self, command: &CancelExecution) -> Answer {
+    pub(super) fn cancel(&mut self, command: &CancelExecution) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let Some(open) = self.open.get(&name).cloned() else {
@@ -16,7 +16,7 @@ impl Model {
             let state = done.execution.state;
             return Ok(Outcome::Cancelled(CancelDid::AlreadyFinal(state)));
         };
-        super::demand(command.expect, Some(open.row.revision))?;
+        super::check_revision(command.expect, Some(open.row.revision))?;
         let is_requested = open.lease.is_some() && command.mode == CancelMode::Request;
         if is_requested && open.row.cancel.is_some() {
             return Ok(Outcome::Cancelled(CancelDid::Requested));
@@ -30,14 +30,14 @@ impl Model {
         Ok(Outcome::Cancelled(did))
     }
 
-    pub(super) fn cancel_open(&mut self, name: &Name, mode: CancelMode) -> CancelDid {
+    pub(super) fn cancel_open(&mut self, name: &TenantAndId, mode: CancelMode) -> CancelDid {
         if self.open[name].lease.is_none() {
             self.cancel_waiting(name);
             return CancelDid::Cancelled;
         }
         self.request_cancel(name);
         if mode == CancelMode::Now {
-            self.end_lease(name, Ending::plain(AttemptOutcome::Cancelled, 0));
+            self.end_lease(name, LeaseEnd::plain(AttemptOutcome::Cancelled, 0));
             return CancelDid::Cancelled;
         }
         let open = self.open.get_mut(name).expect("there");
@@ -45,7 +45,7 @@ impl Model {
         CancelDid::Requested
     }
 
-    fn request_cancel(&mut self, name: &Name) {
+    fn request_cancel(&mut self, name: &TenantAndId) {
         let request = CancelRequest {
             at: self.now,
             by: self.caller.actor.as_str().to_owned(),
@@ -59,7 +59,7 @@ impl Model {
         }
     }
 
-    pub(super) fn cancel_waiting(&mut self, name: &Name) {
+    pub(super) fn cancel_waiting(&mut self, name: &TenantAndId) {
         self.request_cancel(name);
         self.finish(
             name,
@@ -68,7 +68,7 @@ impl Model {
         );
     }
 
-    pub(super) fn delete_execution(&mut self, command: &DeleteExecution) -> Answer {
+    pub(super) fn delete_execution(&mut self, command: &DeleteExecution) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         if self.open.contains_key(&name) {

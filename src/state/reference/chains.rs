@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::executions::{Name, New};
-use super::firing::ledger_key;
-use super::{DAYS_30, Model, Planned, Record, class_bucket};
+use super::executions::{NewExecution, TenantAndId};
+use super::firing::occurrence_key;
+use super::{DAYS_30, HistoryRow, Model, ModelSchedule, class_bucket};
 use punctual_base::ids::{ExecutionId, ScheduleId};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::after::RunIf;
 use punctual_model::batch::Links;
 use punctual_model::chain::{ChainRun, Join, ParentReason, ParentRun, ParentSkip, ParentState};
 use punctual_model::command::outcome::Refusal;
+use punctual_model::dependency::RunIf;
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::history::LedgerRow;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleState, SkipReason, SkipRecord};
@@ -20,7 +20,7 @@ const WAIT: Millis = Millis::days(30);
 
 /// Selects the child schedules for which a parent's report creates a join.
 #[derive(Clone, Copy, PartialEq)]
-enum Opens {
+enum JoinCreation {
     Nobody,
     /// Only children whose first parent sent the report.
     First,
@@ -47,7 +47,7 @@ fn replaces(news: &ParentState, known: &ParentState) -> bool {
 }
 
 /// Returns the reason to skip a run whose parents have all ended or are missing, or `None` if it should run.
-fn obstacle(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
+fn skip_cause(join: &Join, run_if: RunIf) -> Option<ParentSkip> {
     let first = |reason, test: &dyn Fn(&ParentState) -> bool| {
         let (schedule, _) = join.parents.iter().find(|(_, state)| test(state))?;
         let schedule = schedule.clone();
@@ -102,17 +102,18 @@ impl Model {
 
     // ---- reports from parents ----
 
-    fn tell_children(
+    fn report_to_children(
         &mut self,
         (tenant, parent): (u32, &ScheduleId),
         run: &ChainRun,
         news: &ParentState,
-        opens: Opens,
+        opens: JoinCreation,
     ) {
         for child in self.children(tenant, parent) {
             let name = (tenant, run.join_name(&child.id));
             let all = parents(&child.spec);
-            let may_open = opens == Opens::All || (opens == Opens::First && all[0] == *parent);
+            let may_open =
+                opens == JoinCreation::All || (opens == JoinCreation::First && all[0] == *parent);
             let cursor = self.schedules[&(tenant, child.id.to_string())]
                 .status
                 .cursor;
@@ -133,24 +134,24 @@ impl Model {
         }
     }
 
-    fn report_run(&mut self, row: &Execution, news: &ParentState, opens: Opens) {
+    fn report_run(&mut self, row: &Execution, news: &ParentState, opens: JoinCreation) {
         if let Some(occurrence) = row.run_of() {
             let parent = (row.tenant.0, &occurrence.schedule);
-            self.tell_children(parent, &ChainRun::of(row), news, opens);
+            self.report_to_children(parent, &ChainRun::of(row), news, opens);
         }
     }
 
     pub(super) fn report_start(&mut self, row: &Execution) {
         let opens = match row.cause {
-            Cause::Due | Cause::CatchUp | Cause::Triggered => Opens::All,
-            _ => Opens::Nobody,
+            Cause::Due | Cause::CatchUp | Cause::Triggered => JoinCreation::All,
+            _ => JoinCreation::Nobody,
         };
         self.report_run(row, &ParentState::Running(row.id.clone()), opens);
     }
 
     pub(super) fn report_end(&mut self, row: &Execution) {
         let news = ParentState::Ended(row.id.clone(), row.state);
-        self.report_run(row, &news, Opens::Nobody);
+        self.report_run(row, &news, JoinCreation::Nobody);
     }
 
     pub(super) fn report_skip(&mut self, row: &Schedule, record: &SkipRecord) {
@@ -161,8 +162,12 @@ impl Model {
     }
 
     fn report_no_run(&mut self, row: &Schedule, run: &ChainRun, news: &ParentState, count: u64) {
-        let opens = if count == 1 { Opens::All } else { Opens::First };
-        self.tell_children((row.tenant.0, &row.id), run, news, opens);
+        let opens = if count == 1 {
+            JoinCreation::All
+        } else {
+            JoinCreation::First
+        };
+        self.report_to_children((row.tenant.0, &row.id), run, news, opens);
     }
 
     // ---- the step ---------------------------------------------------------------------------------------------
@@ -181,7 +186,7 @@ impl Model {
         next.is_some_and(|next| Some(next.nominal_at) <= run.nominal_at())
     }
 
-    pub(super) fn step_join(&mut self, name: &Name) {
+    pub(super) fn step_join(&mut self, name: &TenantAndId) {
         let mut join = self.joins.remove(name).expect("there");
         let child = (name.0, join.schedule.to_string());
         let planned = self.schedules.get(&child).cloned();
@@ -216,28 +221,28 @@ impl Model {
             }
             _ => {}
         }
-        match obstacle(&join, run_if) {
+        match skip_cause(&join, run_if) {
             Some(why) => self.skip_for_parent(name, &mut planned, join, why),
             None => self.run_after_parents(&mut planned, &join),
         }
         self.schedules.insert(child, planned);
     }
 
-    fn keep_join(&mut self, name: &Name, mut join: Join, at: Timestamp) {
+    fn keep_join(&mut self, name: &TenantAndId, mut join: Join, at: Timestamp) {
         join.due_key = self.step_key(None, Some(at));
         self.joins.insert(name.clone(), join);
     }
 
     /// The occurrence history key of a skip that a parent caused and that was written at `written_at`.
-    fn parent_skip_key(planned: &Planned, written_at: Timestamp, at: Timestamp) -> Vec<u8> {
+    fn parent_skip_key(planned: &ModelSchedule, written_at: Timestamp, at: Timestamp) -> Vec<u8> {
         let bucket = class_bucket(DAYS_30, written_at);
-        [ledger_key(planned, DAYS_30, bucket, at), vec![6]].concat()
+        [occurrence_key(planned, DAYS_30, bucket, at), vec![6]].concat()
     }
 
     fn skip_for_parent(
         &mut self,
-        name: &Name,
-        planned: &mut Planned,
+        name: &TenantAndId,
+        planned: &mut ModelSchedule,
         mut join: Join,
         why: ParentSkip,
     ) {
@@ -259,7 +264,7 @@ impl Model {
                 ..SkipRecord::single(at, SkipReason::Superseded, None)
             };
             let incarnation = planned.row.incarnation;
-            let row = Record::Ledger(LedgerRow::Skipped {
+            let row = HistoryRow::Occurrence(LedgerRow::Skipped {
                 incarnation,
                 record,
             });
@@ -282,7 +287,7 @@ impl Model {
         }
     }
 
-    fn run_after_parents(&mut self, planned: &mut Planned, join: &Join) {
+    fn run_after_parents(&mut self, planned: &mut ModelSchedule, join: &Join) {
         let at = join.run.nominal_at();
         if let (Some(at), Some(written_at)) = (at, join.skipped_at) {
             let key = Self::parent_skip_key(planned, written_at, at);
@@ -298,7 +303,7 @@ impl Model {
 
     fn create_child_run(
         &mut self,
-        planned: &mut Planned,
+        planned: &mut ModelSchedule,
         join: &Join,
     ) -> Result<(), (SkipReason, Option<ExecutionId>)> {
         if matches!(planned.status.state, ScheduleState::Paused(_)) {
@@ -324,7 +329,7 @@ impl Model {
             started_by,
             ..Links::default()
         };
-        let created = self.create(New {
+        let created = self.create(NewExecution {
             tenant: planned.row.tenant.0,
             queue: planned.row.queue.0,
             occurrence: Some(planned.occurrence(join.run.nominal_at())),
@@ -333,7 +338,7 @@ impl Model {
             due_at: self.now,
             buffered,
             links: Some(Box::new(links)),
-            ..New::default()
+            ..NewExecution::default()
         });
         let id = created.map_err(|_| (SkipReason::Quota, None))?;
         planned.status.open.push(id);

@@ -1,23 +1,23 @@
 //! Models channels and the notifications sent to them.
 
 use super::admin::wrote;
-use super::executions::New;
-use super::{Answer, Model, demand};
-use crate::notices::channels::{NO_ROOM, template};
-use crate::notices::{News, Subject, attempt_error};
+use super::executions::NewExecution;
+use super::{CommandResult, Model, check_revision};
+use crate::notifications::channels::{DROPPED_ERROR, template};
+use crate::notifications::{EventDetails, EventSubject, attempt_error};
 use punctual_base::ids::{ChannelId, Revision, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::channel::{Channel, ChannelFailure, PutChannel, PutSubscription, Subscriber};
 use punctual_model::command::outcome::{Refusal, Written};
 use punctual_model::execution::{AttemptOutcome, Cause, Execution};
-use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_model::notification::{NoticeEvent, Notify};
 
 impl Model {
-    pub(super) fn put_channel(&mut self, command: &PutChannel) -> Answer {
+    pub(super) fn put_channel(&mut self, command: &PutChannel) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let key = (TenantNo(tenant), command.id.clone());
         let former = self.channels.get(&key).cloned();
-        demand(command.expect, former.as_ref().map(|row| row.revision))?;
+        check_revision(command.expect, former.as_ref().map(|row| row.revision))?;
         let (revision, name) = (self.revision(), format!("{}/{}", command.tenant, key.1));
         let (did, row) = match (former, command.definition.clone()) {
             (None, None) => return wrote(Written::Unchanged, Revision::default()),
@@ -49,7 +49,7 @@ impl Model {
         wrote(did, revision)
     }
 
-    pub(super) fn put_subscription(&mut self, command: &PutSubscription) -> Answer {
+    pub(super) fn put_subscription(&mut self, command: &PutSubscription) -> CommandResult {
         let (wanted, revision) = (command.notify.clone(), self.revision());
         match &command.subscriber {
             Subscriber::Tenant(id) => {
@@ -75,16 +75,16 @@ impl Model {
     }
 
     /// The subject's own settings, then those that it inherits.
-    fn settings(&self, subject: Subject<'_>, own: Option<&Notify>) -> Vec<Notify> {
+    fn settings(&self, subject: EventSubject<'_>, own: Option<&Notify>) -> Vec<Notify> {
         let mut all: Vec<Notify> = own.into_iter().cloned().collect();
         let queue = match subject {
-            Subject::Execution(row)
+            EventSubject::Execution(row)
                 if row.cause != Cause::Notification
                     && row.template.kind.as_str() != "punctual:channel" =>
             {
                 row.queue
             }
-            Subject::Schedule(row) => row.queue,
+            EventSubject::Schedule(row) => row.queue,
             _ => return all,
         };
         if !self.channels.is_empty() {
@@ -94,10 +94,12 @@ impl Model {
         all
     }
 
-    pub(super) fn tell_channels(
+    pub(super) fn notify_channels(
         &mut self,
         own: Option<&Notify>,
-        (events, subject, news): (&[NoticeEvent], Subject<'_>, &News<'_>),
+        events: &[NoticeEvent],
+        subject: EventSubject<'_>,
+        news: &EventDetails<'_>,
     ) {
         let (source, mut served) = (subject.source(), Vec::new());
         for notify in self.settings(subject, own) {
@@ -107,24 +109,24 @@ impl Model {
                     continue;
                 };
                 let mut memory = channel.sources.get(&source).cloned().unwrap_or_default();
-                let Some(event) = self.wanted(&notify, (events, news), &memory) else {
+                let Some(event) = self.wanted(&notify, events, news, &memory) else {
                     continue;
                 };
                 served.push(id.clone());
                 let is_due = self.is_due(&notify, &memory, event);
-                match self.event_to_send(&notify, (event, subject, news), &mut memory) {
+                match self.event_to_send(&notify, event, subject, news, &mut memory) {
                     Some(payload) => {
-                        let new = New {
+                        let new = NewExecution {
                             tenant: key.0.0,
                             queue: self.queue_for(&notify.queue, Some(key.0.0)),
                             cause: Cause::Notification,
-                            template: template(&notify, (id, &source), &payload).expect("a kind"),
+                            template: template(&notify, id, &source, &payload).expect("a kind"),
                             due_at: self.now,
-                            ..New::default()
+                            ..NewExecution::default()
                         };
                         self.create(new).expect("there is room");
                     }
-                    None if is_due => self.channel_fails(&key, NO_ROOM.to_owned()),
+                    None if is_due => self.channel_fails(&key, DROPPED_ERROR.to_owned()),
                     None => {}
                 }
                 let channel = self.channels.get_mut(&key).expect("there");
@@ -161,19 +163,19 @@ impl Model {
 
     /// When an attempt that began at `began` next passes a `running_longer_than`.
     pub(super) fn overdue_at(&self, row: &Execution, began: Timestamp) -> Option<Timestamp> {
-        let all = self.settings(Subject::Execution(row), row.template.notify.as_ref());
+        let all = self.settings(EventSubject::Execution(row), row.template.notify.as_ref());
         let times = all.iter().filter_map(|notify| notify.running_longer_than);
         let times = times.map(|limit: Millis| began.plus(limit));
         times.filter(|at| *at > self.now).min()
     }
 
-    pub(super) fn look_at_lease(&mut self, name: &(u32, String)) {
+    pub(super) fn notify_if_overdue(&mut self, name: &(u32, String)) {
         let open = self.open[name].clone();
         let (row, mut lease) = (open.row, open.lease.expect("leased"));
         let Some(at) = lease.overdue_at.filter(|at| *at <= self.now) else {
             return;
         };
-        let news = News::RunningLong {
+        let news = EventDetails::RunningLong {
             execution: &row,
             attempt: lease.attempt,
             passed: (at.since(lease.granted_at), self.now.since(lease.granted_at)),
@@ -182,9 +184,13 @@ impl Model {
         let schedule = (name.0, schedule.unwrap_or_default());
         let known = self.schedules.get(&schedule).cloned();
         let mut planned = known.filter(|planned| planned.status.open.contains(&row.id));
-        self.give_notice(
+        self.send_notifications(
             row.template.notify.as_ref(),
-            (&[NoticeEvent::RunningLong], Subject::Execution(&row), &news),
+            (
+                &[NoticeEvent::RunningLong],
+                EventSubject::Execution(&row),
+                &news,
+            ),
             planned.as_mut().map(|planned| &mut planned.status.told),
         );
         self.schedules

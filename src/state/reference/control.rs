@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Answer, Model, since_start};
+use super::{CommandResult, Model, since_start};
 use punctual_base::feature;
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Millis;
@@ -15,10 +15,10 @@ use punctual_model::command::schedules::{DeleteSchedule, ScheduleCommand};
 use punctual_model::command::{Command, Expect};
 use punctual_model::control::*;
 use punctual_model::schedule::ScheduleState;
-use punctual_store::value::{Stored, encode};
+use punctual_store::value::{StoredRow, encode};
 
 #[derive(Default)]
-pub(super) struct Control {
+pub(super) struct ControlPlaneModel {
     /// `None` before the first step.
     pub(super) state: Option<ControlState>,
     /// Every version, oldest first.
@@ -28,7 +28,7 @@ pub(super) struct Control {
     pub(super) plans: BTreeMap<String, (ChangePlan, Vec<PlanPart>)>,
 }
 
-impl Control {
+impl ControlPlaneModel {
     fn newest(&self, name: &ResourceName) -> Option<&ResourceSpec> {
         self.resources.get(name)?.last()
     }
@@ -39,7 +39,7 @@ impl Control {
 
     /// Encodes the control plane's rows with the keys that `STORAGE.md` documents.
     pub(super) fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
-        fn bytes(row: &impl Stored) -> Vec<u8> {
+        fn bytes(row: &impl StoredRow) -> Vec<u8> {
             encode(row).expect("encodes")
         }
         let mut rows = BTreeMap::new();
@@ -115,7 +115,7 @@ fn has(evaluation: &Evaluation, effect: RuleEffect) -> bool {
         .any(|one| one.effect == effect && !one.is_shadow)
 }
 
-fn refuse(holds: bool, status: PlanStatus) -> Result<(), ControlRefusal> {
+fn reject_if(holds: bool, status: PlanStatus) -> Result<(), ControlRefusal> {
     if holds {
         Err(ControlRefusal::Status(status))
     } else {
@@ -135,7 +135,7 @@ impl Model {
         }
     }
 
-    pub(super) fn control(&mut self, command: &ControlCommand) -> Answer {
+    pub(super) fn control(&mut self, command: &ControlCommand) -> CommandResult {
         match command {
             ControlCommand::PutPlan(c) => self.put_plan(c),
             ControlCommand::PutPart(c) => self.put_part(c),
@@ -158,7 +158,7 @@ impl Model {
         }
     }
 
-    fn force(&mut self, command: &Command) -> Answer {
+    fn force(&mut self, command: &Command) -> CommandResult {
         let outcome = self.unguarded(command)?;
         let is_same = matches!(outcome, Outcome::Written { written, .. } | Outcome::Schedule { written, .. } if written == Written::Unchanged);
         let (signed, revision) = (self.signed(self.caller.actor.as_str()), self.revision());
@@ -175,7 +175,7 @@ impl Model {
         Ok(outcome)
     }
 
-    pub(super) fn still_holds(&self, evaluation: &Evaluation) -> Result<(), ControlRefusal> {
+    pub(super) fn check_evaluation(&self, evaluation: &Evaluation) -> Result<(), ControlRefusal> {
         let is_over = evaluation
             .valid_until
             .is_some_and(|until| until <= self.now);
@@ -185,8 +185,8 @@ impl Model {
         }
     }
 
-    fn put_plan(&mut self, command: &PutPlan) -> Answer {
-        self.still_holds(&command.evaluation)?;
+    fn put_plan(&mut self, command: &PutPlan) -> CommandResult {
+        self.check_evaluation(&command.evaluation)?;
         let hash = &command.frozen.hash;
         let (old, mut parts) = self.control.plans.get(hash).cloned().unwrap_or_default();
         if old.frozen != command.frozen {
@@ -235,7 +235,7 @@ impl Model {
         Ok(Outcome::Processed { done })
     }
 
-    fn put_part(&mut self, command: &PutPlanPart) -> Answer {
+    fn put_part(&mut self, command: &PutPlanPart) -> CommandResult {
         let (plan, parts) = self
             .control
             .plans
@@ -263,14 +263,14 @@ impl Model {
             .plans
             .get(hash)
             .ok_or(ControlRefusal::PlanNotFound)?;
-        refuse(
+        reject_if(
             plan.applied == plan.frozen.parts.iter().sum::<u32>(),
             PlanStatus::Succeeded,
         )?;
-        refuse(plan.rejected.is_some(), PlanStatus::Rejected)?;
-        refuse(plan.stale.is_some(), PlanStatus::Stale)?;
-        refuse(self.now >= plan.expires_at, PlanStatus::Expired)?;
-        refuse(parts.len() != plan.frozen.parts.len(), PlanStatus::Draft)?;
+        reject_if(plan.rejected.is_some(), PlanStatus::Rejected)?;
+        reject_if(plan.stale.is_some(), PlanStatus::Stale)?;
+        reject_if(self.now >= plan.expires_at, PlanStatus::Expired)?;
+        reject_if(parts.len() != plan.frozen.parts.len(), PlanStatus::Draft)?;
         let mut tails = parts
             .iter()
             .flat_map(|part| (0..part.changes.len()).map(|from| part.changes[from..].to_vec()));
@@ -286,7 +286,7 @@ impl Model {
         self.audit(0, action, hash);
     }
 
-    fn review_plan(&mut self, command: &ReviewPlan) -> Answer {
+    fn review_plan(&mut self, command: &ReviewPlan) -> CommandResult {
         if let PlanReview::Reopen(by) = &command.review {
             return self.reopen_plan(&command.hash, by);
         }
@@ -318,7 +318,7 @@ impl Model {
             PlanReview::Reopen(_) => return Ok(Outcome::Done),
             PlanReview::Stale(name) => (plan.stale, action) = (Some(name), "plan.stale"),
             PlanReview::Evaluate(evaluation) => {
-                self.still_holds(&evaluation)?;
+                self.check_evaluation(&evaluation)?;
                 action = if has(&evaluation, RuleEffect::Deny) {
                     "plan.deny"
                 } else {
@@ -334,7 +334,7 @@ impl Model {
         Ok(Outcome::Done)
     }
 
-    fn schedule_of_resource(&self, name: &ResourceName) -> Option<&super::Planned> {
+    fn schedule_of_resource(&self, name: &ResourceName) -> Option<&super::ModelSchedule> {
         let (tenant, id) = name.schedule()?;
         self.schedules
             .get(&(self.tenant(&tenant).ok()?, id.to_string()))
@@ -375,19 +375,19 @@ impl Model {
     }
 
     fn may_step(&self, plan: &ChangePlan, changes: &[PlannedChange]) -> Result<(), ControlRefusal> {
-        self.still_holds(&plan.evaluation)?;
-        refuse(has(&plan.evaluation, RuleEffect::Deny), PlanStatus::Denied)?;
+        self.check_evaluation(&plan.evaluation)?;
+        reject_if(has(&plan.evaluation, RuleEffect::Deny), PlanStatus::Denied)?;
         for approvers in plan.evaluation.required.values() {
             let counts = |one: &&Signed| {
                 self.now.since(one.at) < approvers.expires_after
                     && is_approver(plan, approvers, &one.by)
             };
-            refuse(
+            reject_if(
                 plan.approvals.iter().filter(counts).count() < approvers.count as usize,
                 PlanStatus::AwaitingApproval,
             )?;
         }
-        refuse(
+        reject_if(
             has(&plan.evaluation, RuleEffect::Wait),
             PlanStatus::AwaitingWindow,
         )?;
@@ -405,7 +405,7 @@ impl Model {
                 let mut written = changes.iter().filter(|change| {
                     change.after.is_some() && change.name.kind != ResourceKind::Policy
                 });
-                refuse(
+                reject_if(
                     written.any(|change| !policy.rules.allowed_names.contains(&change.name.name)),
                     PlanStatus::Denied,
                 )?;
@@ -414,7 +414,7 @@ impl Model {
         self.unmoved(changes)
     }
 
-    fn step_plan(&mut self, command: &StepPlan) -> Answer {
+    fn step_plan(&mut self, command: &StepPlan) -> CommandResult {
         let (mut plan, changes) = self.open_plan(&command.hash)?;
         if plan.applied != command.seen {
             return Err(Refusal::Superseded);

@@ -1,15 +1,15 @@
 //! Models dead letter limits and the leader's cleanup of dead letters.
 
 use super::admin::wrote;
-use super::{Answer, Model, Record, history_key};
-use crate::dead_groups::Alike;
+use super::{CommandResult, HistoryRow, Model, history_key};
+use crate::dead_letter_groups::ErrorSignature;
 use punctual_base::feature;
 use punctual_model::command::admin::{DeadLetterRef, MaintainDeadLetters, PutDeadLetterLimit};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{ExecutionState, FinalExecution};
 
 impl Model {
-    pub(super) fn put_dead_letter_limit(&mut self, command: &PutDeadLetterLimit) -> Answer {
+    pub(super) fn put_dead_letter_limit(&mut self, command: &PutDeadLetterLimit) -> CommandResult {
         let no = self.queue(&command.queue).ok_or(Refusal::QueueNotFound)?;
         let row = self.queues.get_mut(&no).expect("there");
         let mut state = row.dead_letters.unwrap_or_default();
@@ -24,7 +24,7 @@ impl Model {
     fn dead_letter(&self, item: &DeadLetterRef) -> Option<(Vec<u8>, Box<FinalExecution>)> {
         let mut key = history_key(item.class, item.bucket, item.tenant.0, b'E');
         key.extend(item.id.as_str().as_bytes());
-        let Record::Final(done) = self.history.get(&key)? else {
+        let HistoryRow::Final(done) = self.history.get(&key)? else {
             return None;
         };
         let is_dead = done.execution.state == ExecutionState::DeadLettered;
@@ -56,8 +56,8 @@ impl Model {
             if let Some((key, mut done)) = self.dead_letter(item)
                 && self.cluster.has(feature::DEAD_LETTER_GROUPS)
             {
-                done.error_group = Some(Alike::of(&done).group());
-                self.history.insert(key, Record::Final(done));
+                done.error_group = Some(ErrorSignature::of(&done).group());
+                self.history.insert(key, HistoryRow::Final(done));
             }
         }
         self.cluster.dead_letters_grouped |= command.all_grouped;

@@ -4,8 +4,8 @@
 
 use super::Model;
 use punctual_base::ids::ExecutionId;
-use punctual_model::after::{After, Awaited, Verdict};
 use punctual_model::command::outcome::Refusal;
+use punctual_model::dependency::{After, Awaited, DependencyStatus};
 use punctual_model::execution::Execution;
 
 impl Model {
@@ -22,7 +22,7 @@ impl Model {
                 let (_, done) = self
                     .find_final(&name)
                     .ok_or(Refusal::DependencyNotFound { execution })?;
-                awaited.note(&done.execution.id, done.execution.state);
+                awaited.record_end(&done.execution.id, done.execution.state);
             }
         }
         Ok(Some(Box::new(awaited)))
@@ -47,9 +47,11 @@ impl Model {
             })
         });
         match self.awaited(dead.tenant.0, after)? {
-            Some(awaited) if awaited.verdict() == Verdict::Unmet => Err(Refusal::DependencyUnmet {
-                blocker: awaited.blocker().expect("one").clone(),
-            }),
+            Some(awaited) if awaited.status() == DependencyStatus::Unmet => {
+                Err(Refusal::DependencyUnmet {
+                    blocker: awaited.blocker().expect("one").clone(),
+                })
+            }
             awaited => Ok(awaited),
         }
     }
@@ -62,7 +64,7 @@ impl Model {
         }
     }
 
-    pub(super) fn tell_dependents(&mut self, ended: &Execution) {
+    pub(super) fn notify_dependents(&mut self, ended: &Execution) {
         let waiting = self.open.iter().filter(|(_, open)| waits(&open.row, ended));
         let waiting: Vec<_> = waiting
             .map(|(name, open)| (name.clone(), open.clone()))
@@ -72,9 +74,9 @@ impl Model {
             row.awaited
                 .as_mut()
                 .expect("it waits")
-                .note(&ended.id, ended.state);
+                .record_end(&ended.id, ended.state);
             row.retime(&self.cluster.corrections);
-            if row.verdict() == Verdict::Met && row.due_at < self.now {
+            if row.dependency_status() == DependencyStatus::Met && row.due_at < self.now {
                 row.due_at = self.now;
             }
             self.put_in_place(row);

@@ -1,13 +1,13 @@
 //! Models unleased executions: their creation, ready queues and due times.
 
-use super::{Answer, Chosen, Model, Open, timer};
+use super::{ChosenIdRecord, CommandResult, Model, OpenExecution, timer};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
-use punctual_model::after::{After, Awaited, Otherwise, RunIf, Verdict};
 use punctual_model::batch::Links;
-use punctual_model::brake::BrakeScope;
+use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::executions::{OnConflict, ProcessDue, SubmitExecution};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
+use punctual_model::dependency::{After, Awaited, DependencyStatus, Otherwise, RunIf};
 use punctual_model::due::DueKind;
 use punctual_model::execution::{
     Cause, Execution, ExecutionState, FinalReason, OccurrenceRef, StoredPayload,
@@ -16,17 +16,17 @@ use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
 
 /// Tenant number and id.
-pub(super) type Name = (u32, String);
+pub(super) type TenantAndId = (u32, String);
 
 /// The result of checking a submission's unique key.
-enum Held {
-    Answers(ExecutionId),
+enum UniqueKeyDecision {
+    Existing(ExecutionId),
     /// Create the execution. The fields are the execution that it replaces and the one that it waits for, if any.
-    Passes(Option<Name>, Option<After>),
+    Create(Option<TenantAndId>, Option<After>),
 }
 
 /// The parameters for creating an execution.
-pub(super) struct New {
+pub(super) struct NewExecution {
     pub(super) tenant: u32,
     pub(super) queue: u32,
     pub(super) id: Option<ExecutionId>,
@@ -43,7 +43,7 @@ pub(super) struct New {
     pub(super) links: Option<Box<Links>>,
 }
 
-impl Default for New {
+impl Default for NewExecution {
     fn default() -> Self {
         Self {
             tenant: 0,
@@ -101,21 +101,21 @@ impl Model {
         has_one.then(|| format!("{:016x}-{own}", self.cluster.id).into())
     }
 
-    pub(super) fn create(&mut self, new: New) -> Result<ExecutionId, Refusal> {
-        self.room(new.tenant, Some(new.queue), None)?;
+    pub(super) fn create(&mut self, new: NewExecution) -> Result<ExecutionId, Refusal> {
+        self.check_quota(new.tenant, Some(new.queue), None)?;
         Ok(self.insert(new))
     }
 
-    pub(super) fn insert(&mut self, new: New) -> ExecutionId {
-        let minted = new.id.is_none();
+    pub(super) fn insert(&mut self, new: NewExecution) -> ExecutionId {
+        let generated = new.id.is_none();
         let id = match new.id {
             Some(id) => id,
-            None => ExecutionId::mint(self.token, self.slot(), TenantNo(new.tenant)),
+            None => ExecutionId::mint(self.log_index, self.slot(), TenantNo(new.tenant)),
         };
         let mut row = Execution {
             tenant: TenantNo(new.tenant),
             id: id.clone(),
-            chosen_id: !minted,
+            chosen_id: !generated,
             occurrence: new.occurrence,
             cause: new.cause,
             queue: QueueNo(new.queue),
@@ -152,11 +152,11 @@ impl Model {
             links: new.links,
         };
         row.delivery_id = self.delivery_id(&row);
-        self.note(self.operation, |tally| tally.made += 1);
+        self.update_tally(self.operation, |tally| tally.made += 1);
         let body = take_body(&mut row);
         let name = (new.tenant, id.to_string());
-        if !minted {
-            let chosen = Chosen {
+        if !generated {
+            let chosen = ChosenIdRecord {
                 fingerprint: row.fingerprint,
                 history: None,
             };
@@ -168,31 +168,32 @@ impl Model {
         self.report_start(&row);
         self.put_in_place(&mut row);
         let lease = None;
-        self.open.insert(name, Open { row, lease, body });
+        self.open.insert(name, OpenExecution { row, lease, body });
         id
     }
 
     /// Makes a never-leased execution ready if it can run now, or else sets its timer.
     pub(super) fn put_in_place(&mut self, row: &mut Execution) {
         let start = row.template.timeouts.start;
-        if row.verdict() != Verdict::Met {
-            row.due_key = (row.verdict() == Verdict::Unmet).then(|| timer(self.now, self.now));
+        if row.dependency_status() != DependencyStatus::Met {
+            row.due_key = (row.dependency_status() == DependencyStatus::Unmet)
+                .then(|| timer(self.now, self.now));
         } else if row.buffered {
             row.due_key = start.map(|start| timer(self.now, row.due_at.plus(start)));
         } else if row.due_at > self.now {
             row.due_key = Some(timer(self.now, row.due_at));
         } else {
             let line_at = row.due_at;
-            self.offer(row, line_at);
+            self.make_ready(row, line_at);
         }
     }
 
     /// Checks the quotas for one more execution, not counting `leaving`, which it replaces.
-    pub(super) fn room(
+    pub(super) fn check_quota(
         &self,
         tenant: u32,
         queue: Option<u32>,
-        leaving: Option<&Name>,
+        leaving: Option<&TenantAndId>,
     ) -> Result<(), Refusal> {
         let stays = || self.open.iter().filter(|(name, _)| Some(*name) != leaving);
         let check = |quota, limit: Option<u64>, current: usize| match limit {
@@ -212,7 +213,7 @@ impl Model {
         if !self.is_allowed(tenant, queue) {
             return Err(Refusal::QueueNotAllowed);
         }
-        let pending = |open: &Open| {
+        let pending = |open: &OpenExecution| {
             open.row.queue.0 == queue
                 && open.lease.is_none()
                 && open.row.state != ExecutionState::BackingOff
@@ -225,7 +226,7 @@ impl Model {
         )
     }
 
-    pub(super) fn submit(&mut self, command: &SubmitExecution) -> Answer {
+    pub(super) fn submit(&mut self, command: &SubmitExecution) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let answer = |written, execution| {
             Ok(Outcome::Submitted {
@@ -251,18 +252,20 @@ impl Model {
             }
         }
         let (leaving, after) = match self.held_by(tenant, command)? {
-            Held::Answers(id) => return answer(Written::Existing, id),
-            Held::Passes(leaving, behind) => (leaving, behind.or(command.after.clone())),
+            UniqueKeyDecision::Existing(id) => return answer(Written::Existing, id),
+            UniqueKeyDecision::Create(leaving, behind) => {
+                (leaving, behind.or(command.after.clone()))
+            }
         };
         let admit = |add| self.admit_member(tenant, add);
         let links = command.batch.as_ref().map(admit).transpose()?;
         self.may_put_into(&command.tenant, &command.queue)?;
-        self.room(tenant, self.queue(&command.queue), leaving.as_ref())?;
+        self.check_quota(tenant, self.queue(&command.queue), leaving.as_ref())?;
         let mut awaited = self.awaited(tenant, after)?;
         let written = match &leaving {
             Some(name) => {
                 if let Some(awaited) = &mut awaited {
-                    awaited.note(&self.open[name].row.id, ExecutionState::Cancelled);
+                    awaited.record_end(&self.open[name].row.id, ExecutionState::Cancelled);
                 }
                 self.cancel_waiting(name);
                 Written::Replaced
@@ -271,7 +274,7 @@ impl Model {
         };
         let queue = self.queue_for(&command.queue, Some(tenant));
         let replay = command.replay_of.is_some();
-        let id = self.create(New {
+        let id = self.create(NewExecution {
             tenant,
             queue,
             id: command.id.clone(),
@@ -297,21 +300,25 @@ impl Model {
     }
 
     /// Returns the open executions with this unique key: the holder, then the execution that waits for it.
-    pub(super) fn holders(&self, tenant: u32, key: &str) -> Vec<&Open> {
-        let has_it = |open: &&Open| {
+    pub(super) fn holders(&self, tenant: u32, key: &str) -> Vec<&OpenExecution> {
+        let has_it = |open: &&OpenExecution| {
             open.row.tenant.0 == tenant && open.row.unique_key.as_deref() == Some(key)
         };
         let mut all: Vec<_> = self.open.values().filter(has_it).collect();
-        all.sort_by_key(|open| open.row.verdict() == Verdict::Waits);
+        all.sort_by_key(|open| open.row.dependency_status() == DependencyStatus::Pending);
         all
     }
 
-    fn held_by(&self, tenant: u32, command: &SubmitExecution) -> Result<Held, Refusal> {
+    fn held_by(
+        &self,
+        tenant: u32,
+        command: &SubmitExecution,
+    ) -> Result<UniqueKeyDecision, Refusal> {
         let Some(unique) = &command.unique else {
-            return Ok(Held::Passes(None, None));
+            return Ok(UniqueKeyDecision::Create(None, None));
         };
-        let is_new = |open: &Open| open.lease.is_none() && open.row.started_at.is_none();
-        let behind = |holder: &Open| After {
+        let is_new = |open: &OpenExecution| open.lease.is_none() && open.row.started_at.is_none();
+        let behind = |holder: &OpenExecution| After {
             executions: vec![holder.row.id.clone()],
             run_if: RunIf::Ended,
             otherwise: Otherwise::Cancel,
@@ -319,20 +326,25 @@ impl Model {
         let is_latest = unique.keep_latest && command.after.is_none();
         Ok(
             match (unique.on_conflict, &self.holders(tenant, &unique.key)[..]) {
-                (_, []) => Held::Passes(None, None),
-                (OnConflict::ReturnExisting, [first, ..]) => Held::Answers(first.row.id.clone()),
+                (_, []) => UniqueKeyDecision::Create(None, None),
+                (OnConflict::ReturnExisting, [first, ..]) => {
+                    UniqueKeyDecision::Existing(first.row.id.clone())
+                }
                 (OnConflict::BufferOne, [running @ .., last]) if is_new(last) && is_latest => {
                     let leaving = (tenant, last.row.id.to_string());
-                    Held::Passes(Some(leaving), running.first().map(|holder| behind(holder)))
+                    UniqueKeyDecision::Create(
+                        Some(leaving),
+                        running.first().map(|holder| behind(holder)),
+                    )
                 }
                 (OnConflict::BufferOne, [.., last]) if is_new(last) => {
-                    Held::Answers(last.row.id.clone())
+                    UniqueKeyDecision::Existing(last.row.id.clone())
                 }
                 (OnConflict::BufferOne, [only]) if command.after.is_none() => {
-                    Held::Passes(None, Some(behind(only)))
+                    UniqueKeyDecision::Create(None, Some(behind(only)))
                 }
                 (OnConflict::Replace, [only]) if only.lease.is_none() => {
-                    Held::Passes(Some((tenant, only.row.id.to_string())), None)
+                    UniqueKeyDecision::Create(Some((tenant, only.row.id.to_string())), None)
                 }
                 (_, [first, ..]) => {
                     return Err(Refusal::UniqueKeyHeld {
@@ -346,7 +358,7 @@ impl Model {
     // ---- ready queues and due times ----
 
     /// Makes an execution ready, and parks it if its concurrency key is full.
-    pub(super) fn offer(&mut self, row: &mut Execution, line_at: Timestamp) {
+    pub(super) fn make_ready(&mut self, row: &mut Execution, line_at: Timestamp) {
         if row.is_host_run() {
             return self.begin_host_run(row);
         }
@@ -406,7 +418,7 @@ impl Model {
             if wanted == 0 {
                 return;
             }
-            if !self.is_held(&self.open[&name].row) {
+            if !self.is_blocked(&self.open[&name].row) {
                 wanted -= 1;
             }
             self.open.get_mut(&name).expect("there").row.parked = false;
@@ -414,15 +426,15 @@ impl Model {
     }
 
     /// Whether the execution is blocked by its queue or job kind.
-    fn is_held(&self, row: &Execution) -> bool {
+    fn is_blocked(&self, row: &Execution) -> bool {
         let queue = &self.queues[&row.queue.0];
         let leases = self.open.values().filter_map(|open| open.lease.as_ref());
         let leased = leases.filter(|lease| lease.queue == row.queue).count() as u64;
-        self.holds(queue.paused.as_ref())
-            || self.holds(self.cluster.paused_kinds.get(&row.template.kind))
+        self.is_paused(queue.paused.as_ref())
+            || self.is_paused(self.cluster.paused_kinds.get(&row.template.kind))
             || !self.is_allowed(row.tenant.0, row.queue.0)
             || matches!(
-                self.pass_brakes(row),
+                self.pass_breakers(row),
                 Err(BrakeScope::Queue(_) | BrakeScope::Kind(_))
             )
             || queue.spec.max_leased.is_some_and(|max| leased >= max)
@@ -432,7 +444,7 @@ impl Model {
         let mut done = 0;
         for entry in &command.items {
             if entry.kind == DueKind::Alarm {
-                done += u32::from(self.look_at_alarm(entry));
+                done += u32::from(self.on_alarm_timer(entry));
                 continue;
             }
             if matches!(entry.kind, DueKind::Batch | DueKind::Join) {
@@ -456,7 +468,7 @@ impl Model {
             let is_over = total_deadline(&open.row).is_some_and(|at| at <= self.now);
             match (open.row.state, entry.kind) {
                 (ExecutionState::Waiting | ExecutionState::BackingOff, DueKind::Execution) => {
-                    if open.row.verdict() == Verdict::Unmet {
+                    if open.row.dependency_status() == DependencyStatus::Unmet {
                         let state = match open.row.awaited.expect("it waited").after.otherwise {
                             Otherwise::Cancel => ExecutionState::Cancelled,
                             Otherwise::DeadLetter => ExecutionState::DeadLettered,
@@ -473,7 +485,7 @@ impl Model {
                     } else {
                         let mut row = open.row;
                         let line_at = row.next_attempt_at.unwrap_or(row.due_at);
-                        self.offer(&mut row, line_at);
+                        self.make_ready(&mut row, line_at);
                         self.open.get_mut(&name).expect("there").row = row;
                     }
                 }

@@ -1,8 +1,11 @@
 //! Models firing a schedule's occurrences, and manual triggers.
 
-use super::executions::New;
+use super::executions::NewExecution;
 use super::schedules::goes_forward;
-use super::{Answer, DAYS_30, Model, Planned, Record, class_bucket, history_key, since_start};
+use super::{
+    CommandResult, DAYS_30, HistoryRow, Model, ModelSchedule, class_bucket, history_key,
+    since_start,
+};
 use punctual_base::feature;
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
@@ -13,7 +16,7 @@ use punctual_model::execution::{Cause, OccurrenceRef};
 use punctual_model::history::LedgerRow;
 use punctual_model::schedule::{LastSkip, ScheduleState, SkipReason, SkipRecord};
 
-impl Planned {
+impl ModelSchedule {
     pub(super) fn occurrence(&self, nominal_at: Option<Timestamp>) -> OccurrenceRef {
         OccurrenceRef {
             schedule: self.row.id.clone(),
@@ -25,7 +28,7 @@ impl Planned {
 }
 
 impl Model {
-    pub(super) fn fire(&mut self, command: &FireOccurrences) -> Answer {
+    pub(super) fn fire(&mut self, command: &FireOccurrences) -> CommandResult {
         let name = (command.tenant.0, command.id.to_string());
         let mut planned = self
             .schedules
@@ -39,7 +42,7 @@ impl Model {
         }
         let (created, skipped) = self.decide(&mut planned, &command.steps);
         planned.status.catching_up = command.catching_up;
-        self.go_on(&mut planned, &command.plan);
+        self.apply_plan(&mut planned, &command.plan);
         self.schedules.insert(name, planned);
         Ok(Outcome::Fired { created, skipped })
     }
@@ -47,7 +50,7 @@ impl Model {
     /// Whether a decision was made from the present state and decides nothing twice.
     pub(super) fn may_decide(
         &self,
-        planned: &Planned,
+        planned: &ModelSchedule,
         seen: Seen,
         steps: &[Step],
         plan: &Plan,
@@ -71,7 +74,7 @@ impl Model {
 
     pub(super) fn decide(
         &mut self,
-        planned: &mut Planned,
+        planned: &mut ModelSchedule,
         steps: &[Step],
     ) -> (Vec<ExecutionId>, u64) {
         let mut created = Vec::new();
@@ -111,7 +114,7 @@ impl Model {
 
     fn occur(
         &mut self,
-        planned: &mut Planned,
+        planned: &mut ModelSchedule,
         previous: Option<Timestamp>,
         nominal_at: Timestamp,
         due_at: Timestamp,
@@ -143,7 +146,7 @@ impl Model {
         let buffered = planned
             .admits(policy)
             .map_err(|blocker| skipped(SkipReason::Overlap, Some(blocker)))?;
-        let new = New {
+        let new = NewExecution {
             tenant: planned.row.tenant.0,
             queue: planned.row.queue.0,
             occurrence: Some(planned.occurrence(Some(nominal_at))),
@@ -152,7 +155,7 @@ impl Model {
             due_at,
             buffered,
             links: Links::of_schedule(&planned.row.spec),
-            ..New::default()
+            ..NewExecution::default()
         };
         let id = self
             .create(new)
@@ -167,7 +170,7 @@ impl Model {
     }
 
     /// Records a skip, merging it with the previous skip if that has the same cause and day.
-    pub(super) fn skip(&mut self, planned: &mut Planned, record: &SkipRecord) {
+    pub(super) fn skip(&mut self, planned: &mut ModelSchedule, record: &SkipRecord) {
         *planned.status.skipped.entry(record.reason).or_default() += record.count;
         self.event(
             "schedule.skipped",
@@ -186,7 +189,7 @@ impl Model {
                 whole.at_least |= last.at_least;
             }
         }
-        let mut key = ledger_key(planned, DAYS_30, today, whole.from);
+        let mut key = occurrence_key(planned, DAYS_30, today, whole.from);
         key.push(match record.reason {
             SkipReason::Paused => 0,
             SkipReason::Overlap => 1,
@@ -200,13 +203,14 @@ impl Model {
             incarnation: planned.row.incarnation,
             record: whole.clone(),
         };
-        self.history.insert(key.clone(), Record::Ledger(row));
+        self.history
+            .insert(key.clone(), HistoryRow::Occurrence(row));
         planned.status.last_skip = Some(LastSkip { key, record: whole });
         self.report_skip(&planned.row, record);
-        self.tell_of_skip(planned, record);
+        self.notify_skip(planned, record);
     }
 
-    pub(super) fn trigger(&mut self, command: &TriggerSchedule) -> Answer {
+    pub(super) fn trigger(&mut self, command: &TriggerSchedule) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let planned = self
@@ -225,7 +229,7 @@ impl Model {
         if let Some(payload) = &command.payload {
             template.payload.clone_from(payload);
         }
-        let new = New {
+        let new = NewExecution {
             tenant,
             queue: planned.row.queue.0,
             occurrence: Some(planned.occurrence(None)),
@@ -235,7 +239,7 @@ impl Model {
             traceparent: command.traceparent.clone(),
             buffered,
             links: Links::of_schedule(&planned.row.spec),
-            ..New::default()
+            ..NewExecution::default()
         };
         let execution = self.create(new)?;
         let mut planned = planned;
@@ -258,9 +262,14 @@ impl Model {
 }
 
 /// The occurrence history key for a finished run. A skip's key also has its reason appended.
-pub(super) fn ledger_key(planned: &Planned, class: u8, bucket: u32, at: Timestamp) -> Vec<u8> {
+pub(super) fn occurrence_key(
+    planned: &ModelSchedule,
+    class: u8,
+    bucket: u32,
+    at: Timestamp,
+) -> Vec<u8> {
     let row = &planned.row;
-    ledger_key_of(
+    occurrence_key_of(
         row.tenant.0,
         row.id.as_str(),
         row.incarnation,
@@ -269,7 +278,7 @@ pub(super) fn ledger_key(planned: &Planned, class: u8, bucket: u32, at: Timestam
 }
 
 /// Like [`occurrence_key`], but also works for a deleted schedule.
-pub(super) fn ledger_key_of(
+pub(super) fn occurrence_key_of(
     tenant: u32,
     id: &str,
     incarnation: u64,

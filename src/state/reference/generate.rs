@@ -5,36 +5,36 @@ use super::Model;
 use punctual_base::feature;
 use punctual_base::ids::{Kind, QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::brake::{BrakeScope, BrakeSpec};
+use punctual_model::circuit_breaker::{BrakeScope, BrakeSpec};
 use punctual_model::command::admin::{
     AdminCommand, AdvanceRetention, AdvanceWatermarks, DeleteQueue, PutBrake, PutKey, PutQueue,
     PutSettings, PutTenant, RaiseLevel, SetPause, TakeOffice,
 };
-use punctual_model::command::{Actor, Batch, Command, Envelope, Expect, Idempotency};
+use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect, Idempotency};
 use punctual_model::due::{DueEntry, Level};
 use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_model::queue::{QueueOrder, QueueRetention, QueueSpec};
 use punctual_model::tenant::TenantSpec;
 
+pub(super) mod batches_and_chains;
 pub(super) mod channels;
 mod clocks;
+mod cluster_events;
 pub(super) mod control;
 pub(super) mod dead_letters;
-pub(super) mod groups;
+mod jobs;
 pub(super) mod label_index;
 pub(super) mod limits;
 pub(super) mod logs;
 mod operations;
-mod records;
 mod schedules;
 pub(super) mod tenants;
 mod tokens;
-mod work;
 
 /// A seeded random number generator.
-pub(super) struct Dice(u64);
+pub(super) struct TestRng(u64);
 
-impl Dice {
+impl TestRng {
     pub(super) const fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -82,11 +82,11 @@ impl Dice {
 
 /// Every due entry of the model.
 pub(super) fn due_entries(model: &Model) -> Vec<DueEntry> {
-    super::observe::due_of_model(model)
+    super::comparable_state::due_of_model(model)
 }
 
 /// Generates the next random log entry.
-pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
+pub(super) fn batch(model: &Model, dice: &mut TestRng) -> CommandBatch {
     let passed = *dice.pick(&[
         0, 0, 0, 1, 50, 700, 1_000, 1_000, 5_000, 20_000, 61_000, 61_000, 900_000, 3_700_000,
     ]);
@@ -105,16 +105,16 @@ pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     let proposed_at = Timestamp::from_millis(start + passed);
     let mut commands = Vec::new();
     if model.cluster.office_term == 0 {
-        let office = AdminCommand::TakeOffice(TakeOffice { node: 1 });
-        commands.push(Envelope::leader(Command::Admin(office)));
+        let leadership = AdminCommand::TakeOffice(TakeOffice { node: 1 });
+        commands.push(Envelope::leader(Command::Admin(leadership)));
     }
     for _ in 0..=dice.below(4) {
         let command = command(model, dice);
         commands.push(envelope(command, proposed_at.max(model.now), dice));
     }
-    commands.extend(clocks::command(model, &mut Dice::new(!dice.0)).map(Envelope::leader));
+    commands.extend(clocks::command(model, &mut TestRng::new(!dice.0)).map(Envelope::leader));
     commands.extend(newest(model, &mut dice.fork()).map(Envelope::leader));
-    Batch {
+    CommandBatch {
         proposed_at,
         term,
         commands,
@@ -122,7 +122,7 @@ pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
 }
 
 /// Occasionally raises the cluster to the newest feature level, or generates a command for a newer feature.
-fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
+fn newest(model: &Model, dice: &mut TestRng) -> Option<Command> {
     let raise = RaiseLevel {
         to: punctual_base::record::LEVEL,
         cluster_id: 9,
@@ -135,32 +135,32 @@ fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
             Some(label_index::command(model, dice))
         }
         20 | 21 if model.cluster.has(feature::JOB_LOGS) => Some(logs::command(model, dice)),
-        23 => Some(records::command(model, dice)),
+        23 => Some(cluster_events::command(model, dice)),
         _ => None,
     }
 }
 
 /// Generates the next log entry for a test focused on circuit breakers. Ordinary sequences have too few attempts for a
 /// breaker to recover.
-pub(super) fn braked_batch(model: &Model, dice: &mut Dice) -> Batch {
+pub(super) fn breaker_batch(model: &Model, dice: &mut TestRng) -> CommandBatch {
     if model.now == Timestamp::EPOCH {
         return batch(model, dice);
     }
     let one = |_| {
         Envelope::leader(match dice.below(4) {
-            _ if model.brakes.len() < 2 => put_brake(dice).into(),
-            0 if model.open.len() < 30 => Command::Execution(work::execution(model, dice)),
-            _ => Command::Lease(work::lease(model, dice)),
+            _ if model.breakers.len() < 2 => put_breaker(dice).into(),
+            0 if model.open.len() < 30 => Command::Execution(jobs::execution(model, dice)),
+            _ => Command::Lease(jobs::lease(model, dice)),
         })
     };
-    Batch {
+    CommandBatch {
         proposed_at: model.now.plus(Millis(700)),
         term: model.cluster.office_term,
         commands: (0..10).map(one).collect(),
     }
 }
 
-fn envelope(command: Command, now: Timestamp, dice: &mut Dice) -> Envelope {
+fn envelope(command: Command, now: Timestamp, dice: &mut TestRng) -> Envelope {
     let actor = match dice.below(3) {
         0 => Actor::Leader,
         1 => Actor::Anonymous,
@@ -184,40 +184,40 @@ fn envelope(command: Command, now: Timestamp, dice: &mut Dice) -> Envelope {
     }
 }
 
-fn command(model: &Model, dice: &mut Dice) -> Command {
+fn command(model: &Model, dice: &mut TestRng) -> Command {
     if let Some(step) = tenants::step(model, dice) {
         return step;
     }
     match dice.below(103) {
-        100.. => put_brake(dice).into(),
+        100.. => put_breaker(dice).into(),
         0..=13 => Command::Admin(admin(model, dice)),
         14..=44 => Command::Schedule(schedules::command(model, dice)),
-        45..=66 => Command::Execution(work::execution(model, dice)),
+        45..=66 => Command::Execution(jobs::execution(model, dice)),
         67..=74 => Command::Operation(operations::command(model, dice)),
-        _ => Command::Lease(work::lease(model, dice)),
+        _ => Command::Lease(jobs::lease(model, dice)),
     }
 }
 
-fn tenant(dice: &mut Dice) -> TenantId {
+fn tenant(dice: &mut TestRng) -> TenantId {
     let name = dice.word(&["default", "default", "default", "a", "a", "b"]);
     let name = if dice.once_in(30) { "nobody" } else { name };
     TenantId::new(name).expect("a name")
 }
 
-fn queue(dice: &mut Dice) -> QueueId {
+fn queue(dice: &mut TestRng) -> QueueId {
     QueueId::new(dice.word(&["default", "default", "q1", "q2"])).expect("a name")
 }
 
-fn kind(dice: &mut Dice) -> Kind {
+fn kind(dice: &mut TestRng) -> Kind {
     Kind::new(dice.word(&["mail", "report"])).expect("a kind")
 }
 
-fn key(dice: &mut Dice) -> String {
+fn key(dice: &mut TestRng) -> String {
     dice.word(&["k1", "weighted"]).to_owned()
 }
 
 /// Picks a write precondition: usually none, and otherwise one that may or may not be met.
-fn expect(revision: Option<Revision>, dice: &mut Dice) -> Expect {
+fn expect(revision: Option<Revision>, dice: &mut TestRng) -> Expect {
     match dice.below(12) {
         0 => Expect::Absent,
         1 => Expect::Present,
@@ -227,7 +227,7 @@ fn expect(revision: Option<Revision>, dice: &mut Dice) -> Expect {
     }
 }
 
-fn rate(dice: &mut Dice) -> RateLimit {
+fn rate(dice: &mut TestRng) -> RateLimit {
     RateLimit {
         count: *dice.pick(&[1, 3, 7]),
         per: Millis(*dice.pick(&[10, 1_000, 60_000])),
@@ -235,7 +235,7 @@ fn rate(dice: &mut Dice) -> RateLimit {
     }
 }
 
-fn admin(model: &Model, dice: &mut Dice) -> AdminCommand {
+fn admin(model: &Model, dice: &mut TestRng) -> AdminCommand {
     if dice.once_in(12) {
         return tenants::admin(model, dice);
     }
@@ -276,7 +276,7 @@ fn admin(model: &Model, dice: &mut Dice) -> AdminCommand {
 }
 
 /// Generates valid due index watermarks, which are never later than their level's earliest entry.
-fn watermarks(model: &Model, dice: &mut Dice) -> AdminCommand {
+fn watermarks(model: &Model, dice: &mut TestRng) -> AdminCommand {
     let due = due_entries(model);
     let mut levels = Vec::new();
     for level in Level::ALL {
@@ -290,7 +290,7 @@ fn watermarks(model: &Model, dice: &mut Dice) -> AdminCommand {
     AdminCommand::AdvanceWatermarks(AdvanceWatermarks { levels })
 }
 
-fn retention(model: &Model, dice: &mut Dice) -> AdminCommand {
+fn retention(model: &Model, dice: &mut TestRng) -> AdminCommand {
     let classes = (0..4).map(|_| {
         let class = u8::try_from(dice.below(11)).expect("fits");
         let bucket = match class {
@@ -306,12 +306,12 @@ fn retention(model: &Model, dice: &mut Dice) -> AdminCommand {
         classes,
         idempotency_from: dice.maybe(|dice| newest.saturating_sub(dice.small(5))),
         forget: (0..3)
-            .map(|_| (tenant(dice), work::chosen_id(dice).to_string()))
+            .map(|_| (tenant(dice), jobs::chosen_id(dice).to_string()))
             .collect(),
     })
 }
 
-fn put_tenant(model: &Model, dice: &mut Dice) -> AdminCommand {
+fn put_tenant(model: &Model, dice: &mut TestRng) -> AdminCommand {
     let tenant = tenant(dice);
     let row = model.tenant(&tenant).ok().map(|no| &model.tenants[&no]);
     let mut spec = row.map_or_else(TenantSpec::default, |row| row.spec.clone());
@@ -330,7 +330,7 @@ fn put_tenant(model: &Model, dice: &mut Dice) -> AdminCommand {
     })
 }
 
-fn put_queue(model: &Model, dice: &mut Dice) -> AdminCommand {
+fn put_queue(model: &Model, dice: &mut TestRng) -> AdminCommand {
     let queue = queue(dice);
     let row = model.queue(&queue).map(|no| &model.queues[&no]);
     let mut spec = row.map_or_else(QueueSpec::default, |row| row.spec.clone());
@@ -340,7 +340,7 @@ fn put_queue(model: &Model, dice: &mut Dice) -> AdminCommand {
         2 => spec.rate = dice.maybe(rate),
         3 => spec.max_pending = dice.maybe(|dice| 1 + dice.below(6) as u64),
         4 => {
-            let own = |dice: &mut Dice| Millis::hours(*dice.pick(&[1, 24, 100, 100_000]));
+            let own = |dice: &mut TestRng| Millis::hours(*dice.pick(&[1, 24, 100, 100_000]));
             spec.retention = QueueRetention {
                 succeeded: dice.maybe(own),
                 other: dice.maybe(own),
@@ -359,7 +359,7 @@ fn put_queue(model: &Model, dice: &mut Dice) -> AdminCommand {
     })
 }
 
-fn set_pause(model: &Model, dice: &mut Dice) -> AdminCommand {
+fn set_pause(model: &Model, dice: &mut TestRng) -> AdminCommand {
     let scope = limits::scope(dice);
     let pause = dice.once_in(3).then(|| PauseInfo {
         by: "ops".into(),
@@ -376,7 +376,7 @@ fn set_pause(model: &Model, dice: &mut Dice) -> AdminCommand {
     })
 }
 
-fn put_brake(dice: &mut Dice) -> PutBrake {
+fn put_breaker(dice: &mut TestRng) -> PutBrake {
     let scope = match dice.below(3) {
         0 => BrakeScope::Queue(queue(dice)),
         1 => BrakeScope::Kind(kind(dice)),
@@ -391,7 +391,7 @@ fn put_brake(dice: &mut Dice) -> PutBrake {
         window: *dice.pick(&[1, 2, 64]),
         probe_every: Millis(*dice.pick(&[1_000, 30_000])),
         ramp: Millis(*dice.pick(&[0, 60_000])),
-        notify: dice.maybe(work::notify),
+        notify: dice.maybe(jobs::notify),
     });
     PutBrake { scope, spec }
 }

@@ -19,20 +19,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Model;
-use super::generate::{self, Dice};
-use crate::machine::Machine;
+use super::generate::{self, TestRng};
 use crate::replica::Replica;
+use crate::state_machine::ReplicatedStateMachine;
 use crate::testkit::rows;
 use punctual_model::access::Token;
-use punctual_model::almanac::{Calendar, CalendarUse, Zones};
 use punctual_model::batch::{FollowUps, JobBatch, Member};
-use punctual_model::brake::Brake;
+use punctual_model::calendars::{Calendar, CalendarUse, Zones};
 use punctual_model::chain::{Followers, Join};
 use punctual_model::channel::Channel;
+use punctual_model::circuit_breaker::Brake;
 use punctual_model::cluster::AppliedRow;
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
-use punctual_model::command::{Batch, Command, codec};
+use punctual_model::command::{Command, CommandBatch, codec};
 use punctual_model::control::{ChangePlan, ControlState, PlanPart, ResourceSpec};
 use punctual_model::execution::{Execution, FinalExecution};
 use punctual_model::feed::{FeedRow, FeedState};
@@ -50,7 +50,7 @@ use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_model::tenant::{Tenant, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::log::{LogBody, LogRecord, Position};
-use punctual_store::value::{self, Stored};
+use punctual_store::value::{self, StoredRow};
 use punctual_store::{Family, MemStore, StateStore};
 
 /// Maximum number of golden lines for one kind. The lines must differ in structure, not just in numbers and names.
@@ -73,14 +73,14 @@ fn file(name: &str) -> PathBuf {
 }
 
 /// One line of a golden file: encoded bytes and their `Debug` text.
-struct Line {
+struct GoldenLine {
     kind: u16,
     version: u8,
     bytes: Vec<u8>,
     meaning: String,
 }
 
-fn lines(name: &str) -> Vec<Line> {
+fn lines(name: &str) -> Vec<GoldenLine> {
     let text = fs::read_to_string(file(name)).unwrap_or_default();
     text.lines()
         .filter(|line| !line.starts_with('#'))
@@ -88,14 +88,14 @@ fn lines(name: &str) -> Vec<Line> {
         .collect()
 }
 
-fn parse(line: &str) -> Line {
+fn parse(line: &str) -> GoldenLine {
     let mut words = line.splitn(4, ' ');
     let mut word = || words.next().expect("four words");
     let kind = word().parse().expect("a kind");
     let version = word().parse().expect("a version");
     let hex = word();
     let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex");
-    Line {
+    GoldenLine {
         kind,
         version,
         bytes: (0..hex.len()).step_by(2).map(byte).collect(),
@@ -103,7 +103,7 @@ fn parse(line: &str) -> Line {
     }
 }
 
-fn print(line: &Line) -> String {
+fn print(line: &GoldenLine) -> String {
     let hex = line.bytes.iter().fold(String::new(), |mut hex, byte| {
         write!(hex, "{byte:02x}").expect("writes");
         hex
@@ -134,7 +134,7 @@ macro_rules! with_stored {
 
 mod shape_tests;
 
-fn again<T: Stored + Debug>(bytes: &[u8]) -> (String, Vec<u8>) {
+fn again<T: StoredRow + Debug>(bytes: &[u8]) -> (String, Vec<u8>) {
     let row: T = value::decode(bytes).expect("decodes");
     (format!("{row:?}"), value::encode(&row).expect("encodes"))
 }
@@ -144,18 +144,18 @@ fn reread(kind: u16, bytes: &[u8]) -> (String, Vec<u8>) {
     with_stored!(kind, Row => again::<Row>(bytes))
 }
 
-fn level_of<T: Stored>(bytes: &[u8]) -> u16 {
+fn level_of<T: StoredRow>(bytes: &[u8]) -> u16 {
     let row: T = value::decode(bytes).expect("decodes");
     punctual_base::record::encode(&row, &mut Vec::new()).expect("encodes")
 }
 
 /// The feature level that a stored value needs.
-fn value_level(line: &Line) -> u16 {
+fn value_level(line: &GoldenLine) -> u16 {
     with_stored!(line.kind, Row => level_of::<Row>(&line.bytes))
 }
 
 /// The feature level that a batch of one command needs.
-fn command_level(line: &Line) -> u16 {
+fn command_level(line: &GoldenLine) -> u16 {
     let batch = codec::decode(&line.bytes).expect("decodes");
     let frame = codec::Frame::encode(&batch.commands[0]);
     frame.expect("encodes").level()
@@ -186,14 +186,14 @@ fn shape(meaning: &str) -> String {
 }
 
 #[derive(Default)]
-struct Collected {
-    lines: BTreeMap<u16, Vec<Line>>,
+struct GoldenLines {
+    lines: BTreeMap<u16, Vec<GoldenLine>>,
     shapes: BTreeSet<(u16, String)>,
 }
 
-impl Collected {
+impl GoldenLines {
     /// Keeps a line that needs `level`, unless a release could have written it.
-    fn add(&mut self, level: u16, line: Line) {
+    fn add(&mut self, level: u16, line: GoldenLine) {
         if level <= RELEASED_LEVEL {
             return;
         }
@@ -215,24 +215,24 @@ const WITH_PLANS: std::ops::Range<u64> = 1_000..1_020;
 /// Seeds for command sequences with chains, batches and hosts, which have their own generator.
 const WITH_GROUPS: std::ops::Range<u64> = 2_000..2_010;
 
-fn next_batch(seed: u64, model: &Model, dice: &mut Dice) -> Batch {
+fn next_batch(seed: u64, model: &Model, dice: &mut TestRng) -> CommandBatch {
     match seed {
         _ if WITH_PLANS.contains(&seed) => generate::control::batch(model, dice),
-        _ if WITH_GROUPS.contains(&seed) => generate::groups::batch(model, dice),
+        _ if WITH_GROUPS.contains(&seed) => generate::batches_and_chains::batch(model, dice),
         _ => generate::batch(model, dice),
     }
 }
 
-fn collect_commands(batch: &Batch, commands: &mut Collected) {
+fn collect_commands(batch: &CommandBatch, commands: &mut GoldenLines) {
     for envelope in &batch.commands {
-        let one = Batch {
+        let one = CommandBatch {
             commands: vec![envelope.clone()],
             ..batch.clone()
         };
         let bytes = codec::encode(&one).expect("encodes").to_vec();
         let at = codec::HEADER_LEN;
         let (meaning, _) = reread_batch(&bytes);
-        let line = Line {
+        let line = GoldenLine {
             kind: u16::from_le_bytes([bytes[at], bytes[at + 1]]),
             version: bytes[at + 2],
             bytes,
@@ -242,11 +242,11 @@ fn collect_commands(batch: &Batch, commands: &mut Collected) {
     }
 }
 
-fn collect_values(store: &MemStore, values: &mut Collected) {
+fn collect_values(store: &MemStore, values: &mut GoldenLines) {
     for family in [
         Family::Meta,
         Family::Live,
-        Family::Lines,
+        Family::Queues,
         Family::History,
         Family::Keys,
     ] {
@@ -256,7 +256,7 @@ fn collect_values(store: &MemStore, values: &mut Collected) {
             };
             let (kind, version) = (u16::from_le_bytes([*low, *high]), *version);
             let (meaning, _) = reread(kind, &bytes);
-            let line = Line {
+            let line = GoldenLine {
                 kind,
                 version,
                 bytes,
@@ -268,14 +268,14 @@ fn collect_values(store: &MemStore, values: &mut Collected) {
 }
 
 /// Adds random values of each type, to cover fields and kinds that no generated command sequence produces.
-fn collect_samples(values: &mut Collected, commands: &mut Collected) {
+fn collect_samples(values: &mut GoldenLines, commands: &mut GoldenLines) {
     for seed in 0..100 {
         let mut sampler = punctual_base::record::testing::Sampler::new(seed);
         for (kind, version, _) in KINDS.iter().copied() {
             let bytes =
                 with_stored!(kind, Row => value::encode::<Row>(&sampler.value().expect("a value")));
             let (meaning, bytes) = reread(kind, &bytes.expect("encodes"));
-            let line = Line {
+            let line = GoldenLine {
                 kind,
                 version,
                 bytes,
@@ -284,7 +284,7 @@ fn collect_samples(values: &mut Collected, commands: &mut Collected) {
             values.add(value_level(&line), line);
         }
         let sample = |kind: &u16| codec::sample(*kind, &mut sampler).expect("a known kind");
-        let batch = Batch {
+        let batch = CommandBatch {
             proposed_at: punctual_base::time::Timestamp::EPOCH,
             term: 1,
             commands: codec::KINDS.iter().map(sample).collect(),
@@ -296,8 +296,8 @@ fn collect_samples(values: &mut Collected, commands: &mut Collected) {
 #[test]
 #[ignore = "writes lines for kinds that have none"]
 fn golden_files_are_written() {
-    let mut values = Collected::default();
-    let mut commands = Collected::default();
+    let mut values = GoldenLines::default();
+    let mut commands = GoldenLines::default();
     let files = [VALUES, COMMANDS_FILE];
     for (name, collected) in files.into_iter().zip([&mut values, &mut commands]) {
         for line in lines(name) {
@@ -307,7 +307,7 @@ fn golden_files_are_written() {
         }
     }
     for seed in (0..100).chain(WITH_PLANS).chain(WITH_GROUPS) {
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         let store = Arc::new(MemStore::new());
         let replica = Replica::open(Arc::clone(&store) as Arc<dyn StateStore>).expect("opens");
         for index in 1..=40 {
@@ -371,7 +371,7 @@ fn released_bytes_need_no_newer_level() {
 
 #[test]
 fn golden_bytes_keep_their_meaning() {
-    type Reread = fn(&Line) -> (String, Vec<u8>);
+    type Reread = fn(&GoldenLine) -> (String, Vec<u8>);
     let value: Reread = |line| reread(line.kind, &line.bytes);
     let batch: Reread = |line| reread_batch(&line.bytes);
     let first = [("values.txt", value, false), ("commands.txt", batch, false)];
@@ -389,7 +389,7 @@ fn golden_bytes_keep_their_meaning() {
             if is_present {
                 assert_eq!(bytes, line.bytes, "{name}: {meaning}");
             }
-            let again = reread(&Line { bytes, ..line });
+            let again = reread(&GoldenLine { bytes, ..line });
             assert_eq!(again.0, meaning, "{name}, written in the present format");
         }
     }
@@ -407,10 +407,10 @@ fn a_meaning_may_grow_and_not_change() {
 
 /// A command that the generators never produce would never be compared with the reference model.
 #[test]
-fn histories_hold_every_command() {
+fn the_generators_produce_every_command() {
     let mut seen = BTreeSet::new();
     for seed in (0..60).chain(WITH_PLANS).chain(WITH_GROUPS) {
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=40 {
             let batch = next_batch(seed, &model, &mut dice);
             model.apply(index, &batch);
@@ -426,7 +426,7 @@ fn histories_hold_every_command() {
 
 /// Reads a command's kind number from its encoded form.
 fn number(command: &Command) -> u16 {
-    let batch = Batch {
+    let batch = CommandBatch {
         proposed_at: punctual_base::time::Timestamp::EPOCH,
         term: 0,
         commands: vec![punctual_model::command::Envelope::leader(command.clone())],

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::admin::wrote;
-use super::batches::Group;
-use super::executions::{Name, New};
-use super::{Answer, Model};
+use super::batches::ModelBatch;
+use super::executions::{NewExecution, TenantAndId};
+use super::{CommandResult, Model};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_model::batch::{
@@ -24,14 +24,14 @@ pub(super) fn is_on_hosts(row: &Execution) -> bool {
 
 impl Model {
     /// A host with the workers that were seen in the last seven days, if it has any.
-    fn host(&self, name: &Name) -> Option<Host> {
+    fn host(&self, name: &TenantAndId) -> Option<Host> {
         let mut host = self.hosts.get(name)?.clone();
         host.workers
             .retain(|(_, at)| self.now.since(*at) < Millis::days(7));
         (!host.workers.is_empty()).then_some(host)
     }
 
-    pub(super) fn note_hosts(&mut self, command: &NoteHosts) -> Answer {
+    pub(super) fn note_hosts(&mut self, command: &NoteHosts) -> CommandResult {
         let scope = command.tenant.map_or(0, |no| no.0);
         let tenant = self.tenants.get(&scope);
         if command.tenant.is_some() && tenant.is_none_or(|row| row.deletion.is_some()) {
@@ -58,7 +58,7 @@ impl Model {
         Ok(Outcome::Processed { done })
     }
 
-    pub(super) fn retire_host(&mut self, command: &RetireHost) -> Answer {
+    pub(super) fn retire_host(&mut self, command: &RetireHost) -> CommandResult {
         let (scope, target) = match &command.tenant {
             Some(id) => (self.tenant(id)?, format!("{id}/{}", command.name)),
             None => (0, command.name.clone()),
@@ -87,9 +87,9 @@ impl Model {
             expires_after: Millis::ZERO,
             follow_ups: Vec::new(),
         };
-        let group = Group::new(name.0, run.id.clone(), &create, self.now);
+        let group = ModelBatch::new(name.0, run.id.clone(), &create, self.now);
         assert!(self.batches.insert(name.clone(), group).is_none());
-        self.change(&name, |Group { row, .. }| {
+        self.change(&name, |ModelBatch { row, .. }| {
             row.intake = Intake::Sealed;
             row.hosts = run
                 .occurrence
@@ -99,7 +99,7 @@ impl Model {
         });
     }
 
-    pub(super) fn list_hosts(&mut self, name: &Name) {
+    pub(super) fn list_hosts(&mut self, name: &TenantAndId) {
         let run = &self.open[name].row;
         let queue = &self.queues[&run.queue.0].id;
         let visible = self
@@ -134,7 +134,11 @@ impl Model {
     }
 
     /// Starts a host's job. Returns `false` if the host must wait for another host to finish.
-    pub(super) fn start_host(&mut self, name: &Name, member: &Member) -> Result<bool, Refusal> {
+    pub(super) fn start_host(
+        &mut self,
+        name: &TenantAndId,
+        member: &Member,
+    ) -> Result<bool, Refusal> {
         let row = &self.batches[name].row;
         let (counts, (_, each)) = (row.counts, row.hosts.clone().expect("a run"));
         let has_reached = |count, max: Option<u32>| max.is_some_and(|max| count >= u64::from(max));
@@ -147,9 +151,9 @@ impl Model {
             return Ok(false);
         }
         let run = self.open[name].clone();
-        match self.room(name.0, Some(run.row.queue.0), None) {
+        match self.check_quota(name.0, Some(run.row.queue.0), None) {
             Err(Refusal::QuotaExceeded { .. }) if counts.open == 0 => {}
-            room => room?,
+            space_left => space_left?,
         }
         let mut template = run.row.template;
         if run.row.payload != StoredPayload::Inline {
@@ -166,7 +170,7 @@ impl Model {
             parents: run.row.links.expect("a run").parents,
             ..Links::default()
         };
-        self.insert(New {
+        self.insert(NewExecution {
             tenant: name.0,
             queue: run.row.queue.0,
             occurrence: run.row.occurrence,
@@ -175,13 +179,13 @@ impl Model {
             due_at: self.now,
             traceparent: run.row.traceparent,
             links: Some(Box::new(links)),
-            ..New::default()
+            ..NewExecution::default()
         });
         Ok(true)
     }
 
     /// Marks a host as cancelled without running its job.
-    pub(super) fn drop_host(&mut self, name: &Name, member: &Member) {
+    pub(super) fn drop_host(&mut self, name: &TenantAndId, member: &Member) {
         self.change(name, |group| {
             let own = group.members.get_mut(&member.name).expect("there");
             own.end = Some(ExecutionState::Cancelled);
@@ -198,11 +202,11 @@ impl Model {
     }
 
     /// Ends the run of a finished batch. Host lists are not truncated, because generated tests have at most ten hosts.
-    pub(super) fn end_host_run(&mut self, name: &Name) {
+    pub(super) fn end_host_run(&mut self, name: &TenantAndId) {
         if !self.open.contains_key(name) {
             return;
         }
-        let Group { row, members, .. } = &self.batches[name];
+        let ModelBatch { row, members, .. } = &self.batches[name];
         let ended = |state| -> Vec<&str> {
             let found = members.values().filter(|member| member.end == Some(state));
             found.map(|member| member.name.as_str()).collect()
@@ -243,7 +247,11 @@ impl Model {
     }
 
     /// Replays the run of a batch that has not succeeded.
-    pub(super) fn retry_hosts(&mut self, command: &SteerBatch, name: &Name) -> Answer {
+    pub(super) fn retry_hosts(
+        &mut self,
+        command: &SteerBatch,
+        name: &TenantAndId,
+    ) -> CommandResult {
         if self.batches[name].row.ended_at.is_none() {
             return Err(Refusal::NotFinal);
         }

@@ -2,12 +2,12 @@
 //! executions.
 
 use super::admin::wrote;
-use super::{Answer, Model};
+use super::{CommandResult, Model};
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::label_index::{AdvanceLabelIndex, LabelState, PutIndexedLabels};
 
 impl Model {
-    pub(super) fn put_indexed_labels(&mut self, command: &PutIndexedLabels) -> Answer {
+    pub(super) fn put_indexed_labels(&mut self, command: &PutIndexedLabels) -> CommandResult {
         let no = self.tenant(&command.tenant)?;
         let row = self.tenants.get_mut(&no).expect("there");
         let mut index = row.label_index.clone().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Models granting leases, workers' reports, and lease expiry and revocation.
 
-use super::attempts::{Next, lost, repeat, settle};
-use super::executions::Name;
+use super::attempts::{NextState, count_attempt, lost, repeat};
+use super::executions::TenantAndId;
 use super::retries::take;
 use super::{CLASS_HOURS, DAYS_3, DAYS_30, DAYS_90, Model, class_bucket, class_keeping, timer};
 use punctual_base::feature;
@@ -18,7 +18,7 @@ use punctual_model::execution::{Attempt, AttemptOutcome, Execution, ExecutionSta
 use punctual_model::lease::Lease;
 
 /// The outcome, error, result and retry request with which a lease ends.
-pub(super) struct Ending {
+pub(super) struct LeaseEnd {
     pub(super) outcome: AttemptOutcome,
     pub(super) error: Vec<u8>,
     pub(super) result: Vec<u8>,
@@ -29,7 +29,7 @@ pub(super) struct Ending {
     pub(super) draw: u32,
 }
 
-impl Ending {
+impl LeaseEnd {
     pub(super) fn plain(outcome: AttemptOutcome, draw: u32) -> Self {
         Self {
             outcome,
@@ -44,22 +44,22 @@ impl Ending {
     }
 }
 
-type Followed = (ExecutionState, Option<Timestamp>, Option<FinalReason>);
+type StateAfterLease = (ExecutionState, Option<Timestamp>, Option<FinalReason>);
 
 impl Model {
     /// Returns a lease's earliest deadline, and the attempt's outcome if that deadline passes.
-    fn bound(&self, lease: &Lease) -> (Timestamp, AttemptOutcome) {
-        let office = self.cluster.took_office_at;
+    fn first_deadline(&self, lease: &Lease) -> (Timestamp, AttemptOutcome) {
+        let leadership = self.cluster.took_office_at;
         let confirm = lease.confirm_by_at.map(|by| {
             let window = by.since(lease.granted_at);
-            by.max(office.plus(window))
+            by.max(leadership.plus(window))
         });
         let bounds = [
             (lease.total_deadline_at, AttemptOutcome::TotalTimeout),
             (lease.attempt_deadline_at, AttemptOutcome::AttemptTimeout),
             (confirm, AttemptOutcome::StartUnconfirmed),
             (
-                Some(lease.deadline_at.max(office.plus(lease.duration))),
+                Some(lease.deadline_at.max(leadership.plus(lease.duration))),
                 AttemptOutcome::LeaseExpired,
             ),
         ];
@@ -99,7 +99,10 @@ impl Model {
         if row.parked && !self.cluster.has(feature::PARKED_GRANTS) {
             return Err(GrantRefusal::KeyFull);
         }
-        let had_one_now = row.attempts.iter().any(|a| a.fencing_token == self.token);
+        let had_one_now = row
+            .attempts
+            .iter()
+            .any(|a| a.fencing_token == self.log_index);
         if had_one_now || row.due_key.is_some_and(|key| key.at <= self.now) {
             return Err(GrantRefusal::NotReady);
         }
@@ -119,7 +122,7 @@ impl Model {
             execution: row.id.clone(),
             queue: row.queue,
             attempt: row.attempts_started + 1,
-            fencing_token: self.token,
+            fencing_token: self.log_index,
             worker: command.worker.clone(),
             request_id: command.request_id.clone(),
             concurrency_key: row.template.concurrency_key.clone(),
@@ -166,7 +169,7 @@ impl Model {
             queue.paused.as_ref(),
             self.cluster.paused_kinds.get(&row.template.kind),
         ];
-        if pauses.into_iter().any(|pause| self.holds(pause)) {
+        if pauses.into_iter().any(|pause| self.is_paused(pause)) {
             return Err(GrantRefusal::Paused);
         }
         if !self.is_allowed(row.tenant.0, row.queue.0) {
@@ -192,7 +195,7 @@ impl Model {
             return Err(GrantRefusal::TenantFull);
         }
         let throttles = self.pass_throttles(row).ok_or(GrantRefusal::Throttled)?;
-        let brakes = self.pass_brakes(row).map_err(|_| GrantRefusal::Braked)?;
+        let brakes = self.pass_breakers(row).map_err(|_| GrantRefusal::Braked)?;
         self.spend_rates(row, name)?;
         for throttle in throttles {
             match throttle.is_over(self.now) {
@@ -200,12 +203,16 @@ impl Model {
                 false => self.throttles.insert(throttle.scope.clone(), throttle),
             };
         }
-        self.brakes
+        self.breakers
             .extend(brakes.into_iter().map(|brake| (brake.scope.clone(), brake)));
         Ok(())
     }
 
-    fn spend_rates(&mut self, row: &Execution, name: Option<Name>) -> Result<(), GrantRefusal> {
+    fn spend_rates(
+        &mut self,
+        row: &Execution,
+        name: Option<TenantAndId>,
+    ) -> Result<(), GrantRefusal> {
         let (queue, tenant) = (&self.queues[&row.queue.0], &self.tenants[&row.tenant.0]);
         let limits = name.and_then(|name| self.limits.get(&name).map(|l| (name, l.clone())));
         let rates = [
@@ -251,12 +258,12 @@ impl Model {
         let items = command.items.iter();
         Outcome::Reported(
             items
-                .map(|item| self.judge(&command.worker, item))
+                .map(|item| self.apply_report(&command.worker, item))
                 .collect(),
         )
     }
 
-    fn judge(&mut self, worker: &WorkerId, item: &ReportItem) -> ReportResult {
+    fn apply_report(&mut self, worker: &WorkerId, item: &ReportItem) -> ReportResult {
         let means = |lease: &Lease| {
             lease.execution == item.lease.execution
                 && lease.attempt == item.lease.attempt
@@ -268,11 +275,11 @@ impl Model {
             .iter()
             .find(|(_, open)| open.lease.as_ref().is_some_and(means));
         let Some((name, open)) = found else {
-            return self.judge_past(worker, item);
+            return self.apply_late_report(worker, item);
         };
         let (name, lease) = (name.clone(), open.lease.clone().expect("leased"));
         let fatal = open.row.template.retry.non_retryable.clone();
-        let (ends_at, outcome) = self.bound(&lease);
+        let (ends_at, outcome) = self.first_deadline(&lease);
         if self.caller.received_at >= ends_at {
             return lost(outcome);
         }
@@ -281,10 +288,10 @@ impl Model {
                 return self.renew(&name, *duration, progress.clone());
             }
             ReportAction::Log(chunk) => return self.append_log(&name, chunk),
-            ReportAction::Complete { result, truncated } => Ending {
+            ReportAction::Complete { result, truncated } => LeaseEnd {
                 result: result.clone(),
                 truncated: *truncated,
-                ..Ending::plain(AttemptOutcome::Succeeded, 0)
+                ..LeaseEnd::plain(AttemptOutcome::Succeeded, 0)
             },
             ReportAction::Fail {
                 error,
@@ -293,25 +300,25 @@ impl Model {
                 retry_in,
                 draw,
                 truncated,
-            } => Ending {
+            } => LeaseEnd {
                 error: error.clone(),
                 truncated: *truncated,
                 retryable: *retryable
                     && !fatal.iter().any(|fatal| Some(fatal) == error_type.as_ref()),
                 retry_in: *retry_in,
-                ..Ending::plain(AttemptOutcome::Failed, *draw)
+                ..LeaseEnd::plain(AttemptOutcome::Failed, *draw)
             },
             ReportAction::Release {
                 delay,
                 reason,
                 draw,
-            } => Ending {
+            } => LeaseEnd {
                 error: reason
                     .as_ref()
                     .map(|text| format!("{text:?}").into())
                     .unwrap_or_default(),
                 delay: *delay,
-                ..Ending::plain(AttemptOutcome::Released, *draw)
+                ..LeaseEnd::plain(AttemptOutcome::Released, *draw)
             },
         };
         let (state, next_attempt_at, final_reason) = self.end_lease(&name, ending);
@@ -327,7 +334,7 @@ impl Model {
 
     fn renew(
         &mut self,
-        name: &Name,
+        name: &TenantAndId,
         duration: Option<Millis>,
         progress: Option<Vec<u8>>,
     ) -> ReportResult {
@@ -341,7 +348,7 @@ impl Model {
         }
         lease.confirm_by_at = None;
         lease.progress = progress.unwrap_or(lease.progress);
-        let (ends_at, _) = self.bound(&lease);
+        let (ends_at, _) = self.first_deadline(&lease);
         let cancel_requested = lease.cancel_requested;
         self.open.get_mut(name).expect("there").lease = Some(lease);
         ReportResult::Ok {
@@ -355,15 +362,15 @@ impl Model {
     }
 
     /// Handles a repeated or late report on a lease that has ended.
-    fn judge_past(&self, worker: &WorkerId, item: &ReportItem) -> ReportResult {
+    fn apply_late_report(&self, worker: &WorkerId, item: &ReportItem) -> ReportResult {
         let id = item.lease.execution.as_str();
         let chose = self
             .chosen
             .keys()
             .filter(|(_, name)| name == id)
             .map(|(no, _)| *no);
-        let minted = item.lease.execution.minted_tenant().map(|no| no.0);
-        for tenant in chose.chain(minted) {
+        let generated = item.lease.execution.minted_tenant().map(|no| no.0);
+        for tenant in chose.chain(generated) {
             let name = (tenant, id.to_owned());
             let known = match self.open.get(&name) {
                 Some(open) => Some((open.row.clone(), None)),
@@ -380,7 +387,7 @@ impl Model {
         }
     }
 
-    fn find_lately_ended(&self, name: &Name) -> Option<(Execution, Option<FinalReason>)> {
+    fn find_lately_ended(&self, name: &TenantAndId) -> Option<(Execution, Option<FinalReason>)> {
         let (key, done) = self.find_final(name)?;
         let bucket = u32::from_be_bytes(key[1..5].try_into().expect("a bucket"));
         if !self.chosen.contains_key(name) {
@@ -409,7 +416,7 @@ impl Model {
 
     // ---- expiry and revocation ----
 
-    fn live(&self, item: &ExpireItem) -> Option<(Name, Lease)> {
+    fn live(&self, item: &ExpireItem) -> Option<(TenantAndId, Lease)> {
         let LeaseRef {
             execution,
             attempt,
@@ -427,12 +434,12 @@ impl Model {
             let Some((name, lease)) = self.live(item) else {
                 continue;
             };
-            let (ends_at, outcome) = self.bound(&lease);
+            let (ends_at, outcome) = self.first_deadline(&lease);
             if ends_at <= self.now {
-                self.end_lease(&name, Ending::plain(outcome, item.draw));
+                self.end_lease(&name, LeaseEnd::plain(outcome, item.draw));
                 done += 1;
             } else {
-                self.look_at_lease(&name);
+                self.notify_if_overdue(&name);
             }
         }
         Outcome::Processed { done }
@@ -453,7 +460,7 @@ impl Model {
                 RevokeCause::Undelivered => AttemptOutcome::Undelivered,
                 RevokeCause::SignOff => AttemptOutcome::Released,
             };
-            let mut ending = Ending::plain(outcome, item.draw);
+            let mut ending = LeaseEnd::plain(outcome, item.draw);
             if let (RevokeCause::Operator, Some(why)) = (command.cause, &self.caller.reason) {
                 ending.error = format!("{why:?}").into();
             }
@@ -464,18 +471,22 @@ impl Model {
     }
 
     /// Removes an execution's lease and updates its attempt counters.
-    fn count_lease(&mut self, name: &Name, ending: &Ending) -> (Execution, Lease, Next) {
+    fn count_lease(
+        &mut self,
+        name: &TenantAndId,
+        ending: &LeaseEnd,
+    ) -> (Execution, Lease, NextState) {
         let open = self.open[name].clone();
         let (mut row, lease) = (open.row, open.lease.expect("leased"));
-        let is_spared = self.tell_brakes(&row, lease.granted_at, ending);
+        let is_spared = self.report_to_breakers(&row, lease.granted_at, ending);
         self.note_delivery(&row, ending.outcome, &ending.error);
         self.open.get_mut(name).expect("open").lease = None;
         let was_new = row.attempts_started == 0;
-        settle(&mut row, &lease, ending.outcome);
+        count_attempt(&mut row, &lease, ending.outcome);
         row.attempts_started -= u32::from(is_spared);
         row.spared += u32::from(is_spared);
         if was_new && row.attempts_started > 0 {
-            self.note(row.operation, |tally| {
+            self.update_tally(row.operation, |tally| {
                 tally.tried += 1;
                 tally.failed += match ending.outcome {
                     AttemptOutcome::Succeeded | AttemptOutcome::Cancelled => 0,
@@ -484,15 +495,17 @@ impl Model {
             });
         }
         let next = match self.next(&row, ending) {
-            Next::Again(state, delay) if is_spared => Next::Again(state, delay.max(Millis(1))),
+            NextState::Again(state, delay) if is_spared => {
+                NextState::Again(state, delay.max(Millis(1)))
+            }
             next => next,
         };
         (row, lease, next)
     }
 
-    pub(super) fn end_lease(&mut self, name: &Name, ending: Ending) -> Followed {
+    pub(super) fn end_lease(&mut self, name: &TenantAndId, ending: LeaseEnd) -> StateAfterLease {
         let (mut row, lease, next) = self.count_lease(name, &ending);
-        let freed = self.give_back(&row);
+        let freed = self.release_slots(&row);
         if row.attempts.len() == 20 {
             self.logs.expire(&row, Some(1), None);
             row.attempts.remove(1);
@@ -506,29 +519,29 @@ impl Model {
             outcome: ending.outcome,
             error: ending.error,
             delay: match next {
-                Next::Final(..) => None,
-                Next::Again(_, delay) => Some(delay),
+                NextState::Final(..) => None,
+                NextState::Again(_, delay) => Some(delay),
             },
             truncated: ending.truncated && self.cluster.has(feature::TRUNCATED_ERRORS),
             log_bytes: lease.log.map_or(0, |log| log.end),
         });
-        if let Next::Again(..) = next {
+        if let NextState::Again(..) = next {
             self.event("execution.requeued", name);
         }
         let followed = match next {
-            Next::Final(state, reason) => {
+            NextState::Final(state, reason) => {
                 self.open.get_mut(name).expect("open").row = row;
                 let result = (ending.result, ending.truncated);
                 self.finish_with(name, state, reason, result);
                 (state, None, Some(reason))
             }
-            Next::Again(_, Millis::ZERO) => {
+            NextState::Again(_, Millis::ZERO) => {
                 let line_at = row.line_at.unwrap_or(row.due_at);
-                self.offer(&mut row, line_at);
+                self.make_ready(&mut row, line_at);
                 self.open.get_mut(name).expect("open").row = row;
                 return (ExecutionState::Ready, None, None);
             }
-            Next::Again(state, delay) => {
+            NextState::Again(state, delay) => {
                 let at = self.now.plus(delay);
                 row.state = state;
                 row.state_since = self.now;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::admin::wrote;
-use super::executions::Name;
-use super::{Answer, Model, Record};
+use super::executions::TenantAndId;
+use super::{CommandResult, HistoryRow, Model};
 use crate::testkit::rows;
 use punctual_model::command::outcome::{Outcome, Refusal, ReportResult, Written};
 use punctual_model::execution::{Execution, ExecutionState};
@@ -12,14 +12,14 @@ use punctual_model::log::{DeleteLogs, LogChunk, LogExpiry, PutLogLimit};
 use punctual_store::{Family, View, value};
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Logs {
+pub(super) struct JobLogs {
     /// Log chunks by tenant, execution, fencing token and end offset.
     pub(super) chunks: BTreeMap<(u32, String, u64, u64), LogChunk>,
     /// Expiry rows by tenant, execution and first fencing token.
     pub(super) expiries: BTreeMap<(u32, String, u64), LogExpiry>,
 }
 
-impl Logs {
+impl JobLogs {
     pub(super) fn of_store(view: &dyn View) -> Self {
         let mut logs = Self::default();
         let number = |bytes: &[u8]| bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
@@ -71,15 +71,15 @@ impl Logs {
 
 impl Model {
     /// Deletes a history row before it expires.
-    pub(super) fn erase(&mut self, key: &[u8]) -> Option<Record> {
+    pub(super) fn erase(&mut self, key: &[u8]) -> Option<HistoryRow> {
         let record = self.history.remove(key);
-        if let Some(Record::Final(done)) = &record {
+        if let Some(HistoryRow::Final(done)) = &record {
             self.logs.expire(&done.execution, None, None);
         }
         record
     }
 
-    pub(super) fn append_log(&mut self, name: &Name, chunk: &LogChunk) -> ReportResult {
+    pub(super) fn append_log(&mut self, name: &TenantAndId, chunk: &LogChunk) -> ReportResult {
         let open = self.open.get_mut(name).expect("open");
         let lease = open.lease.as_mut().expect("leased");
         let max = self.queues[&lease.queue.0]
@@ -126,7 +126,7 @@ impl Model {
         }
     }
 
-    pub(super) fn put_log_limit(&mut self, command: &PutLogLimit) -> Answer {
+    pub(super) fn put_log_limit(&mut self, command: &PutLogLimit) -> CommandResult {
         let no = self.queue(&command.queue).ok_or(Refusal::QueueNotFound)?;
         let row = self.queues.get_mut(&no).expect("there");
         if std::mem::replace(&mut row.log_max_bytes, command.max_bytes) == command.max_bytes {

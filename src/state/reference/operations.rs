@@ -1,7 +1,7 @@
 //! Models bulk operations.
 
-use super::executions::New;
-use super::{Answer, Caller, Model};
+use super::executions::NewExecution;
+use super::{Caller, CommandResult, Model};
 use punctual_base::feature;
 use punctual_base::ids::{OperationId, TenantNo};
 use punctual_base::time::Millis;
@@ -20,13 +20,13 @@ use punctual_model::schedule::ScheduleState;
 
 const THIRTY_DAYS: Millis = Millis::hours(720);
 
-fn wrote(written: Written, id: OperationId) -> Answer {
+fn wrote(written: Written, id: OperationId) -> CommandResult {
     let revision = id.0;
     Ok(Outcome::Written { written, revision })
 }
 
 impl Model {
-    pub(super) fn operate(&mut self, command: &OperationCommand) -> Answer {
+    pub(super) fn operate(&mut self, command: &OperationCommand) -> CommandResult {
         match command {
             OperationCommand::Create(c) => self.begin_operation(c),
             OperationCommand::Steer(c) => self.steer(c),
@@ -34,7 +34,7 @@ impl Model {
         }
     }
 
-    pub(super) fn begin_operation(&mut self, command: &CreateOperation) -> Answer {
+    pub(super) fn begin_operation(&mut self, command: &CreateOperation) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let is_open = |row: &&Operation| {
             row.tenant.0 == tenant
@@ -99,7 +99,7 @@ impl Model {
         self.audit(tenant, &format!("operation.{verb}"), target);
     }
 
-    fn steer(&mut self, command: &SteerOperation) -> Answer {
+    fn steer(&mut self, command: &SteerOperation) -> CommandResult {
         let id = command.operation;
         let row = self
             .operations
@@ -146,7 +146,7 @@ impl Model {
         wrote(Written::Updated, id)
     }
 
-    fn step_operation(&mut self, command: &StepOperation) -> Answer {
+    fn step_operation(&mut self, command: &StepOperation) -> CommandResult {
         let id = command.operation;
         let before = self.operations.get(&id).ok_or(Refusal::Superseded)?.clone();
         let is_next = before.steps == command.seen && before.state == OperationState::Running;
@@ -180,7 +180,7 @@ impl Model {
                 }
                 Err(why) => refusals.push(why),
             }
-            last = Some(item.place());
+            last = Some(item.cursor());
         }
         self.operation = None;
         self.caller = leader;
@@ -207,7 +207,7 @@ impl Model {
         Ok(answer)
     }
 
-    fn item(&mut self, item: &OperationItem) -> Answer {
+    fn item(&mut self, item: &OperationItem) -> CommandResult {
         if let OperationItem::Delete(DeleteSchedule { tenant, id, .. })
         | OperationItem::Update(UpdateSchedule { tenant, id, .. }) = item
         {
@@ -226,7 +226,7 @@ impl Model {
         }
     }
 
-    fn update(&mut self, command: &UpdateSchedule) -> Answer {
+    fn update(&mut self, command: &UpdateSchedule) -> CommandResult {
         let operation = &self.operations[&self.operation.expect("in a step")];
         let changes = operation
             .spec
@@ -234,7 +234,7 @@ impl Model {
             .clone()
             .ok_or(Refusal::OperationNotFound)?;
         let name = (self.tenant(&command.tenant)?, command.id.to_string());
-        let super::Planned {
+        let super::ModelSchedule {
             mut row, status, ..
         } = self
             .schedules
@@ -270,7 +270,7 @@ impl Model {
         })
     }
 
-    fn backfill(&mut self, command: &BackfillOccurrence) -> Answer {
+    fn backfill(&mut self, command: &BackfillOccurrence) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let planned = self.schedules.get(&name);
@@ -284,7 +284,7 @@ impl Model {
         admitted.map_err(|blocker| Refusal::Overlap { blocker })?;
         let mut template = row.spec.template.clone();
         template.priority -= template.priority.min(1);
-        let id = self.create(New {
+        let id = self.create(NewExecution {
             tenant,
             queue: row.queue.0,
             occurrence: Some(OccurrenceRef {
@@ -297,7 +297,7 @@ impl Model {
             links: Links::of_schedule(&row.spec),
             template,
             due_at: self.now,
-            ..New::default()
+            ..NewExecution::default()
         })?;
         let status = &mut self.schedules.get_mut(&name).expect("there").status;
         status.open.push(id.clone());
@@ -312,7 +312,11 @@ impl Model {
     }
 
     /// Updates the counters of the bulk operation that created an execution, and pauses the operation if too many fail.
-    pub(super) fn note(&mut self, operation: Option<OperationId>, count: impl FnOnce(&mut Tally)) {
+    pub(super) fn update_tally(
+        &mut self,
+        operation: Option<OperationId>,
+        count: impl FnOnce(&mut Tally),
+    ) {
         let Some(row) = operation.and_then(|id| self.operations.get_mut(&id)) else {
             return;
         };

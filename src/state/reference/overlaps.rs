@@ -1,13 +1,13 @@
 //! Models overlap policies, which apply when a schedule fires while earlier runs are open.
 
 use super::hosts::is_on_hosts;
-use super::{Model, Planned};
+use super::{Model, ModelSchedule};
 use punctual_base::ids::ExecutionId;
 use punctual_model::execution::{CancelRequest, Cause, ExecutionState, FinalReason};
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{SkipReason, SkipRecord};
 
-impl Planned {
+impl ModelSchedule {
     /// Returns the schedule's open executions that are not buffered.
     pub(super) fn running(&self) -> Vec<ExecutionId> {
         let waits = |id: &ExecutionId| self.status.buffered.iter().any(|b| b == id);
@@ -46,7 +46,7 @@ impl Planned {
 
 impl Model {
     /// Buffers the newest open execution, and cancels the executions that it replaces.
-    pub(super) fn enter_buffer(&mut self, planned: &mut Planned, policy: Overlap) {
+    pub(super) fn enter_buffer(&mut self, planned: &mut ModelSchedule, policy: Overlap) {
         let newest = planned.status.open.last().expect("just created").clone();
         planned.status.buffered.push(newest);
         let keeps = match policy {
@@ -86,14 +86,14 @@ impl Model {
     }
 
     /// Cancels an unleased execution in favour of a newer one.
-    fn displace(&mut self, planned: &mut Planned, id: &ExecutionId) {
+    fn displace(&mut self, planned: &mut ModelSchedule, id: &ExecutionId) {
         let name = (planned.row.tenant.0, id.to_string());
         let request = self.request();
         let row = &mut self.open.get_mut(&name).expect("open").row;
         row.cancel.get_or_insert(request);
         let row = row.clone();
         let reason = FinalReason::CancelRequested;
-        let (done, place) = self.conclude(
+        let (done, place) = self.move_to_history(
             &name,
             ExecutionState::Cancelled,
             reason,
@@ -120,7 +120,7 @@ impl Model {
             self.skip(planned, &record);
             planned.status.last_skip = None;
         } else {
-            self.enter_ledger(&done, place);
+            self.record_occurrence(&done, place);
             planned.count(&done, self.cluster.level());
         }
         let was_offered = row.state == ExecutionState::Ready && !row.parked;
@@ -130,7 +130,7 @@ impl Model {
     }
 
     /// Starts the oldest buffered execution if nothing is running, or all buffered executions if `all` is set.
-    pub(super) fn start_buffered(&mut self, planned: &mut Planned, all: bool) {
+    pub(super) fn start_buffered(&mut self, planned: &mut ModelSchedule, all: bool) {
         while !planned.status.buffered.is_empty() {
             if !all && !planned.running().is_empty() {
                 return;

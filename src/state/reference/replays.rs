@@ -1,8 +1,8 @@
 //! Models replaying dead letters and rescheduling executions.
 
-use super::executions::{Name, New};
+use super::executions::{NewExecution, TenantAndId};
 use super::hosts::is_on_hosts;
-use super::{Answer, Model, Record, demand, timer};
+use super::{CommandResult, HistoryRow, Model, check_revision, timer};
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueId, TenantNo};
 use punctual_model::chain::ChainRun;
@@ -14,7 +14,7 @@ use punctual_model::schedule::ScheduleState;
 
 impl Model {
     /// Returns an open execution's state, which is `Leased` if it has a lease.
-    fn state_of(&self, name: &Name) -> Option<ExecutionState> {
+    fn state_of(&self, name: &TenantAndId) -> Option<ExecutionState> {
         let open = self.open.get(name)?;
         Some(match open.lease {
             Some(_) => ExecutionState::Leased,
@@ -22,7 +22,7 @@ impl Model {
         })
     }
 
-    pub(super) fn replay(&mut self, command: &ReplayExecution) -> Answer {
+    pub(super) fn replay(&mut self, command: &ReplayExecution) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         if let Some(state) = self.state_of(&name) {
@@ -61,7 +61,7 @@ impl Model {
         let tenant = dead.tenant.0;
         let queue = self.may_run_again(dead)?;
         self.may_put_into(&command.tenant, &queue)?;
-        self.room(tenant, self.queue(&queue), None)?;
+        self.check_quota(tenant, self.queue(&queue), None)?;
         let mut template = dead.template.clone();
         if let (Some(_), None) = (self.operation, dead.operation) {
             template.priority -= template.priority.min(1);
@@ -79,7 +79,7 @@ impl Model {
         {
             links.get_or_insert_default().started_by = Some(root);
         }
-        let new = New {
+        let new = NewExecution {
             tenant,
             awaited,
             links,
@@ -91,7 +91,7 @@ impl Model {
             unique_key: dead.unique_key.clone(),
             traceparent: command.traceparent.clone(),
             replay_of: Some(command.id.clone()),
-            ..New::default()
+            ..NewExecution::default()
         };
         let id = self.create(new)?;
         if let Some(schedule) = self.schedule_of(dead) {
@@ -102,7 +102,7 @@ impl Model {
                 planned.status.due_key = None;
             }
         }
-        let Some(Record::Final(done)) = self.history.get_mut(key) else {
+        let Some(HistoryRow::Final(done)) = self.history.get_mut(key) else {
             panic!("{} is final", dead.id);
         };
         done.replayed_as = Some(id.clone());
@@ -110,7 +110,7 @@ impl Model {
     }
 
     /// Returns the schedule that created the execution, if it still exists.
-    fn schedule_of(&self, row: &Execution) -> Option<Name> {
+    fn schedule_of(&self, row: &Execution) -> Option<TenantAndId> {
         let occurrence = row.run_of()?;
         let name = (row.tenant.0, occurrence.schedule.to_string());
         let planned = self.schedules.get(&name)?;
@@ -136,7 +136,7 @@ impl Model {
         Ok(queue.clone())
     }
 
-    pub(super) fn reschedule(&mut self, command: &RescheduleExecution) -> Answer {
+    pub(super) fn reschedule(&mut self, command: &RescheduleExecution) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let Some(state) = self.state_of(&name) else {
@@ -145,7 +145,7 @@ impl Model {
             return Err(Refusal::AlreadyFinal { state });
         };
         let mut row = self.open[&name].row.clone();
-        demand(command.expect, Some(row.revision))?;
+        check_revision(command.expect, Some(row.revision))?;
         if let Some(blocker) = row.awaited.as_ref().and_then(|a| a.blocker().cloned()) {
             return Err(Refusal::DependencyUnmet { blocker });
         }
@@ -176,7 +176,7 @@ impl Model {
             row.due_at = wanted;
         }
         if wanted <= self.now {
-            self.offer(&mut row, wanted);
+            self.make_ready(&mut row, wanted);
         } else {
             if state == ExecutionState::Ready {
                 row.state = ExecutionState::Waiting;

@@ -1,6 +1,6 @@
 //! Models creating, editing, pausing and removing schedules.
 
-use super::{Answer, Model, Planned, demand, timer};
+use super::{CommandResult, Model, ModelSchedule, check_revision, timer};
 use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::Actor;
@@ -14,8 +14,8 @@ use punctual_model::execution::{Cause, ExecutionState, FinalReason};
 use punctual_model::policy::{Overlap, PauseInfo};
 use punctual_model::schedule::{Planned as Next, Schedule, ScheduleState, ScheduleStatus};
 
-impl Planned {
-    fn wrote(&self, written: Written) -> Answer {
+impl ModelSchedule {
+    fn wrote(&self, written: Written) -> CommandResult {
         Ok(Outcome::Schedule {
             written,
             incarnation: self.row.incarnation,
@@ -60,33 +60,34 @@ pub(super) fn goes_forward(plan: &Plan, seen: Option<Seen>) -> bool {
 }
 
 impl Model {
-    pub(super) fn put(&mut self, command: &PutSchedule) -> Answer {
+    pub(super) fn put(&mut self, command: &PutSchedule) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let present = self.schedules.get(&name).cloned();
-        demand(command.expect, present.as_ref().map(|p| p.row.revision))?;
+        check_revision(command.expect, present.as_ref().map(|p| p.row.revision))?;
         if let Some(present) = &present
             && present.row.spec == command.spec
             && self.queues[&present.row.queue.0].id == command.queue
         {
             return present.wrote(Written::Unchanged);
         }
-        let seen = present.as_ref().map(Planned::seen);
+        let seen = present.as_ref().map(ModelSchedule::seen);
         if seen != command.seen || !goes_forward(&command.plan, seen) || command.dropped.len() > 100
         {
             return Err(Refusal::Superseded);
         }
         if let Some(kept) = command.kept {
             let at = kept.nominal_at;
-            let owes = |former: &Planned| {
+            let owes = |former: &ModelSchedule| {
                 former.status.state == ScheduleState::Active && former.status.cursor < at
             };
             if at > command.plan.cursor || !present.as_ref().is_some_and(owes) {
                 return Err(Refusal::Superseded);
             }
         }
-        let stays =
-            |p: &Planned| (&p.row.spec.rule, p.status.basis) == (&command.spec.rule, command.basis);
+        let stays = |p: &ModelSchedule| {
+            (&p.row.spec.rule, p.status.basis) == (&command.spec.rule, command.basis)
+        };
         if !present.as_ref().is_some_and(stays)
             && self.basis(tenant, &command.spec.rule) != Some(command.basis)
         {
@@ -123,11 +124,11 @@ impl Model {
         answer
     }
 
-    fn created(&self, command: &PutSchedule, tenant: u32, queue: QueueNo) -> Planned {
+    fn created(&self, command: &PutSchedule, tenant: u32, queue: QueueNo) -> ModelSchedule {
         let row = Schedule {
             tenant: TenantNo(tenant),
             id: command.id.clone(),
-            incarnation: self.token,
+            incarnation: self.log_index,
             generation: 1,
             revision: self.revision(),
             queue,
@@ -135,18 +136,23 @@ impl Model {
             updated_at: self.now,
             spec: command.spec.clone(),
         };
-        let mut planned = Planned {
+        let mut planned = ModelSchedule {
             row,
             status: ScheduleStatus::new(command.plan.cursor),
             former: std::collections::BTreeMap::new(),
         };
         planned.status.offset = self.cluster.corrections.offset();
-        self.go_on(&mut planned, &command.plan);
+        self.apply_plan(&mut planned, &command.plan);
         self.set_alarm(&mut planned);
         planned
     }
 
-    fn replaced(&mut self, command: &PutSchedule, mut former: Planned, queue: QueueNo) -> Planned {
+    fn replaced(
+        &mut self,
+        command: &PutSchedule,
+        mut former: ModelSchedule,
+        queue: QueueNo,
+    ) -> ModelSchedule {
         for record in &command.dropped {
             self.skip(&mut former, record);
         }
@@ -180,31 +186,31 @@ impl Model {
         }
         planned.status.cursor = command.plan.cursor;
         if let ScheduleState::Completed { .. } = planned.status.state {
-            if self.coming(&planned, &command.plan).is_none() && !planned.is_chained() {
-                self.wake(&mut planned);
+            if self.next_occurrence(&planned, &command.plan).is_none() && !planned.is_chained() {
+                self.set_timer(&mut planned);
                 self.set_alarm(&mut planned);
                 return planned;
             }
             planned.status.state = ScheduleState::Active;
         }
-        self.go_on(&mut planned, &command.plan);
+        self.apply_plan(&mut planned, &command.plan);
         self.set_alarm(&mut planned);
         planned
     }
 
     /// Applies a plan: moves the cursor, and sets the next occurrence or completes the schedule.
-    pub(super) fn go_on(&self, planned: &mut Planned, plan: &Plan) {
+    pub(super) fn apply_plan(&self, planned: &mut ModelSchedule, plan: &Plan) {
         let is_active = planned.status.state == ScheduleState::Active;
         planned.status.cursor = plan.cursor;
-        planned.status.next = self.coming(planned, plan).filter(|_| is_active);
+        planned.status.next = self.next_occurrence(planned, plan).filter(|_| is_active);
         if is_active && planned.is_over() {
             planned.status.state = ScheduleState::Completed { at: self.now };
         }
-        self.wake(planned);
+        self.set_timer(planned);
     }
 
     /// Returns a plan's next occurrence. An `after_end` rule counts from now if no execution is open.
-    pub(super) fn coming(&self, planned: &Planned, plan: &Plan) -> Option<Next> {
+    pub(super) fn next_occurrence(&self, planned: &ModelSchedule, plan: &Plan) -> Option<Next> {
         match plan.next {
             _ if planned.is_used_up() => None,
             None if planned.status.open.is_empty() => self.after_the_end(planned),
@@ -213,7 +219,7 @@ impl Model {
     }
 
     /// Sets the schedule's timer for its next occurrence, the end of its pause, or its removal.
-    pub(super) fn wake(&self, planned: &mut Planned) {
+    pub(super) fn set_timer(&self, planned: &mut ModelSchedule) {
         let at = match &planned.status.state {
             ScheduleState::Active => planned
                 .status
@@ -225,12 +231,12 @@ impl Model {
         planned.status.due_key = at.map(|at| timer(self.now, at));
     }
 
-    pub(super) fn delete_schedule(&mut self, command: &DeleteSchedule) -> Answer {
+    pub(super) fn delete_schedule(&mut self, command: &DeleteSchedule) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let present = self.schedules.get(&name).ok_or(Refusal::ScheduleNotFound)?;
-        demand(command.expect, Some(present.row.revision))?;
-        if present.row.incarnation == self.token {
+        check_revision(command.expect, Some(present.row.revision))?;
+        if present.row.incarnation == self.log_index {
             return Err(Refusal::Superseded);
         }
         let mut gone = self.schedules.remove(&name).expect("there");
@@ -260,7 +266,7 @@ impl Model {
         gone.wrote(Written::Deleted)
     }
 
-    pub(super) fn remove(&mut self, command: &RemoveSchedule) -> Answer {
+    pub(super) fn remove(&mut self, command: &RemoveSchedule) -> CommandResult {
         let name = (command.tenant.0, command.id.to_string());
         let present = self.schedules.get(&name).ok_or(Refusal::Superseded)?;
         match present.status.state {
@@ -276,7 +282,7 @@ impl Model {
         }
     }
 
-    pub(super) fn pause(&mut self, command: &PauseSchedule) -> Answer {
+    pub(super) fn pause(&mut self, command: &PauseSchedule) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let mut planned = self
@@ -284,7 +290,7 @@ impl Model {
             .get(&name)
             .cloned()
             .ok_or(Refusal::ScheduleNotFound)?;
-        demand(command.expect, Some(planned.row.revision))?;
+        check_revision(command.expect, Some(planned.row.revision))?;
         let mut pause = match planned.status.state.clone() {
             ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted),
             ScheduleState::Paused(pause) if pause.until == command.until => {
@@ -311,13 +317,13 @@ impl Model {
         answer
     }
 
-    pub(super) fn stop(&self, planned: &mut Planned, pause: PauseInfo) {
+    pub(super) fn stop(&self, planned: &mut ModelSchedule, pause: PauseInfo) {
         planned.status.state = ScheduleState::Paused(pause);
         planned.status.next = None;
-        self.wake(planned);
+        self.set_timer(planned);
     }
 
-    pub(super) fn resume(&mut self, command: &ResumeSchedule) -> Answer {
+    pub(super) fn resume(&mut self, command: &ResumeSchedule) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());
         let mut planned = self
@@ -325,7 +331,7 @@ impl Model {
             .get(&name)
             .cloned()
             .ok_or(Refusal::ScheduleNotFound)?;
-        demand(command.expect, Some(planned.row.revision))?;
+        check_revision(command.expect, Some(planned.row.revision))?;
         match &planned.status.state {
             ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted),
             ScheduleState::Active => return planned.wrote(Written::Unchanged),
@@ -339,9 +345,9 @@ impl Model {
         }
         planned.status.state = ScheduleState::Active;
         planned.status.failures_in_row = 0;
-        self.quieten(&mut planned);
+        self.restart_alarm(&mut planned);
         let (created, count) = self.decide(&mut planned, &command.steps);
-        self.go_on(&mut planned, &command.plan);
+        self.apply_plan(&mut planned, &command.plan);
         planned.row.revision = self.revision();
         self.audit(
             tenant,

@@ -1,9 +1,12 @@
 //! Models deleting a tenant, one object at a time.
 
 use super::admin::wrote;
-use super::{Answer, DAYS_90, Limits, Model, Named, Record, class_bucket, demand, history_key};
+use super::{
+    ByTenantAndName, CommandResult, DAYS_90, HistoryRow, KeyLimits, Model, check_revision,
+    class_bucket, history_key,
+};
 use punctual_base::ids::OperationId;
-use punctual_model::brake::BrakeScope;
+use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::admin::{
     AdminCommand, DeleteTenant, PauseScope, PutTenant, PutThrottle, SetPause,
 };
@@ -17,7 +20,12 @@ use punctual_model::operation::{OperationState, TenantDeletion};
 use punctual_model::policy::PauseInfo;
 
 /// Returns the tenant's first object at or after the cursor, wrapping around if needed, and moves the cursor to it.
-fn next<'a, T>(all: &'a Named<T>, (tag, no): (u8, u32), cursor: &mut Vec<u8>) -> Option<&'a T> {
+fn next<'a, T>(
+    all: &'a ByTenantAndName<T>,
+    tag: u8,
+    no: u32,
+    cursor: &mut Vec<u8>,
+) -> Option<&'a T> {
     let own = all.iter().filter(|(name, _)| name.0 == no);
     let keyed = own.map(|(name, thing)| {
         (
@@ -57,12 +65,12 @@ impl Model {
         }
     }
 
-    pub(super) fn delete_tenant(&mut self, command: &DeleteTenant) -> Answer {
+    pub(super) fn delete_tenant(&mut self, command: &DeleteTenant) -> CommandResult {
         let no = self.tenant(&command.tenant)?;
         match self.tenants[&no].deletion {
             _ if no == 1 => return Err(Refusal::Protected),
             Some(id) => return wrote(Written::Existing, id.0),
-            None => demand(command.expect, Some(self.tenants[&no].revision))?,
+            None => check_revision(command.expect, Some(self.tenants[&no].revision))?,
         }
         if let Some(name) = self
             .control
@@ -102,7 +110,7 @@ impl Model {
         }
     }
 
-    pub(super) fn step_deletion(&mut self, id: OperationId) -> Answer {
+    pub(super) fn step_deletion(&mut self, id: OperationId) -> CommandResult {
         let mut row = self.operations[&id].clone();
         let (no, deletion) = (row.tenant.0, row.deletion.clone().expect("a deletion"));
         if self.now < deletion.hold_until {
@@ -119,14 +127,14 @@ impl Model {
             self.calendars.retain(|name, _| name.0 != no);
             self.channels.retain(|name, _| name.0.0 != no);
             self.cluster.troubled.retain(|(tenant, _)| tenant.0 != no);
-            self.brakes.retain(
+            self.breakers.retain(
                 |scope, _| !matches!(scope, BrakeScope::Key { tenant, .. } if *tenant == name),
             );
             self.throttles.retain(|scope, _| !matches!(scope, PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. } if *tenant == name));
             self.audit(0, "tenant.removed", name.to_string());
             let mut key = history_key(DAYS_90, class_bucket(DAYS_90, self.now), 0, b'T');
             key.extend(no.to_be_bytes());
-            self.history.insert(key, Record::DeletedTenant(name));
+            self.history.insert(key, HistoryRow::DeletedTenant(name));
             row.state = OperationState::Done { at: self.now };
         }
         row.steps += 1;
@@ -145,10 +153,10 @@ impl Model {
                 && (cursor.first() > Some(&9) || **key >= *cursor)
         };
         let history = self.history.keys().find(is_history).cloned();
-        if let Some(planned) = next(&self.schedules, (b'S', no), cursor) {
+        if let Some(planned) = next(&self.schedules, b'S', no, cursor) {
             let id = planned.row.id.clone();
             let _or_later = self.delete_schedule(&DeleteSchedule::new(tenant, id, expect));
-        } else if let Some(open) = next(&self.open, (b'E', no), cursor) {
+        } else if let Some(open) = next(&self.open, b'E', no, cursor) {
             let (id, mode) = (open.row.id.clone(), CancelMode::Now);
             self.cancel(&CancelExecution {
                 tenant,
@@ -157,16 +165,14 @@ impl Model {
                 expect,
             })
             .expect("it is open");
-        } else if let Some(key) = self
-            .limits
-            .iter()
-            .find_map(|(key, row)| (key.0 == no && *row != Limits::default()).then(|| key.clone()))
-        {
+        } else if let Some(key) = self.limits.iter().find_map(|(key, row)| {
+            (key.0 == no && *row != KeyLimits::default()).then(|| key.clone())
+        }) {
             self.limits.remove(&key);
         } else if let Some(key) = self.remove_group_row(no) {
             *cursor = key;
         } else if let Some(key) = history {
-            if let Some(Record::Final(done)) = self.erase(&key) {
+            if let Some(HistoryRow::Final(done)) = self.erase(&key) {
                 self.chosen.remove(&(no, done.execution.id.to_string()));
             }
             *cursor = key;

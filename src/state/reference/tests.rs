@@ -3,24 +3,24 @@
 //! A failure prints the seed and length of the shortest failing sequence. Add them to
 //! `histories_that_once_failed_agree` to reproduce it.
 
-mod groups;
+mod batches_and_chains;
 
 use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
 
-use super::generate::{self, Dice};
-use super::{Model, Record, observe};
-use crate::machine::Machine;
-use crate::replica::{BatchAnswer, Replica};
+use super::generate::{self, TestRng};
+use super::{HistoryRow, Model, comparable_state};
+use crate::replica::{CommandBatchResult, Replica};
+use crate::state_machine::ReplicatedStateMachine;
 use crate::testkit::{is_sound, rows, tenant_id};
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{PutFeed, PutTenant, RaiseLevel};
 use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::outcome::Outcome;
 use punctual_model::command::schedules::DeleteSchedule;
-use punctual_model::command::{Batch, Command, Envelope, Expect, codec};
+use punctual_model::command::{Command, CommandBatch, Envelope, Expect, codec};
 use punctual_model::tenant::{TenantSpec, TenantUsage};
 use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::{Family, MemStore, StateStore, View};
@@ -31,12 +31,12 @@ const HISTORIES: u32 = if cfg!(debug_assertions) { 400 } else { 2_500 };
 const ENTRIES_MAX: usize = 60;
 
 /// The real state machine, with its store.
-struct Real {
+struct RealState {
     store: Arc<dyn StateStore>,
     replica: Replica,
 }
 
-impl Real {
+impl RealState {
     fn over(store: Arc<dyn StateStore>) -> Self {
         let replica = Replica::open(Arc::clone(&store)).expect("opens");
         Self { store, replica }
@@ -49,13 +49,15 @@ impl Real {
     fn apply(&self, entry: LogRecord) -> Vec<Outcome> {
         let mut answers = self.replica.apply(vec![entry]).expect("applies");
         let answer = answers.pop().flatten().expect("a batch is answered");
-        let answer = answer.downcast::<BatchAnswer>().expect("a batch's answer");
+        let answer = answer
+            .downcast::<CommandBatchResult>()
+            .expect("a batch's answer");
         answer.outcomes.clone()
     }
 }
 
 /// Encodes a batch as a log record, and checks that it decodes unchanged.
-fn committed(index: u64, batch: &Batch) -> LogRecord {
+fn committed(index: u64, batch: &CommandBatch) -> LogRecord {
     let bytes = codec::encode(batch).expect("encodes");
     assert_eq!(codec::decode(&bytes).expect("decodes"), *batch);
     LogRecord {
@@ -86,28 +88,36 @@ fn run(histories_count: u32, test: impl Fn(u64, usize) -> Result<(), TestCaseErr
 }
 
 /// Applies an entry to the model and to `real`, and checks that their outcomes and states agree.
-fn step(model: &mut Model, index: u64, batch: &Batch, real: &Real) -> Result<Tally, TestCaseError> {
+fn step(
+    model: &mut Model,
+    index: u64,
+    batch: &CommandBatch,
+    real: &RealState,
+) -> Result<Coverage, TestCaseError> {
     let expected = model.apply(index, batch);
     let outcomes = real.apply(committed(index, batch));
     for ((command, expected), outcome) in batch.commands.iter().zip(&expected).zip(&outcomes) {
         prop_assert_eq!(expected, outcome, "entry {}: {:?}", index, command);
     }
-    let (model, store) = (observe::of_model(model), observe::of_store(real.view()));
+    let (model, store) = (
+        comparable_state::of_model(model),
+        comparable_state::of_store(real.view()),
+    );
     if let Some(difference) = model.difference(&store) {
         let why = format!("entry {index} left (model, store) {difference}\nafter {batch:#?}");
         return Err(TestCaseError::fail(why));
     }
-    is_sound(&real.replica.resident(), real.view());
-    let mut tally = Tally::default();
+    is_sound(&real.replica.memory(), real.view());
+    let mut tally = Coverage::default();
     tally.add(&outcomes);
     Ok(tally)
 }
 
 /// Applies a random command sequence to the model and to `real`. They must agree after every entry.
-fn agree(seed: u64, len: usize, real: &Real) -> Result<(Model, Tally), TestCaseError> {
+fn agree(seed: u64, len: usize, real: &RealState) -> Result<(Model, Coverage), TestCaseError> {
     let mut model = Model::new();
-    let mut dice = Dice::new(seed);
-    let mut tally = Tally::default();
+    let mut dice = TestRng::new(seed);
+    let mut tally = Coverage::default();
     for index in 1..=len as u64 {
         let batch = generate::batch(&model, &mut dice);
         tally.join(step(&mut model, index, &batch, real)?);
@@ -118,9 +128,9 @@ fn agree(seed: u64, len: usize, real: &Real) -> Result<(Model, Tally), TestCaseE
 
 /// Counts the outcomes that random tests produce, to detect when a generator stops covering one.
 #[derive(Clone, Debug, Default)]
-struct Tally(std::collections::BTreeMap<String, u64>);
+struct Coverage(std::collections::BTreeMap<String, u64>);
 
-impl Tally {
+impl Coverage {
     fn join(&mut self, other: Self) {
         for (word, count) in other.0 {
             *self.0.entry(word).or_default() += count;
@@ -138,11 +148,11 @@ impl Tally {
     }
 }
 
-impl Tally {
+impl Coverage {
     /// Counts the reasons why executions ended, because the outcome of an expiry command does not include them.
     fn add_ends(&mut self, model: &Model) {
         for record in model.history.values() {
-            if let Record::Final(done) = record {
+            if let HistoryRow::Final(done) = record {
                 *self.0.entry(format!("{:?}", done.reason)).or_default() += 1;
             }
         }
@@ -219,9 +229,9 @@ const REACHED: &[&str] = &[
 
 #[test]
 fn apply_does_what_the_model_does() {
-    let total = std::cell::RefCell::new(Tally::default());
+    let total = std::cell::RefCell::new(Coverage::default());
     run(HISTORIES, |seed, len| {
-        let (_, tally) = agree(seed, len, &Real::over(Arc::new(MemStore::new())))?;
+        let (_, tally) = agree(seed, len, &RealState::over(Arc::new(MemStore::new())))?;
         total.borrow_mut().join(tally);
         Ok(())
     });
@@ -242,8 +252,8 @@ fn apply_does_what_the_model_does() {
 fn channels_do_what_the_model_does() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..20 {
-        let real = Real::over(Arc::new(MemStore::new()));
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let real = RealState::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=80 {
             let batch = generate::channels::batch(&model, &mut dice);
             step(&mut model, index, &batch, &real)
@@ -262,17 +272,17 @@ fn channels_do_what_the_model_does() {
 }
 
 #[test]
-fn brakes_do_what_the_model_does() {
+fn circuit_breakers_do_what_the_model_does() {
     let (mut opening, mut spared) = (0, 0);
     for seed in 0..30 {
-        let real = Real::over(Arc::new(MemStore::new()));
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let real = RealState::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=100 {
-            let batch = generate::braked_batch(&model, &mut dice);
+            let batch = generate::breaker_batch(&model, &mut dice);
             step(&mut model, index, &batch, &real)
                 .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
             opening += model
-                .brakes
+                .breakers
                 .values()
                 .filter_map(|brake| brake.slowed)
                 .filter(|slowed| slowed.step > 1)
@@ -295,8 +305,8 @@ fn brakes_do_what_the_model_does() {
 fn a_deleted_tenant_leaves_no_row() {
     let mut removed = 0;
     for seed in 0..30 {
-        let real = Real::over(Arc::new(MemStore::new()));
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let real = RealState::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=80 {
             let mut batch = generate::batch(&model, &mut dice);
             let more: Vec<Command> = match index {
@@ -347,8 +357,8 @@ fn a_deleted_tenant_leaves_no_row() {
 fn limits_do_what_the_model_does() {
     let mut reached = [false; 3];
     for seed in 0..40 {
-        let real = Real::over(Arc::new(MemStore::new()));
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let real = RealState::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=40 {
             let batch = generate::limits::batch(&model, &mut dice);
             step(&mut model, index, &batch, &real)
@@ -369,8 +379,8 @@ fn limits_do_what_the_model_does() {
 fn dead_letter_maintenance_does_what_the_model_does() {
     let (mut dropped, mut grouped) = (0, 0);
     for seed in 0..12 {
-        let real = Real::over(Arc::new(MemStore::new()));
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let real = RealState::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=40 {
             let mut batch = generate::limits::batch(&model, &mut dice);
             if index > 25 {
@@ -389,7 +399,7 @@ fn dead_letter_maintenance_does_what_the_model_does() {
         let states = model.queues.values().filter_map(|row| row.dead_letters);
         dropped += states.map(|state| state.dropped).sum::<u64>();
         let raised_at = model.now.minus(Millis(14 * 700));
-        let was_grouped_later = |record: &&Record| matches!(record, Record::Final(done) if done.finished_at < raised_at && done.error_group.is_some());
+        let was_grouped_later = |record: &&HistoryRow| matches!(record, HistoryRow::Final(done) if done.finished_at < raised_at && done.error_group.is_some());
         grouped += model.history.values().filter(was_grouped_later).count();
     }
     assert!(
@@ -402,8 +412,8 @@ fn dead_letter_maintenance_does_what_the_model_does() {
 fn logs_do_what_the_model_does() {
     let mut reached = [false; 3];
     for seed in 0..8 {
-        let real = Real::over(Arc::new(MemStore::new()));
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let real = RealState::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=40 {
             let mut batch = generate::limits::batch(&model, &mut dice);
             let raise = RaiseLevel {
@@ -432,7 +442,7 @@ fn logs_do_what_the_model_does() {
 }
 
 /// Deletes every schedule and cancels every execution.
-fn end_everything(model: &Model) -> Batch {
+fn end_everything(model: &Model) -> CommandBatch {
     let expect = Expect::Any;
     let tenant = |no: &u32| model.tenants[no].id.clone();
     let schedules = model.schedules.iter().map(|((no, _), planned)| {
@@ -447,7 +457,7 @@ fn end_everything(model: &Model) -> Batch {
             expect,
         })
     });
-    Batch {
+    CommandBatch {
         proposed_at: model.now,
         term: model.cluster.office_term,
         commands: schedules.chain(executions).map(Envelope::leader).collect(),
@@ -457,11 +467,11 @@ fn end_everything(model: &Model) -> Batch {
 #[test]
 fn when_all_has_ended_nothing_is_in_use() {
     run(HISTORIES / 4, |seed, len| {
-        let real = Real::over(Arc::new(MemStore::new()));
+        let real = RealState::over(Arc::new(MemStore::new()));
         let (mut model, _) = agree(seed, len, &real)?;
         let end = end_everything(&model);
         step(&mut model, len as u64 + 1, &end, &real)?;
-        let state = real.replica.resident();
+        let state = real.replica.memory();
         prop_assert!(state.leases.is_empty() && state.key_leased.is_empty());
         prop_assert!(state.counts.is_empty() && state.queue_totals.is_empty());
         prop_assert!(state.keys.values().all(|key| key.parked == 0));
@@ -473,10 +483,10 @@ fn when_all_has_ended_nothing_is_in_use() {
 
 #[test]
 fn plans_do_what_the_model_does() {
-    let mut tally = Tally::default();
+    let mut tally = Coverage::default();
     for seed in 0..30 {
-        let real = Real::over(Arc::new(MemStore::new()));
-        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        let real = RealState::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=120 {
             let batch = generate::control::batch(&model, &mut dice);
             tally.join(
@@ -496,10 +506,10 @@ fn plans_do_what_the_model_does() {
 fn entries_applied_again_after_a_crash_give_the_same_state() {
     run(HISTORIES / 10, |seed, len| {
         let mut model = Model::new();
-        let mut dice = Dice::new(seed);
-        let mut crashes = Dice::new(!seed);
+        let mut dice = TestRng::new(seed);
+        let mut crashes = TestRng::new(!seed);
         let mut store = Arc::new(MemStore::new());
-        let mut real = Real::over(Arc::clone(&store) as Arc<dyn StateStore>);
+        let mut real = RealState::over(Arc::clone(&store) as Arc<dyn StateStore>);
         let mut log: Vec<(LogRecord, Vec<Outcome>)> = Vec::new();
         for index in 1..=len as u64 {
             let batch = generate::batch(&model, &mut dice);
@@ -516,7 +526,7 @@ fn entries_applied_again_after_a_crash_give_the_same_state() {
             let durable = real.replica.durable_index();
             let kept = crashes.below(store.unflushed() + 1);
             store = Arc::new(store.crash(kept));
-            real = Real::over(Arc::clone(&store) as Arc<dyn StateStore>);
+            real = RealState::over(Arc::clone(&store) as Arc<dyn StateStore>);
             let applied = real.replica.applied().position.map_or(0, |p| p.index);
             prop_assert!(
                 applied >= durable,
@@ -528,7 +538,10 @@ fn entries_applied_again_after_a_crash_give_the_same_state() {
                 prop_assert_eq!(&real.apply(entry.clone()), outcomes);
             }
         }
-        let (model, store) = (observe::of_model(&model), observe::of_store(real.view()));
+        let (model, store) = (
+            comparable_state::of_model(&model),
+            comparable_state::of_store(real.view()),
+        );
         prop_assert_eq!(model.difference(&store), None);
         Ok(())
     });
@@ -545,15 +558,15 @@ fn apply_does_the_same_on_disk() {
         let open = || {
             let store = RocksStore::open(place.path(), &memory).expect("opens");
             let store = punctual_store::WriteBack::new(Arc::new(store), 16 << 10);
-            Real::over(Arc::new(store))
+            RealState::over(Arc::new(store))
         };
         let before = {
             let real = open();
             agree(seed, len, &real)?;
             real.replica.flush().expect("flushes");
-            observe::of_store(real.view())
+            comparable_state::of_store(real.view())
         };
-        let after = observe::of_store(open().view());
+        let after = comparable_state::of_store(open().view());
         prop_assert_eq!(before.difference(&after), None);
         Ok(())
     });
@@ -563,7 +576,7 @@ fn apply_does_the_same_on_disk() {
 #[test]
 fn histories_that_once_failed_agree() {
     for (seed, len) in [(1, ENTRIES_MAX), (2, ENTRIES_MAX), (3, ENTRIES_MAX)] {
-        let real = Real::over(Arc::new(MemStore::new()));
+        let real = RealState::over(Arc::new(MemStore::new()));
         agree(seed, len, &real).expect("agrees");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::admin::wrote;
 use super::retries::take;
-use super::{Answer, Limits, Model};
+use super::{CommandResult, KeyLimits, Model};
 use punctual_base::ids::Revision;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::admin::{PauseScope, PromoteParked, PutThrottle, SetPause};
@@ -48,7 +48,7 @@ impl Model {
         true
     }
 
-    pub(super) fn put_throttle(&mut self, command: &PutThrottle) -> Answer {
+    pub(super) fn put_throttle(&mut self, command: &PutThrottle) -> CommandResult {
         self.pause_of(&command.scope)?;
         let is_changed = self.change_throttle(&command.scope, |row| {
             let [old, new] = [row.spec, command.spec].map(|spec| spec?.rate);
@@ -133,7 +133,7 @@ impl Model {
         over.cloned().map(pass).collect()
     }
 
-    pub(super) fn limits_of(&self, row: &Execution) -> Limits {
+    pub(super) fn limits_of(&self, row: &Execution) -> KeyLimits {
         let key = row.template.concurrency_key.clone();
         key.and_then(|key| self.limits.get(&(row.tenant.0, key)).cloned())
             .unwrap_or_default()
@@ -195,7 +195,7 @@ impl Model {
     }
 
     /// Returns how many slots parked executions may take when this execution's lease ends.
-    pub(super) fn give_back(&mut self, row: &Execution) -> u32 {
+    pub(super) fn release_slots(&mut self, row: &Execution) -> u32 {
         if self.limits_of(row).reserved == 0 {
             return row.template.key_slots.unwrap_or(1);
         }

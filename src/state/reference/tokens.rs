@@ -1,7 +1,7 @@
 //! Models creating, revoking and using API tokens.
 
 use super::admin::wrote;
-use super::{Answer, Model, demand};
+use super::{CommandResult, Model, check_revision};
 use punctual_base::ids::{Revision, TokenId};
 use punctual_model::access::Token;
 use punctual_model::command::admin::{NoteAccess, PutToken};
@@ -13,11 +13,11 @@ impl Model {
     }
 
     /// Creates or replaces a token. Quotas are not modelled, because generated tests never reach them.
-    pub(super) fn put_token(&mut self, command: &PutToken) -> Answer {
+    pub(super) fn put_token(&mut self, command: &PutToken) -> CommandResult {
         let name = command.token.to_string();
         let row = self.tokens.get(&name).filter(|row| !self.is_over(row));
         let row = row.cloned();
-        demand(command.expect, row.as_ref().map(|row| row.revision))?;
+        check_revision(command.expect, row.as_ref().map(|row| row.revision))?;
         for secret in &command.spec.secrets {
             for (other, token) in &self.tokens {
                 let hashes = token.spec.secrets.iter().map(|s| s.hash);
@@ -58,7 +58,7 @@ impl Model {
         wrote(did, self.revision())
     }
 
-    pub(super) fn revoke_token(&mut self, id: &TokenId) -> Answer {
+    pub(super) fn revoke_token(&mut self, id: &TokenId) -> CommandResult {
         if self.tokens.remove(id.as_str()).is_none() {
             let current = Revision::default();
             return Err(Refusal::RevisionMismatch { current });

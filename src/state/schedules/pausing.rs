@@ -1,44 +1,44 @@
 //! Pauses and resumes schedules. On resume, the occurrences during the pause are skipped as `paused`, not treated as
 //! misfires.
 
-use super::{answer, arm, disarm, follow, leads_on, load, seen, store, target};
+use super::{apply_plan, arm, disarm, load, moves_forward, schedule_outcome, seen, store, target};
 use crate::admin;
-use crate::apply::{Apply, Verdict};
-use crate::checks;
+use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
 use crate::firing::steps;
-use crate::notices::{self, News, alarm};
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::notifications::{self, EventDetails, alarm};
+use crate::preconditions;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::width;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{PauseSchedule, ResumeSchedule};
-use punctual_model::notice::NoticeEvent;
+use punctual_model::notification::NoticeEvent;
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 
 /// Pauses a schedule. If it is already paused, only `until` changes.
 impl Apply for PauseSchedule {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let Some((mut schedule, mut status)) = load(context, tenant, &self.id)? else {
             return Err(Refusal::ScheduleNotFound.into());
         };
-        checks::expect(self.expect, Some(schedule.revision))?;
+        preconditions::expect(self.expect, Some(schedule.revision))?;
         let pause = match &status.state {
             ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted.into()),
             ScheduleState::Paused(present) if present.until == self.until => {
-                return Ok(answer(Written::Unchanged, &schedule));
+                return Ok(schedule_outcome(Written::Unchanged, &schedule));
             }
             ScheduleState::Paused(present) => PauseInfo {
                 until: self.until,
@@ -55,7 +55,7 @@ impl Apply for PauseSchedule {
         schedule.revision = context.revision();
         store(context, &schedule, &status)?;
         context.audit(tenant, "schedule.pause", target(&self.tenant, &self.id))?;
-        Ok(answer(Written::Updated, &schedule))
+        Ok(schedule_outcome(Written::Updated, &schedule))
     }
 }
 
@@ -103,8 +103,8 @@ pub(crate) fn pause_itself(
         .cluster_mut()
         .note_trouble(schedule.tenant, &schedule.id);
     let failures = status.failures_in_row;
-    let news = News::Paused { failures };
-    notices::of_schedule(context, schedule, status, NoticeEvent::PausedItself, &news)
+    let news = EventDetails::Paused { failures };
+    notifications::on_schedule_event(context, schedule, status, NoticeEvent::PausedItself, &news)
 }
 
 /// Resumes a schedule. The leader can only end a timed pause whose `until` has passed.
@@ -113,31 +113,31 @@ impl Apply for ResumeSchedule {
         1 + self.steps.len()
     }
 
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let Some((mut schedule, mut status)) = load(context, tenant, &self.id)? else {
             return Err(Refusal::ScheduleNotFound.into());
         };
-        checks::expect(self.expect, Some(schedule.revision))?;
+        preconditions::expect(self.expect, Some(schedule.revision))?;
         match &status.state {
             ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted.into()),
-            ScheduleState::Active => return Ok(answer(Written::Unchanged, &schedule)),
+            ScheduleState::Active => return Ok(schedule_outcome(Written::Unchanged, &schedule)),
             ScheduleState::Paused(pause) => {
-                if !admin::may_lift(context, Some(pause)) {
+                if !admin::may_resume(context, Some(pause)) {
                     return Err(Refusal::Superseded.into());
                 }
             }
         }
         let read = seen(&schedule, &status);
-        let sound = leads_on(&self.plan, Some(read))
+        let sound = moves_forward(&self.plan, Some(read))
             && steps::lie_between(read.cursor, &self.steps, self.plan.cursor);
         if self.seen != read || !sound {
             return Err(Refusal::Superseded.into());
@@ -146,9 +146,9 @@ impl Apply for ResumeSchedule {
         status.state = ScheduleState::Active;
         // Resuming resets the count for `pause_after_failures`.
         status.failures_in_row = 0;
-        alarm::restart(context, (tenant, &self.id), &mut status);
+        alarm::restart(context, tenant, &self.id, &mut status);
         let decided = steps::decide(context, &schedule, &mut status, &self.steps)?;
-        follow(context, &schedule, &mut status, &self.plan);
+        apply_plan(context, &schedule, &mut status, &self.plan);
         schedule.revision = context.revision();
         store(context, &schedule, &status)?;
         context.audit(tenant, "schedule.resume", target(&self.tenant, &self.id))?;

@@ -1,15 +1,18 @@
 //! Creates and replaces schedules. The same command also sets the schedule's new plan.
 
-use super::{answer, disarm, follow, follow_anew, leads_on, load, seen, store, target};
-use crate::almanac;
-use crate::apply::{Apply, Verdict};
+use super::{
+    apply_plan, disarm, load, moves_forward, reactivate_with_plan, schedule_outcome, seen, store,
+    target,
+};
+use crate::apply::{Apply, ApplyResult};
+use crate::calendars;
 use crate::chains::{self, edits, followers};
-use crate::checks;
 use crate::context::Context;
 use crate::firing::{overlap, skips, steps};
-use crate::notices::alarm;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::notifications::alarm;
+use crate::preconditions;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::TenantNo;
@@ -29,11 +32,11 @@ use punctual_store::{Family, keys};
 /// Every replacement is audited. A creation is audited only if it has a named caller or a reason, because the
 /// schedule's row already records the rest.
 impl Apply for PutSchedule {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         match (self.tenant(rows.state), self.seen) {
             // A new schedule has no status to read.
             (Some(tenant), None) => rows.add(Family::Live, keys::schedule(tenant, &self.id)),
@@ -41,33 +44,38 @@ impl Apply for PutSchedule {
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let present = load(context, tenant, &self.id)?;
         let revision = present.as_ref().map(|(schedule, _)| schedule.revision);
-        checks::expect(self.expect, revision)?;
+        preconditions::expect(self.expect, revision)?;
         if let Some((schedule, _)) = &present
             && context.queue(&self.queue) == Some(schedule.queue)
             && schedule.spec == self.spec
         {
-            return Ok(answer(Written::Unchanged, schedule));
+            return Ok(schedule_outcome(Written::Unchanged, schedule));
         }
         let read = present
             .as_ref()
             .map(|(schedule, status)| seen(schedule, status));
         let kept = kept(self);
-        let sound = leads_on(&self.plan, read)
-            && almanac::admits(&context.state.almanac, tenant, self, present.as_ref())
+        let sound = moves_forward(&self.plan, read)
+            && calendars::is_valid_basis(
+                &context.state.calendar_data,
+                tenant,
+                self,
+                present.as_ref(),
+            )
             && self.dropped.len() <= STEPS_MAX
             && (kept.is_empty() || may_still_create(present.as_ref(), &kept, self));
         if self.seen != read || !sound {
             return Err(Refusal::Superseded.into());
         }
-        room_for(context, tenant, self, present.is_none())?;
+        check_quota(context, tenant, self, present.is_none())?;
         followers::check(context.state, tenant, &self.id, &self.spec.rule)?;
         if present.is_none() {
             let name = crate::control::schedule(&self.tenant, &self.id);
-            crate::control::room_for_schedule(context, &name)??;
+            crate::control::check_schedule_quota(context, &name)??;
         }
         match present {
             None => create(context, tenant, self),
@@ -78,15 +86,15 @@ impl Apply for PutSchedule {
 
 /// Applies a bulk operation's changes to a schedule, keeping its rule and next occurrence.
 impl Apply for UpdateSchedule {
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let operation = context
             .operation
             .and_then(|id| context.state.operations.get(&id));
@@ -148,13 +156,13 @@ fn kept(command: &PutSchedule) -> Vec<Step> {
     command.kept.map(create).into_iter().collect()
 }
 
-fn room_for(
+fn check_quota(
     context: &Context<'_>,
     tenant: TenantNo,
     command: &PutSchedule,
     is_new: bool,
 ) -> Result<(), Refusal> {
-    context.queue_admits(&command.queue, tenant)?;
+    context.check_queue_access(&command.queue, tenant)?;
     let row = context.state.tenants.get(&tenant);
     let limit = row
         .and_then(|row| row.spec.schedules_max)
@@ -174,12 +182,12 @@ fn room_for(
     }
 }
 
-fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) -> Verdict {
+fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) -> ApplyResult {
     let queue = context.ensure_queue(&command.queue, Some(tenant));
     let schedule = Schedule {
         tenant,
         id: command.id.clone(),
-        incarnation: context.token,
+        incarnation: context.log_index,
         generation: 1,
         revision: context.revision(),
         queue,
@@ -190,9 +198,9 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     let mut status = ScheduleStatus::new(command.plan.cursor);
     status.offset = context.state.cluster.corrections.offset();
     status.basis = command.basis;
-    almanac::count(context, tenant, &schedule.spec.rule, 1)?;
+    calendars::adjust_use_counts(context, tenant, &schedule.spec.rule, 1)?;
     followers::add(context, &schedule)?;
-    follow(context, &schedule, &mut status, &command.plan);
+    apply_plan(context, &schedule, &mut status, &command.plan);
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
     context.count_schedule(queue, tenant, 1)?;
@@ -202,7 +210,7 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     } else {
         context.feed_unaudited("schedule.create", || target(&command.tenant, &command.id));
     }
-    Ok(answer(Written::Created, &schedule))
+    Ok(schedule_outcome(Written::Created, &schedule))
 }
 
 fn replace(
@@ -211,7 +219,7 @@ fn replace(
     former: &Schedule,
     mut status: ScheduleStatus,
     kept: &[Step],
-) -> Verdict {
+) -> ApplyResult {
     let queue = context.ensure_queue(&command.queue, Some(former.tenant));
     let schedule = Schedule {
         tenant: former.tenant,
@@ -226,8 +234,8 @@ fn replace(
     };
     keep_former(context, former)?;
     status.basis = command.basis;
-    almanac::count(context, former.tenant, &former.spec.rule, -1)?;
-    almanac::count(context, former.tenant, &schedule.spec.rule, 1)?;
+    calendars::adjust_use_counts(context, former.tenant, &former.spec.rule, -1)?;
+    calendars::adjust_use_counts(context, former.tenant, &schedule.spec.rule, 1)?;
     followers::remove(context, former)?;
     followers::add(context, &schedule)?;
     for record in &command.dropped {
@@ -246,12 +254,12 @@ fn replace(
         overlap::start_all(context, schedule.tenant, &mut status)?;
     }
     if queue != former.queue && context.has(feature::QUEUE_MOVES) {
-        take_along(context, &schedule, &status)?;
+        move_open_executions(context, &schedule, &status)?;
     }
     disarm(context, former, &mut status);
     let former_cursor = status.cursor;
-    let cursor = edits::cursor(context, (former, &schedule), &status, command.plan.cursor);
-    follow_anew(
+    let cursor = edits::cursor(context, former, &schedule, &status, command.plan.cursor);
+    reactivate_with_plan(
         context,
         &schedule,
         &mut status,
@@ -262,7 +270,7 @@ fn replace(
     );
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
-    edits::follow_rule(context, (former, &schedule), (former_cursor, cursor))?;
+    edits::follow_rule(context, former, &schedule, former_cursor, cursor)?;
     if queue != former.queue {
         context.move_schedule(former.queue, queue, schedule.tenant)?;
     }
@@ -271,12 +279,12 @@ fn replace(
         "schedule.put",
         target(&command.tenant, &command.id),
     )?;
-    Ok(answer(Written::Updated, &schedule))
+    Ok(schedule_outcome(Written::Updated, &schedule))
 }
 
 /// Moves the schedule's unleased open executions to its new queue. In the old queue they might wait for a long time and
 /// block later runs.
-fn take_along(
+fn move_open_executions(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &ScheduleStatus,

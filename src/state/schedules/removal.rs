@@ -1,16 +1,16 @@
 //! Deletes a schedule on request, or automatically once it has been completed for `keep_for`.
 
-use super::{answer, disarm, load, store_status, target};
-use crate::almanac;
-use crate::apply::{Apply, Verdict};
+use super::{disarm, load, schedule_outcome, store_status, target};
+use crate::apply::{Apply, ApplyResult};
+use crate::calendars;
 use crate::chains::followers;
-use crate::checks;
 use crate::context::Context;
-use crate::control::{self, Registry};
-use crate::finishing::{self, Final};
-use crate::notices::alarm;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::control::{self, ResourceRegistry};
+use crate::finishing::{self, ExecutionEnd};
+use crate::memory::MemoryState;
+use crate::notifications::alarm;
+use crate::preconditions;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::TenantNo;
@@ -38,21 +38,21 @@ impl Apply for DeleteSchedule {
         self.cancel_open.map_or(1, |_| OPEN_WEIGHT)
     }
 
-    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let Some((mut schedule, status)) = load(context, tenant, &self.id)? else {
             return Err(Refusal::ScheduleNotFound.into());
         };
-        checks::expect(self.expect, Some(schedule.revision))?;
-        if schedule.incarnation == context.token {
+        preconditions::expect(self.expect, Some(schedule.revision))?;
+        if schedule.incarnation == context.log_index {
             return Err(Refusal::Superseded.into());
         }
         let mut open = status.open.clone();
@@ -72,7 +72,7 @@ impl Apply for DeleteSchedule {
             }
         }
         schedule.revision = context.revision();
-        Ok(answer(Written::Deleted, &schedule))
+        Ok(schedule_outcome(Written::Deleted, &schedule))
     }
 }
 
@@ -80,15 +80,15 @@ impl Apply for DeleteSchedule {
 ///
 /// A managed schedule stays. Otherwise an edit of its manifest would recreate it and repeat its past run.
 impl Apply for RemoveSchedule {
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         Some(self.tenant)
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         rows.schedule(self.tenant(rows.state), &self.id);
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let Some((schedule, mut status)) = load(context, self.tenant, &self.id)? else {
             return Err(Refusal::Superseded.into());
         };
@@ -118,7 +118,7 @@ fn is_managed(context: &Context<'_>, schedule: &Schedule) -> Result<bool, Fault>
         return Ok(false);
     };
     let name = control::schedule(&tenant.id, &schedule.id);
-    Ok(Registry(&context.txn).resource(&name)?.is_some())
+    Ok(ResourceRegistry(&context.txn).resource(&name)?.is_some())
 }
 
 /// Deletes a schedule's definition, status, timers and earlier definitions, and cancels its buffered executions. Its
@@ -130,7 +130,7 @@ fn erase(
 ) -> Result<(), Fault> {
     disarm(context, schedule, &mut status);
     let (tenant, id) = (schedule.tenant, &schedule.id);
-    almanac::count(context, tenant, &schedule.spec.rule, -1)?;
+    calendars::adjust_use_counts(context, tenant, &schedule.spec.rule, -1)?;
     followers::remove(context, schedule)?;
     alarm::remove(context, tenant, id, &mut status);
     context.delete(Family::Live, keys::schedule(tenant, id));
@@ -146,7 +146,7 @@ fn erase(
     for waiting in &status.buffered {
         let row = keys::execution(tenant, waiting);
         if let Some(execution) = context.get(Family::Live, &row)? {
-            let end = Final::plain(ExecutionState::Cancelled, FinalReason::Removed);
+            let end = ExecutionEnd::plain(ExecutionState::Cancelled, FinalReason::Removed);
             finishing::finish(context, execution, end)?;
         }
     }

@@ -1,12 +1,12 @@
 //! Applies new plans to schedules after a calendar or the time zone data has changed. Their definition, generation and
 //! revision stay the same.
 
-use super::{arm, disarm, follow_anew, leads_on, load, seen, store_status};
-use crate::apply::{Apply, Verdict};
+use super::{arm, disarm, load, moves_forward, reactivate_with_plan, seen, store_status};
+use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
 use crate::firing::steps;
-use crate::prefetch::Rows;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::outcome::Outcome;
@@ -18,17 +18,17 @@ impl Apply for ReplanSchedules {
         1 + self.items.len()
     }
 
-    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
     }
 
-    fn reads(&self, rows: &mut Rows<'_>) {
+    fn reads(&self, rows: &mut PrefetchKeys<'_>) {
         for item in &self.items {
             rows.schedule(Some(item.tenant), &item.id);
         }
     }
 
-    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let mut done = 0;
         for item in &self.items {
             done += u32::from(replan(context, item)?);
@@ -50,7 +50,7 @@ fn replan(context: &mut Context<'_>, item: &Replan) -> Result<bool, Fault> {
         || item.steps.iter().all(|step| matches!(step, Step::Skip(_)));
     let is_sound = item.plan.is_none_or(|plan| {
         may_decide
-            && leads_on(&plan, Some(read))
+            && moves_forward(&plan, Some(read))
             && steps::lie_between(read.cursor, &item.steps, plan.cursor)
     });
     if item.seen != read || item.revision != schedule.revision || !is_sound {
@@ -64,7 +64,7 @@ fn replan(context: &mut Context<'_>, item: &Replan) -> Result<bool, Fault> {
         None => arm(context, &schedule, &mut status),
         Some(plan) => {
             steps::decide(context, &schedule, &mut status, &item.steps)?;
-            follow_anew(context, &schedule, &mut status, plan);
+            reactivate_with_plan(context, &schedule, &mut status, plan);
         }
     }
     store_status(context, &schedule, &status)?;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testkit::{
-    START, TENANT, World, a_put, complete, create, minute, plan, queue_id, skip, tenant_id,
+    START, StateFixture, TENANT, a_put, complete, create, minute, plan, queue_id, skip, tenant_id,
 };
 use punctual_base::ids::{QueueNo, Revision};
 use punctual_base::time::{Millis, Timestamp};
@@ -18,21 +18,21 @@ use punctual_model::tenant::TenantSpec;
 
 const SUPERSEDED: Outcome = Outcome::Refused(Refusal::Superseded);
 
-fn did(outcome: &Outcome) -> Written {
+fn write_kind(outcome: &Outcome) -> Written {
     match outcome {
         Outcome::Schedule { written, .. } => *written,
         other => panic!("expected a schedule, got {other:?}"),
     }
 }
 
-fn with_schedule() -> World {
-    let mut world = World::new();
-    assert_eq!(did(&world.put_seen(a_put("s"))), Written::Created);
+fn with_schedule() -> StateFixture {
+    let mut world = StateFixture::new();
+    assert_eq!(write_kind(&world.put_seen(a_put("s"))), Written::Created);
     world
 }
 
 /// Kind and time of the only due entry, if there is one.
-fn due(world: &World) -> Option<(DueKind, Timestamp)> {
+fn due(world: &StateFixture) -> Option<(DueKind, Timestamp)> {
     let entries: Vec<DueEntry> = world.due_entries();
     assert!(entries.len() <= 1, "{entries:?}");
     entries.first().map(|entry| (entry.kind, entry.key.at))
@@ -44,7 +44,7 @@ fn changed(text: &str) -> punctual_model::command::schedules::PutSchedule {
     put
 }
 
-fn is_completed(world: &World) -> bool {
+fn is_completed(world: &StateFixture) -> bool {
     matches!(world.status("s").state, ScheduleState::Completed { .. })
 }
 
@@ -63,7 +63,7 @@ fn a_new_schedule_is_active_with_its_next_occurrence_in_the_due_index() {
 
 /// The old definition still creates an occurrence that jitter delayed past the edit. The new rule starts at the edit.
 #[test]
-fn an_edit_creates_what_the_former_rule_still_owes() {
+fn an_edit_creates_the_old_rules_pending_occurrence() {
     let mut world = with_schedule();
     world.now = minute(1).plus(Millis::secs(10));
     let late = Planned {
@@ -73,7 +73,7 @@ fn an_edit_creates_what_the_former_rule_still_owes() {
     let mut put = changed("another rule");
     put.plan = plan(world.now, Some(minute(5)));
     put.kept = Some(late);
-    assert_eq!(did(&world.put_seen(put.clone())), Written::Updated);
+    assert_eq!(write_kind(&world.put_seen(put.clone())), Written::Updated);
     let status = world.status("s");
     assert_eq!((status.created_count, status.open.len()), (1, 1));
     let execution = world.must_open(&status.open[0]);
@@ -100,7 +100,7 @@ fn equal_content_is_unchanged_whatever_was_seen_and_planned() {
     let mut again = a_put("s");
     again.plan = plan(minute(1), Some(minute(2)));
     let command = Command::Schedule(ScheduleCommand::Put(Box::new(again)));
-    assert_eq!(did(&world.one(command)), Written::Unchanged);
+    assert_eq!(write_kind(&world.one(command)), Written::Unchanged);
     assert_eq!(world.schedule("s"), before, "an interval keeps its phase");
     assert_eq!(
         world.writes.ops.len(),
@@ -117,7 +117,7 @@ fn an_edit_counts_a_generation_keeps_the_incarnation_and_plans_again() {
     let mut put = changed("two");
     put.plan = plan(world.now, Some(minute(10)));
     let outcome = world.put_seen(put);
-    assert_eq!(did(&outcome), Written::Updated);
+    assert_eq!(write_kind(&outcome), Written::Updated);
     let (after, status) = world.schedule("s");
     assert_eq!(after.generation, 2);
     assert_eq!(after.incarnation, before.incarnation);
@@ -127,7 +127,7 @@ fn an_edit_counts_a_generation_keeps_the_incarnation_and_plans_again() {
     assert_eq!(due(&world), Some((DueKind::Occurrence, minute(10))));
     let key = keys::generation(TENANT, &after.id, after.incarnation, 1);
     let kept: Option<Schedule> =
-        crate::resident::read(&world.store, Family::Live, &key).expect("reads");
+        crate::memory::read(&world.store, Family::Live, &key).expect("reads");
     assert_eq!(kept, Some(before), "the former definition is kept");
 }
 
@@ -187,7 +187,10 @@ fn a_conditional_edit_is_not_disturbed_by_firing_but_by_an_edit() {
     let mut conditional = changed("two");
     conditional.expect = Expect::Revision(before.revision);
     conditional.plan = plan(minute(1), Some(minute(2)));
-    assert_eq!(did(&world.put_seen(conditional.clone())), Written::Updated);
+    assert_eq!(
+        write_kind(&world.put_seen(conditional.clone())),
+        Written::Updated
+    );
     conditional.spec.description = "three".into();
     let (now, _) = world.schedule("s");
     let current = now.revision;
@@ -219,8 +222,8 @@ fn what_an_edit_drops_is_recorded_as_superseded() {
 }
 
 #[test]
-fn schedules_are_bounded_by_the_tenants_quota() {
-    let mut world = World::new();
+fn schedules_are_limited_by_the_tenants_quota() {
+    let mut world = StateFixture::new();
     let spec = TenantSpec {
         schedules_max: Some(1),
         ..TenantSpec::default()
@@ -236,16 +239,16 @@ fn schedules_are_bounded_by_the_tenants_quota() {
     };
     assert_eq!(refused, Outcome::Refused(wanted));
     assert_eq!(
-        did(&world.put_seen(changed("edits go on"))),
+        write_kind(&world.put_seen(changed("edits go on"))),
         Written::Updated
     );
     world.delete_schedule("s");
-    assert_eq!(did(&world.put_seen(a_put("t"))), Written::Created);
+    assert_eq!(write_kind(&world.put_seen(a_put("t"))), Written::Created);
 }
 
 #[test]
 fn a_schedule_needs_a_tenant_and_a_queue_that_admits_it() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.tenant = tenant_id("nobody");
     let command = Command::Schedule(ScheduleCommand::Put(Box::new(put)));
@@ -278,7 +281,7 @@ fn a_put_never_resumes_a_paused_schedule() {
     assert_eq!(due(&world), Some((DueKind::PauseEnd, minute(30))));
     let mut put = changed("two");
     put.plan = plan(START, Some(minute(5)));
-    assert_eq!(did(&world.put_seen(put)), Written::Updated);
+    assert_eq!(write_kind(&world.put_seen(put)), Written::Updated);
     let status = world.status("s");
     assert!(matches!(status.state, ScheduleState::Paused(_)));
     assert_eq!(status.next, None);
@@ -314,8 +317,11 @@ fn a_pause_says_who_why_since_and_until_and_is_idempotent() {
     assert_eq!(world.status("s").state, ScheduleState::Paused(info.clone()));
     assert_eq!(due(&world), None);
     world.now = minute(2);
-    assert_eq!(did(&world.pause("s", None)), Written::Unchanged);
-    assert_eq!(did(&world.pause("s", Some(minute(9)))), Written::Updated);
+    assert_eq!(write_kind(&world.pause("s", None)), Written::Unchanged);
+    assert_eq!(
+        write_kind(&world.pause("s", Some(minute(9)))),
+        Written::Updated
+    );
     let until = Some(minute(9));
     let longer = PauseInfo { until, ..info };
     assert_eq!(world.status("s").state, ScheduleState::Paused(longer));
@@ -332,7 +338,7 @@ fn a_resume_catches_up_only_what_it_is_told() {
     let span = Step::Skip(skip(minute(1), minute(8), 8, SkipReason::Paused));
     let steps = vec![span, create(minute(9)), create(minute(10))];
     let outcome = world.resume("s", steps, plan(minute(10), Some(minute(11))));
-    assert_eq!(did(&outcome), Written::Updated);
+    assert_eq!(write_kind(&outcome), Written::Updated);
     let status = world.status("s");
     assert_eq!(status.state, ScheduleState::Active);
     assert_eq!(status.open.len(), 2);
@@ -344,7 +350,7 @@ fn a_resume_catches_up_only_what_it_is_told() {
     assert_eq!(due(&world), Some((DueKind::Occurrence, minute(11))));
     let again = world.resume("s", Vec::new(), plan(minute(10), Some(minute(11))));
     assert_eq!(
-        did(&again),
+        write_kind(&again),
         Written::Unchanged,
         "an active one stays as it is"
     );
@@ -367,7 +373,7 @@ fn the_leader_ends_a_timed_pause_only_when_its_time_has_come() {
     let mut world = with_schedule();
     world.pause("s", Some(minute(5)));
     world.now = minute(4);
-    let resume = |world: &mut World| {
+    let resume = |world: &mut StateFixture| {
         let command = world.a_resume("s", Vec::new(), plan(minute(5), Some(minute(6))));
         world.apply(vec![Envelope::leader(command)]).remove(0)
     };
@@ -376,12 +382,12 @@ fn the_leader_ends_a_timed_pause_only_when_its_time_has_come() {
     world.now = minute(5);
     assert_eq!(resume(&mut world), SUPERSEDED, "it was prolonged");
     world.now = minute(7);
-    assert_eq!(did(&resume(&mut world)), Written::Updated);
+    assert_eq!(write_kind(&resume(&mut world)), Written::Updated);
 }
 
 #[test]
 fn a_schedule_without_a_future_completes_and_is_removed_when_its_time_is_over() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.plan = plan(START, None);
     put.spec.keep_for = Millis::days(2);
@@ -396,7 +402,7 @@ fn a_schedule_without_a_future_completes_and_is_removed_when_its_time_is_over() 
         assert_eq!(refused, Outcome::Refused(Refusal::ScheduleCompleted));
     }
     let (schedule, _) = world.schedule("s");
-    let remove = |world: &mut World, incarnation| {
+    let remove = |world: &mut StateFixture, incarnation| {
         let remove = RemoveSchedule {
             tenant: TENANT,
             id: ScheduleId::new("s").expect("a name"),
@@ -424,7 +430,7 @@ fn a_schedule_without_a_future_completes_and_is_removed_when_its_time_is_over() 
 
 #[test]
 fn an_edit_gives_a_completed_schedule_a_future_again() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.plan = plan(START, None);
     world.put_seen(put);
@@ -468,7 +474,7 @@ fn a_deleted_schedule_leaves_its_open_executions_and_can_be_made_anew() {
         plan(minute(1), Some(minute(2))),
     );
     let (first, _) = world.schedule("s");
-    assert_eq!(did(&world.delete_schedule("s")), Written::Deleted);
+    assert_eq!(write_kind(&world.delete_schedule("s")), Written::Deleted);
     assert_eq!(
         world.delete_schedule("s"),
         Outcome::Refused(Refusal::ScheduleNotFound)
@@ -495,7 +501,7 @@ fn a_deletion_with_cancel_open_ends_ready_work_and_stops_leased_work() {
     use punctual_model::command::executions::CancelMode;
     use punctual_model::command::schedules::DeleteSchedule;
     for mode in [CancelMode::Request, CancelMode::Now] {
-        let mut world = World::new();
+        let mut world = StateFixture::new();
         world.raise_level(3);
         let mut put = a_put("s");
         put.spec.overlap.policy = punctual_model::policy::Overlap::Allow;
@@ -510,7 +516,7 @@ fn a_deletion_with_cancel_open_ends_ready_work_and_stops_leased_work() {
             cancel_open: Some(mode),
             ..DeleteSchedule::new(TenantId::default_tenant(), id, Expect::Any)
         };
-        assert_eq!(did(&world.one(delete.into())), Written::Deleted);
+        assert_eq!(write_kind(&world.one(delete.into())), Written::Deleted);
         let state = |id| world.ended(id).map(|done| done.execution.state);
         assert_eq!(state(&made[1]), Some(ExecutionState::Cancelled));
         match mode {
@@ -523,7 +529,7 @@ fn a_deletion_with_cancel_open_ends_ready_work_and_stops_leased_work() {
 
 #[test]
 fn an_entry_does_not_delete_what_it_created() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let put = Envelope::leader(Command::Schedule(ScheduleCommand::Put(Box::new(a_put(
         "s",
     )))));
@@ -536,13 +542,13 @@ fn an_entry_does_not_delete_what_it_created() {
         },
     )));
     let outcomes = world.apply(vec![put.clone(), delete, put]);
-    assert_eq!(did(&outcomes[0]), Written::Created);
+    assert_eq!(write_kind(&outcomes[0]), Written::Created);
     assert_eq!(outcomes[1], SUPERSEDED);
-    assert_eq!(did(&outcomes[2]), Written::Unchanged);
+    assert_eq!(write_kind(&outcomes[2]), Written::Unchanged);
 }
 
 #[test]
-fn a_creation_is_audited_when_it_says_more_than_the_row() {
+fn a_creation_is_audited_only_with_a_named_caller_or_reason() {
     let mut world = with_schedule();
     assert!(world.audited().is_empty(), "nobody said who or why");
     let put = Command::Schedule(ScheduleCommand::Put(Box::new(a_put("t"))));

@@ -1,9 +1,9 @@
 //! Adds methods for tenants, queues, concurrency keys and pauses to [`StateFixture`].
 
-use super::World;
+use super::StateFixture;
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Timestamp;
-use punctual_model::brake::{BrakeScope, BrakeSpec};
+use punctual_model::circuit_breaker::{BrakeScope, BrakeSpec};
 use punctual_model::command::admin::{
     AdminCommand, DeleteQueue, PauseScope, PutBrake, PutKey, PutQueue, PutTenant, RaiseLevel,
     SetPause,
@@ -32,7 +32,7 @@ pub(crate) fn a_pause(until: Option<Timestamp>) -> PauseInfo {
     }
 }
 
-impl World {
+impl StateFixture {
     /// Applies one administrative command of an anonymous caller.
     pub(crate) fn admin(&mut self, command: AdminCommand) -> Outcome {
         self.one(Command::Admin(command))
@@ -55,7 +55,7 @@ impl World {
     }
 
     /// Sets or removes a circuit breaker.
-    pub(crate) fn put_brake(&mut self, scope: BrakeScope, spec: Option<BrakeSpec>) -> Outcome {
+    pub(crate) fn put_breaker(&mut self, scope: BrakeScope, spec: Option<BrakeSpec>) -> Outcome {
         self.one(PutBrake { scope, spec }.into())
     }
 

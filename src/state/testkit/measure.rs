@@ -11,11 +11,11 @@ use nix::time::{ClockId, clock_gettime};
 
 use super::{complete, fail, grant_command, reference, report_command, submission, submit_command};
 use crate::apply::apply_batch;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
 use punctual_base::ids::ExecutionId;
 use punctual_model::command::leases::{GrantItem, ReportItem};
 use punctual_model::command::outcome::{GrantResult, Outcome};
-use punctual_model::command::{Batch, Command, Envelope, codec};
+use punctual_model::command::{Command, CommandBatch, Envelope, codec};
 use punctual_model::lease::Lease;
 use punctual_store::log::Position;
 use punctual_store::{Family, MemStore, StateStore, WriteBatch, keys, value};
@@ -32,7 +32,7 @@ fn cpu() -> f64 {
 
 struct Bench<S> {
     store: S,
-    state: Resident,
+    state: MemoryState,
     index: u64,
     decode: f64,
     apply: f64,
@@ -42,12 +42,12 @@ struct Bench<S> {
 
 impl<S: StateStore> Bench<S> {
     fn new(store: S) -> Self {
-        let mut state = Resident::load(&store).expect("loads");
+        let mut state = MemoryState::load(&store).expect("loads");
         state.cluster.office_term = 1;
-        let mut office = WriteBatch::default();
+        let mut leadership = WriteBatch::default();
         let row = value::encode(&state.cluster).expect("encodes");
-        office.put(Family::Meta, keys::CLUSTER.to_vec(), row);
-        store.write(office).expect("writes");
+        leadership.put(Family::Meta, keys::CLUSTER.to_vec(), row);
+        store.write(leadership).expect("writes");
         Self {
             store,
             state,
@@ -61,7 +61,7 @@ impl<S: StateStore> Bench<S> {
 
     fn entry(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
         self.index += 1;
-        let batch = Batch {
+        let batch = CommandBatch {
             proposed_at: super::START,
             term: 1,
             commands: commands.into_iter().map(Envelope::leader).collect(),
@@ -85,7 +85,7 @@ impl<S: StateStore> Bench<S> {
         applied.outcomes
     }
 
-    fn tell(&mut self, what: &str) {
+    fn print_costs(&mut self, what: &str) {
         let each = |seconds: f64| seconds * 1e6 / EXECUTIONS as f64;
         println!(
             "{what:<28} decode {:>5.2} µs  apply {:>5.2} µs  write {:>5.2} µs  {:.2} keys, each",
@@ -156,29 +156,29 @@ impl<S: StateStore> Bench<S> {
 
     fn run(&mut self) {
         let ids = self.create();
-        self.tell("create");
+        self.print_costs("create");
         let leases = self.grant(&ids);
-        self.tell("grant");
+        self.print_costs("grant");
         self.report(&leases, &complete());
-        self.tell("complete");
+        self.print_costs("complete");
         let ids = self.create();
         let leases = self.grant(&ids);
-        self.tell("create and grant");
+        self.print_costs("create and grant");
         self.report(&leases, &fail());
-        self.tell("fail");
+        self.print_costs("fail");
     }
 }
 
 #[test]
 #[ignore = "prints figures"]
-fn figures_of_apply_in_memory() {
+fn speed_of_apply_in_memory() {
     Bench::new(MemStore::new()).run();
 }
 
 #[cfg(feature = "disk")]
 #[test]
 #[ignore = "prints figures"]
-fn figures_of_apply_on_disk() {
+fn speed_of_apply_on_disk() {
     let dir = tempfile::tempdir().expect("a directory");
     let memory = punctual_rocks::RocksMemory::default();
     let store = punctual_rocks::RocksStore::open(dir.path(), &memory);

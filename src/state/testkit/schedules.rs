@@ -1,7 +1,7 @@
 //! Adds methods to [`StateFixture`] that build and apply schedule commands, as the leader and the API would.
 
-use super::{START, TENANT, World, template};
-use crate::resident::read;
+use super::{START, StateFixture, TENANT, template};
+use crate::memory::read;
 use punctual_base::ids::{ExecutionId, QueueId, ScheduleId, TenantId};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
@@ -86,7 +86,7 @@ fn schedule_id(id: &str) -> ScheduleId {
     ScheduleId::new(id).expect("a schedule id")
 }
 
-impl World {
+impl StateFixture {
     /// A schedule of tenant `default`, if there is one.
     pub(crate) fn find_schedule(&self, id: &str) -> Option<(Schedule, ScheduleStatus)> {
         let id = schedule_id(id);
@@ -212,7 +212,7 @@ impl World {
 
     /// Returns the skip records of all schedules, oldest bucket first.
     pub(crate) fn skips(&self) -> Vec<SkipRecord> {
-        let tagged = |key: &[u8]| key.get(9) == Some(&keys::LEDGER);
+        let tagged = |key: &[u8]| key.get(9) == Some(&keys::OCCURRENCE);
         let rows = self.rows(Family::History, &[]).into_iter();
         rows.filter(|(key, _)| tagged(key))
             .filter_map(|(_, bytes)| match value::decode(&bytes) {

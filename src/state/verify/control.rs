@@ -1,7 +1,7 @@
 //! Verifies the control plane's rows: each resource must match its index entries, and each plan its parts.
 
-use super::{Check, row_name};
-use crate::control::Registry;
+use super::{StateVerifier, row_name};
+use crate::control::ResourceRegistry;
 use punctual_base::fault::Fault;
 use punctual_model::control::{
     ChangePlan, ControlState, PlanPart, ResourceKind, ResourceName, ResourceSpec,
@@ -25,7 +25,7 @@ pub(super) const TAGS: [u8; 11] = [
     keys::HOLD,
 ];
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     pub(super) fn control(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
         let what = match self.is_linked(key, bytes) {
             Ok(true) => return Ok(()),
@@ -42,9 +42,9 @@ impl Check<'_> {
 
     fn is_linked(&mut self, key: &[u8], bytes: &[u8]) -> Result<bool, Fault> {
         const COUNTED: &str = "managed resources";
-        let registry = Registry(self.view);
+        let registry = ResourceRegistry(self.view);
         let entries = |row: &ResourceSpec| {
-            let hold = row.swept_at().map(|until| keys::hold(until, &row.name));
+            let hold = row.cleanup_at().map(|until| keys::hold(until, &row.name));
             hold.into_iter()
                 .chain([keys::member(&row.collection, &row.name)])
         };
@@ -110,7 +110,11 @@ impl Check<'_> {
     }
 }
 
-fn is_linked_at_provider(registry: Registry<'_>, key: &[u8], bytes: &[u8]) -> Result<bool, Fault> {
+fn is_linked_at_provider(
+    registry: ResourceRegistry<'_>,
+    key: &[u8],
+    bytes: &[u8],
+) -> Result<bool, Fault> {
     match key.first().copied().unwrap_or_default() {
         keys::PROVIDER => {
             let row: ProviderInstance = value::decode(bytes)?;

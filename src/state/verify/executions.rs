@@ -1,11 +1,11 @@
 //! Verifies open executions and live leases.
 
 use super::schedules::{alarm_entry, due_entry};
-use super::{Check, row_name};
+use super::{StateVerifier, row_name};
 use crate::context::payload_len;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_model::after::Verdict;
+use punctual_model::dependency::DependencyStatus;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
 use punctual_model::history::{ChosenId, UniqueHolder};
@@ -28,7 +28,7 @@ pub(super) fn due_of(execution: &Execution) -> Option<DueEntry> {
 }
 
 /// Returns the key that a ready execution should have in its ready queue or parked list.
-pub(super) fn line_of(execution: &Execution) -> Option<Vec<u8>> {
+pub(super) fn queue_key_of(execution: &Execution) -> Option<Vec<u8>> {
     let at = execution.line_at?;
     let (tenant, priority, id) = (execution.tenant, execution.template.priority, &execution.id);
     if !execution.parked {
@@ -42,7 +42,7 @@ fn name(execution: &Execution) -> String {
     format!("execution {}/{}", execution.tenant.0, execution.id)
 }
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     /// Verifies every row of the `live` column family.
     pub(super) fn live(&mut self) -> Result<(), Fault> {
         self.each(Family::Live, |check, key, bytes| {
@@ -67,7 +67,9 @@ impl Check<'_> {
                 },
                 Some(&keys::LABEL) => check.label_entry(family, key),
                 Some(&keys::STATUS) => check.status(key),
-                Some(tag) if super::groups::TAGS.contains(tag) => check.group_row(key, bytes),
+                Some(tag) if super::batches_and_chains::TAGS.contains(tag) => {
+                    check.group_row(key, bytes)
+                }
                 _ => {
                     check.problem(
                         || row_name(family, key),
@@ -81,7 +83,7 @@ impl Check<'_> {
 
     fn execution(&mut self, key: &[u8], execution: &Execution) -> Result<(), Fault> {
         self.count("open executions");
-        self.is_indexed((Family::Live, key), execution)?;
+        self.is_indexed(Family::Live, key, execution)?;
         let name = || name(execution);
         if key != keys::execution(execution.tenant, &execution.id) {
             self.problem(
@@ -90,11 +92,7 @@ impl Check<'_> {
             );
         }
         self.usage.entry(execution.tenant).or_default().open += 1;
-        if self
-            .resident
-            .lease(execution.tenant, &execution.id)
-            .is_some()
-        {
+        if self.memory.lease(execution.tenant, &execution.id).is_some() {
             self.leased(execution)?;
         } else {
             self.waits_somewhere(execution)?;
@@ -118,8 +116,8 @@ impl Check<'_> {
                 "the execution is running, but still has a timer in the due index",
             );
         }
-        if let Some(key) = line_of(execution)
-            && self.view.get(Family::Lines, &key)?.is_some()
+        if let Some(key) = queue_key_of(execution)
+            && self.view.get(Family::Queues, &key)?.is_some()
         {
             self.problem(
                 name,
@@ -162,9 +160,9 @@ impl Check<'_> {
                     .unwrap_or_default();
                 *self.parked.entry((execution.tenant, key)).or_default() += 1;
             }
-            let line = line_of(execution);
+            let line = queue_key_of(execution);
             let there = match line {
-                Some(key) => self.view.get(Family::Lines, &key)?.is_some(),
+                Some(key) => self.view.get(Family::Queues, &key)?.is_some(),
                 None => false,
             };
             if !there {
@@ -175,7 +173,7 @@ impl Check<'_> {
             Some(entry) if !self.has_due(&entry)? => {
                 self.problem(name, format!("the execution will not become due, because its due index entry is missing: {entry:?}"));
             }
-            None if execution.verdict() == Verdict::Waits => {}
+            None if execution.dependency_status() == DependencyStatus::Pending => {}
             None if execution.is_host_run() && execution.started_at.is_some() => {
                 self.has_batch(execution)?
             }
@@ -190,7 +188,9 @@ impl Check<'_> {
     /// Checks that an execution with unmet dependencies is waiting, and that each dependency lists it as a dependent.
     fn dependencies(&mut self, execution: &Execution) -> Result<(), Fault> {
         let name = || name(execution);
-        if execution.verdict() != Verdict::Met && execution.state != ExecutionState::Waiting {
+        if execution.dependency_status() != DependencyStatus::Met
+            && execution.state != ExecutionState::Waiting
+        {
             self.problem(
                 name,
                 "the execution is not waiting, although its dependencies are not met",
@@ -199,7 +199,7 @@ impl Check<'_> {
         let awaited = execution
             .awaited
             .iter()
-            .filter(|a| a.verdict() == Verdict::Waits);
+            .filter(|a| a.status() == DependencyStatus::Pending);
         for id in awaited.flat_map(|awaited| &awaited.open) {
             let first: Option<Execution> =
                 self.read(Family::Live, &keys::execution(execution.tenant, id))?;
@@ -311,7 +311,7 @@ impl Check<'_> {
                 "the row is stored under a key that does not match its content",
             );
         }
-        if lease.fencing_token > crate::replica::token_of(self.resident) {
+        if lease.fencing_token > crate::replica::log_index_of(self.memory) {
             self.problem(
                 name,
                 "the lease's fencing token is higher than any that the cluster has issued",

@@ -1,18 +1,18 @@
 //! Verifies that every entry in the ready queues, parked lists and due index belongs to an object.
 
-use super::executions::line_of;
-use super::{Check, row_name};
+use super::executions::queue_key_of;
+use super::{StateVerifier, row_name};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::command::outcome::LineValue;
 use punctual_model::due::Level;
 use punctual_model::execution::{Execution, ExecutionState};
-use punctual_store::{Family, due, keys};
+use punctual_store::{Family, due_keys, keys};
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     /// Checks that each entry in a ready queue or parked list matches a ready, unleased execution.
-    pub(super) fn lines(&mut self) -> Result<(), Fault> {
-        self.each(Family::Lines, |check, key, bytes| {
+    pub(super) fn queue_entries(&mut self) -> Result<(), Fault> {
+        self.each(Family::Queues, |check, key, bytes| {
             let is_ready = key.first() == Some(&keys::READY);
             check.count(if is_ready {
                 "ready places"
@@ -20,21 +20,21 @@ impl Check<'_> {
                 "parked places"
             });
             if is_ready {
-                check.decode::<LineValue>(Family::Lines, key, bytes)?;
+                check.decode::<LineValue>(Family::Queues, key, bytes)?;
             }
-            let owner = owner_of_line(key);
+            let owner = owner_of_queue_entry(key);
             let row: Option<Execution> = match &owner {
                 Some((tenant, id)) => check.read(Family::Live, &keys::execution(*tenant, id))?,
                 None => None,
             };
             let belongs = row.is_some_and(|row| {
                 row.state == ExecutionState::Ready
-                    && check.resident.lease(row.tenant, &row.id).is_none()
-                    && line_of(&row).as_deref() == Some(key)
+                    && check.memory.lease(row.tenant, &row.id).is_none()
+                    && queue_key_of(&row).as_deref() == Some(key)
             });
             if !belongs {
                 let what = "the queue entry belongs to no ready execution";
-                check.problem(|| row_name(Family::Lines, key), what);
+                check.problem(|| row_name(Family::Queues, key), what);
             }
             Ok(())
         })
@@ -43,12 +43,12 @@ impl Check<'_> {
     /// Checks that each due entry at or above its watermark is the one that its object refers to.
     pub(super) fn due_index(&mut self) -> Result<(), Fault> {
         for level in Level::ALL {
-            let from = self.resident.cluster.due_from.get(level.index()).copied();
-            self.each(due::family(level), |check, key, _| {
+            let from = self.memory.cluster.due_from.get(level.index()).copied();
+            self.each(due_keys::family(level), |check, key, _| {
                 check.count("due entries");
-                let name = || row_name(due::family(level), key);
-                let entry = due::decode(level, key);
-                let Some(entry) = entry.filter(|entry| due::encode(entry) == key) else {
+                let name = || row_name(due_keys::family(level), key);
+                let entry = due_keys::decode(level, key);
+                let Some(entry) = entry.filter(|entry| due_keys::encode(entry) == key) else {
                     check.problem(name, "a key in the due index cannot be decoded");
                     return Ok(());
                 };
@@ -70,7 +70,7 @@ impl Check<'_> {
 
 /// Parses the tenant and execution id from a ready key (`R queue tenant order`) or a parked key
 /// (`P tenant name 0 order`).
-fn owner_of_line(key: &[u8]) -> Option<(TenantNo, ExecutionId)> {
+fn owner_of_queue_entry(key: &[u8]) -> Option<(TenantNo, ExecutionId)> {
     let (tag, rest) = key.split_first()?;
     let (first, rest) = rest.split_at_checked(4)?;
     let (tenant, order) = match *tag {
@@ -81,6 +81,6 @@ fn owner_of_line(key: &[u8]) -> Option<(TenantNo, ExecutionId)> {
         }
         _ => return None,
     };
-    let (_, _, id) = keys::decode_line_order(order)?;
+    let (_, _, id) = keys::decode_queue_order(order)?;
     Some((TenantNo(u32::from_be_bytes(tenant.try_into().ok()?)), id))
 }

@@ -1,7 +1,7 @@
 //! Verifies the label index: every entry has an execution, and no execution is missing from a fully built index.
 
-use super::{Check, row_name};
-use crate::history::Place;
+use super::{StateVerifier, row_name};
+use crate::history::HistoryBucket;
 use crate::label_index::{entries, family};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -11,15 +11,16 @@ use punctual_model::retention::RetentionClass;
 use punctual_store::Family;
 use punctual_store::keys::{self, HistoryKey};
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     /// Checks that an execution has its label index entries. `key` is the execution's key in `family`.
     pub(super) fn is_indexed(
         &mut self,
-        (family, key): (Family, &[u8]),
+        family: Family,
+        key: &[u8],
         execution: &Execution,
     ) -> Result<(), Fault> {
         let place = parts(family, key).and_then(|(place, ..)| place);
-        for entry in entries(self.resident, execution, place, |state| {
+        for entry in entries(self.memory, execution, place, |state| {
             state == LabelState::Ready
         }) {
             if self.view.get(family, &entry)?.is_none() {
@@ -47,7 +48,7 @@ impl Check<'_> {
                     done.map(|done| done.execution)
                 }
             };
-            let own = execution.map(|found| entries(self.resident, &found, place, |_| true));
+            let own = execution.map(|found| entries(self.memory, &found, place, |_| true));
             belongs = own.is_some_and(|own| own.iter().any(|entry| entry == key));
         }
         if !belongs {
@@ -59,7 +60,7 @@ impl Check<'_> {
 }
 
 /// Splits a `live` or `history` key into its history bucket (if any), tenant and remainder.
-fn parts(family: Family, key: &[u8]) -> Option<(Option<Place>, TenantNo, &[u8])> {
+fn parts(family: Family, key: &[u8]) -> Option<(Option<HistoryBucket>, TenantNo, &[u8])> {
     if family == Family::History {
         let found = HistoryKey::read(key)?;
         let place = (RetentionClass(*key.first()?), found.bucket);

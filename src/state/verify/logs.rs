@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Check, row_name};
+use super::{StateVerifier, row_name};
 use crate::logs::read::decompress;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -10,7 +10,7 @@ use punctual_model::execution::Execution;
 use punctual_model::log::{LogChunk, LogExpiry};
 use punctual_store::{Family, keys};
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     /// Checks all log chunks. It loads all expiry rows into memory first, because they are sorted by time rather than
     /// by execution.
     pub(super) fn logs(&mut self) -> Result<(), Fault> {
@@ -60,7 +60,7 @@ impl Check<'_> {
         id: &ExecutionId,
         token: u64,
     ) -> Result<bool, Fault> {
-        let lease = self.resident.lease(tenant, id);
+        let lease = self.memory.lease(tenant, id);
         if lease.is_some_and(|lease| lease.fencing_token == token && lease.log.is_some()) {
             return Ok(true);
         }

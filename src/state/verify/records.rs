@@ -1,10 +1,10 @@
 //! Verifies stored payloads, unique keys, the index of client-chosen ids, idempotency records and history.
 
-use super::{Check, row_name};
+use super::{StateVerifier, row_name};
 use crate::audit;
 use crate::history::is_kept;
-use crate::reader::lists::Size;
-use crate::replica::token_of;
+use crate::reader::lists::PageLimits;
+use crate::replica::log_index_of;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::command::outcome::IdempotencyRecord;
@@ -19,7 +19,7 @@ use punctual_store::{Family, keys};
 /// Length of a history key's prefix (retention class, bucket and tenant), which precedes its tag.
 const HISTORY_PREFIX: usize = 1 + 4 + 4;
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     /// Checks that each separately stored payload belongs to an open execution whose payload is not inline.
     pub(super) fn bodies(&mut self) -> Result<(), Fault> {
         self.each(Family::Body, |check, key, _| {
@@ -100,7 +100,7 @@ impl Check<'_> {
             Some((class, bucket)) => {
                 let class = RetentionClass(class);
                 let row = keys::final_execution(class, bucket, tenant, &id);
-                !is_kept(&self.resident.cluster, class, bucket)
+                !is_kept(&self.memory.cluster, class, bucket)
                     || self.view.get(Family::History, &row)?.is_some()
             }
         };
@@ -122,7 +122,7 @@ impl Check<'_> {
             return Ok(());
         };
         let execution = &row.execution;
-        self.is_indexed((Family::History, key), execution)?;
+        self.is_indexed(Family::History, key, execution)?;
         let name = || row_name(Family::History, key);
         if !execution.state.is_final() {
             self.problem(
@@ -162,17 +162,17 @@ impl Check<'_> {
     }
 
     pub(super) fn audit_chain(&mut self) {
-        let state = (&self.resident.cluster, token_of(self.resident));
+        let state = (&self.memory.cluster, log_index_of(self.memory));
         let mut position = None::<Vec<u8>>;
         while let Some(page) = audit::check(
             self.view,
             state,
             position.as_deref(),
-            Size::of(super::PAGE_ROWS),
+            PageLimits::of(super::PAGE_ROWS),
         ) {
             for found in page.items {
                 if let Some(what) = found.problem {
-                    self.problem(|| format!("audit log at index {}", found.token), what);
+                    self.problem(|| format!("audit log at index {}", found.log_index), what);
                 }
             }
             position = page.next;
@@ -186,12 +186,12 @@ impl Check<'_> {
     pub(super) fn history(&mut self) -> Result<(), Fault> {
         self.each(Family::History, |check, key, bytes| {
             let class = RetentionClass(key.first().copied().unwrap_or(u8::MAX));
-            if !is_kept(&check.resident.cluster, class, number(key, 1)) {
+            if !is_kept(&check.memory.cluster, class, number(key, 1)) {
                 return Ok(());
             }
             match key.get(HISTORY_PREFIX) {
                 Some(&keys::FINAL) => check.final_execution(key, bytes),
-                Some(&keys::LEDGER) => {
+                Some(&keys::OCCURRENCE) => {
                     check.count("ledger rows");
                     check
                         .decode::<LedgerRow>(Family::History, key, bytes)

@@ -1,9 +1,9 @@
 //! Verifies schedules, their status rows and their earlier definitions.
 
-use super::Check;
+use super::StateVerifier;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_model::almanac::CalendarUse;
+use punctual_model::calendars::CalendarUse;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::Execution;
 use punctual_model::schedule::{
@@ -43,7 +43,7 @@ pub(super) fn alarm_entry(
     })
 }
 
-impl Check<'_> {
+impl StateVerifier<'_> {
     /// Checks a schedule's definition row and its status row.
     pub(super) fn schedule(&mut self, key: &[u8], schedule: &Schedule) -> Result<(), Fault> {
         self.count("schedules");
@@ -53,10 +53,10 @@ impl Check<'_> {
         if key != keys::schedule(tenant, id) {
             self.problem(name, "the row is stored under the key of another schedule");
         }
-        if !self.resident.tenants.contains_key(&tenant) {
+        if !self.memory.tenants.contains_key(&tenant) {
             self.problem(name, "the row refers to a tenant that does not exist");
         }
-        if !self.resident.queues.contains_key(&schedule.queue) {
+        if !self.memory.queues.contains_key(&schedule.queue) {
             self.problem(name, "the schedule's queue does not exist");
         }
         self.counts
@@ -69,7 +69,12 @@ impl Check<'_> {
                 .calendar_use
                 .entry((tenant, calendar.clone()))
                 .or_default() += 1;
-            if self.resident.almanac.versions(tenant, calendar).is_empty() {
+            if self
+                .memory
+                .calendar_data
+                .versions(tenant, calendar)
+                .is_empty()
+            {
                 self.problem(
                     name,
                     format!("the schedule's calendar {calendar} does not exist"),
@@ -81,7 +86,7 @@ impl Check<'_> {
             Some(status) => {
                 self.next_event(schedule, &status)?;
                 for execution in &status.open {
-                    self.knows(schedule, execution)?;
+                    self.check_open_execution(schedule, execution)?;
                 }
                 if !status.buffered.is_empty() && status.buffered.len() >= status.open.len() {
                     self.problem(
@@ -99,9 +104,9 @@ impl Check<'_> {
 
     /// Checks each calendar's usage counter against the number of schedules that refer to it.
     pub(super) fn calendars(&mut self) -> Result<(), Fault> {
-        let resident = self.resident;
-        for row in resident
-            .almanac
+        let memory = self.memory;
+        for row in memory
+            .calendar_data
             .calendars
             .values()
             .flat_map(|own| own.values())
@@ -119,7 +124,7 @@ impl Check<'_> {
             if kept != found {
                 self.problem(name, format!("the stored counter says that {kept} schedules use the calendar, but a recount gives {found}"));
             }
-            if !resident.tenants.contains_key(&row.tenant) {
+            if !memory.tenants.contains_key(&row.tenant) {
                 self.problem(name, "the row refers to a tenant that does not exist");
             }
         }
@@ -190,7 +195,7 @@ impl Check<'_> {
     }
 
     /// Checks that an execution in the schedule's open list is open and belongs to that schedule.
-    fn knows(&mut self, schedule: &Schedule, id: &ExecutionId) -> Result<(), Fault> {
+    fn check_open_execution(&mut self, schedule: &Schedule, id: &ExecutionId) -> Result<(), Fault> {
         let tenant = schedule.tenant;
         let row: Option<Execution> = self.read(Family::Live, &keys::execution(tenant, id))?;
         let is_own = row

@@ -1,7 +1,9 @@
 //! Tests that verification accepts the state machine's own output, and detects missing and orphaned rows.
 
 use super::*;
-use crate::testkit::{START, World, a_put, complete, create, fail, minute, plan, submission};
+use crate::testkit::{
+    START, StateFixture, a_put, complete, create, fail, minute, plan, submission,
+};
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Millis;
 use punctual_model::command::executions::{OnConflict, UniqueKey};
@@ -9,8 +11,8 @@ use punctual_model::execution::INLINE_PAYLOAD_MAX;
 use punctual_store::{StateStore, WriteBatch};
 
 /// Builds a state with schedules and executions in many different states. Its clock is at minute 1.
-fn a_full_world() -> World {
-    let mut world = World::new();
+fn populated_state() -> StateFixture {
+    let mut world = StateFixture::new();
     for id in ["active", "paused", "timed", "busy"] {
         world.put_seen(a_put(id));
     }
@@ -57,14 +59,14 @@ fn a_full_world() -> World {
     world
 }
 
-fn problems(world: &World) -> Vec<String> {
+fn problems(world: &StateFixture) -> Vec<String> {
     let report = verify(&world.store).expect("verifies");
     assert_eq!(report.problem_count, report.problems.len() as u64);
     let told = |p: Problem| format!("{}: {}", p.object, p.what);
     report.problems.into_iter().map(told).collect()
 }
 
-fn write(world: &World, family: Family, key: &[u8], row: Option<Vec<u8>>) {
+fn write(world: &StateFixture, family: Family, key: &[u8], row: Option<Vec<u8>>) {
     let mut batch = WriteBatch::default();
     batch
         .ops
@@ -73,8 +75,8 @@ fn write(world: &World, family: Family, key: &[u8], row: Option<Vec<u8>>) {
 }
 
 #[test]
-fn a_state_that_apply_made_is_sound() {
-    let world = a_full_world();
+fn a_state_built_by_apply_passes_verification() {
+    let world = populated_state();
     assert_eq!(problems(&world), Vec::<String>::new());
     let report = verify(&world.store).expect("verifies");
     assert!(report.is_sound());
@@ -100,14 +102,14 @@ fn a_state_that_apply_made_is_sound() {
 }
 
 #[test]
-fn an_empty_state_is_sound() {
-    assert_eq!(problems(&World::new()), Vec::<String>::new());
+fn an_empty_state_passes_verification() {
+    assert_eq!(problems(&StateFixture::new()), Vec::<String>::new());
 }
 
 /// Verification detects the removal of any row that another row depends on.
 #[test]
-fn a_missing_row_is_noticed_whatever_it_is() {
-    let world = a_full_world();
+fn any_missing_row_is_detected() {
+    let world = populated_state();
     for family in Family::ALL {
         for (key, row) in world.rows(family, &[]) {
             let tag = key.first().copied().unwrap_or(0);
@@ -136,8 +138,8 @@ fn a_missing_row_is_noticed_whatever_it_is() {
 
 /// Verification detects a copy of a row under a key that nothing refers to.
 #[test]
-fn an_orphan_row_is_noticed_whatever_it_is() {
-    let world = a_full_world();
+fn any_orphaned_row_is_detected() {
+    let world = populated_state();
     for family in Family::ALL {
         for (key, row) in world.rows(family, &[]) {
             let tag = key.first().copied().unwrap_or(0);
@@ -169,7 +171,7 @@ fn an_orphan_row_is_noticed_whatever_it_is() {
 
 #[test]
 fn an_entry_below_its_watermark_counts_as_absent() {
-    let world = a_full_world();
+    let world = populated_state();
     let mut cluster = world.state.cluster.clone();
     cluster.due_from[Level::Minute.index()] = minute(1);
     let row = value::encode(&cluster).expect("encodes");
@@ -183,7 +185,7 @@ fn an_entry_below_its_watermark_counts_as_absent() {
 
 #[test]
 fn a_watermark_above_log_time_is_noticed() {
-    let world = a_full_world();
+    let world = populated_state();
     let mut cluster = world.state.cluster.clone();
     cluster.due_from[Level::Far.index()] = minute(2);
     cluster.history_from[3] = u32::MAX;
@@ -201,13 +203,13 @@ fn a_watermark_above_log_time_is_noticed() {
 }
 
 #[test]
-fn the_list_of_problems_is_bounded_and_the_count_is_not() {
-    let mut world = World::new();
+fn the_list_of_problems_is_limited_and_the_count_is_not() {
+    let mut world = StateFixture::new();
     for _ in 0..PROBLEMS_MAX + 50 {
         world.plain();
     }
-    for (key, _) in world.rows(Family::Lines, &[]) {
-        write(&world, Family::Lines, &key, None);
+    for (key, _) in world.rows(Family::Queues, &[]) {
+        write(&world, Family::Queues, &key, None);
     }
     let report = verify(&world.store).expect("verifies");
     assert_eq!(report.problems.len(), PROBLEMS_MAX);
@@ -216,7 +218,7 @@ fn the_list_of_problems_is_bounded_and_the_count_is_not() {
 
 #[test]
 fn data_of_a_newer_build_stops_the_check() {
-    let world = a_full_world();
+    let world = populated_state();
     let (key, mut row) = world
         .rows(Family::Live, &[keys::EXECUTION])
         .pop_first()

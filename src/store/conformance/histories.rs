@@ -7,7 +7,7 @@ use super::*;
 
 /// One operation in a random sequence.
 #[derive(Clone, Debug)]
-enum Step {
+enum StoreAction {
     Write(Vec<(u8, Vec<u8>, Option<u8>)>),
     Flush,
     Restart,
@@ -22,15 +22,15 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(prop_oneof![0_u8..3, Just(255)], 0..4)
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = StoreAction> {
     let op = (0_u8..4, key(), prop::option::weighted(0.7, any::<u8>()));
     prop_oneof![
-        12 => prop::collection::vec(op, 1..8).prop_map(Step::Write),
-        2 => Just(Step::Flush),
-        1 => Just(Step::Restart),
-        1 => Just(Step::Snapshot),
-        1 => Just(Step::Reinstall),
-        6 => (0_u8..4, key(), prop::option::of(key())).prop_map(|(f, a, b)| Step::Look(f, a, b)),
+        12 => prop::collection::vec(op, 1..8).prop_map(StoreAction::Write),
+        2 => Just(StoreAction::Flush),
+        1 => Just(StoreAction::Restart),
+        1 => Just(StoreAction::Snapshot),
+        1 => Just(StoreAction::Reinstall),
+        6 => (0_u8..4, key(), prop::option::of(key())).prop_map(|(f, a, b)| StoreAction::Look(f, a, b)),
     ]
 }
 
@@ -56,16 +56,16 @@ fn batch_of(ops: Vec<(u8, Vec<u8>, Option<u8>)>) -> WriteBatch {
 }
 
 /// A store under test, together with its expected contents.
-struct Run<'s, S: Subject> {
+struct ModelTestRun<'s, S: StoreFixture> {
     subject: &'s S,
     store: Arc<S::Store>,
-    model: Model,
+    model: ExpectedContents,
     /// The states that a restart may recover: the last durable one, then the state after each later write.
-    possible: Vec<Model>,
-    snapshots: Vec<(Arc<dyn View>, Model)>,
+    possible: Vec<ExpectedContents>,
+    snapshots: Vec<(Arc<dyn View>, ExpectedContents)>,
 }
 
-impl<S: Subject> Run<'_, S> {
+impl<S: StoreFixture> ModelTestRun<'_, S> {
     fn write(&mut self, batch: WriteBatch) {
         write_model(&mut self.model, &batch);
         self.store.write(batch).unwrap();
@@ -119,7 +119,8 @@ impl<S: Subject> Run<'_, S> {
         let in_range =
             |((f, key), _): &(&(Family, Vec<u8>), &Vec<u8>)| *f == family && range.contains(key);
         let pairs = self.model.iter().filter(in_range);
-        let mut expected: Vec<Pair> = pairs.map(|((_, k), v)| (k.clone(), v.clone())).collect();
+        let mut expected: Vec<KeyValuePair> =
+            pairs.map(|((_, k), v)| (k.clone(), v.clone())).collect();
         assert_eq!(
             scan(&*self.store, family, range, Direction::Forward),
             expected
@@ -133,25 +134,27 @@ impl<S: Subject> Run<'_, S> {
         assert_eq!(one.as_ref(), self.model.get(&(family, range.from.clone())));
     }
 
-    fn step(mut self, step: Step) -> Self {
+    fn step(mut self, step: StoreAction) -> Self {
         match step {
-            Step::Write(ops) => self.write(batch_of(ops)),
-            Step::Flush => {
+            StoreAction::Write(ops) => self.write(batch_of(ops)),
+            StoreAction::Flush => {
                 self.store.flush().unwrap();
                 self.durable();
             }
-            Step::Restart => self = self.restart(),
-            Step::Snapshot => self
+            StoreAction::Restart => self = self.restart(),
+            StoreAction::Snapshot => self
                 .snapshots
                 .push((self.store.snapshot(), self.model.clone())),
-            Step::Reinstall => self.reinstall(),
-            Step::Look(number, from, to) => self.look(family(number), &KeyRange { from, to }),
+            StoreAction::Reinstall => self.reinstall(),
+            StoreAction::Look(number, from, to) => {
+                self.look(family(number), &KeyRange { from, to })
+            }
         }
         self
     }
 }
 
-pub fn random_histories_equal_a_plain_map<S: Subject>(subject: &S) {
+pub fn random_histories_equal_a_plain_map<S: StoreFixture>(subject: &S) {
     let mut runner = TestRunner::new(Config {
         cases: S::HISTORIES,
         failure_persistence: None,
@@ -159,11 +162,11 @@ pub fn random_histories_equal_a_plain_map<S: Subject>(subject: &S) {
     });
     let histories = prop::collection::vec(step(), 1..60);
     let outcome = runner.run(&histories, |steps| {
-        let mut run = Run {
+        let mut run = ModelTestRun {
             subject,
             store: subject.create(),
-            model: Model::new(),
-            possible: vec![Model::new()],
+            model: ExpectedContents::new(),
+            possible: vec![ExpectedContents::new()],
             snapshots: Vec::new(),
         };
         for step in steps {

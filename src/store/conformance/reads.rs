@@ -15,7 +15,7 @@ const KEYS: [&[u8]; 9] = [
     b"\xff\xff",
 ];
 
-fn filled<S: Subject>(subject: &S, family: Family) -> Arc<S::Store> {
+fn filled<S: StoreFixture>(subject: &S, family: Family) -> Arc<S::Store> {
     let store = subject.create();
     let mut batch = WriteBatch::default();
     for key in KEYS.iter().rev() {
@@ -30,7 +30,7 @@ fn keys(view: &dyn View, family: Family, range: &KeyRange, direction: Direction)
     pairs.into_iter().map(|(key, _)| key).collect()
 }
 
-pub fn keys_are_ordered_as_unsigned_bytes_within_their_family<S: Subject>(subject: &S) {
+pub fn keys_are_ordered_as_unsigned_bytes_within_their_family<S: StoreFixture>(subject: &S) {
     for family in [Family::Live, Family::DueMinute] {
         let store = filled(subject, family);
         for flushed in [false, true] {
@@ -49,8 +49,8 @@ pub fn keys_are_ordered_as_unsigned_bytes_within_their_family<S: Subject>(subjec
     }
 }
 
-pub fn ranges_are_half_open_both_ways<S: Subject>(subject: &S) {
-    let store = filled(subject, Family::Lines);
+pub fn ranges_are_half_open_both_ways<S: StoreFixture>(subject: &S) {
+    let store = filled(subject, Family::Queues);
     let ends = || KEYS.iter().map(|key| Some(key.to_vec())).chain([None]);
     for from in KEYS {
         for to in ends() {
@@ -60,16 +60,16 @@ pub fn ranges_are_half_open_both_ways<S: Subject>(subject: &S) {
             };
             let mut expected: Vec<&[u8]> = KEYS.to_vec();
             expected.retain(|key| range.contains(key));
-            let forward = keys(&*store, Family::Lines, &range, Direction::Forward);
+            let forward = keys(&*store, Family::Queues, &range, Direction::Forward);
             assert_eq!(forward, expected, "{range:?}");
             expected.reverse();
-            let backward = keys(&*store, Family::Lines, &range, Direction::Backward);
+            let backward = keys(&*store, Family::Queues, &range, Direction::Backward);
             assert_eq!(backward, expected, "{range:?}");
         }
     }
 }
 
-pub fn a_prefix_range_holds_exactly_the_keys_with_that_prefix<S: Subject>(subject: &S) {
+pub fn a_prefix_range_holds_exactly_the_keys_with_that_prefix<S: StoreFixture>(subject: &S) {
     assert_eq!(successor(b"a\xff\xff").as_deref(), Some(&b"b"[..]));
     assert_eq!(successor(b"\xff\xff"), None);
     assert_eq!(successor(b""), None);
@@ -84,7 +84,7 @@ pub fn a_prefix_range_holds_exactly_the_keys_with_that_prefix<S: Subject>(subjec
     }
 }
 
-pub fn a_break_ends_a_scan<S: Subject>(subject: &S) {
+pub fn a_break_ends_a_scan<S: StoreFixture>(subject: &S) {
     let store = filled(subject, Family::History);
     let all = KeyRange::prefix(b"");
     for direction in [Direction::Forward, Direction::Backward] {
@@ -104,7 +104,7 @@ pub fn a_break_ends_a_scan<S: Subject>(subject: &S) {
     }
 }
 
-pub fn multi_get_answers_in_order_with_absences<S: Subject>(subject: &S) {
+pub fn multi_get_keeps_order_and_reports_missing_keys<S: StoreFixture>(subject: &S) {
     let store = filled(subject, Family::Live);
     for flushed in [false, true] {
         if flushed {
@@ -123,18 +123,18 @@ pub fn multi_get_answers_in_order_with_absences<S: Subject>(subject: &S) {
     }
 }
 
-pub fn empty_keys_and_values_are_kept<S: Subject>(subject: &S) {
+pub fn empty_keys_and_values_are_kept<S: StoreFixture>(subject: &S) {
     let store = subject.create();
     store
-        .write(puts(Family::Lines, &[(b"", b""), (b"k", b"")]))
+        .write(puts(Family::Queues, &[(b"", b""), (b"k", b"")]))
         .unwrap();
-    assert_eq!(store.get(Family::Lines, b"").unwrap(), Some(Vec::new()));
-    let found = store.multi_get(Family::Lines, &[b"", b"k", b"l"]).unwrap();
+    assert_eq!(store.get(Family::Queues, b"").unwrap(), Some(Vec::new()));
+    let found = store.multi_get(Family::Queues, &[b"", b"k", b"l"]).unwrap();
     assert_eq!(found, [Some(Vec::new()), Some(Vec::new()), None]);
     assert_eq!(contents(&*store).len(), 2);
 }
 
-pub fn large_values_are_kept_whole<S: Subject>(subject: &S) {
+pub fn large_values_are_kept_whole<S: StoreFixture>(subject: &S) {
     let store = subject.create();
     let large: Vec<u8> = (0..1_200_000_u32)
         .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
@@ -150,7 +150,7 @@ pub fn large_values_are_kept_whole<S: Subject>(subject: &S) {
     assert_eq!(found[0].as_deref(), Some(&large[1..]));
 }
 
-pub fn a_scan_may_read_the_store_again<S: Subject>(subject: &S) {
+pub fn a_scan_may_read_the_store_again<S: StoreFixture>(subject: &S) {
     let store = filled(subject, Family::Live);
     let all = KeyRange::prefix(b"");
     let mut inner = 0;
@@ -167,7 +167,7 @@ pub fn a_scan_may_read_the_store_again<S: Subject>(subject: &S) {
     assert_eq!(inner, KEYS.len() * KEYS.len());
 }
 
-pub fn an_overlay_reads_as_if_it_were_written<S: Subject>(subject: &S) {
+pub fn an_overlay_reads_as_if_it_were_written<S: StoreFixture>(subject: &S) {
     let store = filled(subject, Family::Live);
     store.flush().unwrap();
     store

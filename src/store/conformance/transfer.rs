@@ -3,7 +3,7 @@
 use super::*;
 use punctual_base::fault::Fault;
 
-fn filled<S: Subject>(subject: &S, tag: u8) -> Arc<S::Store> {
+fn filled<S: StoreFixture>(subject: &S, tag: u8) -> Arc<S::Store> {
     let store = subject.create();
     for n in 0..200_u32 {
         let key = n.wrapping_mul(2_654_435_761).to_be_bytes();
@@ -20,7 +20,7 @@ fn filled<S: Subject>(subject: &S, tag: u8) -> Arc<S::Store> {
 }
 
 /// Copies a checkpoint of `source` into a sealed staging area of `target`. Returns it with its contents.
-fn transferred<S: StateStore>(source: &S, target: &S) -> (Box<dyn Staging>, Model) {
+fn transferred<S: StateStore>(source: &S, target: &S) -> (Box<dyn StagingArea>, ExpectedContents) {
     let checkpoint = source.checkpoint().unwrap();
     let mut staging = target.stage().unwrap();
     copy(&*checkpoint, &mut *staging, 64 * 1024);
@@ -29,7 +29,7 @@ fn transferred<S: StateStore>(source: &S, target: &S) -> (Box<dyn Staging>, Mode
     (staging, model)
 }
 
-pub fn a_checkpoint_is_an_image_of_its_moment<S: Subject>(subject: &S) {
+pub fn a_checkpoint_is_an_image_of_its_moment<S: StoreFixture>(subject: &S) {
     let store = filled(subject, 1);
     let then = contents(&*store);
     let checkpoint = store.checkpoint().unwrap();
@@ -49,7 +49,7 @@ pub fn a_checkpoint_is_an_image_of_its_moment<S: Subject>(subject: &S) {
     assert_ne!(contents(&*store), then);
 }
 
-pub fn a_checkpoint_travels_in_pieces_and_installs<S: Subject>(subject: &S) {
+pub fn a_checkpoint_travels_in_pieces_and_installs<S: StoreFixture>(subject: &S) {
     let source = filled(subject, 1);
     let target = filled(subject, 2);
     target
@@ -71,7 +71,7 @@ pub fn a_checkpoint_travels_in_pieces_and_installs<S: Subject>(subject: &S) {
     assert_eq!(contents(&*target), expected);
 }
 
-pub fn a_snapshot_from_before_an_install_keeps_the_old_content<S: Subject>(subject: &S) {
+pub fn a_snapshot_from_before_an_install_keeps_the_old_content<S: StoreFixture>(subject: &S) {
     let source = filled(subject, 1);
     let target = filled(subject, 2);
     let old = contents(&*target);
@@ -88,7 +88,7 @@ pub fn a_snapshot_from_before_an_install_keeps_the_old_content<S: Subject>(subje
     assert_eq!(contents(&*checkpoint.view().unwrap()), old);
 }
 
-pub fn an_install_is_durable_and_takes_writes<S: Subject>(subject: &S) {
+pub fn an_install_is_durable_and_takes_writes<S: StoreFixture>(subject: &S) {
     let source = filled(subject, 1);
     let mut target = subject.create();
     let (staging, mut model) = transferred(&*source, &*target);
@@ -108,7 +108,7 @@ pub fn an_install_is_durable_and_takes_writes<S: Subject>(subject: &S) {
     assert_eq!(contents(&*target), model);
 }
 
-pub fn an_unsealed_or_foreign_staging_is_not_installed<S: Subject>(subject: &S) {
+pub fn an_unsealed_or_foreign_staging_is_not_installed<S: StoreFixture>(subject: &S) {
     let source = filled(subject, 1);
     let target = filled(subject, 2);
     let before = contents(&*target);
@@ -123,7 +123,7 @@ pub fn an_unsealed_or_foreign_staging_is_not_installed<S: Subject>(subject: &S) 
     assert_eq!(contents(&*target), before);
 }
 
-pub fn a_damaged_or_incomplete_staging_is_not_sealed<S: Subject>(subject: &S) {
+pub fn a_damaged_or_incomplete_staging_is_not_sealed<S: StoreFixture>(subject: &S) {
     let source = filled(subject, 1);
     let target = filled(subject, 2);
     let before = contents(&*target);
@@ -161,7 +161,7 @@ pub fn a_damaged_or_incomplete_staging_is_not_sealed<S: Subject>(subject: &S) {
     assert_eq!(contents(&*target), before);
 }
 
-pub fn names_that_leave_the_directory_are_refused<S: Subject>(subject: &S) {
+pub fn names_that_leave_the_directory_are_rejected<S: StoreFixture>(subject: &S) {
     let store = subject.create();
     let mut staging = store.stage().unwrap();
     let long = "x".repeat(129);
@@ -185,7 +185,7 @@ pub fn names_that_leave_the_directory_are_refused<S: Subject>(subject: &S) {
     }
 }
 
-pub fn a_dropped_staging_leaves_the_store_as_it_was<S: Subject>(subject: &S) {
+pub fn a_dropped_staging_leaves_the_store_as_it_was<S: StoreFixture>(subject: &S) {
     let source = filled(subject, 1);
     let target = filled(subject, 2);
     let before = contents(&*target);

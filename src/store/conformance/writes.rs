@@ -21,7 +21,7 @@ fn nth_write(n: u64) -> WriteBatch {
     batch
 }
 
-pub fn the_last_operation_on_a_key_of_a_batch_wins<S: Subject>(subject: &S) {
+pub fn the_last_operation_on_a_key_of_a_batch_wins<S: StoreFixture>(subject: &S) {
     let store = subject.create();
     let mut batch = WriteBatch::default();
     batch.put(Family::Live, b"a".to_vec(), b"1".to_vec());
@@ -38,7 +38,7 @@ pub fn the_last_operation_on_a_key_of_a_batch_wins<S: Subject>(subject: &S) {
     );
 }
 
-pub fn a_batch_is_never_seen_in_part<S: Subject>(subject: &S) {
+pub fn a_batch_is_never_seen_in_part<S: StoreFixture>(subject: &S) {
     let store = subject.create();
     store.write(nth_write(0)).unwrap();
     let done = AtomicBool::new(false);
@@ -63,7 +63,7 @@ pub fn a_batch_is_never_seen_in_part<S: Subject>(subject: &S) {
     });
 }
 
-pub fn a_snapshot_does_not_change<S: Subject>(subject: &S) {
+pub fn a_snapshot_does_not_change<S: StoreFixture>(subject: &S) {
     let store = subject.create();
     let mut taken = Vec::new();
     for n in 0..40 {
@@ -105,7 +105,7 @@ pub fn a_snapshot_does_not_change<S: Subject>(subject: &S) {
     );
 }
 
-pub fn a_flush_survives_a_restart<S: Subject>(subject: &S) {
+pub fn a_flush_survives_a_restart<S: StoreFixture>(subject: &S) {
     let mut store = subject.create();
     for round in 0..3 {
         for n in 0..5 {
@@ -118,9 +118,9 @@ pub fn a_flush_survives_a_restart<S: Subject>(subject: &S) {
     }
 }
 
-pub fn a_restart_keeps_a_prefix_of_the_writes<S: Subject>(subject: &S) {
+pub fn a_restart_keeps_a_prefix_of_the_writes<S: StoreFixture>(subject: &S) {
     let mut store = subject.create();
-    let mut model = Model::new();
+    let mut model = ExpectedContents::new();
     let mut states = vec![model.clone()];
     for n in 0..30 {
         let batch = nth_write(n);
@@ -137,7 +137,7 @@ pub fn a_restart_keeps_a_prefix_of_the_writes<S: Subject>(subject: &S) {
     assert!(kept.is_some_and(|kept| kept >= 12), "{kept:?}");
 }
 
-pub fn rows_above_a_discarded_range_stay<S: Subject>(subject: &S) {
+pub fn rows_above_a_discarded_range_stay<S: StoreFixture>(subject: &S) {
     let mut store = subject.create();
     let key = |n: u32| n.to_be_bytes().to_vec();
     let watermark = key(600);

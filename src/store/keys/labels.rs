@@ -8,12 +8,16 @@ use punctual_model::retention::RetentionClass;
 pub const LABEL: u8 = b'I';
 
 /// A retention class and one of its buckets; `None` for an open execution.
-type Place = Option<(RetentionClass, u32)>;
+type HistoryLocation = Option<(RetentionClass, u32)>;
 
 /// The start of the keys of all executions in `place` that have this label. The value is hashed to keep keys short, so a
 /// reader must compare it with the execution's own.
 #[must_use]
-pub fn label_prefix(place: Place, tenant: TenantNo, (name, value): (&str, &str)) -> Vec<u8> {
+pub fn label_prefix(
+    place: HistoryLocation,
+    tenant: TenantNo,
+    (name, value): (&str, &str),
+) -> Vec<u8> {
     let mut key = match place {
         None => with_u32(LABEL, tenant.0),
         Some((class, bucket)) => history(class, bucket, tenant, LABEL),

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::durable;
+use super::atomic_file;
 use punctual_base::fault::Fault;
 
 /// A cluster name and a node id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// The cluster's name: at most 64 letters, digits, `.`, `-` or `_`.
     pub cluster: String,
     /// The node's id, from 1.
@@ -24,7 +24,7 @@ const HEAD: &str = "punctual identity 1";
 
 /// Why a node may not use a data directory.
 #[derive(Debug, thiserror::Error)]
-pub enum ClaimError {
+pub enum DirectoryClaimError {
     /// The directory belongs to another node or cluster.
     #[error(
         "data directory {directory} belongs to {owner}, but the configuration says {claimant}. If it is the right \
@@ -34,22 +34,22 @@ pub enum ClaimError {
     Taken {
         directory: PathBuf,
         /// The identity recorded in the directory.
-        owner: Identity,
+        owner: NodeIdentity,
         /// The identity in the configuration.
-        claimant: Identity,
+        claimant: NodeIdentity,
     },
     /// The directory cannot be read or written.
     #[error(transparent)]
     Fault(#[from] Fault),
 }
 
-impl fmt::Display for Identity {
+impl fmt::Display for NodeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {} of cluster {:?}", self.node, self.cluster)
     }
 }
 
-fn render(identity: &Identity) -> String {
+fn render(identity: &NodeIdentity) -> String {
     let mut text = format!(
         "{HEAD}\ncluster {}\nnode {}\n",
         identity.cluster, identity.node
@@ -60,10 +60,10 @@ fn render(identity: &Identity) -> String {
     text
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Whether the cluster name and node id are valid for the identity file and the peer protocol.
     #[must_use]
-    pub fn is_plain(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let plain = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         self.node > 0 && (1..=64).contains(&self.cluster.len()) && self.cluster.chars().all(plain)
     }
@@ -74,7 +74,7 @@ impl Identity {
     /// [`Fault::Corrupt`], [`Fault::UnknownFormat`], [`Fault::Storage`].
     pub fn read(directory: &Path) -> Result<Option<Self>, Fault> {
         let path = directory.join("identity");
-        let Some(bytes) = durable::read(&path)? else {
+        let Some(bytes) = atomic_file::read(&path)? else {
             return Ok(None);
         };
         let corrupt = || Fault::corrupt(format!("{} is damaged", path.display()));
@@ -112,19 +112,19 @@ impl Identity {
     /// Writes this identity into `directory`, or confirms that it is already there.
     ///
     /// # Errors
-    /// [`ClaimError`]; the text of [`ClaimError::Taken`] says what to do.
-    pub fn claim(&self, directory: &Path) -> Result<(), ClaimError> {
-        if !self.is_plain() {
+    /// [`DirectoryClaimError`]; the text of [`DirectoryClaimError::Taken`] says what to do.
+    pub fn claim(&self, directory: &Path) -> Result<(), DirectoryClaimError> {
+        if !self.is_valid() {
             return Err(Fault::invariant(format!("unusable identity {self:?}")).into());
         }
         match Self::read(directory)? {
             Some(present) if present == *self => Ok(()),
-            Some(owner) => Err(ClaimError::Taken {
+            Some(owner) => Err(DirectoryClaimError::Taken {
                 directory: directory.to_owned(),
                 owner,
                 claimant: self.clone(),
             }),
-            None => Ok(durable::replace(
+            None => Ok(atomic_file::replace(
                 &directory.join("identity"),
                 render(self).as_bytes(),
             )?),
@@ -140,28 +140,28 @@ mod tests {
         Fault::storage("test directory", error)
     }
 
-    fn identity(node: u64) -> Identity {
-        Identity {
+    fn identity(node: u64) -> NodeIdentity {
+        NodeIdentity {
             cluster: "demo".into(),
             node,
         }
     }
 
     #[test]
-    fn directory_is_claimed_once() -> Result<(), ClaimError> {
+    fn directory_is_claimed_once() -> Result<(), DirectoryClaimError> {
         let dir = tempfile::tempdir().map_err(fault)?;
-        assert_eq!(Identity::read(dir.path())?, None);
+        assert_eq!(NodeIdentity::read(dir.path())?, None);
         identity(2).claim(dir.path())?;
         identity(2).claim(dir.path())?;
-        assert_eq!(Identity::read(dir.path())?, Some(identity(2)));
+        assert_eq!(NodeIdentity::read(dir.path())?, Some(identity(2)));
         Ok(())
     }
 
     #[test]
-    fn who_comes_with_the_wrong_name_is_told_what_to_do() -> Result<(), ClaimError> {
+    fn a_wrong_identity_gets_an_error_with_instructions() -> Result<(), DirectoryClaimError> {
         let dir = tempfile::tempdir().map_err(fault)?;
         identity(4).claim(dir.path())?;
-        let wrong = Identity {
+        let wrong = NodeIdentity {
             cluster: "demo.two".into(),
             node: 4,
         };
@@ -182,19 +182,19 @@ mod tests {
     }
 
     #[test]
-    fn edited_file_and_odd_names_are_refused() -> Result<(), ClaimError> {
+    fn an_edited_file_and_invalid_names_are_rejected() -> Result<(), DirectoryClaimError> {
         let dir = tempfile::tempdir().map_err(fault)?;
         identity(2).claim(dir.path())?;
         let path = dir.path().join("identity");
         let text = std::fs::read_to_string(&path).map_err(fault)?;
         std::fs::write(&path, text.replace("node 2", "node 3")).map_err(fault)?;
-        assert!(Identity::read(dir.path()).is_err());
+        assert!(NodeIdentity::read(dir.path()).is_err());
         assert!(identity(0).claim(dir.path()).is_err());
-        let spaced = Identity {
+        let spaced = NodeIdentity {
             cluster: "a b".into(),
             node: 1,
         };
-        assert!(!spaced.is_plain());
+        assert!(!spaced.is_valid());
         Ok(())
     }
 }

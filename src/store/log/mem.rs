@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::image::Image;
-use super::witness::Witnessed;
-use super::{LogRecord, LogStatus, LogStore, LogWrite, Synced, deletable};
+use super::contents::LogContents;
+use super::high_water_mark::Witnessed;
+use super::{LogRecord, LogStatus, LogStore, LogWrite, SyncCallback, deletable};
 use punctual_base::fault::Fault;
 
 const ENTRIES_OF_FILE: u64 = 4;
@@ -20,7 +20,7 @@ const ENTRIES_OF_FILE: u64 = 4;
 /// Decides when, and whether, a sync succeeds. `done` must be called exactly once, at any time, on any thread.
 pub trait SyncDevice: Send + Sync + 'static {
     /// Syncs `bytes` bytes.
-    fn sync(&self, bytes: u64, done: Synced);
+    fn sync(&self, bytes: u64, done: SyncCallback);
 }
 
 /// A device that syncs at once.
@@ -28,30 +28,30 @@ pub trait SyncDevice: Send + Sync + 'static {
 pub struct InstantSync;
 
 impl SyncDevice for InstantSync {
-    fn sync(&self, _bytes: u64, done: Synced) {
+    fn sync(&self, _bytes: u64, done: SyncCallback) {
         done(Ok(()));
     }
 }
 
 #[derive(Default)]
-struct Inner {
+struct MemDiskState {
     /// The log with all submitted writes.
-    current: Image,
+    current: LogContents,
     /// The log that would survive a crash.
-    durable: Image,
+    durable: LogContents,
     /// Writes that are submitted but not yet durable.
     pending: VecDeque<LogWrite>,
-    waiting: VecDeque<Synced>,
+    waiting: VecDeque<SyncCallback>,
     syncing: bool,
     failed: Option<Fault>,
     /// Incremented by each crash, so that syncs and handles from before it have no effect.
-    life: u64,
+    epoch: u64,
 }
 
 /// The disk under a [`MemLog`]; outlives the node that writes to it.
 #[derive(Clone)]
 pub struct MemDisk {
-    inner: Arc<Mutex<Inner>>,
+    inner: Arc<Mutex<MemDiskState>>,
 }
 
 impl Default for MemDisk {
@@ -65,7 +65,7 @@ impl MemDisk {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            inner: Arc::new(Mutex::new(Inner::default())),
+            inner: Arc::new(Mutex::new(MemDiskState::default())),
         }
     }
 
@@ -81,7 +81,7 @@ impl MemDisk {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         // Assume the worst case: every file that may be deleted was deleted just before the crash.
-        let first = |image: &Image| image.purged.map_or(0, |at| at.index + 1);
+        let first = |image: &LogContents| image.purged.map_or(0, |at| at.index + 1);
         let gone = deletable(
             inner.current.purged,
             inner.durable.purged.map(|at| at.index),
@@ -104,7 +104,7 @@ impl MemDisk {
         inner.syncing = false;
         inner.failed = (first(&inner.durable) / ENTRIES_OF_FILE < first_file)
             .then(|| Fault::corrupt("log: the file with its first entry is gone"));
-        inner.life += 1;
+        inner.epoch += 1;
         let callbacks = std::mem::take(&mut inner.waiting);
         drop(guard);
         drop(callbacks);
@@ -114,10 +114,10 @@ impl MemDisk {
     #[must_use]
     pub fn copied(&self) -> Self {
         let durable = self.inner.lock().durable.clone();
-        let inner = Inner {
+        let inner = MemDiskState {
             current: durable.clone(),
             durable,
-            ..Inner::default()
+            ..MemDiskState::default()
         };
         Self {
             inner: Arc::new(Mutex::new(inner)),
@@ -128,11 +128,11 @@ impl MemDisk {
     pub fn wipe(&self) {
         let callbacks = {
             let mut inner = self.inner.lock();
-            let life = inner.life + 1;
+            let life = inner.epoch + 1;
             let callbacks = std::mem::take(&mut inner.waiting);
-            *inner = Inner {
-                life,
-                ..Inner::default()
+            *inner = MemDiskState {
+                epoch: life,
+                ..MemDiskState::default()
             };
             callbacks
         };
@@ -154,7 +154,7 @@ impl MemDisk {
 pub struct MemLog {
     disk: MemDisk,
     device: Arc<dyn SyncDevice>,
-    life: u64,
+    epoch: u64,
     acknowledge_early: bool,
 }
 
@@ -162,11 +162,11 @@ impl MemLog {
     /// Opens what is durable on `disk`.
     #[must_use]
     pub fn open(disk: &MemDisk, device: Arc<dyn SyncDevice>) -> Self {
-        let life = disk.inner.lock().life;
+        let life = disk.inner.lock().epoch;
         Self {
             disk: disk.clone(),
             device,
-            life,
+            epoch: life,
             acknowledge_early: false,
         }
     }
@@ -178,8 +178,8 @@ impl MemLog {
         self
     }
 
-    fn live<'a>(&self, inner: &'a mut Inner) -> Result<&'a mut Inner, Fault> {
-        if inner.life != self.life {
+    fn live<'a>(&self, inner: &'a mut MemDiskState) -> Result<&'a mut MemDiskState, Fault> {
+        if inner.epoch != self.epoch {
             return Err(Fault::invariant("a log handle outlived its node"));
         }
         match &inner.failed {
@@ -192,7 +192,7 @@ impl MemLog {
     fn start_sync(disk: &MemDisk, device: &Arc<dyn SyncDevice>, life: u64) {
         let (count, bytes) = {
             let mut inner = disk.inner.lock();
-            if inner.life != life
+            if inner.epoch != life
                 || inner.syncing
                 || inner.pending.is_empty()
                 || inner.failed.is_some()
@@ -220,7 +220,7 @@ impl MemLog {
         let (callbacks, again) = {
             let mut guard = disk.inner.lock();
             let inner = &mut *guard;
-            if inner.life != life {
+            if inner.epoch != life {
                 return;
             }
             inner.syncing = false;
@@ -270,7 +270,7 @@ impl LogStore for MemLog {
         }
     }
 
-    fn submit(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
+    fn submit(&self, write: LogWrite, synced: SyncCallback) -> Result<(), Fault> {
         let early = {
             let mut guard = self.disk.inner.lock();
             let inner = self.live(&mut guard)?;
@@ -288,7 +288,7 @@ impl LogStore for MemLog {
         if let Some(synced) = early {
             synced(Ok(()));
         }
-        Self::start_sync(&self.disk, &self.device, self.life);
+        Self::start_sync(&self.disk, &self.device, self.epoch);
         Ok(())
     }
 

@@ -11,21 +11,21 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::witness::Witnessed;
+use self::high_water_mark::Witnessed;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 pub use punctual_model::cluster::Position;
 
-pub mod births;
-pub mod diverged;
-mod durable;
+mod atomic_file;
+pub mod contents;
+pub mod directory_ids;
+pub mod divergence_marker;
+pub mod high_water_mark;
 pub mod identity;
-pub mod image;
 pub mod mem;
+pub mod peer_positions;
 pub mod record;
-pub mod remembered;
 pub mod trusted_time;
-pub mod witness;
 
 /// Returns the index up to which log files may be deleted: that of the last `synced` purge, not the last `submitted`
 /// one. File deletion is immediate, so a crash before the purge is synced would leave a log without its first entries.
@@ -113,7 +113,7 @@ pub enum LogWrite {
 }
 
 /// Called once when a write is durable or has failed. It may run on any thread, and must not block.
-pub type Synced = Box<dyn FnOnce(Result<(), Fault>) + Send>;
+pub type SyncCallback = Box<dyn FnOnce(Result<(), Fault>) + Send>;
 
 /// The log of one node. One writer at a time, any number of readers.
 pub trait LogStore: Send + Sync + 'static {
@@ -131,14 +131,14 @@ pub trait LogStore: Send + Sync + 'static {
     /// # Errors
     /// [`Fault::Invariant`] if the write would leave a gap, or the fault that stopped the log. `synced` is then never
     /// called.
-    fn submit(&self, write: LogWrite, synced: Synced) -> Result<(), Fault>;
+    fn submit(&self, write: LogWrite, synced: SyncCallback) -> Result<(), Fault>;
 
     /// Like [`LogStore::submit`], but the store may write and sync on the calling thread, which saves two thread
     /// wake-ups.
     ///
     /// # Errors
     /// See [`LogStore::submit`].
-    fn submit_in_place(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
+    fn submit_in_place(&self, write: LogWrite, synced: SyncCallback) -> Result<(), Fault> {
         self.submit(write, synced)
     }
 

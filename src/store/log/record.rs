@@ -24,7 +24,7 @@ const KIND_BATCH: u16 = 18;
 
 /// A log entry together with its byte offset and checksums in this node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredEntry {
     pub record: LogRecord,
     /// Number of log bytes before this entry.
     pub offset: u64,
@@ -180,7 +180,7 @@ pub fn encode_entry(record: &LogRecord, offset: u64, before: u64) -> (Vec<u8>, u
 }
 
 /// Decodes and verifies one entry.
-pub fn decode_entry(bytes: &Bytes) -> Result<Stored, Fault> {
+pub fn decode_entry(bytes: &Bytes) -> Result<StoredEntry, Fault> {
     let mut r = Reader::new(bytes.clone(), "log entry");
     let kind = open_envelope(&mut r)?;
     let position = take_position(&mut r)?;
@@ -197,7 +197,7 @@ pub fn decode_entry(bytes: &Bytes) -> Result<Stored, Fault> {
         KIND_BATCH => LogBody::Batch(payload),
         other => return Err(Fault::UnknownFormat(format!("log entry of kind {other}"))),
     };
-    Ok(Stored {
+    Ok(StoredEntry {
         record: LogRecord { position, body },
         offset,
         before,
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_version_is_named_and_refused() {
+    fn unknown_version_is_named_and_rejected() {
         let (mut bytes, _) = encode_entry(&sample(), 0, 0);
         bytes[3] = 2;
         let answer = decode_entry(&Bytes::from(bytes));

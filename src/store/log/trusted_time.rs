@@ -8,7 +8,7 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::durable;
+use super::atomic_file;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 
@@ -28,7 +28,7 @@ fn render(boot: &str, zero: Timestamp) -> String {
 /// # Errors
 /// [`Fault::Storage`].
 pub fn read(directory: &Path, boot: &str) -> Result<Option<Timestamp>, Fault> {
-    let bytes = durable::read(&directory.join(FILE))?.unwrap_or_default();
+    let bytes = atomic_file::read(&directory.join(FILE))?.unwrap_or_default();
     let text = String::from_utf8(bytes).unwrap_or_default();
     let at = text.lines().find_map(|line| line.strip_prefix("at "));
     let zero = at
@@ -42,7 +42,7 @@ pub fn read(directory: &Path, boot: &str) -> Result<Option<Timestamp>, Fault> {
 /// # Errors
 /// [`Fault::Storage`].
 pub fn replace(directory: &Path, boot: &str, zero: Timestamp) -> Result<(), Fault> {
-    durable::replace(&directory.join(FILE), render(boot, zero).as_bytes())
+    atomic_file::replace(&directory.join(FILE), render(boot, zero).as_bytes())
 }
 
 #[cfg(test)]
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_holds_until_the_machine_starts_anew_or_the_file_is_damaged() -> Result<(), Fault> {
+    fn boot_time_is_ignored_after_a_reboot_or_file_damage() -> Result<(), Fault> {
         let directory = tempfile::tempdir().expect("a directory");
         let at = directory.path();
         assert_eq!(read(at, "a")?, None);

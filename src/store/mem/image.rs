@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::{Direction, Family, KeyRange, PerFamily, View, Visit, WriteBatch};
+use crate::{Direction, Family, KeyRange, PerFamily, ScanVisitor, View, WriteBatch};
 use punctual_base::fault::Fault;
 
 /// Reference-counted bytes, so that copying a map node does not copy its keys and values.
@@ -18,10 +18,10 @@ pub(super) type Bytes = Arc<[u8]>;
 pub(super) type Rows = OrdMap<Bytes, Bytes>;
 
 /// One put (`Some`) or delete (`None`).
-pub(super) type Op = (Family, Bytes, Option<Bytes>);
+pub(super) type WriteOp = (Family, Bytes, Option<Bytes>);
 
 /// Converts `batch` into operations whose bytes can be shared between the pending list and the image.
-pub(super) fn share(batch: WriteBatch) -> Result<Vec<Op>, Fault> {
+pub(super) fn share(batch: WriteBatch) -> Result<Vec<WriteOp>, Fault> {
     batch
         .ops
         .into_iter()
@@ -34,13 +34,13 @@ pub(super) fn share(batch: WriteBatch) -> Result<Vec<Op>, Fault> {
 
 /// All rows of a store at one moment.
 #[derive(Clone, Default)]
-pub(super) struct Image {
+pub(super) struct StoreImage {
     rows: PerFamily<Rows>,
 }
 
-impl Image {
+impl StoreImage {
     /// Writes `ops` in order.
-    pub(super) fn apply(&mut self, ops: &[Op]) {
+    pub(super) fn apply(&mut self, ops: &[WriteOp]) {
         for (family, key, value) in ops {
             let rows = self.rows.get_mut(*family);
             match value {
@@ -60,7 +60,12 @@ impl Image {
 }
 
 /// Visits the pairs of `rows` that lie in `range`.
-pub(super) fn scan(rows: &Rows, range: &KeyRange, direction: Direction, visit: &mut Visit<'_>) {
+pub(super) fn scan(
+    rows: &Rows,
+    range: &KeyRange,
+    direction: Direction,
+    visit: &mut ScanVisitor<'_>,
+) {
     if range.is_empty() {
         return;
     }
@@ -82,7 +87,7 @@ pub(super) fn scan(rows: &Rows, range: &KeyRange, direction: Direction, visit: &
     }
 }
 
-impl View for Image {
+impl View for StoreImage {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         Ok(self.rows.get(family).get(key).map(|value| value.to_vec()))
     }
@@ -98,7 +103,7 @@ impl View for Image {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         scan(self.rows.get(family), range, direction, visit);
         Ok(())

@@ -1,13 +1,13 @@
 //! Tests crashes and injected faults in the in-memory store. The conformance suite covers its other behaviour.
 
 use super::*;
-use crate::conformance::{Subject, contents, copy, puts};
+use crate::conformance::{StoreFixture, contents, copy, puts};
 use crate::conformance_suite;
 
 /// Conformance test subject for the in-memory store. A restart keeps half of the unflushed writes.
-struct Memory;
+struct MemStoreFixture;
 
-impl Subject for Memory {
+impl StoreFixture for MemStoreFixture {
     type Store = MemStore;
     const HISTORIES: u32 = 256;
 
@@ -24,7 +24,7 @@ impl Subject for Memory {
     }
 }
 
-conformance_suite!(Memory);
+conformance_suite!(MemStoreFixture);
 
 fn put(store: &MemStore, key: &[u8]) -> Result<(), Fault> {
     store.write(puts(Family::Live, &[(key, b"v")]))
@@ -36,7 +36,7 @@ fn keys(store: &MemStore) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_crash_keeps_the_flushed_and_as_many_writes_as_it_is_told() {
+fn a_crash_keeps_flushed_rows_and_the_requested_number_of_writes() {
     for keep in 0..5 {
         let store = MemStore::new();
         put(&store, b"a").unwrap();
@@ -58,14 +58,14 @@ fn a_crash_keeps_the_flushed_and_as_many_writes_as_it_is_told() {
 }
 
 #[test]
-fn a_handle_from_before_a_crash_refuses_everything() {
+fn a_handle_from_before_a_crash_fails_every_operation() {
     let dead = MemStore::new();
     put(&dead, b"a").unwrap();
     let mut staging = dead.stage().unwrap();
     let snapshot = dead.snapshot();
     let alive = dead.crash(1);
     let crashed = |fault: Fault| match fault {
-        Fault::Storage { source, .. } => source.downcast_ref::<Crashed>().is_some(),
+        Fault::Storage { source, .. } => source.downcast_ref::<CrashedError>().is_some(),
         _ => false,
     };
     assert!(put(&dead, b"b").is_err_and(crashed));
@@ -82,8 +82,8 @@ fn a_handle_from_before_a_crash_refuses_everything() {
 #[test]
 fn an_injected_fault_hits_the_chosen_step_once_and_changes_nothing() {
     let store = MemStore::new();
-    store.fail(MemStep::Write, 1);
-    store.fail(MemStep::Flush, 0);
+    store.fail(FailPoint::Write, 1);
+    store.fail(FailPoint::Flush, 0);
     put(&store, b"a").unwrap();
     let failed = store.flush().unwrap_err();
     assert_eq!(failed.to_string(), "storage: Flush: injected at Flush");
@@ -97,9 +97,9 @@ fn an_injected_fault_hits_the_chosen_step_once_and_changes_nothing() {
 #[test]
 fn an_install_torn_by_a_crash_leaves_the_old_or_the_new_content() {
     for (step, keep, new) in [
-        (MemStep::Install, usize::MAX, false),
-        (MemStep::InstallSync, 1, false),
-        (MemStep::InstallSync, 2, true),
+        (FailPoint::Install, usize::MAX, false),
+        (FailPoint::InstallSync, 1, false),
+        (FailPoint::InstallSync, 2, true),
     ] {
         let source = MemStore::new();
         put(&source, b"new").unwrap();

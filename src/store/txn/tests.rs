@@ -9,13 +9,13 @@ use super::*;
 
 /// A view backed by a map, which counts its reads.
 #[derive(Default)]
-struct Rows {
+struct CountingView {
     rows: BTreeMap<(Family, Vec<u8>), Vec<u8>>,
     gets: AtomicUsize,
     multi_gets: AtomicUsize,
 }
 
-impl Rows {
+impl CountingView {
     fn of(rows: &[(&str, &str)]) -> Self {
         let rows = rows
             .iter()
@@ -28,7 +28,7 @@ impl Rows {
     }
 }
 
-impl View for Rows {
+impl View for CountingView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         self.gets.fetch_add(1, Ordering::Relaxed);
         Ok(self.rows.get(&(family, key.to_vec())).cloned())
@@ -48,7 +48,7 @@ impl View for Rows {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         let mut rows: Vec<_> = self
             .rows
@@ -94,8 +94,8 @@ fn delete(txn: &mut Txn<'_>, key: &str) {
 }
 
 #[test]
-fn a_scan_weaves_pending_rows_between_stored_ones_both_ways() {
-    let base = Rows::of(&[("b", "1"), ("d", "1"), ("f", "1"), ("h", "1")]);
+fn a_scan_merges_pending_and_stored_rows_in_both_directions() {
+    let base = CountingView::of(&[("b", "1"), ("d", "1"), ("f", "1"), ("h", "1")]);
     let mut txn = Txn::new(&base);
     put(&mut txn, "a", "2");
     delete(&mut txn, "b");
@@ -121,7 +121,7 @@ fn a_scan_weaves_pending_rows_between_stored_ones_both_ways() {
 
 #[test]
 fn a_break_ends_a_scan_whether_at_a_stored_or_a_pending_row() {
-    let base = Rows::of(&[("b", "1"), ("d", "1")]);
+    let base = CountingView::of(&[("b", "1"), ("d", "1")]);
     let mut txn = Txn::new(&base);
     put(&mut txn, "c", "2");
     put(&mut txn, "e", "2");
@@ -134,7 +134,7 @@ fn a_break_ends_a_scan_whether_at_a_stored_or_a_pending_row() {
 
 #[test]
 fn an_inverted_or_empty_range_has_no_rows() {
-    let base = Rows::of(&[("b", "1")]);
+    let base = CountingView::of(&[("b", "1")]);
     let mut txn = Txn::new(&base);
     put(&mut txn, "b", "2");
     for range in [
@@ -148,7 +148,7 @@ fn an_inverted_or_empty_range_has_no_rows() {
 
 #[test]
 fn prefetched_keys_are_read_once_and_absences_are_remembered() {
-    let base = Rows::of(&[("a", "1"), ("b", "1")]);
+    let base = CountingView::of(&[("a", "1"), ("b", "1")]);
     let mut txn = Txn::new(&base);
     put(&mut txn, "b", "2");
     let key = |family, key: &str| (family, Vec::from(key));
@@ -186,7 +186,7 @@ fn prefetched_keys_are_read_once_and_absences_are_remembered() {
 
 #[test]
 fn a_pending_write_hides_a_prefetched_value() {
-    let base = Rows::of(&[("a", "1")]);
+    let base = CountingView::of(&[("a", "1")]);
     let mut txn = Txn::new(&base);
     txn.prefetch(vec![(Family::Live, b"a".to_vec())]).unwrap();
     delete(&mut txn, "a");
@@ -200,7 +200,7 @@ fn a_pending_write_hides_a_prefetched_value() {
 
 #[test]
 fn the_batch_holds_the_final_value_of_each_key_in_order() {
-    let base = Rows::default();
+    let base = CountingView::default();
     let mut txn = Txn::new(&base);
     txn.put(Family::Keys, b"k".to_vec(), b"1".to_vec());
     put(&mut txn, "b", "1");
@@ -235,11 +235,11 @@ proptest! {
         ranges in prop::collection::vec((key(), prop::option::of(key())), 1..6),
         fetch in prop::collection::vec(key(), 0..6),
     ) {
-        let mut written = Rows::default();
+        let mut written = CountingView::default();
         for key in stored {
             written.rows.insert((Family::Live, key), b"old".to_vec());
         }
-        let base = Rows { rows: written.rows.clone(), ..Rows::default() };
+        let base = CountingView { rows: written.rows.clone(), ..CountingView::default() };
         let mut txn = Txn::new(&base);
         txn.prefetch(fetch.into_iter().map(|key| (Family::Live, key)).collect()).unwrap();
         for (key, value) in changes {

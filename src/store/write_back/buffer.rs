@@ -6,11 +6,11 @@ use crate::overlay::PendingRow;
 use crate::{Family, InlineKey, KeyRange, PerFamily, Row, WriteBatch};
 
 /// Memory overhead of one row, assuming that map nodes are half full.
-const SLOT_BYTES: usize = 2 * size_of::<(InlineKey, Slot)>();
+const SLOT_BYTES: usize = 2 * size_of::<(InlineKey, BufferedRow)>();
 
 /// The state of a buffered key in the underlying store.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum InStore {
+enum StoredKeyState {
     /// The store does not have the key, so deleting the row needs no write.
     Nothing,
     /// The store has the same value, so the row needs no write.
@@ -19,10 +19,10 @@ enum InStore {
 }
 
 #[derive(Clone)]
-struct Slot {
+struct BufferedRow {
     /// `None` is a delete.
     row: Option<Row>,
-    in_store: InStore,
+    in_store: StoredKeyState,
 }
 
 fn memory(key: &InlineKey, row: Option<&Row>) -> usize {
@@ -31,12 +31,12 @@ fn memory(key: &InlineKey, row: Option<&Row>) -> usize {
 
 /// Buffered rows by column family. The maps are copy-on-write, so a snapshot copies no rows.
 #[derive(Clone, Default)]
-pub(super) struct Buffer {
-    slots: PerFamily<OrdMap<InlineKey, Slot>>,
+pub(super) struct RowBuffer {
+    slots: PerFamily<OrdMap<InlineKey, BufferedRow>>,
     pub(super) bytes: usize,
 }
 
-impl Buffer {
+impl RowBuffer {
     pub(super) fn write(&mut self, batch: WriteBatch) {
         for (family, key, row) in batch.unchanged {
             self.keep(family, key, row);
@@ -44,28 +44,28 @@ impl Buffer {
         let mut new_keys = batch.new_keys.into_iter().peekable();
         for (position, (family, key, row)) in batch.ops.into_iter().enumerate() {
             let in_store = match new_keys.next_if_eq(&position) {
-                Some(_) => InStore::Nothing,
-                None => InStore::Unknown,
+                Some(_) => StoredKeyState::Nothing,
+                None => StoredKeyState::Unknown,
             };
-            self.set(family, key, Slot { row, in_store });
+            self.set(family, key, BufferedRow { row, in_store });
         }
     }
 
     /// Caches `row` without marking it as changed. It must be the current value of `key`.
     pub(super) fn keep(&mut self, family: Family, key: InlineKey, row: Row) {
-        let (row, in_store) = (Some(row), InStore::Same);
-        self.set(family, key, Slot { row, in_store });
+        let (row, in_store) = (Some(row), StoredKeyState::Same);
+        self.set(family, key, BufferedRow { row, in_store });
     }
 
-    fn set(&mut self, family: Family, key: InlineKey, mut slot: Slot) {
+    fn set(&mut self, family: Family, key: InlineKey, mut slot: BufferedRow) {
         let slots = self.slots.get_mut(family);
         if let Some(old) = slots.get(&key) {
             self.bytes -= memory(&key, old.row.as_ref());
-            if old.in_store != InStore::Same {
+            if old.in_store != StoredKeyState::Same {
                 slot.in_store = old.in_store;
             }
         }
-        if slot.in_store == InStore::Nothing && slot.row.is_none() {
+        if slot.in_store == StoredKeyState::Nothing && slot.row.is_none() {
             slots.remove(&key);
         } else {
             self.bytes += memory(&key, slot.row.as_ref());
@@ -100,7 +100,7 @@ impl Buffer {
         range: &KeyRange,
     ) -> impl DoubleEndedIterator<Item = PendingRow<'_>> {
         let slots = self.slots.get(family).range(InlineKey::bounds(range));
-        let changed = slots.filter(|(_, slot)| slot.in_store != InStore::Same);
+        let changed = slots.filter(|(_, slot)| slot.in_store != StoredKeyState::Same);
         changed.map(|(key, slot)| (key, slot.row.as_ref()))
     }
 

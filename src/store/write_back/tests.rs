@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::conformance::{Subject, contents, puts, scan};
+use crate::conformance::{StoreFixture, contents, puts, scan};
 use crate::{MemStore, Txn, conformance_suite, value};
 use punctual_base::time::Timestamp;
 use punctual_model::schedule::ScheduleStatus;
@@ -13,9 +13,9 @@ fn buffered(limit: usize) -> WriteBack<MemStore> {
     WriteBack::new(Arc::default(), limit)
 }
 
-struct Buffered;
+struct WriteBackFixture;
 
-impl Subject for Buffered {
+impl StoreFixture for WriteBackFixture {
     type Store = WriteBack<MemStore>;
     const HISTORIES: u32 = 256;
 
@@ -33,7 +33,7 @@ impl Subject for Buffered {
     }
 }
 
-conformance_suite!(Buffered);
+conformance_suite!(WriteBackFixture);
 
 fn change(store: &impl StateStore, change: impl FnOnce(&mut Txn<'_>)) -> Result<(), Fault> {
     let mut txn = Txn::new(store);
@@ -69,7 +69,7 @@ fn a_full_buffer_goes_to_the_store_in_one_batch() {
 }
 
 #[test]
-fn the_store_of_the_tests_rejects_an_insert_of_a_key_that_exists() {
+fn mem_store_rejects_an_insert_of_an_existing_key() {
     let store = MemStore::new();
     let insert = || change(&store, |txn| txn.insert(Family::Live, vec![1], vec![]));
     insert().unwrap();

@@ -5,12 +5,12 @@ use proptest::prelude::*;
 use super::*;
 use punctual_wire::v1;
 
-fn refused(text: &str) -> Error {
+fn parse_error(text: &str) -> Error {
     read::<v1::Schedule>(text.as_bytes()).expect_err(text)
 }
 
 #[test]
-fn wrong_types_unknown_fields_and_bad_durations_name_their_place() {
+fn wrong_types_unknown_fields_and_bad_durations_have_pointers() {
     for (text, pointer, word) in [
         (r#"{"priority":"high"}"#, "/priority", "invalid type"),
         (r#"{"rule":{"cron":5}}"#, "/rule/cron", "expected a string"),
@@ -48,7 +48,7 @@ fn wrong_types_unknown_fields_and_bad_durations_name_their_place() {
             "expected a string",
         ),
     ] {
-        let error = refused(text);
+        let error = parse_error(text);
         assert_eq!(error.code, Code::InvalidRequest, "{text}: {error:?}");
         assert_eq!(error.errors[0].pointer, pointer, "{text}: {error:?}");
         assert!(error.errors[0].detail.contains(word), "{text}: {error:?}");
@@ -56,7 +56,7 @@ fn wrong_types_unknown_fields_and_bad_durations_name_their_place() {
 }
 
 #[test]
-fn reading_stops_at_the_bound_of_a_list() {
+fn parsing_stops_at_the_limit_of_a_list() {
     // The text after the limit is invalid JSON, which proves that parsing stops at the limit.
     let items = "{\"kind\":\"a\"},".repeat(1_001);
     let labels = (0..33).map(|i| format!("\"l{i}\":\"\","));
@@ -77,14 +77,14 @@ fn reading_stops_at_the_bound_of_a_list() {
 }
 
 #[test]
-fn places_inside_batches_carry_the_index() {
+fn pointers_inside_batches_include_the_index() {
     let text = r#"{"items":[{"kind":"a"},{"kind":"b","prio":1}]}"#;
     let error = read::<v1::SubmitBatch>(text.as_bytes()).unwrap_err();
     assert_eq!(error.errors[0].pointer, "/items/1/prio");
 }
 
 #[test]
-fn what_is_no_json_is_malformed() {
+fn invalid_json_is_reported_as_malformed() {
     for text in [
         "",
         "  ",
@@ -94,14 +94,14 @@ fn what_is_no_json_is_malformed() {
         "{\"rule\":}",
         "\u{1}",
     ] {
-        assert_eq!(refused(text).code, Code::MalformedJson, "{text:?}");
+        assert_eq!(parse_error(text).code, Code::MalformedJson, "{text:?}");
     }
     let deep = format!(
         "{{\"labels\":{}{}}}",
         "[".repeat(100_000),
         "]".repeat(100_000)
     );
-    assert!(refused(&deep).code.status() < 500);
+    assert!(parse_error(&deep).code.status() < 500);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_merge_patch_changes_removes_and_keeps() {
 }
 
 #[test]
-fn what_a_patch_removes_is_told_apart_from_what_it_sets() {
+fn removals_lists_only_the_null_members_of_a_patch() {
     let patch = br#"{"gone":null,"rule":{"cron":null,"every":"1h"},"retry":null,"labels":{"x":null},"payload":1}"#;
     let removed = removals(patch, &["rule", "retry"]);
     let text = String::from_utf8(removed).unwrap();
@@ -146,13 +146,13 @@ fn what_a_patch_removes_is_told_apart_from_what_it_sets() {
 }
 
 #[test]
-fn a_name_that_is_there_twice_is_refused_in_maps_as_in_structs() {
+fn duplicate_names_are_rejected_in_maps_and_structs() {
     for (text, pointer) in [
         (r#"{"labels":{"a":"1","a":"1"}}"#, "/labels/a"),
         (r#"{"requires":{"a":"1","b":"","a":"2"}}"#, "/requires/a"),
         (r#"{"priority":1,"priority":1}"#, ""),
     ] {
-        let error = refused(text);
+        let error = parse_error(text);
         assert_eq!(error.code, Code::InvalidRequest, "{text}: {error:?}");
         assert_eq!(error.errors[0].pointer, pointer, "{text}: {error:?}");
     }

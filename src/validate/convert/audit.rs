@@ -2,8 +2,8 @@
 
 use punctual_model::feed::{FeedEvent, FeedPosition};
 use punctual_model::history::AuditRecord;
-use punctual_state::audit::{Checked, hex};
-use punctual_state::reader::lists::Audited;
+use punctual_state::audit::{AuditCheckItem, hex};
+use punctual_state::reader::lists::IndexedAuditRecord;
 use punctual_wire::{self as wire, v1};
 
 /// The object types in audit records: the part of an action before the dot.
@@ -36,7 +36,7 @@ pub const OBJECTS: &[&str] = &[
 
 /// The object that an audit record refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Parts<'a> {
+pub struct AuditTarget<'a> {
     /// Kind of the object.
     pub object: &'a str,
     /// The tenant that owns the object or, if the object is a tenant, that tenant.
@@ -54,7 +54,7 @@ fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
 
 /// Parses an audit record's action and target. An object that belongs to a tenant has the target `tenant/name`.
 #[must_use]
-pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
+pub fn audit_target(record: &AuditRecord) -> AuditTarget<'_> {
     let (target, _) = split_target(record);
     let object = record.action.split('.').next().unwrap_or_default();
     let (tenant, id) = match object {
@@ -70,16 +70,16 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
         "tenant" => (Some(target), target),
         _ => (None, target),
     };
-    Parts { object, tenant, id }
+    AuditTarget { object, tenant, id }
 }
 
 #[must_use]
-pub fn audit_out(audited: &Audited, sees_payloads: bool) -> v1::AuditRecord {
+pub fn audit_out(audited: &IndexedAuditRecord, sees_payloads: bool) -> v1::AuditRecord {
     let record = &audited.record;
-    let parts = parts_of(record);
+    let parts = audit_target(record);
     wire::Fields::<v1::AuditRecord> {
         at: record.at.into(),
-        log_index: audited.token,
+        log_index: audited.log_index,
         actor: record.actor.as_str().to_owned(),
         action: record.action.clone(),
         object: parts.object.to_owned(),
@@ -94,7 +94,7 @@ pub fn audit_out(audited: &Audited, sees_payloads: bool) -> v1::AuditRecord {
 }
 
 #[must_use]
-pub fn link_out(checked: Checked) -> wire::AuditLink {
+pub fn link_out(checked: AuditCheckItem) -> wire::AuditLink {
     let record = |record: AuditRecord| wire::LinkedRecord {
         // Keep log time rather than calendar time, because the hash covers this value.
         at: wire::Instant(record.at),
@@ -106,7 +106,7 @@ pub fn link_out(checked: Checked) -> wire::AuditLink {
     };
     wire::AuditLink {
         link: checked.link.map(|(_, after)| after.number),
-        log_index: checked.token,
+        log_index: checked.log_index,
         previous: checked.link.map(|(before, _)| hex(&before.hash)),
         hash: checked.link.map(|(_, after)| hex(&after.hash)),
         records: checked.records.into_iter().map(record).collect(),
@@ -117,10 +117,10 @@ pub fn link_out(checked: Checked) -> wire::AuditLink {
 #[must_use]
 pub fn event_out((position, event): (FeedPosition, FeedEvent)) -> wire::FeedEvent {
     let (record, work) = (event.record, event.work.unwrap_or_default());
-    let parts = parts_of(&record);
+    let parts = audit_target(&record);
     wire::FeedEvent {
         event_id: position.to_string(),
-        log_index: position.token,
+        log_index: position.log_index,
         at: record.at.into(),
         tenant: parts.tenant.map(str::to_owned),
         id: parts.id.to_owned(),
@@ -144,7 +144,7 @@ mod tests {
     use punctual_model::command::Actor;
 
     #[test]
-    fn a_record_says_what_it_is_about() {
+    fn a_record_is_parsed_into_object_tenant_and_id() {
         for (action, target, object, tenant, id) in [
             ("schedule.pause", "a/daily", "schedule", Some("a"), "daily"),
             ("key.put", "a/db/rows", "key", Some("a"), "db/rows"),
@@ -162,7 +162,7 @@ mod tests {
                 action: action.into(),
                 target: target.into(),
             };
-            assert_eq!(parts_of(&record), Parts { object, tenant, id });
+            assert_eq!(audit_target(&record), AuditTarget { object, tenant, id });
             assert!(OBJECTS.contains(&object));
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::convert::rule::dates;
 use crate::convert::same_as_path;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::Error;
 use punctual_base::ids::CalendarId;
 use punctual_base::rule::CalendarSpec;
@@ -11,7 +11,7 @@ use punctual_calendar::CalendarDays;
 use punctual_wire::{self as wire, limits};
 
 pub fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     same_as_path(
         &mut issues,
         &root.key("calendar"),

@@ -1,14 +1,18 @@
 //! Converts the fields that make a schedule run after other schedules or on every host.
 
 use crate::convert::schedule_name;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::ScheduleId;
 use punctual_base::rule::When;
 use punctual_model::host::{self, EachHost};
 use punctual_wire::{self as wire, limits, v1};
 
 /// The rule of a chained schedule; `None` if the schedule has no parents.
-pub fn after(issues: &mut Issues, at: &At<'_>, body: &v1::Schedule) -> Option<When> {
+pub fn after(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    body: &v1::Schedule,
+) -> Option<When> {
     let place = at.key("after_schedules");
     let Some(names) = &body.after_schedules else {
         let options = [
@@ -54,7 +58,7 @@ pub fn after(issues: &mut Issues, at: &At<'_>, body: &v1::Schedule) -> Option<Wh
 }
 
 /// Rejects the rule fields of a chained schedule. Empty values pass, because responses show them.
-fn reject_times(issues: &mut Issues, at: &At<'_>, rule: &wire::Rule) {
+fn reject_times(issues: &mut ValidationErrors, at: &FieldPath<'_>, rule: &wire::Rule) {
     let has_items = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
     let given = [
         ("at", rule.at.is_some()),
@@ -81,7 +85,11 @@ fn reject_times(issues: &mut Issues, at: &At<'_>, rule: &wire::Rule) {
 }
 
 /// The settings of a schedule that runs on every host; `None` for other schedules.
-pub fn each(issues: &mut Issues, at: &At<'_>, body: &v1::Schedule) -> Option<EachHost> {
+pub fn each(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    body: &v1::Schedule,
+) -> Option<EachHost> {
     let mut limit = |name: &str, value: Option<u32>, bound: &limits::Bound| {
         let place = at.key(name);
         let value = issues.count(&place, value?, bound);

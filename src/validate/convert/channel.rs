@@ -8,8 +8,8 @@ use lettre::message::Mailbox;
 use serde_json::Value;
 
 use crate::convert::{http_call, same_as_path};
-use crate::issues::{At, Issues};
-use crate::problem::{Error, unwritable};
+use crate::field_errors::{FieldPath, ValidationErrors};
+use crate::problem::{Error, serialisation_error};
 use punctual_base::ids::ChannelId;
 use punctual_wire::{self as wire, ChannelType, HttpCall, Json, limits};
 
@@ -100,7 +100,7 @@ pub fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
 /// # Errors
 /// `invalid_request`, with every wrong field.
 pub fn definition(mut body: wire::Channel, id: &ChannelId) -> Result<String, Error> {
-    let (mut issues, root) = (Issues::default(), At::Root);
+    let (mut issues, root) = (ValidationErrors::default(), FieldPath::Root);
     let name = body.channel.take();
     same_as_path(
         &mut issues,
@@ -125,14 +125,14 @@ pub fn definition(mut body: wire::Channel, id: &ChannelId) -> Result<String, Err
         }
     }
     issues.finish()?;
-    let sorted = serde_json::to_value(&body).map_err(|error| unwritable(&error))?;
+    let sorted = serde_json::to_value(&body).map_err(|error| serialisation_error(&error))?;
     Ok(sorted.to_string())
 }
 
 /// Converts a stored definition for a response. Without `sees_secrets`, the fields that can hold credentials are
 /// omitted.
 #[must_use]
-pub fn shown(definition: &str, sees_secrets: bool) -> wire::Channel {
+pub fn channel_definition_out(definition: &str, sees_secrets: bool) -> wire::Channel {
     let mut channel: wire::Channel = serde_json::from_str(definition).unwrap_or_default();
     if !sees_secrets {
         (channel.url, channel.key, channel.password) = (None, None, None);
@@ -141,7 +141,7 @@ pub fn shown(definition: &str, sees_secrets: bool) -> wire::Channel {
     channel
 }
 
-fn check(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
+fn check(issues: &mut ValidationErrors, kind: ChannelType, body: &wire::Channel) {
     let (required, optional): (&[&str], &[&str]) = match kind {
         ChannelType::Slack | ChannelType::Discord | ChannelType::Teams => (&["url"], &[]),
         ChannelType::PagerDuty => (&["key"], &["url"]),
@@ -162,7 +162,7 @@ fn check(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
         ("body", body.body.is_some()),
         ("sign", body.sign.is_some()),
     ] {
-        let at = At::Root.key(field);
+        let at = FieldPath::Root.key(field);
         if !is_set && required.contains(&field) {
             issues.add(&at, "required", format!("is required for the type {word}"));
         } else if is_set && !required.contains(&field) && !optional.contains(&field) {
@@ -176,7 +176,7 @@ fn check(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
     }
 }
 
-fn check_request(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
+fn check_request(issues: &mut ValidationErrors, kind: ChannelType, body: &wire::Channel) {
     let url = body
         .url
         .as_deref()
@@ -187,11 +187,11 @@ fn check_request(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
         headers: body.headers.clone(),
         ..HttpCall::default()
     };
-    http_call::check(issues, &At::Root, &call);
+    http_call::check(issues, &FieldPath::Root, &call);
     let uri = url.and_then(|url| url.parse::<Uri>().ok());
     if kind == ChannelType::Ntfy && uri.is_some_and(|uri| uri.path().len() <= 1) {
         let detail = "must end with the topic, as in https://ntfy.example.com/alerts";
-        issues.add(&At::Root.key("url"), "invalid", detail);
+        issues.add(&FieldPath::Root.key("url"), "invalid", detail);
     }
     if body
         .key
@@ -199,7 +199,7 @@ fn check_request(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
         .is_some_and(|key| key.contains(char::is_control))
     {
         let detail = "must not contain line breaks or control characters";
-        issues.add(&At::Root.key("key"), "invalid", detail);
+        issues.add(&FieldPath::Root.key("key"), "invalid", detail);
     }
     let template = body.body.as_ref().map(Json::parse::<Value>);
     let detail = match template {
@@ -213,7 +213,7 @@ fn check_request(issues: &mut Issues, kind: ChannelType, body: &wire::Channel) {
         },
         None => return,
     };
-    issues.add(&At::Root.key("body"), "invalid", detail);
+    issues.add(&FieldPath::Root.key("body"), "invalid", detail);
 }
 
 fn unknown_placeholder(mut text: &str) -> Option<&str> {
@@ -226,8 +226,8 @@ fn unknown_placeholder(mut text: &str) -> Option<&str> {
     }
 }
 
-fn check_email(issues: &mut Issues, body: &wire::Channel) {
-    let root = At::Root;
+fn check_email(issues: &mut ValidationErrors, body: &wire::Channel) {
+    let root = FieldPath::Root;
     let url = body
         .url
         .as_deref()
@@ -247,7 +247,7 @@ fn check_email(issues: &mut Issues, body: &wire::Channel) {
     }
     let (list, recipients) = (root.key("to"), body.to.as_deref().unwrap_or_default());
     issues.length(&list, recipients.len(), &limits::CHANNEL_RECIPIENTS);
-    let mut check_address = |at: &At<'_>, text: &str| {
+    let mut check_address = |at: &FieldPath<'_>, text: &str| {
         if text.contains(char::is_control) || text.parse::<Mailbox>().is_err() {
             let detail =
                 "must be one email address, such as ops@example.com or Ops <ops@example.com>";

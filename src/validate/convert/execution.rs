@@ -2,26 +2,27 @@
 
 use crate::convert::filters::group_name;
 use crate::convert::queue::preference_out;
-use crate::convert::schedule::{TemplateWire, template};
+use crate::convert::schedule::{JobTemplateInput, template};
 use crate::convert::{execution_name, key, notify, policy, queue_name};
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::{ExecutionId, QueueId, Revision, TenantId};
 use punctual_base::time::Timestamp;
-use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{SubmitExecution, UniqueKey};
 use punctual_model::command::outcome::CancelDid;
+use punctual_model::dependency::{After, Otherwise, RunIf};
 use punctual_model::execution::{Attempt, Execution, ExecutionState};
 use punctual_model::lease::Lease;
-use punctual_state::reader::Found;
+use punctual_state::reader::StoredExecution;
 use punctual_wire::{self as wire, Json, limits, v1};
 
 /// Validates a submission and converts it to a command; `None` if there are validation errors. `now` is the cluster's
 /// time, and `fingerprint` is the hash of the body as sent.
 pub fn submission(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: wire::SubmitExecution,
-    (tenant, now): (&TenantId, Timestamp),
+    tenant: &TenantId,
+    now: Timestamp,
     (fingerprint, traceparent): (u64, Option<String>),
 ) -> Option<SubmitExecution> {
     let id = wire
@@ -49,7 +50,7 @@ pub fn submission(
     let template = template(
         issues,
         at,
-        TemplateWire {
+        JobTemplateInput {
             kind: wire.kind.as_deref(),
             schedule: None,
             payload: Some(wire.payload),
@@ -88,7 +89,11 @@ pub fn submission(
     })
 }
 
-fn after(issues: &mut Issues, at: &At<'_>, wire: &wire::SubmitExecution) -> Option<After> {
+fn after(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: &wire::SubmitExecution,
+) -> Option<After> {
     let (place, names) = (at.key("after"), wire.after.as_deref().unwrap_or_default());
     if names.is_empty() {
         if wire.run_if.is_some() || wire.otherwise.is_some() {
@@ -122,8 +127,8 @@ fn after(issues: &mut Issues, at: &At<'_>, wire: &wire::SubmitExecution) -> Opti
 }
 
 fn due_at(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: &wire::SubmitExecution,
     now: Timestamp,
 ) -> Timestamp {
@@ -148,7 +153,7 @@ fn due_at(
 }
 
 /// The data that an execution response needs besides the stored rows.
-pub struct Shown<'a> {
+pub struct ExecutionDetails<'a> {
     pub tenant: &'a TenantId,
     /// Name of the queue.
     pub queue: String,
@@ -163,11 +168,11 @@ pub struct Shown<'a> {
 /// Resets an execution to its state when the log entry at `index` created it. A repeated request then gets the original
 /// response, although responses are not stored. Later changes of the due time or queue are not undone.
 #[must_use]
-pub fn as_created(found: Found, index: u64) -> Found {
+pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
     let is_new = |row: &Execution| row.state_since == row.created_at && row.attempts.is_empty();
     let mut row = match found {
-        Found::Open(row, _) => row,
-        Found::Final(done) => Box::new(done.execution),
+        StoredExecution::Open(row, _) => row,
+        StoredExecution::Final(done) => Box::new(done.execution),
     };
     if row.revision >= Revision::new(index + 1, 0) {
         row.revision = Revision::new(index, 0);
@@ -191,15 +196,15 @@ pub fn as_created(found: Found, index: u64) -> Found {
             awaited.exception = None;
         }
     }
-    Found::Open(row, None)
+    StoredExecution::Open(row, None)
 }
 
 #[must_use]
-pub fn execution_out(found: &Found, shown: &Shown<'_>) -> v1::Execution {
+pub fn execution_out(found: &StoredExecution, shown: &ExecutionDetails<'_>) -> v1::Execution {
     let row = found.execution();
     let mut out = base_out(row, found.state(), shown);
     match found {
-        Found::Open(_, lease) => {
+        StoredExecution::Open(_, lease) => {
             if let Some(lease) = lease {
                 out.state_since = Some(lease.granted_at.into());
                 out.next_attempt_at = None;
@@ -210,10 +215,11 @@ pub fn execution_out(found: &Found, shown: &Shown<'_>) -> v1::Execution {
                 if !lease.progress.is_empty() {
                     out.progress = Json::from_stored(&lease.progress);
                 }
-                out.attempts.push(under_way(lease, shown.lease_ends_at));
+                out.attempts
+                    .push(running_attempt(lease, shown.lease_ends_at));
             }
         }
-        Found::Final(done) => {
+        StoredExecution::Final(done) => {
             out.finished_at = Some(done.finished_at.into());
             out.final_reason = Some(done.reason.as_str().to_owned());
             out.result = Json::from_stored(&done.result);
@@ -225,7 +231,7 @@ pub fn execution_out(found: &Found, shown: &Shown<'_>) -> v1::Execution {
     out
 }
 
-fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> v1::Execution {
+fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>) -> v1::Execution {
     let template = &row.template;
     let occurrence = row.occurrence.as_ref();
     let after = row.awaited.as_ref().map(|awaited| &awaited.after);
@@ -253,7 +259,7 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> v1::Ex
         notify: template
             .notify
             .as_ref()
-            .map(|notify| notify::shown(notify, shown.payload.is_none())),
+            .map(|notify| notify::notify_out(notify, shown.payload.is_none())),
         traceparent: row.traceparent.clone(),
         state,
         state_since: Some(row.state_since.into()),
@@ -311,7 +317,7 @@ fn attempt_out(attempt: &Attempt) -> wire::Attempt {
     }
 }
 
-fn under_way(lease: &Lease, ends_at: Option<Timestamp>) -> wire::Attempt {
+fn running_attempt(lease: &Lease, ends_at: Option<Timestamp>) -> wire::Attempt {
     wire::Attempt {
         attempt: lease.attempt,
         fencing_token: lease.fencing_token,

@@ -8,8 +8,8 @@ use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Method, Uri};
 
 use crate::body;
-use crate::convert::schedule::TemplateWire;
-use crate::issues::{At, Issues};
+use crate::convert::schedule::JobTemplateInput;
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::http_job;
 use punctual_model::schedule::JobTemplate;
 use punctual_wire::http_call::{KIND, LABEL, is_own_header};
@@ -17,7 +17,7 @@ use punctual_wire::{HttpCall, HttpPayload, Json, View, limits};
 
 /// Replaces `http` with the equivalent kind, payload and required label. A request that sets those directly gets the
 /// same validation.
-pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
+pub fn expand(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &mut JobTemplateInput<'_>) {
     let payload_at = at.key("payload");
     let call = match wire.http.take() {
         Some(call) => {
@@ -66,7 +66,7 @@ pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
 
 /// Whether the kind and payload describe an HTTP job without using `http`: the job requires the HTTP label, or its
 /// payload passes [`is_request`]. Other jobs of that kind belong to the application.
-fn is_long_form(wire: &TemplateWire<'_>) -> bool {
+fn is_long_form(wire: &JobTemplateInput<'_>) -> bool {
     wire.kind == Some(KIND)
         && wire.view != Some(View::Basic)
         && (wire.requires.as_ref().is_some_and(http_job::has_label)
@@ -90,7 +90,7 @@ pub fn is_request(payload: &Json) -> bool {
 
 /// The template's HTTP request, for responses; `None` if it is not an HTTP job.
 #[must_use]
-pub fn shown(template: &JobTemplate) -> Option<HttpCall> {
+pub fn request_out(template: &JobTemplate) -> Option<HttpCall> {
     let is_call = template.is_http_job();
     let payload = is_call.then(|| Json::from_stored(&template.payload))?;
     payload
@@ -100,7 +100,7 @@ pub fn shown(template: &JobTemplate) -> Option<HttpCall> {
 }
 
 /// Validates an HTTP job's request. The worker checks later whether the destination is allowed.
-pub fn check(issues: &mut Issues, at: &At<'_>, call: &HttpCall) {
+pub fn check(issues: &mut ValidationErrors, at: &FieldPath<'_>, call: &HttpCall) {
     check_url(issues, &at.key("url"), call.url.as_deref());
     let method = call.method.as_deref().unwrap_or("GET");
     if Method::from_bytes(method.as_bytes()).is_err() {
@@ -145,7 +145,7 @@ pub fn check(issues: &mut Issues, at: &At<'_>, call: &HttpCall) {
 }
 
 /// Validates an HTTP job's URL. Errors never quote the URL, because it may contain a password.
-fn check_url(issues: &mut Issues, at: &At<'_>, url: Option<&str>) {
+fn check_url(issues: &mut ValidationErrors, at: &FieldPath<'_>, url: Option<&str>) {
     let Some(url) = url else {
         return issues.add(at, "required", "is required: the URL to request");
     };
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_that_cannot_be_called_is_refused_and_not_repeated() {
+    fn an_invalid_url_is_rejected_and_not_quoted() {
         for (url, is_good) in [
             ("https://example.com/hook?a=1", true),
             ("http://127.0.0.1:8080", true),
@@ -196,8 +196,8 @@ mod tests {
             ("http://a b/", false),
             ("http://ann:s3cret@example.com/", false),
         ] {
-            let mut issues = Issues::default();
-            check_url(&mut issues, &At::Root, Some(url));
+            let mut issues = ValidationErrors::default();
+            check_url(&mut issues, &FieldPath::Root, Some(url));
             let refused = issues.finish().err();
             assert_eq!(refused.is_none(), is_good, "{url}");
             assert!(!format!("{refused:?}").contains("s3cret"));

@@ -6,14 +6,19 @@
 //! Invariant: accepted values can be read by a parser that allows 128 levels of nesting, 64-bit numbers and only
 //! well-formed Unicode. Values stored by releases without this check are still returned.
 
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::width;
 use punctual_wire::Json;
 use punctual_wire::limits::{self, Bound};
 
 /// Validates JSON and returns the text to store, which is empty for `null`. Text over the limit is reported as
 /// `too_large`.
-pub fn stored_json(issues: &mut Issues, at: &At<'_>, json: &Json, bound: &Bound) -> Vec<u8> {
+pub fn stored_json(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    json: &Json,
+    bound: &Bound,
+) -> Vec<u8> {
     if json.is_null() {
         return Vec::new();
     }
@@ -43,13 +48,13 @@ pub fn is_readable(json: &Json) -> bool {
 
 /// A reason why common JSON parsers would reject a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Obstacle {
+enum JsonProblem {
     Depth,
     Surrogate,
     Number,
 }
 
-impl Obstacle {
+impl JsonProblem {
     const fn code(self) -> &'static str {
         match self {
             Self::Depth => "too_deep",
@@ -72,7 +77,7 @@ impl Obstacle {
 }
 
 /// Checks the nesting depth, numbers and escapes of the JSON value `text`, in one pass.
-fn check(text: &str) -> Result<(), Obstacle> {
+fn check(text: &str) -> Result<(), JsonProblem> {
     let bytes = text.as_bytes();
     let has_escapes = bytes.contains(&b'\\');
     let (mut at, mut depth) = (0, 0);
@@ -81,7 +86,7 @@ fn check(text: &str) -> Result<(), Obstacle> {
             b'[' | b'{' => {
                 depth += 1;
                 if depth > limits::JSON_DEPTH.max {
-                    return Err(Obstacle::Depth);
+                    return Err(JsonProblem::Depth);
                 }
             }
             b']' | b'}' => depth -= 1,
@@ -95,7 +100,7 @@ fn check(text: &str) -> Result<(), Obstacle> {
                 let is_over = |c: char| !matches!(c, '0'..='9' | '.' | 'e' | 'E' | '+' | '-');
                 let number = rest.split(is_over).next().unwrap_or_default();
                 if number.parse::<f64>().is_ok_and(f64::is_infinite) {
-                    return Err(Obstacle::Number);
+                    return Err(JsonProblem::Number);
                 }
                 at += number.len() - 1;
             }
@@ -107,7 +112,7 @@ fn check(text: &str) -> Result<(), Obstacle> {
 }
 
 /// The index of the closing quote of the string whose content starts at `at`.
-fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Obstacle> {
+fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, JsonProblem> {
     // Whether the previous escape was the first half of a surrogate pair.
     let mut is_half = false;
     loop {
@@ -117,7 +122,7 @@ fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Obstacle> {
         };
         let is_second = matches!(unit, Some(0xDC00..=0xDFFF));
         if is_half != is_second {
-            return Err(Obstacle::Surrogate);
+            return Err(JsonProblem::Surrogate);
         }
         is_half = matches!(unit, Some(0xD800..=0xDBFF));
         at += match (unit, bytes.get(at)) {
@@ -139,25 +144,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_common_readers_refuse_is_found_wherever_it_stands() {
+    fn unportable_json_is_detected_at_any_position() {
         let deep = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         let digits = "9".repeat(400);
         for (text, found) in [
             (deep(64), Ok(())),
-            (deep(65), Err(Obstacle::Depth)),
+            (deep(65), Err(JsonProblem::Depth)),
             (format!("[{},{}]", deep(63), deep(63)), Ok(())),
-            (format!(r#"{{"a":{}}}"#, deep(64)), Err(Obstacle::Depth)),
+            (format!(r#"{{"a":{}}}"#, deep(64)), Err(JsonProblem::Depth)),
             (format!("\"{}\"", deep(100)), Ok(())),
             (r#""\ud83d\ude00""#.into(), Ok(())),
-            (r#""\ud83d""#.into(), Err(Obstacle::Surrogate)),
-            (r#""\ude00""#.into(), Err(Obstacle::Surrogate)),
-            (r#""\ud83d\ud83d\ude00""#.into(), Err(Obstacle::Surrogate)),
-            (r#""\ud83dx\ude00""#.into(), Err(Obstacle::Surrogate)),
-            (r#"{"\uD800":1}"#.into(), Err(Obstacle::Surrogate)),
+            (r#""\ud83d""#.into(), Err(JsonProblem::Surrogate)),
+            (r#""\ude00""#.into(), Err(JsonProblem::Surrogate)),
+            (
+                r#""\ud83d\ud83d\ude00""#.into(),
+                Err(JsonProblem::Surrogate),
+            ),
+            (r#""\ud83dx\ude00""#.into(), Err(JsonProblem::Surrogate)),
+            (r#"{"\uD800":1}"#.into(), Err(JsonProblem::Surrogate)),
             (r#""\\ud800""#.into(), Ok(())),
             (r#"["\"","\\",1]"#.into(), Ok(())),
-            ("[1,1e999]".into(), Err(Obstacle::Number)),
-            (format!("{{\"n\":-{digits}}}"), Err(Obstacle::Number)),
+            ("[1,1e999]".into(), Err(JsonProblem::Number)),
+            (format!("{{\"n\":-{digits}}}"), Err(JsonProblem::Number)),
             (format!("0.{digits}"), Ok(())),
             ("[-1.5e+10,12345678901234567890123]".into(), Ok(())),
         ] {

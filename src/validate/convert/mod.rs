@@ -2,22 +2,22 @@
 //! a JSON pointer for each invalid field. Responses show concrete values for all defaults.
 //!
 //! Invariants:
-//! 1. All limits come from `wire::limits`.
+//! 1. All limits come from `forwarder::limits`.
 //! 2. Responses round-trip: a `PUT` of the result of a `GET` stores the same definition.
 
 pub mod audit;
 pub mod batch;
-pub mod brake;
 pub mod calendar;
 pub mod chain;
 pub mod channel;
+pub mod circuit_breaker;
 pub mod execution;
 pub mod filters;
 pub mod http_call;
 pub mod json;
+pub mod legacy_values;
 pub mod notify;
 pub mod operation;
-pub mod outdated;
 pub mod policy;
 pub mod queue;
 pub mod rule;
@@ -25,7 +25,7 @@ pub mod schedule;
 
 use std::collections::BTreeMap;
 
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::{ExecutionId, InvalidName, Kind, QueueId, ScheduleId, TenantId, WorkerId};
 use punctual_model::policy::PauseInfo;
 use punctual_wire as wire;
@@ -33,8 +33,8 @@ use punctual_wire::limits;
 
 /// Parses a name with `make`, and adds an error to `issues` if it is invalid.
 fn name<T>(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     text: &str,
     make: fn(&str) -> Result<T, InvalidName>,
 ) -> Option<T> {
@@ -48,37 +48,49 @@ fn name<T>(
 }
 
 /// Validates a tenant name.
-pub fn tenant(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<TenantId> {
+pub fn tenant(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> Option<TenantId> {
     name(issues, at, text, TenantId::new)
 }
 
 /// Validates a queue name.
-pub fn queue_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<QueueId> {
+pub fn queue_name(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    text: &str,
+) -> Option<QueueId> {
     name(issues, at, text, QueueId::new)
 }
 
 /// Validates a schedule name.
-pub fn schedule_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<ScheduleId> {
+pub fn schedule_name(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    text: &str,
+) -> Option<ScheduleId> {
     name(issues, at, text, ScheduleId::new)
 }
 
 /// Validates an execution id.
-pub fn execution_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<ExecutionId> {
+pub fn execution_name(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    text: &str,
+) -> Option<ExecutionId> {
     name(issues, at, text, ExecutionId::new)
 }
 
-pub fn kind(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<Kind> {
+pub fn kind(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> Option<Kind> {
     name(issues, at, text, Kind::new)
 }
 
 /// Validates a worker id.
-pub fn worker(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<WorkerId> {
-    fits_address(issues, at, text);
+pub fn worker(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> Option<WorkerId> {
+    check_path_segment(issues, at, text);
     name(issues, at, text, WorkerId::new)
 }
 
 /// Rejects `.` and `..`, which cannot be used as a segment of a URL path.
-fn fits_address(issues: &mut Issues, at: &At<'_>, text: &str) {
+fn check_path_segment(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) {
     if matches!(text, "." | "..") {
         let detail = format!(
             "is {text:?}, which HTTP clients remove from URLs even when it is percent-encoded; choose a name that is not just one or two dots"
@@ -88,7 +100,12 @@ fn fits_address(issues: &mut Issues, at: &At<'_>, text: &str) {
 }
 
 /// Checks that a value given in both the URL path and the body is the same in both.
-pub fn same_as_path(issues: &mut Issues, at: &At<'_>, body: Option<&str>, path: &str) {
+pub fn same_as_path(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    body: Option<&str>,
+    path: &str,
+) {
     if let Some(body) = body.filter(|b| *b != path) {
         let detail = format!("is {body:?}, but the path says {path:?}");
         issues.add(at, "contradicts_path", detail);
@@ -96,13 +113,13 @@ pub fn same_as_path(issues: &mut Issues, at: &At<'_>, body: Option<&str>, path: 
 }
 
 /// Validates a concurrency key. It must be usable in a URL path, because the endpoint for its limits ends with the key.
-pub fn concurrency_key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
-    fits_address(issues, at, text);
+pub fn concurrency_key(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> String {
+    check_path_segment(issues, at, text);
     key(issues, at, text)
 }
 
 /// Validates a client-chosen key: it must not be empty or too long, or contain control characters.
-pub fn key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
+pub fn key(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> String {
     issues.length(at, text.len(), &limits::KEY_BYTES);
     if let Some(bad) = text.chars().find(|c| c.is_control()) {
         issues.add(at, "invalid", format!("has the control character {bad:?}"));
@@ -112,8 +129,8 @@ pub fn key(issues: &mut Issues, at: &At<'_>, text: &str) -> String {
 
 /// Validates a map of labels or required worker labels.
 pub fn labels(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     labels: Option<BTreeMap<String, String>>,
 ) -> BTreeMap<String, String> {
     let labels = labels.unwrap_or_default();
@@ -130,7 +147,7 @@ pub fn labels(
 }
 
 /// Checks the name of a label.
-pub fn label_name(issues: &mut Issues, at: &At<'_>, name: &str) {
+pub fn label_name(issues: &mut ValidationErrors, at: &FieldPath<'_>, name: &str) {
     issues.length(at, name.len(), &limits::LABEL_KEY_BYTES);
     printable(issues, at, name);
     if name.contains('=') {
@@ -138,7 +155,7 @@ pub fn label_name(issues: &mut Issues, at: &At<'_>, name: &str) {
     }
 }
 
-fn printable(issues: &mut Issues, at: &At<'_>, text: &str) {
+fn printable(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) {
     if let Some(bad) = text.chars().find(|c| c.is_control()) {
         issues.add(at, "invalid", format!("has the control character {bad:?}"));
     }

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::convert::{http_call, kind, queue_name};
 use crate::defaults;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::{ChannelId, Kind, QueueId};
 use punctual_base::time::{Millis, duration};
 use punctual_model::channel;
-use punctual_model::notice::{NoticeEvent, Notify, is_problem};
+use punctual_model::notification::{NoticeEvent, Notify, is_problem};
 use punctual_wire::http_call::{KIND, LABEL};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Json, Span, limits};
 
@@ -38,36 +38,36 @@ fn word(event: NoticeEvent, duration: Option<Millis>) -> String {
 
 /// The type of object that notification settings belong to. It determines which events are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Teller {
+pub enum NotifySource {
     /// A directly submitted execution, which reports on its own run.
     Submission,
     /// A schedule, which reports on its executions and on its own state.
     Schedule,
     /// A circuit breaker, which reports when it engages or is released.
-    Brake,
+    CircuitBreaker,
     /// A tenant or queue, which reports on all its jobs.
     Group,
 }
 
-impl Teller {
-    fn tells(self, event: NoticeEvent) -> bool {
+impl NotifySource {
+    fn allows(self, event: NoticeEvent) -> bool {
         match event {
             NoticeEvent::Succeeded
             | NoticeEvent::DeadLettered
             | NoticeEvent::Failed
             | NoticeEvent::Recovered
-            | NoticeEvent::RunningLong => self != Self::Brake,
+            | NoticeEvent::RunningLong => self != Self::CircuitBreaker,
             NoticeEvent::Skipped | NoticeEvent::PausedItself => {
                 matches!(self, Self::Schedule | Self::Group)
             }
             NoticeEvent::NotSucceeded => self == Self::Schedule,
-            NoticeEvent::BrakeEngaged | NoticeEvent::BrakeReleased => self == Self::Brake,
+            NoticeEvent::BrakeEngaged | NoticeEvent::BrakeReleased => self == Self::CircuitBreaker,
         }
     }
 
     /// The list of allowed events, for error messages.
-    fn words(self) -> String {
-        let told = NoticeEvent::ALL.iter().filter(|event| self.tells(**event));
+    fn event_names(self) -> String {
+        let told = NoticeEvent::ALL.iter().filter(|event| self.allows(**event));
         let words = told.map(|event| word(*event, Some(Millis::hours(2))));
         words.collect::<Vec<_>>().join(", ")
     }
@@ -75,11 +75,11 @@ impl Teller {
 
 /// Validates notification settings and converts them to the model. Returns `None` if they are empty, or if an error
 /// prevents the conversion.
-pub fn asked(
-    issues: &mut Issues,
-    at: &At<'_>,
+pub fn notify_spec(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: wire::Notify,
-    teller: Teller,
+    teller: NotifySource,
 ) -> Option<Notify> {
     if wire == wire::Notify::default() {
         return None;
@@ -87,10 +87,10 @@ pub fn asked(
     let channels = channels(issues, &at.key("channels"), &wire);
     let has_channels = wire.channels().next().is_some();
     let usual: &[&str] = match (teller, has_channels) {
-        (Teller::Brake, true) => &["brake_engaged", "brake_released"],
+        (NotifySource::CircuitBreaker, true) => &["brake_engaged", "brake_released"],
         (_, true) => &["failed", "recovered"],
         _ if wire.http.is_none() => &[],
-        (Teller::Brake, false) => &["brake_engaged"],
+        (NotifySource::CircuitBreaker, false) => &["brake_engaged"],
         (_, false) => &["failed"],
     };
     let usual = || usual.iter().map(|word| (*word).to_owned()).collect();
@@ -100,7 +100,7 @@ pub fn asked(
         if !on.keys().copied().any(is_problem) {
             let detail = "the event recovered is sent only after a notification about a problem; also list an event such as failed";
             issues.add(&at.key("on"), "contradiction", detail);
-        } else if teller == Teller::Submission && !has_channels {
+        } else if teller == NotifySource::Submission && !has_channels {
             let detail = "for a one-off job, the event `recovered` needs a channel; add a channel, or remove the event";
             issues.add(&at.key("on"), "contradiction", detail);
         }
@@ -114,9 +114,11 @@ pub fn asked(
         None => Some(QueueId::default_queue()),
         Some(text) => queue_name(issues, &at.key("queue"), text),
     };
-    let at_most_every = wire.at_most_every.map_or(defaults::NOTICE_EVERY, |span| {
-        issues.span(&at.key("at_most_every"), span, &limits::NOTICE_EVERY_MS)
-    });
+    let at_most_every = wire
+        .at_most_every
+        .map_or(defaults::NOTIFICATION_INTERVAL, |span| {
+            issues.span(&at.key("at_most_every"), span, &limits::NOTICE_EVERY_MS)
+        });
     let mut notify = Notify {
         on: on.keys().copied().collect(),
         not_succeeded_within: on.get(&NoticeEvent::NotSucceeded).copied().flatten(),
@@ -138,13 +140,17 @@ pub fn asked(
         }
         let (name, value) = LABEL;
         notify.requires.insert(name.to_owned(), value.to_owned());
-        (notify.before, notify.after) = around(call)?;
+        (notify.before, notify.after) = split_at_body(call)?;
     }
     Some(notify)
 }
 
 /// Like [`notify_spec`], for a tenant or queue, which can notify only channels.
-pub fn shared(issues: &mut Issues, at: &At<'_>, wire: wire::Notify) -> Option<Notify> {
+pub fn shared(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: wire::Notify,
+) -> Option<Notify> {
     for (field, is_set) in [("kind", wire.kind.is_some()), ("http", wire.http.is_some())] {
         if is_set {
             let detail = "cannot be set for a tenant or queue; use a channel of the type webhook";
@@ -155,10 +161,14 @@ pub fn shared(issues: &mut Issues, at: &At<'_>, wire: wire::Notify) -> Option<No
         let detail = "is required: the channels to notify";
         issues.add(&at.key("channels"), "required", detail);
     }
-    asked(issues, at, wire, Teller::Group)
+    notify_spec(issues, at, wire, NotifySource::Group)
 }
 
-fn channels(issues: &mut Issues, at: &At<'_>, wire: &wire::Notify) -> BTreeSet<ChannelId> {
+fn channels(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: &wire::Notify,
+) -> BTreeSet<ChannelId> {
     issues.length(at, wire.channels().count(), &limits::NOTIFY_CHANNELS);
     let names = wire.channels().enumerate();
     let ids = names.filter_map(|(i, text)| super::name(issues, &at.index(i), text, ChannelId::new));
@@ -167,10 +177,10 @@ fn channels(issues: &mut Issues, at: &At<'_>, wire: &wire::Notify) -> BTreeSet<C
 
 /// Parses the list of events, each with its duration if it takes one.
 fn events(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     words: &[String],
-    teller: Teller,
+    teller: NotifySource,
 ) -> BTreeMap<NoticeEvent, Option<Millis>> {
     let mut on = BTreeMap::new();
     if words.is_empty() {
@@ -179,7 +189,7 @@ fn events(
             "required",
             format!(
                 "is required: the events to notify about, from {}",
-                teller.words()
+                teller.event_names()
             ),
         );
     }
@@ -201,13 +211,13 @@ fn events(
                 .map(|event| (event, None)),
         };
         match event {
-            Some((event, span)) if teller.tells(event) => {
+            Some((event, span)) if teller.allows(event) => {
                 on.insert(event, span);
             }
             _ => {
                 let detail = format!(
                     "{word:?} is not a valid event here; use one of {}",
-                    teller.words()
+                    teller.event_names()
                 );
                 issues.add(&place, "invalid", detail);
             }
@@ -216,7 +226,12 @@ fn events(
     on
 }
 
-fn handler(issues: &mut Issues, at: &At<'_>, given: Option<&str>, is_call: bool) -> Option<Kind> {
+fn handler(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    given: Option<&str>,
+    is_call: bool,
+) -> Option<Kind> {
     let place = at.key("kind");
     match given {
         Some(text) if is_call && text != KIND => {
@@ -225,12 +240,12 @@ fn handler(issues: &mut Issues, at: &At<'_>, given: Option<&str>, is_call: bool)
             None
         }
         _ if is_call => kind(issues, &place, KIND),
-        given => kind(issues, &place, given.unwrap_or(defaults::NOTICE_KIND)),
+        given => kind(issues, &place, given.unwrap_or(defaults::NOTIFICATION_KIND)),
     }
 }
 
 /// Splits an HTTP job's payload into the JSON text before and after its request body.
-fn around(call: HttpCall) -> Option<(Vec<u8>, Vec<u8>)> {
+fn split_at_body(call: HttpCall) -> Option<(Vec<u8>, Vec<u8>)> {
     let http = HttpCall { body: None, ..call };
     let payload = Json::from_value(&HttpPayload { http }).ok()?;
     // The payload is `{"http":{…}}`. It always contains `url`, so a comma can follow.
@@ -239,7 +254,7 @@ fn around(call: HttpCall) -> Option<(Vec<u8>, Vec<u8>)> {
 }
 
 #[must_use]
-pub fn shown(notify: &Notify, is_basic: bool) -> wire::Notify {
+pub fn notify_out(notify: &Notify, is_basic: bool) -> wire::Notify {
     let word = |event: &NoticeEvent| match event {
         NoticeEvent::RunningLong => word(*event, notify.running_longer_than),
         _ => word(*event, notify.not_succeeded_within),

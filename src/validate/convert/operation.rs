@@ -3,7 +3,7 @@
 use crate::convert::filters::{group_name, group_of, label_of, reversed};
 use crate::convert::{paused, policy, queue_name, schedule_name};
 use crate::defaults;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use crate::problem::Error;
 use punctual_base::ids::{OperationId, Revision, TenantId};
 use punctual_base::time::Millis;
@@ -24,7 +24,7 @@ pub fn operation_of(text: &str) -> Result<OperationId, String> {
 
 /// The rate and safety limits in a request for a bulk operation.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Care {
+pub struct OperationLimits {
     /// Items processed per second.
     pub rate: Option<u32>,
     /// Time to ramp up to `rate`.
@@ -37,12 +37,12 @@ pub struct Care {
 
 /// Validates and converts the settings common to all actions. Action-specific fields keep their defaults.
 pub fn spec(
-    issues: &mut Issues,
+    issues: &mut ValidationErrors,
     action: OperationAction,
     selection: Selection,
-    care: Care,
+    care: OperationLimits,
 ) -> OperationSpec {
-    let root = At::Root;
+    let root = FieldPath::Root;
     let rate = care.rate.unwrap_or(defaults::OPERATION_RATE);
     let max_failed = care.max_failed.unwrap_or(defaults::MAX_FAILED);
     let canary = care.canary.unwrap_or(0);
@@ -70,11 +70,11 @@ pub fn spec(
 
 /// Validates the `set` field, which `update_schedules` requires and other actions must not have.
 pub fn changes(
-    issues: &mut Issues,
+    issues: &mut ValidationErrors,
     action: OperationAction,
     set: Option<wire::ScheduleChanges>,
 ) -> Option<ScheduleChanges> {
-    let root = At::Root;
+    let root = FieldPath::Root;
     let at = root.key("set");
     let set = set.filter(|set| *set != wire::ScheduleChanges::default());
     match (action == OperationAction::UpdateSchedules, &set) {
@@ -119,12 +119,12 @@ fn changes_out(changes: &ScheduleChanges) -> wire::ScheduleChanges {
 
 /// Validates an operation's filter and converts it to the model; `None` if there are validation errors.
 pub fn selection(
-    issues: &mut Issues,
+    issues: &mut ValidationErrors,
     action: OperationAction,
     filter: &wire::OperationFilter,
 ) -> Option<Selection> {
     use OperationAction::{Cancel, Discard, Replay};
-    let root = At::Root;
+    let root = FieldPath::Root;
     let place = root.key("filter");
     let is_dead = matches!(action, Replay | Discard);
     let is_about_work = is_dead || action == Cancel;
@@ -218,7 +218,7 @@ fn obstacle(refusal: &Refusal) -> wire::OperationObstacle {
 
 /// The reason why an operation is currently waiting, if it is.
 fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
-    if row.state != OperationState::Running || row.room() > 0 {
+    if row.state != OperationState::Running || row.remaining_capacity() > 0 {
         return row.waits_for.as_ref().map(obstacle);
     }
     let open = row.executions.made.saturating_sub(row.executions.ended);

@@ -1,7 +1,7 @@
 //! Converts retry, timeout, misfire, overlap and rate policies between JSON and the model.
 
 use crate::defaults;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::time::{Millis, duration};
 use punctual_model::policy::{
     Misfire, MisfirePolicy, Overlap, OverlapPolicy, RateLimit, RetryPolicy, Timeouts,
@@ -10,7 +10,13 @@ use punctual_wire::limits::{self, Bound};
 use punctual_wire::{self as wire, Span};
 
 /// Converts a decimal to thousandths, and checks it against the limit `bound`.
-fn milli(issues: &mut Issues, at: &At<'_>, value: Option<f64>, default: u32, bound: &Bound) -> u32 {
+fn milli(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    value: Option<f64>,
+    default: u32,
+    bound: &Bound,
+) -> u32 {
     let Some(value) = value else { return default };
     let scaled = (value * 1_000.0).round();
     let (low, high) = bound.decimals();
@@ -26,14 +32,19 @@ fn milli(issues: &mut Issues, at: &At<'_>, value: Option<f64>, default: u32, bou
     format!("{scaled:.0}").parse().unwrap_or(default)
 }
 
-pub fn retry(issues: &mut Issues, at: &At<'_>, wire: Option<wire::RetryPolicy>) -> RetryPolicy {
+pub fn retry(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: Option<wire::RetryPolicy>,
+) -> RetryPolicy {
     let wire = wire.unwrap_or_default();
     let base = RetryPolicy::default();
-    let spans = |issues: &mut Issues, name: &str, value: Option<Span>, default: Millis| {
-        value.map_or(default, |v| {
-            issues.span(&at.key(name), v, &limits::BACKOFF_MS)
-        })
-    };
+    let spans =
+        |issues: &mut ValidationErrors, name: &str, value: Option<Span>, default: Millis| {
+            value.map_or(default, |v| {
+                issues.span(&at.key(name), v, &limits::BACKOFF_MS)
+            })
+        };
     let initial_backoff = spans(
         issues,
         "initial_backoff",
@@ -53,9 +64,10 @@ pub fn retry(issues: &mut Issues, at: &At<'_>, wire: Option<wire::RetryPolicy>) 
     for (i, kind) in non_retryable.iter().enumerate() {
         issues.length(&list.index(i), kind.len(), &limits::ERROR_TYPE_BYTES);
     }
-    let whole = |issues: &mut Issues, name: &str, value: Option<u32>, default, bound: &Bound| {
-        value.map_or(default, |v| issues.count(&at.key(name), v, bound))
-    };
+    let whole =
+        |issues: &mut ValidationErrors, name: &str, value: Option<u32>, default, bound: &Bound| {
+            value.map_or(default, |v| issues.count(&at.key(name), v, bound))
+        };
     RetryPolicy {
         max_attempts: whole(
             issues,
@@ -108,7 +120,11 @@ pub fn retry_out(model: &RetryPolicy) -> wire::RetryPolicy {
     }
 }
 
-pub fn timeouts(issues: &mut Issues, at: &At<'_>, wire: Option<wire::Timeouts>) -> Timeouts {
+pub fn timeouts(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: Option<wire::Timeouts>,
+) -> Timeouts {
     let wire = wire.unwrap_or_default();
     let mut one = |name: &str, value: Option<Span>| {
         value.map(|v| issues.span(&at.key(name), v, &limits::TIMEOUT_MS))
@@ -130,8 +146,8 @@ pub fn timeouts_out(model: &Timeouts) -> wire::Timeouts {
 }
 
 pub fn misfire(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: Option<wire::MisfirePolicy>,
 ) -> MisfirePolicy {
     let wire = wire.unwrap_or_default();
@@ -172,7 +188,7 @@ pub fn misfire(
 }
 
 /// Parses a rate such as `10/s`.
-fn rate_text(issues: &mut Issues, at: &At<'_>, text: &str) -> (u32, Millis) {
+fn rate_text(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> (u32, Millis) {
     let parts = text.split_once('/').and_then(|(count, unit)| {
         let per = match unit {
             "s" => Millis::secs(1),
@@ -208,8 +224,8 @@ pub fn misfire_out(model: &MisfirePolicy) -> wire::MisfirePolicy {
 }
 
 pub fn overlap(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: Option<wire::OverlapPolicy>,
 ) -> OverlapPolicy {
     let wire = wire.unwrap_or_default();
@@ -270,7 +286,11 @@ pub fn overlap_out(model: &OverlapPolicy) -> wire::OverlapPolicy {
     }
 }
 
-pub fn rate(issues: &mut Issues, at: &At<'_>, wire: Option<&wire::Rate>) -> Option<RateLimit> {
+pub fn rate(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: Option<&wire::Rate>,
+) -> Option<RateLimit> {
     let wire = wire?;
     Some(RateLimit {
         count: issues.count(&at.key("count"), wire.count, &limits::RATE_COUNT),
@@ -298,8 +318,8 @@ mod tests {
 
     #[test]
     fn null_and_nothing_are_the_default_and_zero_is_zero() {
-        let mut issues = Issues::default();
-        let root = At::Root;
+        let mut issues = ValidationErrors::default();
+        let root = FieldPath::Root;
         let text = r#"{"max_attempts":null,"initial_backoff":"PT0S","jitter":0}"#;
         let given = serde_json::from_str(text).unwrap();
         let policy = retry(&mut issues, &root, Some(given));
@@ -316,9 +336,9 @@ mod tests {
     }
 
     #[test]
-    fn zero_that_makes_no_sense_is_refused_and_not_replaced() {
-        let mut issues = Issues::default();
-        let root = At::Root;
+    fn an_invalid_zero_is_rejected_and_not_defaulted() {
+        let mut issues = ValidationErrors::default();
+        let root = FieldPath::Root;
         let given = serde_json::from_str(r#"{"threshold":"PT0S"}"#).unwrap();
         misfire(&mut issues, &root, Some(given));
         let error = issues.finish().unwrap_err();
@@ -326,9 +346,9 @@ mod tests {
     }
 
     #[test]
-    fn policies_read_back_as_they_were_answered() {
-        let mut issues = Issues::default();
-        let root = At::Root;
+    fn policies_round_trip_through_responses() {
+        let mut issues = ValidationErrors::default();
+        let root = FieldPath::Root;
         let model = RetryPolicy {
             multiplier_milli: 1_250,
             jitter_milli: 333,
@@ -370,8 +390,8 @@ mod tests {
             (r#"{"max_backoff":"1s"}"#, "/max_backoff"),
             (r#"{"non_retryable":[""]}"#, "/non_retryable/0"),
         ] {
-            let mut issues = Issues::default();
-            let root = At::Root;
+            let mut issues = ValidationErrors::default();
+            let root = FieldPath::Root;
             retry(
                 &mut issues,
                 &root,

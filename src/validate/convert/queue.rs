@@ -2,7 +2,7 @@
 
 use crate::convert::{labels, paused, policy, same_as_path, tenant};
 use crate::defaults;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_model::policy::{Preference, RateLimit};
 use punctual_model::queue::{
@@ -12,12 +12,12 @@ use punctual_model::tenant::{Tenant, TenantSpec, TenantUsage};
 use punctual_wire as wire;
 use punctual_wire::limits;
 
-fn bounded(issues: &mut Issues, at: &At<'_>, value: Option<u64>) -> Option<u64> {
+fn bounded(issues: &mut ValidationErrors, at: &FieldPath<'_>, value: Option<u64>) -> Option<u64> {
     value.map(|v| issues.number(at, v, &limits::LIMIT_VALUE))
 }
 
-pub fn queue_spec(issues: &mut Issues, wire: wire::Queue, id: &QueueId) -> QueueSpec {
-    let root = At::Root;
+pub fn queue_spec(issues: &mut ValidationErrors, wire: wire::Queue, id: &QueueId) -> QueueSpec {
+    let root = FieldPath::Root;
     same_as_path(
         issues,
         &root.key("queue"),
@@ -99,8 +99,8 @@ pub fn queue_spec_out(spec: &QueueSpec) -> wire::Queue {
     }
 }
 
-fn retention(issues: &mut Issues, wire: &wire::QueueRetention) -> QueueRetention {
-    let root = At::Root;
+fn retention(issues: &mut ValidationErrors, wire: &wire::QueueRetention) -> QueueRetention {
+    let root = FieldPath::Root;
     let place = root.key("retention");
     let mut keep = |name: &str, value: Option<wire::Span>| {
         value.map(|v| issues.span(&place.key(name), v, &limits::RETENTION_MS))
@@ -121,8 +121,8 @@ fn retention_out(kept: QueueRetention) -> wire::QueueRetention {
 }
 
 fn queue_defaults(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: Option<wire::QueueDefaults>,
 ) -> Option<Box<QueueDefaults>> {
     let wire = wire.filter(|wire| *wire != wire::QueueDefaults::default())?;
@@ -152,8 +152,8 @@ pub fn defaults_out(model: &QueueDefaults) -> wire::QueueDefaults {
 
 /// Validates `key_slots`. The model stores the default of one slot as `None`.
 pub fn key_slots(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     slots: Option<u32>,
     key: Option<&str>,
 ) -> Option<u32> {
@@ -168,7 +168,11 @@ pub fn key_slots(
     Some(slots)
 }
 
-pub fn preference(issues: &mut Issues, at: &At<'_>, wire: wire::Preference) -> Box<Preference> {
+pub fn preference(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: wire::Preference,
+) -> Box<Preference> {
     if wire.labels.is_empty() {
         issues.add(
             &at.key("labels"),
@@ -201,8 +205,12 @@ pub fn add_counts(backlog: &mut wire::Backlog, counts: &LineCounts) {
     backlog.backing_off = backlog.backing_off.saturating_add(counts.backing_off);
 }
 
-pub fn tenant_spec(issues: &mut Issues, wire: &wire::Tenant, id: &TenantId) -> TenantSpec {
-    let root = At::Root;
+pub fn tenant_spec(
+    issues: &mut ValidationErrors,
+    wire: &wire::Tenant,
+    id: &TenantId,
+) -> TenantSpec {
+    let root = FieldPath::Root;
     same_as_path(
         issues,
         &root.key("tenant"),
@@ -271,11 +279,11 @@ pub fn usage_out(row: &Tenant, usage: &TenantUsage) -> wire::TenantUsage {
 
 /// Validates a concurrency key's limits, and returns its lease limit and rate limit.
 pub fn key_limits(
-    issues: &mut Issues,
+    issues: &mut ValidationErrors,
     wire: &wire::KeyLimits,
     key: &str,
 ) -> (Option<u32>, Option<RateLimit>) {
-    let root = At::Root;
+    let root = FieldPath::Root;
     same_as_path(issues, &root.key("key"), wire.key.as_deref(), key);
     let max_leased = wire
         .max_leased
@@ -304,12 +312,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_reads_back_as_it_was_answered() {
+    fn a_queue_round_trips_through_its_response() {
         let id = QueueId::new("email").unwrap();
         let text = r#"{"max_pending":5,"rate":{"count":2,"per":"1s"},"order":"priority_first",
             "ageing":"1m","max_leased_per_key":2,"defaults":{"priority":1,"retry":{"max_attempts":2}},
             "weights":{"a":3},"allowed_tenants":["a","b"],"retention":{"succeeded":"1d"}}"#;
-        let mut issues = Issues::default();
+        let mut issues = ValidationErrors::default();
         let spec = queue_spec(&mut issues, serde_json::from_str(text).unwrap(), &id);
         let row = Queue {
             id: id.clone(),
@@ -329,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_queues_name_their_places() {
+    fn queue_errors_point_to_the_invalid_field() {
         let id = QueueId::new("email").unwrap();
         for (text, pointer) in [
             (r#"{"queue":"other"}"#, "/queue"),
@@ -340,7 +348,7 @@ mod tests {
             (r#"{"retention":{"other":"1m"}}"#, "/retention/other"),
             (r#"{"max_pending":9007199254740992}"#, "/max_pending"),
         ] {
-            let mut issues = Issues::default();
+            let mut issues = ValidationErrors::default();
             queue_spec(&mut issues, serde_json::from_str(text).unwrap(), &id);
             assert_eq!(
                 issues.finish().unwrap_err().errors[0].pointer,

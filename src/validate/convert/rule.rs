@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::deadline::is_out_of_time;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::date::CivilDate;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{self as calendar, Calendars, Compiled, RuleError, ZoneData};
+use punctual_calendar::{self as calendar, CalendarLookup, CompiledRule, RuleError, ZoneData};
 use punctual_wire::{self as wire, limits};
 
 /// The inputs needed to validate and compile a rule.
@@ -16,7 +16,7 @@ pub struct RuleContext<'a> {
     /// Zone data in use.
     pub zones: &'a ZoneData,
     /// Looks up the tenant's calendars.
-    pub calendars: &'a Calendars<'a>,
+    pub calendars: &'a CalendarLookup<'a>,
     /// The cluster's current time, which is the default anchor of an interval.
     pub now: Timestamp,
     /// The stored rule that this one replaces: its anchor is kept.
@@ -27,24 +27,25 @@ pub struct RuleContext<'a> {
 
 /// Validates a rule, converts it to the model and compiles it; `None` if it is invalid.
 pub fn rule(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: wire::Rule,
     context: RuleContext<'_>,
-) -> Option<(RuleSpec, Compiled)> {
-    rule_or_parents(issues, at, (wire, None), context)
+) -> Option<(RuleSpec, CompiledRule)> {
+    rule_or_parents(issues, at, wire, None, context)
 }
 
 /// Like [`rule`]. A chained schedule has `after` in place of the rule's times.
 pub fn rule_or_parents(
-    issues: &mut Issues,
-    at: &At<'_>,
-    (wire, after): (wire::Rule, Option<When>),
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: wire::Rule,
+    after: Option<When>,
     context: RuleContext<'_>,
-) -> Option<(RuleSpec, Compiled)> {
+) -> Option<(RuleSpec, CompiledRule)> {
     let before = issues.is_empty();
     if wire.cron.is_none() {
-        only_of_cron(issues, at, &wire);
+        reject_cron_options(issues, at, &wire);
     }
     let mut spec = RuleSpec::new(after.or_else(|| when(issues, at, &wire, context))?);
     spec.dialect = wire.dialect.unwrap_or_default();
@@ -83,11 +84,11 @@ pub fn rule_or_parents(
         issues.add(at, "too_long", detail);
         return None;
     }
-    match Compiled::with_calendars(&spec, context.zones, context.identity, context.calendars) {
+    match CompiledRule::with_calendars(&spec, context.zones, context.identity, context.calendars) {
         Ok(compiled) => Some((spec, compiled)),
         Err(errors) => {
             for error in errors {
-                note(issues, at, error);
+                add_rule_error(issues, at, error);
             }
             None
         }
@@ -95,7 +96,7 @@ pub fn rule_or_parents(
 }
 
 /// Rejects cron-only options on other kinds of rule. Default values are accepted, because responses include them.
-fn only_of_cron(issues: &mut Issues, at: &At<'_>, wire: &wire::Rule) {
+fn reject_cron_options(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &wire::Rule) {
     let given = [
         (
             "dialect",
@@ -118,7 +119,7 @@ fn only_of_cron(issues: &mut Issues, at: &At<'_>, wire: &wire::Rule) {
 }
 
 /// Adds a rule error to `issues`, with its JSON pointer placed under `at`.
-fn note(issues: &mut Issues, at: &At<'_>, error: RuleError) {
+fn add_rule_error(issues: &mut ValidationErrors, at: &FieldPath<'_>, error: RuleError) {
     let code = match error.code {
         "rule_unsupported" => "not_supported",
         other => other,
@@ -131,8 +132,8 @@ fn note(issues: &mut Issues, at: &At<'_>, error: RuleError) {
 }
 
 fn when(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     wire: &wire::Rule,
     context: RuleContext<'_>,
 ) -> Option<When> {
@@ -165,7 +166,7 @@ fn when(
         return match calendar::parse_at(text, wire.time_zone.as_deref(), context.zones) {
             Ok(instant) => Some(When::At(instant)),
             Err(error) => {
-                note(issues, at, error);
+                add_rule_error(issues, at, error);
                 None
             }
         };
@@ -208,7 +209,7 @@ fn whole_second(at: Timestamp) -> Timestamp {
     Timestamp::from_millis(at.millis().div_euclid(1_000) * 1_000)
 }
 
-fn check_calendars(issues: &mut Issues, at: &At<'_>, names: &[String]) {
+fn check_calendars(issues: &mut ValidationErrors, at: &FieldPath<'_>, names: &[String]) {
     issues.length(at, names.len(), &limits::RULE_CALENDARS);
     if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
         issues.add(at, "invalid", "names a calendar twice");
@@ -217,8 +218,8 @@ fn check_calendars(issues: &mut Issues, at: &At<'_>, names: &[String]) {
 
 /// Parses a list of local dates, and returns them sorted and deduplicated.
 pub fn dates(
-    issues: &mut Issues,
-    place: &At<'_>,
+    issues: &mut ValidationErrors,
+    place: &FieldPath<'_>,
     texts: Option<Vec<String>>,
     bound: &limits::Bound,
 ) -> Vec<CivilDate> {
@@ -277,7 +278,7 @@ pub fn rule_out(model: &RuleSpec) -> wire::Rule {
 
 /// Warnings about a rule.
 #[must_use]
-pub fn warnings(compiled: &Compiled, now: Timestamp) -> Vec<wire::Warning> {
+pub fn warnings(compiled: &CompiledRule, now: Timestamp) -> Vec<wire::Warning> {
     compiled
         .warnings_from(now)
         .into_iter()
@@ -333,8 +334,8 @@ mod tests {
 
     fn read(text: &str) -> Result<RuleSpec, crate::problem::Error> {
         let zones = ZoneData::bundled();
-        let mut issues = Issues::default();
-        let root = At::Root;
+        let mut issues = ValidationErrors::default();
+        let root = FieldPath::Root;
         let context = RuleContext {
             zones: &zones,
             calendars: &|_| None,
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_rule_is_named_with_its_place() {
+    fn rule_errors_point_to_the_invalid_field() {
         for (text, pointer, code) in [
             ("{}", "/rule", "one_rule"),
             (r#"{"cron":"* * * * *","every":"5s"}"#, "/rule", "one_rule"),
@@ -429,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_read_back_as_they_were_answered() {
+    fn rules_round_trip_through_responses() {
         for text in [
             r#"{"cron":"0 9 * * MON-FRI","time_zone":"Europe/Berlin","day_match":"and","dst_gap":"shift"}"#,
             r#"{"at":"2027-01-01T00:00:00Z"}"#,

@@ -10,10 +10,10 @@ use crate::convert::{
     same_as_path,
 };
 use crate::defaults;
-use crate::issues::{At, Issues};
+use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::{Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::Compiled;
+use punctual_calendar::CompiledRule;
 use punctual_calendar::planner::local_ends;
 use punctual_model::execution::{Cause, ExecutionState};
 use punctual_model::history::LedgerRow;
@@ -27,23 +27,24 @@ use punctual_wire::{self as wire, Json, v1};
 
 /// A validated schedule definition from a request.
 #[derive(Clone, Debug)]
-pub struct Definition {
+pub struct ValidatedSchedule {
     /// The queue for the schedule's executions.
     pub queue: QueueId,
     /// The definition in its stored form.
     pub spec: ScheduleSpec,
     /// The compiled rule, which computes occurrence times.
-    pub compiled: Compiled,
+    pub compiled: CompiledRule,
 }
 
 /// Validates a schedule and converts it to the model. Returns `None` if any validation error was recorded.
 pub fn definition(
-    issues: &mut Issues,
-    at: &At<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
     body: v1::Schedule,
-    (tenant, id): (&TenantId, &ScheduleId),
+    tenant: &TenantId,
+    id: &ScheduleId,
     context: RuleContext<'_>,
-) -> Option<Definition> {
+) -> Option<ValidatedSchedule> {
     let after = chain::after(issues, at, &body);
     let each = chain::each(issues, at, &body);
     #[rustfmt::skip]
@@ -62,7 +63,7 @@ pub fn definition(
     let description = description.unwrap_or_default();
     let (place, bound) = (at.key("description"), &limits::DESCRIPTION_BYTES);
     issues.length(&place, description.len(), bound);
-    let job = TemplateWire {
+    let job = JobTemplateInput {
         kind: kind.as_deref(),
         schedule: Some(id),
         payload,
@@ -83,12 +84,12 @@ pub fn definition(
     let overlap = policy::overlap(issues, &at.key("overlap"), overlap);
     let keep_for = keep_for(issues, &at.key("on_completed"), on_completed.as_ref());
     let pause_after_failures = failure_limit(issues, at, pause_after_failures);
-    let rule = rule_or_parents(issues, &at.key("rule"), (rule, after), context);
+    let rule = rule_or_parents(issues, &at.key("rule"), rule, after, context);
     if !issues.is_empty() {
         return None;
     }
     let (rule, compiled) = rule?;
-    Some(Definition {
+    Some(ValidatedSchedule {
         queue: queue?,
         spec: ScheduleSpec {
             description,
@@ -105,19 +106,31 @@ pub fn definition(
     })
 }
 
-fn queue_or_default(issues: &mut Issues, at: &At<'_>, given: Option<&str>) -> Option<QueueId> {
+fn queue_or_default(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    given: Option<&str>,
+) -> Option<QueueId> {
     match given {
         None => Some(QueueId::default_queue()),
         Some(text) => queue_name(issues, &at.key("queue"), text),
     }
 }
 
-fn failure_limit(issues: &mut Issues, at: &At<'_>, given: Option<u32>) -> Option<u32> {
+fn failure_limit(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    given: Option<u32>,
+) -> Option<u32> {
     let place = at.key("pause_after_failures");
     given.map(|n| issues.count(&place, n, &limits::PAUSE_AFTER_FAILURES))
 }
 
-fn keep_for(issues: &mut Issues, at: &At<'_>, given: Option<&wire::OnCompleted>) -> Millis {
+fn keep_for(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    given: Option<&wire::OnCompleted>,
+) -> Millis {
     match given.and_then(|given| given.keep_for) {
         Some(span) => issues.span(&at.key("keep_for"), span, &limits::KEEP_FOR_MS),
         None => ScheduleSpec::KEEP_FOR,
@@ -125,7 +138,7 @@ fn keep_for(issues: &mut Issues, at: &At<'_>, given: Option<&wire::OnCompleted>)
 }
 
 /// The part of a schedule or submission that says what to run.
-pub struct TemplateWire<'a> {
+pub struct JobTemplateInput<'a> {
     /// Name of the job's handler.
     pub kind: Option<&'a str>,
     /// The schedule's id, which is the default for `kind`. `None` for a directly submitted job.
@@ -151,9 +164,9 @@ pub struct TemplateWire<'a> {
 
 /// Validates a job template and converts it to the model. Returns `None` if the kind is invalid.
 pub fn template(
-    issues: &mut Issues,
-    at: &At<'_>,
-    mut wire: TemplateWire<'_>,
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    mut wire: JobTemplateInput<'_>,
 ) -> Option<JobTemplate> {
     http_call::expand(issues, at, &mut wire);
     let name = wire.schedule.map_or("", ScheduleId::as_str);
@@ -184,12 +197,12 @@ pub fn template(
     let retry = policy::retry(issues, &at.key("retry"), wire.retry);
     let timeouts = policy::timeouts(issues, &at.key("timeouts"), wire.timeouts);
     let teller = match wire.schedule {
-        Some(_) => notify::Teller::Schedule,
-        None => notify::Teller::Submission,
+        Some(_) => notify::NotifySource::Schedule,
+        None => notify::NotifySource::Submission,
     };
-    let notify = wire
-        .notify
-        .and_then(|wire_notify| notify::asked(issues, &at.key("notify"), wire_notify, teller));
+    let notify = wire.notify.and_then(|wire_notify| {
+        notify::notify_spec(issues, &at.key("notify"), wire_notify, teller)
+    });
     Some(JobTemplate {
         key_slots: key_slots(
             issues,
@@ -213,7 +226,7 @@ pub fn template(
 }
 
 /// The data that a schedule response needs in addition to the stored rows.
-pub struct Shown<'a> {
+pub struct ScheduleResponseContext<'a> {
     /// Name of the tenant.
     pub tenant: &'a TenantId,
     /// Name of the queue.
@@ -229,7 +242,11 @@ pub struct Shown<'a> {
 }
 
 #[must_use]
-pub fn schedule_out(row: &Schedule, status: &ScheduleStatus, shown: Shown<'_>) -> v1::Schedule {
+pub fn schedule_out(
+    row: &Schedule,
+    status: &ScheduleStatus,
+    shown: ScheduleResponseContext<'_>,
+) -> v1::Schedule {
     let mut out = definition_out(row, shown.tenant, shown.queue, shown.basic);
     out.incarnation = Some(row.incarnation);
     out.generation = Some(row.generation);
@@ -261,13 +278,13 @@ pub fn definition_out(
 /// Converts a schedule's definition to its API type, without the schedule id and tenant.
 pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Schedule {
     let template = &spec.template;
-    let http = http_call::shown(template);
+    let http = http_call::request_out(template);
     let mut requires = template.requires.clone();
     if http.is_some() {
         requires.remove(LABEL.0);
     }
     let told = template.notify.as_ref();
-    let told = told.map(|notify| notify::shown(notify, is_basic));
+    let told = told.map(|notify| notify::notify_out(notify, is_basic));
     let is_plain = http.is_none() && !is_basic;
     let (parents, each) = (spec.rule.parents(), spec.each);
     wire::Fields::<v1::Schedule> {
@@ -399,7 +416,7 @@ pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> v1::Occurre
 
 /// Converts a row of the occurrence history to its API type.
 #[must_use]
-pub fn ledger_out(row: &LedgerRow) -> v1::OccurrenceRecord {
+pub fn occurrence_row_out(row: &LedgerRow) -> v1::OccurrenceRecord {
     match row {
         LedgerRow::Ran {
             nominal_at,

@@ -17,7 +17,7 @@ pub const fn code(status: PlanStatus) -> Code {
 }
 
 #[must_use]
-pub fn moved(name: &ResourceName) -> String {
+pub fn stale_plan_message(name: &ResourceName) -> String {
     format!("{name} has changed since it was planned; plan again")
 }
 
@@ -47,7 +47,9 @@ impl From<ControlRefusal> for Error {
                 Code::PolicyMoved,
                 "policies kept changing while the plan was evaluated; try again",
             ),
-            ControlRefusal::BaseMoved(name) => Self::new(Code::BaseMoved, moved(&name)),
+            ControlRefusal::BaseMoved(name) => {
+                Self::new(Code::BaseMoved, stale_plan_message(&name))
+            }
             ControlRefusal::Busy(why) => Self::new(Code::ResourceBusy, why),
             ControlRefusal::NotAtProvider => Self::new(
                 Code::ResourceBusy,

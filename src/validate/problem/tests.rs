@@ -6,7 +6,7 @@ use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::ExecutionState;
 
 #[test]
-fn only_what_a_repeat_may_change_is_retryable() {
+fn only_transient_errors_are_retryable() {
     let execution = || ExecutionId::new("e1").unwrap();
     let revision = Revision::new(7, 1);
     let quota = |quota| Refusal::QuotaExceeded {
@@ -78,7 +78,7 @@ fn only_what_a_repeat_may_change_is_retryable() {
 }
 
 #[test]
-fn a_refusal_says_what_is_in_the_way() {
+fn a_rejection_names_its_cause() {
     let overlap = Error::from(Refusal::UniqueKeyHeld {
         holder: ExecutionId::new("e1").unwrap(),
     });

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::{Facts, Highest, Row};
-use crate::chaos::Fields;
+use super::{CheckResult, HistoryView, RunningMax};
+use crate::chaos::JsonFields;
 
 /// Maximum delay after which a rate limit may catch up.
 const RATE_SLACK_MS: i64 = 100;
@@ -12,11 +12,12 @@ const RATE_SLACK_MS: i64 = 100;
 const PASSED_MAX: usize = 8;
 
 /// Checks that no more than `limit` of the time spans overlap.
-fn sweep<'a>(
-    row: &mut Row,
+fn check_overlap<'a>(
+    row: &mut CheckResult,
     what: &str,
     limit: i64,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
     spans: impl Iterator<Item = &'a Value>,
 ) {
     let edges = |span: &Value| {
@@ -31,44 +32,46 @@ fn sweep<'a>(
     for (at, change) in edges {
         count += change;
         most = most.max(count);
-        row.that(count <= limit, || {
+        row.check(count <= limit, || {
             format!("{count} {what} at {at}; the limit is {limit}")
         });
     }
-    row.figures.push(format!("up to {most} of {limit} {what}"));
+    row.metrics.push(format!("up to {most} of {limit} {what}"));
 }
 
-pub(super) fn concurrency(facts: &Facts, row: &mut Row) {
+pub(super) fn concurrency(facts: &HistoryView, row: &mut CheckResult) {
     for limits in facts.ok("limits") {
         for scope in ["queue", "key"] {
             let counted = facts
                 .attempts()
                 .filter(|(e, _)| scope == "queue" || e["concurrency_key"].is_string());
-            sweep(
+            check_overlap(
                 row,
                 &format!("leases of the {scope}"),
                 limits.value.int(scope),
-                ("leased_at", "ended_at"),
+                "leased_at",
+                "ended_at",
                 counted.map(|(_, a)| a),
             );
         }
     }
 }
 
-pub(super) fn quotas(facts: &Facts, row: &mut Row) {
+pub(super) fn quotas(facts: &HistoryView, row: &mut CheckResult) {
     for limits in facts.ok("limits") {
-        sweep(
+        check_overlap(
             row,
             "open executions",
             limits.value.int("open"),
-            ("created_at", "finished_at"),
+            "created_at",
+            "finished_at",
             facts.executions.values().copied(),
         );
         let mut grants: Vec<_> = facts.attempts().map(|(_, a)| a.int("leased_at")).collect();
         grants.sort_unstable();
         let mut allowed = 0;
         for at in grants {
-            row.that(at + RATE_SLACK_MS >= allowed, || {
+            row.check(at + RATE_SLACK_MS >= allowed, || {
                 format!("a grant at {at}; the rate allows it at {allowed}")
             });
             allowed = allowed.max(at) + limits.value.int("grant_every_ms");
@@ -78,13 +81,13 @@ pub(super) fn quotas(facts: &Facts, row: &mut Row) {
 
 /// Checks that one tenant's flood does not starve another. It counts grants, not time, so the machine's speed does not
 /// matter.
-pub(super) fn fairness(facts: &Facts, row: &mut Row) {
+pub(super) fn fairness(facts: &HistoryView, row: &mut CheckResult) {
     let is_loud = |execution: &Value| execution["payload"] == "noise";
     let (loud, quiet): (Vec<_>, Vec<_>) = facts.attempts().partition(|(e, _)| is_loud(e));
     if loud.is_empty() {
         return;
     }
-    let served_until = Highest::of(
+    let served_until = RunningMax::of(
         quiet
             .iter()
             .map(|(_, a)| (a.int("leased_at"), a.int("ended_at"))),
@@ -101,8 +104,8 @@ pub(super) fn fairness(facts: &Facts, row: &mut Row) {
             .partition_point(|at| *at < granted)
             .saturating_sub(passing.partition_point(|at| *at <= since));
         most = most.max(passed);
-        row.of_record(passed <= PASSED_MAX, execution, "waited behind the flood");
+        row.check_record(passed <= PASSED_MAX, execution, "waited behind the flood");
     }
-    row.figures
+    row.metrics
         .push(format!("passed by at most {most} grants in a row"));
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Facts, Highest, Row, grouped, id};
-use crate::chaos::Fields;
-use crate::chaos::history::{Call, Outcome};
+use super::{CheckResult, HistoryView, RunningMax, grouped, id};
+use crate::chaos::JsonFields;
+use crate::chaos::history::{HistoryOp, Outcome};
 
 /// Maximum number of attempts that an execution's record keeps.
 const ATTEMPTS_KEPT: usize = 20;
@@ -15,17 +15,17 @@ fn names(schedules: &[Value]) -> BTreeSet<&str> {
     schedules.iter().map(|s| s.text("schedule_id")).collect()
 }
 
-pub(super) fn kept(facts: &Facts, row: &mut Row) {
-    for submit in facts.ok("submit").filter(|call| !call.answer.is_null()) {
-        row.of_call(
-            facts.execution(&submit.answer)["payload"] == submit.value["payload"],
+pub(super) fn nothing_lost(facts: &HistoryView, row: &mut CheckResult) {
+    for submit in facts.ok("submit").filter(|call| !call.response.is_null()) {
+        row.check_op(
+            facts.execution(&submit.response)["payload"] == submit.value["payload"],
             submit,
             "lost",
         );
     }
     let is_forgetful = |lease| facts.execution(lease).list("attempts").len() >= ATTEMPTS_KEPT;
     for (claim, lease) in facts.grants() {
-        row.of_call(
+        row.check_op(
             !facts.attempt(lease).is_null() || is_forgetful(lease),
             claim,
             "a lease is lost",
@@ -37,20 +37,22 @@ pub(super) fn kept(facts: &Facts, row: &mut Row) {
             "fail" if !is_forgetful(&report.value) => "failed",
             _ => continue,
         };
-        row.of_call(
+        row.check_op(
             facts.attempt(&report.value)["outcome"] == outcome,
             report,
             "lost",
         );
     }
-    let schedules = grouped(facts.held.list("schedules"), |s| s.text("schedule_id"));
+    let schedules = grouped(facts.final_state.list("schedules"), |s| {
+        s.text("schedule_id")
+    });
     for put in ["add", "write", "cas", "edit"]
         .iter()
         .flat_map(|f| facts.ok(f))
     {
-        let found = schedules.get(put.answer.text("schedule_id"));
-        row.of_call(
-            found.is_some_and(|s| s[0].int("generation") >= put.answer.int("generation")),
+        let found = schedules.get(put.response.text("schedule_id"));
+        row.check_op(
+            found.is_some_and(|s| s[0].int("generation") >= put.response.int("generation")),
             put,
             "lost",
         );
@@ -58,16 +60,16 @@ pub(super) fn kept(facts: &Facts, row: &mut Row) {
     // Each key has only about 20 schedules, so the nested loop is cheap.
     let added = grouped(facts.ok("add"), |add| add.value.int("key"));
     for list in facts.ok("list") {
-        let listed = names(list.answer.list("items"));
+        let listed = names(list.response.list("items"));
         let mut adds = added.get(&list.value.int("key")).into_iter().flatten();
         let is_whole =
             adds.all(|add| add.end >= list.start || listed.contains(add.value.text("id")));
-        row.of_call(
+        row.check_op(
             is_whole,
             list,
             "lacks a schedule that was acknowledged before",
         );
-        row.of_call(
+        row.check_op(
             listed.iter().all(|id| schedules.contains_key(id)),
             list,
             "shows a schedule that is lost later",
@@ -75,7 +77,7 @@ pub(super) fn kept(facts: &Facts, row: &mut Row) {
     }
 }
 
-pub(super) fn no_phantoms(facts: &Facts, row: &mut Row) {
+pub(super) fn no_phantoms(facts: &HistoryView, row: &mut CheckResult) {
     let possible = || {
         facts
             .calls
@@ -92,11 +94,11 @@ pub(super) fn no_phantoms(facts: &Facts, row: &mut Row) {
         let is_asked = submits
             .get(payload)
             .is_some_and(|calls| calls.len() >= made.len() || calls[0].f == "flood");
-        row.of_record(is_asked, made[0], "exists more often than it was submitted");
+        row.check_record(is_asked, made[0], "exists more often than it was submitted");
     }
     for run in facts.ok("run") {
         let execution = facts.execution(&run.value);
-        row.of_call(
+        row.check_op(
             !execution.is_null() && execution["payload"] == run.value["payload"],
             run,
             "ran, and is unknown",
@@ -110,7 +112,7 @@ pub(super) fn no_phantoms(facts: &Facts, row: &mut Row) {
         .values()
         .filter(|e| e["state"] == "succeeded")
     {
-        row.of_record(
+        row.check_record(
             completed.contains(id(execution)),
             execution,
             "no worker completed it",
@@ -121,12 +123,12 @@ pub(super) fn no_phantoms(facts: &Facts, row: &mut Row) {
         .map(|call| call.value.text("id"))
         .collect();
     for schedule in facts
-        .held
+        .final_state
         .list("schedules")
         .iter()
         .filter(|_| !added.is_empty())
     {
-        row.of_record(
+        row.check_record(
             added.contains(schedule.text("schedule_id")),
             schedule,
             "nobody added it",
@@ -134,10 +136,10 @@ pub(super) fn no_phantoms(facts: &Facts, row: &mut Row) {
     }
 }
 
-pub(super) fn agreement(facts: &Facts, row: &mut Row) {
+pub(super) fn agreement(facts: &HistoryView, row: &mut CheckResult) {
     for (place, read) in facts.ok("final").enumerate().skip(1) {
-        for (list, first) in facts.held.as_object().into_iter().flatten() {
-            row.that(read.value[list] == *first, || {
+        for (list, first) in facts.final_state.as_object().into_iter().flatten() {
+            row.check(read.value[list] == *first, || {
                 format!(
                     "{list} differ on n1 and n{}: index {}",
                     place + 1,
@@ -149,16 +151,16 @@ pub(super) fn agreement(facts: &Facts, row: &mut Row) {
 }
 
 /// The acknowledged requests that must each have an audit record with the request's `reason`.
-fn audited<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a Call> {
+fn audited<'a>(facts: &HistoryView<'a>) -> impl Iterator<Item = &'a HistoryOp> {
     ["edit", "pause", "resume"].iter().flat_map(|f| facts.ok(f))
 }
 
-pub(super) fn audit(facts: &Facts, row: &mut Row) {
-    let records = facts.held.list("audit");
+pub(super) fn audit(facts: &HistoryView, row: &mut CheckResult) {
+    let records = facts.final_state.list("audit");
     for [newer, older] in records.array_windows() {
         let is_ordered =
             newer.int("log_index") >= older.int("log_index") && newer.int("at") >= older.int("at");
-        row.of_record(is_ordered, newer, "out of order");
+        row.check_record(is_ordered, newer, "out of order");
     }
     let recorded: BTreeSet<_> = records
         .iter()
@@ -166,32 +168,33 @@ pub(super) fn audit(facts: &Facts, row: &mut Row) {
         .collect();
     for call in audited(facts) {
         let is_there =
-            recorded.contains(&(call.value.text("reason"), call.answer.int("log_index")));
-        row.of_call(is_there, call, "has no record at its log index");
+            recorded.contains(&(call.value.text("reason"), call.response.int("log_index")));
+        row.check_op(is_there, call, "has no record at its log index");
     }
 }
 
-pub(super) fn cursors(facts: &Facts, row: &mut Row) {
+pub(super) fn cursors(facts: &HistoryView, row: &mut CheckResult) {
     for list in facts.ok("list") {
         let is_ordered = list
-            .answer
+            .response
             .list("items")
             .is_sorted_by(|a, b| a.text("schedule_id") < b.text("schedule_id"));
-        row.of_call(is_ordered, list, "repeats or is out of order");
+        row.check_op(is_ordered, list, "repeats or is out of order");
     }
-    let records = grouped(facts.held.list("audit"), |record| record.text("id"));
+    let records = grouped(facts.final_state.list("audit"), |record| record.text("id"));
     let edits = grouped(facts.ok("edit"), |edit| edit.value.text("id"));
     for (object, reads) in grouped(facts.ok("audit"), |read| read.value.text("id")) {
         let edits = edits.get(object).into_iter().flatten();
-        let acknowledged = Highest::of(edits.map(|edit| (edit.end, edit.answer.int("log_index"))));
+        let acknowledged =
+            RunningMax::of(edits.map(|edit| (edit.end, edit.response.int("log_index"))));
         for read in reads {
-            let items: Vec<_> = read.answer.list("items").iter().collect();
+            let items: Vec<_> = read.response.list("items").iter().collect();
             let is_prefix = records
                 .get(object)
                 .map_or(items.is_empty(), |all| all.ends_with(&items));
-            row.of_call(is_prefix, read, "is not the beginning of the final log");
-            let newest = read.answer["items"][0].int("log_index");
-            row.of_call(
+            row.check_op(is_prefix, read, "is not the beginning of the final log");
+            let newest = read.response["items"][0].int("log_index");
+            row.check_op(
                 newest >= acknowledged.before(read.start),
                 read,
                 "lacks what was acknowledged before",
@@ -200,14 +203,14 @@ pub(super) fn cursors(facts: &Facts, row: &mut Row) {
     }
 }
 
-pub(super) fn feed(facts: &Facts, row: &mut Row) {
+pub(super) fn feed(facts: &HistoryView, row: &mut CheckResult) {
     if facts.ok("poll").next().is_none() {
         return;
     }
-    let mut unread = facts.held.list("events");
+    let mut unread = facts.final_state.list("events");
     for poll in facts.ok("poll") {
-        let rest = unread.strip_prefix(poll.answer.list("events"));
-        row.of_call(
+        let rest = unread.strip_prefix(poll.response.list("events"));
+        row.check_op(
             rest.is_some(),
             poll,
             "does not go on where the poll before it ended",
@@ -215,7 +218,7 @@ pub(super) fn feed(facts: &Facts, row: &mut Row) {
         let Some(rest) = rest else { break };
         unread = rest;
     }
-    let events = grouped(facts.held.list("events"), |event| event.text("id"));
+    let events = grouped(facts.final_state.list("events"), |event| event.text("id"));
     for execution in facts
         .executions
         .values()
@@ -225,7 +228,7 @@ pub(super) fn feed(facts: &Facts, row: &mut Row) {
         let wanted = format!("created {leases} {}", execution.text("state"));
         let told = events.get(id(execution)).into_iter().flatten();
         let told = told.map(|event| event.text("action").trim_start_matches("execution."));
-        row.of_record(
+        row.check_record(
             told.eq(wanted.split_whitespace()),
             execution,
             "its events tell another story",
@@ -233,23 +236,23 @@ pub(super) fn feed(facts: &Facts, row: &mut Row) {
     }
 }
 
-pub(super) fn plans(facts: &Facts, row: &mut Row) {
+pub(super) fn plans(facts: &HistoryView, row: &mut CheckResult) {
     for read in facts.ok("inspect") {
-        row.of_call(
-            read.answer["payload"] == read.value["round"],
+        row.check_op(
+            read.response["payload"] == read.value["round"],
             read,
             "is not as the applied plan says",
         );
     }
     let Some(last) = facts
         .ok("apply")
-        .filter(|call| call.answer["status"] == "succeeded")
+        .filter(|call| call.response["status"] == "succeeded")
         .last()
     else {
         return;
     };
-    let (schedules, round) = (facts.held.list("schedules"), last.value.int("round"));
-    row.of_call(
+    let (schedules, round) = (facts.final_state.list("schedules"), last.value.int("round"));
+    row.check_op(
         last.value["count"] == schedules.len(),
         last,
         "schedules are missing",
@@ -257,7 +260,7 @@ pub(super) fn plans(facts: &Facts, row: &mut Row) {
     for schedule in schedules {
         // The run may have ended in the middle of the next plan.
         let is_current = (round..=round + 1).contains(&schedule.int("payload"));
-        row.of_record(
+        row.check_record(
             is_current && schedule["generation"] == schedule["payload"],
             schedule,
             "missed a plan, or got one twice",
@@ -265,7 +268,7 @@ pub(super) fn plans(facts: &Facts, row: &mut Row) {
     }
 }
 
-pub(super) fn one_per_key(facts: &Facts, row: &mut Row) {
+pub(super) fn one_per_key(facts: &HistoryView, row: &mut CheckResult) {
     let made = grouped(facts.executions.values(), |e| e.text("payload"));
     let keyed = facts
         .calls
@@ -281,7 +284,7 @@ pub(super) fn one_per_key(facts: &Facts, row: &mut Row) {
             .filter_map(|payload| made.get(payload))
             .map(Vec::len)
             .sum();
-        row.of_call(count <= 1, calls[0], "its key made several executions");
+        row.check_op(count <= 1, calls[0], "its key made several executions");
         let Some(first) = calls.iter().find(|call| call.is_ok()) else {
             continue;
         };
@@ -290,22 +293,22 @@ pub(super) fn one_per_key(facts: &Facts, row: &mut Row) {
             if call.is_ok() {
                 let is_repeated = ["execution_id", "log_index"]
                     .iter()
-                    .all(|f| call.answer[f] == first.answer[f]);
-                row.of_call(
+                    .all(|f| call.response[f] == first.response[f]);
+                row.check_op(
                     is_same && is_repeated,
                     call,
                     "differs from the first call with its key",
                 );
             } else if call.error.ends_with("idempotency_conflict") && call.start > first.end {
-                row.of_call(!is_same, call, "a conflict with the same body");
+                row.check_op(!is_same, call, "a conflict with the same body");
             }
         }
     }
 }
 
-pub(super) fn one_effect(facts: &Facts, row: &mut Row) {
+pub(super) fn one_effect(facts: &HistoryView, row: &mut CheckResult) {
     let reasoned = facts
-        .held
+        .final_state
         .list("audit")
         .iter()
         // Skip plan steps: the server generates their reasons, and may retry a step.
@@ -313,19 +316,19 @@ pub(super) fn one_effect(facts: &Facts, row: &mut Row) {
             record["reason"].is_string() && !record.text("action").starts_with("step.")
         });
     for records in grouped(reasoned, |record| record.text("reason")).values() {
-        row.of_record(records.len() == 1, records[0], "recorded more than once");
+        row.check_record(records.len() == 1, records[0], "recorded more than once");
     }
     for calls in grouped(audited(facts), |call| call.value.text("reason")).values() {
         let is_one = calls
             .iter()
-            .all(|call| call.answer["log_index"] == calls[0].answer["log_index"]);
-        row.of_call(is_one, calls[0], "its repeat has another log index");
+            .all(|call| call.response["log_index"] == calls[0].response["log_index"]);
+        row.check_op(is_one, calls[0], "its repeat has another log index");
     }
     let fresh = facts
         .accepted()
         .filter(|call| call.f != "renew" && call.result()["replayed"] != true);
     for reports in grouped(fresh, |call| (id(&call.value), super::token(&call.value))).values() {
-        row.of_call(
+        row.check_op(
             reports.len() == 1,
             reports[0],
             "taken as new more than once",

@@ -10,21 +10,21 @@ mod admission;
 mod durability;
 mod leases;
 mod lifecycle;
-mod moves;
 mod occurrences;
+mod provider_moves;
 mod register;
 #[cfg(test)]
 mod tests;
-mod whole;
+mod whole_run;
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-pub(super) use self::moves::runs_of_moved;
 pub(super) use self::occurrences::targets;
-use super::Fields;
-use super::history::{Call, MS};
+pub(super) use self::provider_moves::runs_of_moved;
+use super::JsonFields;
+use super::history::{HistoryOp, MS};
 
 pub(super) const BACKOFF_MS: i64 = 200;
 pub(super) const BACKOFF_MAX_MS: i64 = 800;
@@ -49,10 +49,18 @@ impl Verdict {
     }
 }
 
-type Check = (&'static str, &'static str, fn(&Facts, &mut Row));
+type Check = (
+    &'static str,
+    &'static str,
+    fn(&HistoryView, &mut CheckResult),
+);
 
 const OF_EACH_WORKLOAD: &[Check] = &[
-    ("D1", "Nothing acknowledged is lost", durability::kept),
+    (
+        "D1",
+        "Nothing acknowledged is lost",
+        durability::nothing_lost,
+    ),
     (
         "D2",
         "Nothing appears that nobody asked for",
@@ -95,7 +103,11 @@ const OF_EACH_WORKLOAD: &[Check] = &[
         "A plan changes each schedule exactly once",
         durability::plans,
     ),
-    ("M2", "A moved cron runs each due time once", moves::once),
+    (
+        "M2",
+        "A moved cron runs each due time once",
+        provider_moves::once,
+    ),
     (
         "O1",
         "Each due time has exactly one record",
@@ -119,7 +131,7 @@ const OF_EACH_WORKLOAD: &[Check] = &[
     (
         "O5",
         "Runs match targets without their ids",
-        occurrences::blind,
+        occurrences::match_by_time,
     ),
     (
         "O6",
@@ -132,9 +144,9 @@ const OF_EACH_WORKLOAD: &[Check] = &[
         "An execution has one lease at a time",
         leases::exclusive,
     ),
-    ("L2", "Fencing tokens only grow", leases::growing),
+    ("L2", "Fencing tokens only grow", leases::tokens_grow),
     ("L3", "A stale token is refused", leases::stale),
-    ("L4", "No lease expires early", leases::lasting),
+    ("L4", "No lease expires early", leases::no_early_expiry),
     (
         "L5",
         "The fenced resource agrees with the cluster",
@@ -177,7 +189,7 @@ const OF_EACH_WORKLOAD: &[Check] = &[
     (
         "U1",
         "New fields wait for the last node's upgrade",
-        whole::upgrade,
+        whole_run::upgrade,
     ),
 ];
 
@@ -185,32 +197,32 @@ const OF_THE_RUN: &[Check] = &[
     (
         "N1",
         "No crash, no 500, and equal rows on all disks",
-        whole::sound,
+        whole_run::nodes_healthy,
     ),
-    ("F1", "The cluster recovers and drains", whole::recovery),
-    ("F3", "Availability between faults", whole::availability),
-    ("T3", "Lateness between faults", whole::lateness),
+    ("F1", "The cluster recovers and drains", whole_run::recovery),
+    ("F3", "Availability between faults", whole_run::availability),
+    ("T3", "Lateness between faults", whole_run::lateness),
     (
         "V1",
         "The run tested something, and cleaned up",
-        whole::meaningful,
+        whole_run::meaningful,
     ),
 ];
 
 /// The result of one check, shown as a row of the report.
 #[derive(Debug, Default)]
-pub(super) struct Row {
+pub(super) struct CheckResult {
     pub(super) id: &'static str,
     pub(super) claim: &'static str,
     pub(super) verdict: Verdict,
     /// Number of cases checked. If zero, the result only reports measurements.
     pub(super) cases: usize,
     pub(super) problems: Vec<String>,
-    pub(super) figures: Vec<String>,
+    pub(super) metrics: Vec<String>,
 }
 
-impl Row {
-    fn weigh(&mut self, holds: bool, otherwise: Verdict, evidence: impl FnOnce() -> String) {
+impl CheckResult {
+    fn record_case(&mut self, holds: bool, otherwise: Verdict, evidence: impl FnOnce() -> String) {
         self.cases += 1;
         if !holds {
             self.verdict = self.verdict.max(otherwise);
@@ -218,13 +230,13 @@ impl Row {
         }
     }
 
-    fn that(&mut self, holds: bool, evidence: impl FnOnce() -> String) {
-        self.weigh(holds, Verdict::Invalid, evidence);
+    fn check(&mut self, holds: bool, evidence: impl FnOnce() -> String) {
+        self.record_case(holds, Verdict::Invalid, evidence);
     }
 
-    fn of_call(&mut self, holds: bool, call: &Call, wrong: &str) {
-        self.that(holds, || {
-            let Call {
+    fn check_op(&mut self, holds: bool, call: &HistoryOp, wrong: &str) {
+        self.check(holds, || {
+            let HistoryOp {
                 index,
                 workload,
                 f,
@@ -238,8 +250,8 @@ impl Row {
         });
     }
 
-    fn of_record(&mut self, holds: bool, record: &Value, wrong: &str) {
-        self.that(holds, || format!("{wrong}: {record}"));
+    fn check_record(&mut self, holds: bool, record: &Value, wrong: &str) {
+        self.check(holds, || format!("{wrong}: {record}"));
     }
 }
 
@@ -270,9 +282,9 @@ pub(super) fn grouped<K: Ord, T>(
 }
 
 /// A running maximum over timestamped values, which returns the highest value seen before a given time.
-struct Highest(Vec<(i64, i64)>);
+struct RunningMax(Vec<(i64, i64)>);
 
-impl Highest {
+impl RunningMax {
     fn of(moments_and_values: impl Iterator<Item = (i64, i64)>) -> Self {
         let mut steps: Vec<_> = moments_and_values.collect();
         steps.sort_unstable();
@@ -291,21 +303,22 @@ impl Highest {
 }
 
 /// The history of one workload, or of all, plus the harness's own records, indexed for the checks.
-pub(super) struct Facts<'a> {
-    pub(super) calls: Vec<&'a Call>,
+pub(super) struct HistoryView<'a> {
+    pub(super) calls: Vec<&'a HistoryOp>,
     pub(super) setting: &'a Value,
     /// The first node's final state, or null if the run ended before reading it.
-    held: &'a Value,
+    final_state: &'a Value,
     executions: BTreeMap<&'a str, &'a Value>,
     /// A lower bound on the cluster's log time at each point in the history.
-    log_time: Highest,
-    leaps: Highest,
+    log_time: RunningMax,
+    leaps: RunningMax,
 }
 
-impl<'a> Facts<'a> {
-    pub(super) fn of(calls: &'a [Call], workload: Option<&str>) -> Self {
-        let belongs =
-            |call: &&Call| call.workload.is_empty() || workload.is_none_or(|w| w == call.workload);
+impl<'a> HistoryView<'a> {
+    pub(super) fn of(calls: &'a [HistoryOp], workload: Option<&str>) -> Self {
+        let belongs = |call: &&HistoryOp| {
+            call.workload.is_empty() || workload.is_none_or(|w| w == call.workload)
+        };
         let calls: Vec<_> = calls.iter().filter(belongs).collect();
         let noted = |f: &'static str| calls.iter().copied().filter(move |call| call.did(f));
         let first = |f| noted(f).next().map_or(&Value::Null, |call| &call.value);
@@ -315,33 +328,35 @@ impl<'a> Facts<'a> {
         });
         Self {
             setting: first("setting"),
-            held: first("final"),
+            final_state: first("final"),
             executions: first("final")
                 .list("executions")
                 .iter()
                 .map(|e| (id(e), e))
                 .collect(),
-            log_time: Highest::of(noted("view").map(|call| (call.end, call.value.int("log_time")))),
-            leaps: Highest::of(leaps),
+            log_time: RunningMax::of(
+                noted("view").map(|call| (call.end, call.value.int("log_time"))),
+            ),
+            leaps: RunningMax::of(leaps),
             calls,
         }
     }
 
-    pub(super) fn ok(&self, f: &str) -> impl Iterator<Item = &'a Call> {
+    pub(super) fn ok(&self, f: &str) -> impl Iterator<Item = &'a HistoryOp> {
         self.calls
             .iter()
             .copied()
             .filter(move |call| call.did(f) && call.process != "nemesis")
     }
 
-    pub(super) fn of_clients(&self) -> impl Iterator<Item = &'a Call> {
+    pub(super) fn of_clients(&self) -> impl Iterator<Item = &'a HistoryOp> {
         self.calls
             .iter()
             .copied()
             .filter(|call| call.process.is_number())
     }
 
-    pub(super) fn faults(&self) -> impl Iterator<Item = &'a Call> {
+    pub(super) fn faults(&self) -> impl Iterator<Item = &'a HistoryOp> {
         self.calls
             .iter()
             .copied()
@@ -380,7 +395,7 @@ impl<'a> Facts<'a> {
 
     /// Whether a worker's run completed its execution. After the clocks jump by days, the cluster no longer recognises
     /// a retried report, so the attempt's stored outcome decides.
-    pub(super) fn counts(&self, run: &Value) -> bool {
+    pub(super) fn is_completion(&self, run: &Value) -> bool {
         let has_leapt = self.leaps.before(i64::MAX) > self.leaps.before(run.int("start"));
         run["accepted"] == true || (has_leapt && self.attempt(run)["outcome"] == "succeeded")
     }
@@ -393,13 +408,18 @@ impl<'a> Facts<'a> {
     }
 
     /// Each lease that a worker got, with its claim.
-    fn grants(&self) -> impl Iterator<Item = (&'a Call, &'a Value)> {
-        self.ok("claim")
-            .flat_map(|claim| claim.answer.list("leases").iter().map(move |l| (claim, l)))
+    fn grants(&self) -> impl Iterator<Item = (&'a HistoryOp, &'a Value)> {
+        self.ok("claim").flat_map(|claim| {
+            claim
+                .response
+                .list("leases")
+                .iter()
+                .map(move |l| (claim, l))
+        })
     }
 
     /// Reports and renewals that the cluster accepted.
-    fn accepted(&self) -> impl Iterator<Item = &'a Call> {
+    fn accepted(&self) -> impl Iterator<Item = &'a HistoryOp> {
         self.calls
             .iter()
             .copied()
@@ -408,35 +428,37 @@ impl<'a> Facts<'a> {
 }
 
 /// Runs all checks, and returns the results of those that had data to examine.
-pub(super) fn all(calls: &[Call]) -> Vec<Row> {
-    let whole = [Facts::of(calls, None)];
+pub(super) fn all(calls: &[HistoryOp]) -> Vec<CheckResult> {
+    let whole = [HistoryView::of(calls, None)];
     let workloads = whole[0].setting.text("workloads").split(',');
-    let each: Vec<_> = workloads.map(|name| Facts::of(calls, Some(name))).collect();
+    let each: Vec<_> = workloads
+        .map(|name| HistoryView::of(calls, Some(name)))
+        .collect();
     let mut rows = Vec::new();
     for (checks, parts) in [(OF_EACH_WORKLOAD, &each[..]), (OF_THE_RUN, &whole[..])] {
         for (id, claim, check) in checks {
-            let mut row = Row {
+            let mut row = CheckResult {
                 id,
                 claim,
-                ..Row::default()
+                ..CheckResult::default()
             };
             // Without the final state, these checks would report everything as lost. Check F1 or V1 reports why it is
             // missing.
             let compares = "D1 D2 D4 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5".contains(id);
             for facts in parts
                 .iter()
-                .filter(|facts| !(compares && facts.held.is_null()))
+                .filter(|facts| !(compares && facts.final_state.is_null()))
             {
                 check(facts, &mut row);
             }
             rows.push(row);
         }
     }
-    rows.retain(|row| row.cases > 0 || !row.figures.is_empty());
+    rows.retain(|row| row.cases > 0 || !row.metrics.is_empty());
     rows
 }
 
-pub(super) fn verdict(rows: &[Row]) -> Verdict {
+pub(super) fn verdict(rows: &[CheckResult]) -> Verdict {
     rows.iter()
         .map(|row| row.verdict)
         .max()

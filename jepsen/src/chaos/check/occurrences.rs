@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{Facts, MISFIRE_THRESHOLD_MS, Row, grouped, id};
-use crate::chaos::Fields;
+use super::{CheckResult, HistoryView, MISFIRE_THRESHOLD_MS, grouped, id};
+use crate::chaos::JsonFields;
 
 fn nominal(of: &Value) -> i64 {
     of.int("nominal_at")
@@ -20,9 +20,9 @@ fn last(record: &Value) -> i64 {
 }
 
 /// Each schedule with its occurrence records, oldest first.
-fn ledgers<'a>(facts: &Facts<'a>) -> impl Iterator<Item = (&'a Value, Vec<&'a Value>)> {
+fn histories<'a>(facts: &HistoryView<'a>) -> impl Iterator<Item = (&'a Value, Vec<&'a Value>)> {
     facts.ok("schedule").map(|call| {
-        let mut records: Vec<_> = facts.held["occurrences"]
+        let mut records: Vec<_> = facts.final_state["occurrences"]
             .list(call.value.text("id"))
             .iter()
             .collect();
@@ -43,34 +43,34 @@ fn first_time(schedule: &Value, records: &[&Value]) -> i64 {
         * period
 }
 
-pub(super) fn one_record(facts: &Facts, row: &mut Row) {
-    for (schedule, records) in ledgers(facts) {
+pub(super) fn one_record(facts: &HistoryView, row: &mut CheckResult) {
+    for (schedule, records) in histories(facts) {
         let (name, period, mut next) = (
             schedule.text("id"),
             schedule.int("period"),
             first_time(schedule, &records),
         );
         for record in records {
-            row.that(nominal(record) == next, || {
+            row.check(nominal(record) == next, || {
                 format!("{name}: {next} is next, and the record is {record}")
             });
             let count = (last(record) - nominal(record)) / period + 1;
             let is_counted = record.int("count") == count
                 || (record["at_least"] == true && record.int("count") <= count);
-            row.of_record(is_counted, record, "miscounted");
+            row.check_record(is_counted, record, "miscounted");
             next = last(record) + period;
         }
-        row.that(next > facts.held.int("horizon"), || {
+        row.check(next > facts.final_state.int("horizon"), || {
             format!("{name}: no record from {next} on")
         });
     }
 }
 
 /// The schedule's pauses, oldest first. Each has its start time, and the audit record of the resume if there was one.
-fn pauses<'a>(facts: &Facts<'a>, schedule: &Value) -> Vec<(i64, Option<&'a Value>)> {
+fn pauses<'a>(facts: &HistoryView<'a>, schedule: &Value) -> Vec<(i64, Option<&'a Value>)> {
     let mut spans: Vec<(i64, Option<&Value>)> = Vec::new();
     for record in facts
-        .held
+        .final_state
         .list("audit")
         .iter()
         .rev()
@@ -89,15 +89,15 @@ fn resumed_at(resume: Option<&Value>) -> i64 {
     resume.map_or(i64::MAX, |record| record.int("at"))
 }
 
-pub(super) fn ran(facts: &Facts, row: &mut Row) {
-    for (schedule, records) in ledgers(facts) {
+pub(super) fn ran(facts: &HistoryView, row: &mut CheckResult) {
+    for (schedule, records) in histories(facts) {
         let resumes = pauses(facts, schedule)
             .into_iter()
             .filter_map(|(_, resume)| resume);
         let last_resume = resumes.map(|resume| resume.int("at")).max();
         for record in records
             .iter()
-            .filter(|record| nominal(record) <= facts.held.int("horizon"))
+            .filter(|record| nominal(record) <= facts.final_state.int("horizon"))
         {
             let execution = facts.execution(record);
             let is_explained = match record.text("reason") {
@@ -105,12 +105,12 @@ pub(super) fn ran(facts: &Facts, row: &mut Row) {
                 "paused" => Some(last(record)) <= last_resume,
                 _ => execution["state"] == "succeeded" && nominal(execution) == nominal(record),
             };
-            row.of_record(is_explained, record, "did not run");
+            row.check_record(is_explained, record, "did not run");
         }
     }
 }
 
-pub(super) fn one_execution(facts: &Facts, row: &mut Row) {
+pub(super) fn one_execution(facts: &HistoryView, row: &mut CheckResult) {
     let seen = facts
         .ok("run")
         .map(|run| &run.value)
@@ -119,7 +119,7 @@ pub(super) fn one_execution(facts: &Facts, row: &mut Row) {
         .chain(facts.executions.values().copied())
         .filter(|one| one["schedule_id"].is_string());
     for same in grouped(all, |one| (one.text("schedule_id"), nominal(one))).values() {
-        row.of_record(
+        row.check_record(
             same.iter().all(|one| id(one) == id(same[0])),
             same[0],
             "its time has another execution",
@@ -128,7 +128,7 @@ pub(super) fn one_execution(facts: &Facts, row: &mut Row) {
 }
 
 /// Each schedule with its *targets*: the due times that were not recorded as skipped, and so must run.
-pub(in crate::chaos) fn targets<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Vec<i64>)> {
+pub(in crate::chaos) fn targets<'a>(facts: &HistoryView<'a>) -> Vec<(&'a str, Vec<i64>)> {
     let of_one = |(schedule, records): (&'a Value, Vec<&Value>)| {
         let skipped = records.iter().filter(|record| id(record).is_empty());
         let skipped: BTreeMap<_, _> = skipped
@@ -137,7 +137,7 @@ pub(in crate::chaos) fn targets<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Vec<i64>
         let end = records
             .last()
             .map_or(0, |record| last(record))
-            .max(facts.held.int("horizon"));
+            .max(facts.final_state.int("horizon"));
         let (mut times, mut at) = (Vec::new(), first_time(schedule, &records));
         while at <= end {
             match skipped.get(&at) {
@@ -148,43 +148,45 @@ pub(in crate::chaos) fn targets<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Vec<i64>
         }
         (schedule.text("id"), times)
     };
-    ledgers(facts).map(of_one).collect()
+    histories(facts).map(of_one).collect()
 }
 
 /// Matches runs to due times by time alone, without ids. Faults can delay a run indefinitely, so each due time is
 /// matched with the earliest unmatched run after it.
-pub(super) fn blind(facts: &Facts, row: &mut Row) {
+pub(super) fn match_by_time(facts: &HistoryView, row: &mut CheckResult) {
     let (mut count, mut repeats) = (0, 0);
     for (schedule, targets) in targets(facts) {
         let runs = facts
             .ok("run")
             .filter(|run| run.value["schedule_id"] == schedule);
-        let (mut runs, others): (Vec<_>, Vec<_>) = runs.partition(|run| facts.counts(&run.value));
+        let (mut runs, others): (Vec<_>, Vec<_>) =
+            runs.partition(|run| facts.is_completion(&run.value));
         runs.sort_by_key(|run| run.value.int("start"));
         (count, repeats) = (count + targets.len(), repeats + others.len());
         let mut open = targets.into_iter().peekable();
         for run in runs {
             let began = facts.wall_ms(run.value.int("start")) + facts.setting.int("skew_ms");
-            row.of_call(
+            row.check_op(
                 open.next_if(|target| *target <= began).is_some(),
                 run,
                 "a surplus run",
             );
         }
         for target in open {
-            row.that(false, || format!("{schedule}: no run is left for {target}"));
+            row.check(false, || format!("{schedule}: no run is left for {target}"));
         }
     }
     if let Some(call) = facts.ok("schedule").next() {
-        row.figures.push(format!(
+        row.metrics.push(format!(
             "{}: {count} targets, {repeats} surplus attempts that did not count",
             call.workload
         ));
     }
 }
 
-pub(super) fn misfire(facts: &Facts, row: &mut Row) {
-    for (schedule, records) in ledgers(facts).filter(|(schedule, _)| !schedule["keeps"].is_null()) {
+pub(super) fn misfire(facts: &HistoryView, row: &mut CheckResult) {
+    for (schedule, records) in histories(facts).filter(|(schedule, _)| !schedule["keeps"].is_null())
+    {
         let (name, period, keeps) = (
             schedule.text("id"),
             schedule.int("period"),
@@ -204,7 +206,7 @@ pub(super) fn misfire(facts: &Facts, row: &mut Row) {
                 0 => created_at.is_none_or(|at| at - last(gap) > MISFIRE_THRESHOLD_MS),
                 _ => length > MISFIRE_THRESHOLD_MS,
             };
-            row.of_record(is_late, gap, "skipped within the threshold");
+            row.check_record(is_late, gap, "skipped within the threshold");
             owed.extend((1..=keeps).map(|n| last(gap) + n * period));
             skipped += (last(gap) - nominal(gap)) / period + 1;
         }
@@ -216,7 +218,7 @@ pub(super) fn misfire(facts: &Facts, row: &mut Row) {
                 .collect()
         };
         let (made_up, on_time) = (times("catch_up"), times("due"));
-        row.that(made_up == owed, || {
+        row.check(made_up == owed, || {
             format!("{name}: made up {made_up:?} instead of {owed:?}")
         });
         for downtime in facts.ok("downtime") {
@@ -235,19 +237,19 @@ pub(super) fn misfire(facts: &Facts, row: &mut Row) {
                     .range(down..missed_until)
                     .chain(made_up.range(down..up - keeps * period))
                     .next();
-                row.that(ran.is_none(), || {
+                row.check(ran.is_none(), || {
                     format!("{name}: {ran:?} ran, though all nodes were down until {up}")
                 });
             }
         }
-        row.figures.push(format!(
+        row.metrics.push(format!(
             "{name}: {skipped} skipped, {} made up",
             made_up.len()
         ));
     }
 }
 
-pub(super) fn paused(facts: &Facts, row: &mut Row) {
+pub(super) fn paused(facts: &HistoryView, row: &mut CheckResult) {
     let resumes = grouped(
         facts.calls.iter().filter(|call| call.f == "resume"),
         |call| call.value.text("reason"),
@@ -261,7 +263,7 @@ pub(super) fn paused(facts: &Facts, row: &mut Row) {
             .filter(|e| e["schedule_id"] == schedule["id"])
         {
             if let Some((_, resume)) = before(execution.int("created_at")) {
-                row.of_record(
+                row.check_record(
                     execution.int("created_at") >= resumed_at(*resume),
                     execution,
                     "created in a pause",
@@ -271,7 +273,7 @@ pub(super) fn paused(facts: &Facts, row: &mut Row) {
             let asked = before(nominal(execution))
                 .and_then(|(_, resume)| resumes.get((*resume)?.text("reason")));
             if let Some(asked) = asked {
-                row.of_record(
+                row.check_record(
                     nominal(execution) >= facts.log_time.before(asked[0].start),
                     execution,
                     "its time was in a pause",
@@ -281,10 +283,10 @@ pub(super) fn paused(facts: &Facts, row: &mut Row) {
     }
 }
 
-pub(super) fn never_early(facts: &Facts, row: &mut Row) {
+pub(super) fn never_early(facts: &HistoryView, row: &mut CheckResult) {
     for (execution, attempt) in facts.attempts() {
         let due = execution.int("due_at").max(nominal(execution));
-        row.of_record(
+        row.check_record(
             attempt.int("leased_at") >= due,
             execution,
             "early by the cluster's time",
@@ -292,7 +294,7 @@ pub(super) fn never_early(facts: &Facts, row: &mut Row) {
     }
     for (claim, lease) in facts.grants() {
         let latest = facts.wall_ms(claim.end) + facts.setting.int("skew_ms");
-        row.of_call(
+        row.check_op(
             lease.int("due_at") <= latest,
             claim,
             "early by the harness's clock",

@@ -6,23 +6,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Facts, Highest, Row, Verdict, grouped};
-use crate::chaos::Fields;
-use crate::chaos::history::{Call, Outcome};
+use super::{CheckResult, HistoryView, RunningMax, Verdict, grouped};
+use crate::chaos::JsonFields;
+use crate::chaos::history::{HistoryOp, Outcome};
 
 /// Maximum number of states that the search visits for one register.
 const BUDGET: usize = 200_000;
 
 /// A read, write or compare-and-set on a register. Written values are unique and positive; 0 means no value.
-struct Step {
+struct RegisterOp {
     start: i64,
     end: i64,
-    finds: Option<i64>,
-    leaves: Option<i64>,
+    reads: Option<i64>,
+    writes: Option<i64>,
 }
 
-fn registers<'a>(facts: &Facts<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
-    let counts = |call: &&Call| match call.f.as_str() {
+fn registers<'a>(facts: &HistoryView<'a>) -> BTreeMap<i64, Vec<&'a HistoryOp>> {
+    let counts = |call: &&HistoryOp| match call.f.as_str() {
         "read" => call.is_ok(),
         "write" | "cas" => call.outcome != Outcome::Fail,
         _ => false,
@@ -32,27 +32,27 @@ fn registers<'a>(facts: &Facts<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
     })
 }
 
-fn steps(calls: &[&Call]) -> Vec<Step> {
-    let step = |call: &&Call| Step {
+fn steps(calls: &[&HistoryOp]) -> Vec<RegisterOp> {
+    let step = |call: &&HistoryOp| RegisterOp {
         start: call.start,
         end: if call.is_ok() { call.end } else { i64::MAX },
-        finds: if call.f == "read" {
-            Some(call.answer.int("payload"))
+        reads: if call.f == "read" {
+            Some(call.response.int("payload"))
         } else {
             call.value["old"].as_i64()
         },
-        leaves: call.value["new"].as_i64(),
+        writes: call.value["new"].as_i64(),
     };
     let mut steps: Vec<_> = calls.iter().map(step).collect();
     // Drop writes with an unknown outcome whose value was never read. They explain nothing, and each doubles the
     // search.
-    let seen: BTreeSet<_> = steps.iter().map(|step| step.finds).collect();
-    steps.retain(|step| step.end < i64::MAX || seen.contains(&step.leaves));
+    let seen: BTreeSet<_> = steps.iter().map(|step| step.reads).collect();
+    steps.retain(|step| step.end < i64::MAX || seen.contains(&step.writes));
     steps
 }
 
 /// Searches for a linearization. Returns the verdict, and the end time of the first operation that no order explains.
-fn search(steps: &[Step], budget: usize) -> (Verdict, i64) {
+fn search(steps: &[RegisterOp], budget: usize) -> (Verdict, i64) {
     let mut stack = vec![(vec![false; steps.len()], 0)];
     let (mut visited, mut furthest) = (BTreeSet::new(), 0);
     while let Some((done, value)) = stack.pop() {
@@ -65,9 +65,9 @@ fn search(steps: &[Step], budget: usize) -> (Verdict, i64) {
             return (Verdict::Unknown, furthest);
         }
         for (i, step) in
-            open().filter(|(_, s)| s.start <= first_end && s.finds.is_none_or(|v| v == value))
+            open().filter(|(_, s)| s.start <= first_end && s.reads.is_none_or(|v| v == value))
         {
-            let mut next = (done.clone(), step.leaves.unwrap_or(value));
+            let mut next = (done.clone(), step.writes.unwrap_or(value));
             next.0[i] = true;
             if visited.insert(next.clone()) {
                 stack.push(next);
@@ -77,11 +77,11 @@ fn search(steps: &[Step], budget: usize) -> (Verdict, i64) {
     (Verdict::Invalid, furthest)
 }
 
-pub(super) fn linearizable(facts: &Facts, row: &mut Row) {
+pub(super) fn linearizable(facts: &HistoryView, row: &mut CheckResult) {
     for (key, calls) in registers(facts) {
         let (verdict, stuck) = search(&steps(&calls), BUDGET);
         row.cases += calls.len() - 1;
-        row.weigh(verdict == Verdict::Valid, verdict, || {
+        row.record_case(verdict == Verdict::Valid, verdict, || {
             let index = calls
                 .iter()
                 .find(|call| call.end == stuck)
@@ -91,29 +91,29 @@ pub(super) fn linearizable(facts: &Facts, row: &mut Row) {
     }
 }
 
-pub(super) fn generations(facts: &Facts, row: &mut Row) {
-    let generation = |call: &Call| call.answer.int("generation");
+pub(super) fn generations(facts: &HistoryView, row: &mut CheckResult) {
+    let generation = |call: &HistoryOp| call.response.int("generation");
     for mut calls in registers(facts).into_values() {
         calls.retain(|call| call.is_ok());
-        let known = Highest::of(calls.iter().map(|call| (call.end, generation(call))));
+        let known = RunningMax::of(calls.iter().map(|call| (call.end, generation(call))));
         let mut values = BTreeMap::new();
         for call in calls {
             let least = known.before(call.start) + i64::from(call.f != "read");
-            row.of_call(
+            row.check_op(
                 generation(call) >= least,
                 call,
                 "is behind a call that had ended",
             );
             let value = call.value["new"]
                 .as_i64()
-                .unwrap_or(call.answer.int("payload"));
-            row.of_call(
+                .unwrap_or(call.response.int("payload"));
+            row.check_op(
                 *values.entry(generation(call)).or_insert(value) == value,
                 call,
                 "its generation has two values",
             );
             if call.f == "cas" {
-                row.of_call(
+                row.check_op(
                     generation(call) == call.value.int("generation") + 1,
                     call,
                     "overwrote what it had not read",
@@ -122,7 +122,7 @@ pub(super) fn generations(facts: &Facts, row: &mut Row) {
         }
     }
     for read in facts.ok("stale-read") {
-        row.of_call(
+        row.check_op(
             generation(read) >= read.value.int("generation"),
             read,
             "is older than its min_index",
@@ -136,18 +136,18 @@ mod tests {
 
     #[test]
     fn a_search_that_runs_out_of_budget_says_unknown() {
-        let write = |value| Step {
+        let write = |value| RegisterOp {
             start: 0,
             end: 1,
-            finds: None,
-            leaves: Some(value),
+            reads: None,
+            writes: Some(value),
         };
         let mut steps: Vec<_> = (1..=8).map(write).collect();
-        steps.push(Step {
+        steps.push(RegisterOp {
             start: 2,
             end: 3,
-            finds: Some(99),
-            leaves: None,
+            reads: Some(99),
+            writes: None,
         });
         assert_eq!(search(&steps, 100).0, Verdict::Unknown);
         assert_eq!(search(&steps, BUDGET), (Verdict::Invalid, 3));

@@ -50,7 +50,7 @@ fn edit(lines: &mut Value, text: &str) {
     }
 }
 
-fn judged(lines: &Value) -> Vec<Row> {
+fn run_checks(lines: &Value) -> Vec<CheckResult> {
     let mut held = json!({"executions": [], "schedules": [], "dead_letters": [], "audit": [], "events": [], "occurrences": {"s": []}, "horizon": 0});
     let mut calls = Vec::new();
     for mut line in lines
@@ -68,7 +68,7 @@ fn judged(lines: &Value) -> Vec<Row> {
                 .push(line);
             continue;
         }
-        calls.push(Call {
+        calls.push(HistoryOp {
             start: line.int("start") * MS,
             end: line.int("end") * MS,
             workload: "queue".to_owned(),
@@ -77,7 +77,7 @@ fn judged(lines: &Value) -> Vec<Row> {
                 _ if line["start"] == line["end"] => "harness".into(),
                 _ => 0.into(),
             },
-            ..Call::of_line(&line)
+            ..HistoryOp::of_line(&line)
         });
     }
     for read in calls.iter_mut().filter(|call| call.f == "final") {
@@ -94,7 +94,7 @@ fn judged(lines: &Value) -> Vec<Row> {
 }
 
 #[test]
-fn doctored_histories_fail_and_odd_legal_ones_pass() {
+fn invalid_histories_fail_and_unusual_valid_ones_pass() {
     let (mut base, mut lines, mut wrong) = (Value::Null, json!({}), Vec::new());
     let (mut refused, mut passed) = (Vec::new(), Vec::new());
     for text in include_str!("cases.txt")
@@ -116,7 +116,7 @@ fn doctored_histories_fail_and_odd_legal_ones_pass() {
         case.split(" | ")
             .skip(1)
             .for_each(|change| edit(&mut doctored, change));
-        let rows = judged(&doctored);
+        let rows = run_checks(&doctored);
         let objections: Vec<_> = rows
             .iter()
             .filter(|row| row.verdict != Verdict::Valid)

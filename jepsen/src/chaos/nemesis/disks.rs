@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use futures::future::try_join_all;
 use nix::sys::signal::Signal::SIGKILL;
 
-use super::{Effect, Strike};
-use crate::chaos::nodes::{Dial, Node};
-use crate::chaos::{Fallible, rest};
+use super::{ActiveFault, FaultOutcome};
+use crate::chaos::nodes::{FaultSetting, Node};
+use crate::chaos::{ChaosResult, sleep_ms};
 
 /// Lists the non-empty files under `dir`, recursively.
-fn files_below(dir: &Path) -> Fallible<Vec<PathBuf>> {
+fn files_below(dir: &Path) -> ChaosResult<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -29,7 +29,7 @@ fn files_below(dir: &Path) -> Fallible<Vec<PathBuf>> {
 
 /// Truncates each file to its length at its last sync, and returns how many bytes were lost. With `tears`, a write-ahead
 /// log instead keeps its length and the first half of its unsynced bytes; the rest reads as zeros.
-fn drop_unsynced(node: &Node, tears: bool) -> Fallible<u64> {
+fn drop_unsynced(node: &Node, tears: bool) -> ChaosResult<u64> {
     let journal = fs::read(node.machine.join("journal"))?;
     let mut synced = BTreeMap::new();
     for [inode, length] in journal.as_chunks::<8>().0.as_chunks::<2>().0 {
@@ -54,40 +54,40 @@ fn drop_unsynced(node: &Node, tears: bool) -> Fallible<u64> {
     Ok(dropped)
 }
 
-impl Strike<'_> {
-    pub(super) async fn fail(&self, dial: Dial, error: &str) -> Fallible<Effect> {
-        self.victim()?.is_excused.set(true);
-        self.turn(dial, &[1], error).await
+impl ActiveFault<'_> {
+    pub(super) async fn fail(&self, dial: FaultSetting, error: &str) -> ChaosResult<FaultOutcome> {
+        self.victim()?.may_exit.set(true);
+        self.cycle_setting(dial, &[1], error).await
     }
 
-    pub(super) async fn slow(&mut self) -> Fallible<Effect> {
-        let ms = self.dice.pick(&[100, 500, 3000]);
-        self.turn(Dial::SyncMs, &[ms], &format!("{ms} ms a sync"))
+    pub(super) async fn slow(&mut self) -> ChaosResult<FaultOutcome> {
+        let ms = self.rng.pick(&[100, 500, 3000]);
+        self.cycle_setting(FaultSetting::SyncMs, &[ms], &format!("{ms} ms a sync"))
             .await
     }
 
-    pub(super) async fn power_cut(&mut self) -> Fallible<Effect> {
+    pub(super) async fn power_cut(&mut self) -> ChaosResult<FaultOutcome> {
         let victims = self.victims()?;
         // Stall syncs first, so that any response that wrongly does not wait for its sync has time to reach the client.
         victims
             .iter()
-            .try_for_each(|node| node.turn(Dial::SyncMs, 3_600_000))?;
-        rest(700).await;
+            .try_for_each(|node| node.set(FaultSetting::SyncMs, 3_600_000))?;
+        sleep_ms(700).await;
         try_join_all(victims.iter().map(|node| node.stop(SIGKILL))).await?;
-        let (mut dropped, tears) = (0, self.dice.below(2) == 0);
+        let (mut dropped, tears) = (0, self.rng.below(2) == 0);
         for node in &victims {
-            node.turn(Dial::SyncMs, 0)?;
+            node.set(FaultSetting::SyncMs, 0)?;
             dropped += drop_unsynced(node, tears)?;
         }
-        rest(self.ms / 2).await;
-        Ok(Effect::Installed(format!(
+        sleep_ms(self.ms / 2).await;
+        Ok(FaultOutcome::Installed(format!(
             "{}: {dropped} bytes {}",
             self.named(victims.len()),
             if tears { "torn" } else { "lost" }
         )))
     }
 
-    pub(super) async fn corrupt(&mut self) -> Fallible<Effect> {
+    pub(super) async fn corrupt(&mut self) -> ChaosResult<FaultOutcome> {
         let node = self.victim()?;
         node.stop(SIGKILL).await?;
         let mut files = files_below(&node.data)?;
@@ -104,24 +104,24 @@ impl Strike<'_> {
                 .any(|word| name(path).contains(word))
         });
         let (mut files, wanted) = (
-            self.dice.shuffled(files),
-            self.dice.pick(&[".log", ".sst", "MANIFEST", ""]),
+            self.rng.shuffled(files),
+            self.rng.pick(&[".log", ".sst", "MANIFEST", ""]),
         );
         files.sort_by_key(|path| !name(path).contains(wanted));
         let path = files.first().ok_or("the node has no files")?;
         let mut bytes = fs::read(path)?;
-        let at = self.dice.below(bytes.len());
-        let damage = match self.dice.below(4) {
+        let at = self.rng.below(bytes.len());
+        let damage = match self.rng.below(4) {
             0 => fs::remove_file(path).map(|()| "deleted".to_owned()),
             1 => fs::write(path, &bytes[..at]).map(|()| format!("truncated to {at} bytes")),
             _ => {
-                bytes[at] ^= 1 << self.dice.below(8);
+                bytes[at] ^= 1 << self.rng.below(8);
                 fs::write(path, bytes).map(|()| format!("flipped in byte {at}"))
             }
         }?;
         self.nodes()?.start(self.order[0])?;
-        node.is_excused.set(true);
-        rest(self.ms).await;
+        node.may_exit.set(true);
+        sleep_ms(self.ms).await;
         let fate = if node.process.pid().is_some() {
             "ran on"
         } else {
@@ -129,7 +129,7 @@ impl Strike<'_> {
         };
         // Replace the node now. Otherwise the damage might surface much later, when a second disk is also damaged.
         let replaced = self.replace().await?;
-        Ok(Effect::Installed(format!(
+        Ok(FaultOutcome::Installed(format!(
             "{} {damage}, the node {fate}; {replaced}",
             name(path)
         )))

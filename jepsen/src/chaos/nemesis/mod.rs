@@ -14,11 +14,11 @@ mod processes;
 use clap::ValueEnum;
 use serde_json::json;
 
-use super::dice::Dice;
-use super::history::{Call, Outcome};
-use super::nodes::{Dial, Node, Nodes};
-use super::run::{Phase, Run};
-use super::{Fallible, rest};
+use super::history::{HistoryOp, Outcome};
+use super::nodes::{FaultSetting, Node, Nodes};
+use super::run::{ChaosRun, Phase};
+use super::seeded_rng::SeededRng;
+use super::{ChaosResult, sleep_ms};
 
 /// The comments are what `--help` shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -113,7 +113,7 @@ pub(super) fn name(of: &impl ValueEnum) -> String {
         .unwrap_or_default()
 }
 
-enum Effect {
+enum FaultOutcome {
     Installed(String),
     /// The fault cannot be injected in this environment.
     Skipped(&'static str),
@@ -121,7 +121,7 @@ enum Effect {
     Indeterminate(String),
 }
 
-impl Effect {
+impl FaultOutcome {
     fn of(has_bitten: bool, note: String) -> Self {
         if has_bitten {
             Self::Installed(note)
@@ -132,40 +132,40 @@ impl Effect {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Planned {
+struct PlannedFault {
     nemesis: Nemesis,
     after_ms: i64,
     for_ms: i64,
-    dice: Dice,
+    rng: SeededRng,
 }
 
 /// Plans an endless sequence of faults. Each round has every kind of fault once, in random order.
-fn plan(mut dice: Dice, nemeses: &[Nemesis]) -> impl Iterator<Item = Planned> {
+fn plan(mut dice: SeededRng, nemeses: &[Nemesis]) -> impl Iterator<Item = PlannedFault> {
     let mut round = Vec::new();
     std::iter::from_fn(move || {
         if round.is_empty() {
             round = dice.shuffled(nemeses.to_vec());
         }
-        Some(Planned {
+        Some(PlannedFault {
             nemesis: round.pop()?,
             after_ms: dice.between(2000, 6000),
             for_ms: dice.between(2000, 5000),
-            dice: Dice::new(dice.draw(), "fault"),
+            rng: SeededRng::new(dice.draw(), "fault"),
         })
     })
 }
 
 /// A fault that is being injected.
-struct Strike<'a> {
-    run: &'a Run,
-    dice: Dice,
+struct ActiveFault<'a> {
+    run: &'a ChaosRun,
+    rng: SeededRng,
     ms: i64,
     /// All node indexes, with the target first. In two of three faults, the leader is chosen as the target.
     order: Vec<usize>,
 }
 
-impl<'a> Strike<'a> {
-    fn nodes(&self) -> Fallible<&'a Nodes> {
+impl<'a> ActiveFault<'a> {
+    fn nodes(&self) -> ChaosResult<&'a Nodes> {
         Ok(self
             .run
             .nodes
@@ -173,14 +173,14 @@ impl<'a> Strike<'a> {
             .ok_or("the cluster is not the run's own")?)
     }
 
-    fn victim(&self) -> Fallible<&'a Node> {
+    fn victim(&self) -> ChaosResult<&'a Node> {
         Ok(&self.nodes()?.all[self.order[0]])
     }
 
     /// Picks the target nodes at random: one node, a majority, or all.
-    fn victims(&mut self) -> Fallible<Vec<&'a Node>> {
+    fn victims(&mut self) -> ChaosResult<Vec<&'a Node>> {
         let (all, size) = (&self.nodes()?.all, self.order.len());
-        let count = self.dice.pick(&[1, 1, size / 2 + 1, size]);
+        let count = self.rng.pick(&[1, 1, size / 2 + 1, size]);
         Ok(self.order[..count]
             .iter()
             .map(|place| &all[*place])
@@ -197,31 +197,36 @@ impl<'a> Strike<'a> {
     }
 
     /// Cycles one fault setting of the target node through `values` for the fault's duration, and then resets it.
-    async fn turn(&self, dial: Dial, values: &[i64], note: &str) -> Fallible<Effect> {
+    async fn cycle_setting(
+        &self,
+        dial: FaultSetting,
+        values: &[i64],
+        note: &str,
+    ) -> ChaosResult<FaultOutcome> {
         let node = self.victim()?;
-        let before = node.read(Dial::Hits)?;
+        let before = node.read(FaultSetting::Hits)?;
         for (_, value) in (0..self.ms / 100).zip(values.iter().cycle()) {
-            node.turn(dial, *value)?;
-            rest(100).await;
+            node.set(dial, *value)?;
+            sleep_ms(100).await;
         }
-        node.turn(dial, 0)?;
-        Ok(Effect::of(
-            node.read(Dial::Hits)? > before,
+        node.set(dial, 0)?;
+        Ok(FaultOutcome::of(
+            node.read(FaultSetting::Hits)? > before,
             format!("{}: {note}", self.named(1)),
         ))
     }
 
-    async fn land(&mut self, nemesis: Nemesis) -> Fallible<Effect> {
+    async fn inject(&mut self, nemesis: Nemesis) -> ChaosResult<FaultOutcome> {
         use Nemesis as N;
         let needs_others = matches!(
             nemesis,
             N::DiskCorrupt | N::Membership | N::Snapshot | N::ClockJump | N::ClockDrift
         );
         if self.order.len() < 3 && (needs_others || nemesis.is_network()) {
-            return Ok(Effect::Skipped("needs three nodes"));
+            return Ok(FaultOutcome::Skipped("needs three nodes"));
         }
         match nemesis {
-            N::All | N::None => Ok(Effect::Skipped("is no fault")),
+            N::All | N::None => Ok(FaultOutcome::Skipped("is no fault")),
             N::Kill => self.kill().await,
             N::KillAtDue => self.kill_at_due().await,
             N::Pause => self.pause().await,
@@ -232,12 +237,12 @@ impl<'a> Strike<'a> {
             N::Delay | N::Loss => self.degrade(nemesis == N::Loss).await,
             N::ClockJump => self.jump().await,
             N::ClockDrift => self.drift().await,
-            N::DiskFull => self.fail(Dial::Full, "ENOSPC").await,
-            N::DiskFail => self.fail(Dial::SyncFails, "EIO").await,
+            N::DiskFull => self.fail(FaultSetting::Full, "ENOSPC").await,
+            N::DiskFail => self.fail(FaultSetting::SyncFails, "EIO").await,
             N::DiskSlow => self.slow().await,
             N::DiskCorrupt => self.corrupt().await,
             N::PowerCut => self.power_cut().await,
-            N::Membership => self.replace().await.map(Effect::Installed),
+            N::Membership => self.replace().await.map(FaultOutcome::Installed),
             N::Snapshot => self.snapshot().await,
             N::Outage => self.outage().await,
             N::Transfer => Ok(self.transfer().await),
@@ -247,11 +252,11 @@ impl<'a> Strike<'a> {
     }
 }
 
-async fn strike(run: &Run, planned: Planned) -> Fallible {
-    let Planned {
+async fn inject_and_record(run: &ChaosRun, planned: PlannedFault) -> ChaosResult {
+    let PlannedFault {
         nemesis,
         for_ms: ms,
-        mut dice,
+        rng: mut dice,
         ..
     } = planned;
     let mut order = dice.shuffled((0..run.servers.urls.len()).collect());
@@ -261,38 +266,42 @@ async fn strike(run: &Run, planned: Planned) -> Fallible {
     let value = json!({"network": nemesis.is_network()});
     let mut call = run
         .history
-        .begin(Call::new("nemesis", "", &name(&nemesis), value));
-    let landed = Strike {
+        .begin(HistoryOp::new("nemesis", "", &name(&nemesis), value));
+    let landed = ActiveFault {
         run,
-        dice,
+        rng: dice,
         ms,
         order,
     }
-    .land(nemesis)
+    .inject(nemesis)
     .await;
     let (outcome, effect, note) = match &landed {
-        Ok(Effect::Installed(note)) => (Outcome::Ok, "installed", note.clone()),
-        Ok(Effect::Skipped(why)) => (Outcome::Fail, "skipped", (*why).to_owned()),
-        Ok(Effect::Indeterminate(note)) => (Outcome::Info, "indeterminate", note.clone()),
+        Ok(FaultOutcome::Installed(note)) => (Outcome::Ok, "installed", note.clone()),
+        Ok(FaultOutcome::Skipped(why)) => (Outcome::Fail, "skipped", (*why).to_owned()),
+        Ok(FaultOutcome::Indeterminate(note)) => (Outcome::Info, "indeterminate", note.clone()),
         Err(error) => (Outcome::Info, "indeterminate", error.to_string()),
     };
     run.say(&format!("{:<13} {effect}: {note}", call.f));
-    (call.outcome, call.answer) = (outcome, json!({"effect": effect, "note": note}));
+    (call.outcome, call.response) = (outcome, json!({"effect": effect, "note": note}));
     run.history.end(call);
     landed.map(drop)
 }
 
 /// Injects faults one after another, until the time is up and each fault in `owed` has been tried.
-pub(super) async fn lane(run: &Run, is_network: bool, mut owed: Vec<Nemesis>) -> Fallible {
+pub(super) async fn fault_loop(
+    run: &ChaosRun,
+    is_network: bool,
+    mut owed: Vec<Nemesis>,
+) -> ChaosResult {
     let mut nemeses = run.options.nemeses();
     nemeses.retain(|nemesis| nemesis.is_network() == is_network);
     owed.retain(|nemesis| nemeses.contains(nemesis));
-    let dice = Dice::new(
+    let dice = SeededRng::new(
         run.options.seed,
         if is_network { "network" } else { "machines" },
     );
     for planned in plan(dice, &nemeses) {
-        run.rest_during(Phase::Faults, planned.after_ms).await;
+        run.sleep_during(Phase::Faults, planned.after_ms).await;
         if run.phase() > Phase::Faults {
             if owed.is_empty() {
                 break;
@@ -301,7 +310,7 @@ pub(super) async fn lane(run: &Run, is_network: bool, mut owed: Vec<Nemesis>) ->
             }
         }
         owed.retain(|nemesis| *nemesis != planned.nemesis);
-        strike(run, planned).await?;
+        inject_and_record(run, planned).await?;
         if !is_network {
             run.settle().await?;
         }
@@ -317,7 +326,7 @@ mod tests {
     fn a_plan_follows_from_its_seed_and_gives_each_nemesis_its_turn() {
         let all = Nemesis::ordinary();
         let round = |seed| {
-            plan(Dice::new(seed, ""), &all)
+            plan(SeededRng::new(seed, ""), &all)
                 .take(all.len())
                 .collect::<Vec<_>>()
         };

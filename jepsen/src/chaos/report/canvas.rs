@@ -7,9 +7,9 @@ use std::ops::Range;
 use plotters::prelude::*;
 
 use super::escaped;
-use crate::chaos::check::Facts;
+use crate::chaos::check::HistoryView;
 use crate::chaos::history::{MS, Outcome};
-use crate::chaos::{Fallible, Fields, signed};
+use crate::chaos::{ChaosResult, JsonFields, signed};
 
 const LEFT: u32 = 130;
 const WIDTH: i64 = 1050;
@@ -36,7 +36,7 @@ pub(super) struct Canvas {
 }
 
 impl Canvas {
-    pub(super) fn new(facts: &Facts, height: i64) -> Self {
+    pub(super) fn new(facts: &HistoryView, height: i64) -> Self {
         let span = facts
             .of_clients()
             .map(|call| call.end)
@@ -57,17 +57,21 @@ impl Canvas {
             .faults()
             .filter(|fault| fault.outcome != Outcome::Fail)
         {
-            let lane = usize::from(fault.value["network"] == true);
-            let (top, colour) = [(-TOP, "#9a5b13"), (-TOP / 2, "#5548b8")][lane];
-            let tip = format!("{}: {}", fault.f, fault.answer.text("note"));
+            let priority = usize::from(fault.value["network"] == true);
+            let (top, colour) = [(-TOP, "#9a5b13"), (-TOP / 2, "#5548b8")][priority];
+            let tip = format!("{}: {}", fault.f, fault.response.text("note"));
             canvas.bar(
-                (fault.start, fault.end),
+                fault.start,
+                fault.end,
                 (top, height - top),
                 &format!("{colour}1c"),
                 &tip,
             );
             let x = canvas.x(fault.start) + 2;
-            if let Some(line) = [lane, 1 - lane].into_iter().find(|line| x >= free[*line]) {
+            if let Some(line) = [priority, 1 - priority]
+                .into_iter()
+                .find(|line| x >= free[*line])
+            {
                 let top = [-TOP, -TOP / 2][line];
                 canvas.label(x, top + 2, colour, &fault.f);
                 free[line] = x + signed(fault.f.len()) * 6;
@@ -98,7 +102,8 @@ impl Canvas {
 
     pub(super) fn bar(
         &mut self,
-        (from, to): (i64, i64),
+        from: i64,
+        to: i64,
         (y, height): (i64, i64),
         colour: &str,
         tip: &str,
@@ -145,7 +150,7 @@ impl Canvas {
 
     /// Draws the plot into `svg`. Returns the bars' tooltips as extra SVG, because `plotters` does not support
     /// tooltips.
-    fn draw(&self, svg: &mut String) -> Fallible<String> {
+    fn draw(&self, svg: &mut String) -> ChaosResult<String> {
         let size = (
             LEFT + u32::try_from(WIDTH)? + 20,
             u32::try_from(TOP + self.height)? + 20,

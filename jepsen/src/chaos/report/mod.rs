@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 
 use serde_json::Value;
 
-use super::check::{Facts, Row};
-use super::history::{Call, MS};
-use super::{Fields, soak};
+use super::check::{CheckResult, HistoryView};
+use super::history::{HistoryOp, MS};
+use super::{JsonFields, soak};
 
 /// Maximum number of problems shown per check.
 const SHOWN: usize = 5;
@@ -18,7 +18,7 @@ fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;")
 }
 
-const fn word(row: &Row) -> &'static str {
+const fn word(row: &CheckResult) -> &'static str {
     if row.cases == 0 {
         "measured"
     } else {
@@ -26,13 +26,13 @@ const fn word(row: &Row) -> &'static str {
     }
 }
 
-fn problems(row: &Row) -> impl Iterator<Item = String> {
+fn problems(row: &CheckResult) -> impl Iterator<Item = String> {
     let more =
         (row.problems.len() > SHOWN).then(|| format!("and {} more", row.problems.len() - SHOWN));
     row.problems.iter().take(SHOWN).cloned().chain(more)
 }
 
-fn cases(row: &Row) -> String {
+fn cases(row: &CheckResult) -> String {
     if row.cases == 0 {
         String::new()
     } else {
@@ -40,7 +40,7 @@ fn cases(row: &Row) -> String {
     }
 }
 
-pub(super) fn text(rows: &[Row], summary: &Value) -> String {
+pub(super) fn text(rows: &[CheckResult], summary: &Value) -> String {
     let mut text = "\n".to_owned();
     for row in rows {
         text += &format!(
@@ -50,7 +50,7 @@ pub(super) fn text(rows: &[Row], summary: &Value) -> String {
             row.claim,
             cases(row)
         );
-        for line in row.figures.iter().cloned().chain(problems(row)) {
+        for line in row.metrics.iter().cloned().chain(problems(row)) {
             text += &format!("{:15}{line}\n", "");
         }
     }
@@ -64,19 +64,19 @@ pub(super) fn text(rows: &[Row], summary: &Value) -> String {
     )
 }
 
-fn checks(rows: &[Row]) -> String {
+fn checks(rows: &[CheckResult]) -> String {
     let mut rows: Vec<_> = rows.iter().collect();
     rows.sort_by_key(|row| Reverse(row.verdict));
     let mut html =
         "<h2>Checks</h2><table><tr><th>Verdict<th colspan=2>Check<th class=n>Cases<th>Evidence"
             .to_owned();
     for row in rows {
-        let (word, figures) = (
+        let (word, metrics) = (
             word(row),
-            escaped(&row.figures.join("\n")).replace('\n', "<br>"),
+            escaped(&row.metrics.join("\n")).replace('\n', "<br>"),
         );
         html += &format!(
-            "<tr><td><b class={word}>{word}</b><td>{}<td>{}<td class=n>{}<td>{figures}",
+            "<tr><td><b class={word}>{word}</b><td>{}<td>{}<td class=n>{}<td>{metrics}",
             row.id,
             row.claim,
             cases(row)
@@ -86,14 +86,14 @@ fn checks(rows: &[Row]) -> String {
     html + "</table>"
 }
 
-fn faults(facts: &Facts) -> String {
+fn faults(facts: &HistoryView) -> String {
     let mut html =
         "<h2>Faults</h2><table><tr><th class=n>From<th class=n>To<th>Nemesis<th>Outcome<th>What"
             .to_owned();
     for fault in facts.faults() {
         let [from, to] = [fault.start, fault.end]
             .map(|at| format!("{}.{} s", at / MS / 1000, at / MS / 100 % 10));
-        let [effect, note] = ["effect", "note"].map(|field| escaped(fault.answer.text(field)));
+        let [effect, note] = ["effect", "note"].map(|field| escaped(fault.response.text(field)));
         html += &format!(
             "<tr><td class=n>{from}<td class=n>{to}<td>{}<td>{effect}<td>{note}",
             escaped(&fault.f)
@@ -102,8 +102,8 @@ fn faults(facts: &Facts) -> String {
     html + "</table>"
 }
 
-pub(super) fn page(calls: &[Call], rows: &[Row], summary: &Value) -> String {
-    let facts = Facts::of(calls, None);
+pub(super) fn page(calls: &[HistoryOp], rows: &[CheckResult], summary: &Value) -> String {
+    let facts = HistoryView::of(calls, None);
     let (verdict, style) = (summary.text("verdict"), include_str!("style.css"));
     let [command, network, workloads] =
         ["command", "network", "workloads"].map(|f| escaped(facts.setting.text(f)));

@@ -2,9 +2,9 @@
 
 use super::canvas::{Canvas, ROW};
 use super::escaped;
-use crate::chaos::check::{Facts, grouped, runs_of_moved, targets};
-use crate::chaos::history::{Call, MS, Outcome};
-use crate::chaos::{Fields, quantile, signed};
+use crate::chaos::check::{HistoryView, grouped, runs_of_moved, targets};
+use crate::chaos::history::{HistoryOp, MS, Outcome};
+use crate::chaos::{JsonFields, quantile, signed};
 
 const BLUE: &str = "#2f7ed8";
 const GREEN: &str = "#1f9d6b";
@@ -21,10 +21,10 @@ fn logarithmic(value: i64, decade: f64) -> i64 {
     ((value.max(1) as f64).log10() * decade).round() as i64
 }
 
-fn leaders(facts: &Facts) -> String {
+fn leaders(facts: &HistoryView) -> String {
     let nodes = grouped(facts.ok("view"), |view| view.value.int("place"));
     let mut canvas = Canvas::new(facts, signed(nodes.len()) * ROW);
-    let role = |view: &Call| match (
+    let role = |view: &HistoryOp| match (
         view.value["in_office"] == true,
         view.value["leader"].is_null(),
     ) {
@@ -41,7 +41,8 @@ fn leaders(facts: &Facts) -> String {
                 role(same[0]),
             );
             canvas.bar(
-                (from, to),
+                from,
+                to,
                 row,
                 colour,
                 &format!("term {}", same[0].value["term"]),
@@ -62,7 +63,7 @@ fn leaders(facts: &Facts) -> String {
     )
 }
 
-fn latency(facts: &Facts) -> String {
+fn latency(facts: &HistoryView) -> String {
     let mut canvas = Canvas::new(facts, 180);
     let y = |ns: i64| (180 - logarithmic(ns / 100_000, 35.0)).max(0);
     for (ms, name) in [
@@ -108,7 +109,7 @@ fn latency(facts: &Facts) -> String {
 }
 
 /// The sorted durations of the successful requests.
-fn durations(calls: &[&Call]) -> Vec<i64> {
+fn durations(calls: &[&HistoryOp]) -> Vec<i64> {
     let mut all: Vec<_> = calls
         .iter()
         .filter(|call| call.is_ok())
@@ -118,7 +119,7 @@ fn durations(calls: &[&Call]) -> Vec<i64> {
     all
 }
 
-fn quantiles(facts: &Facts) -> String {
+fn quantiles(facts: &HistoryView) -> String {
     let heads = ["Ok", "Failed", "Unknown", "Median", "p95", "p99", "Max"]
         .map(|head| format!("<th class=n>{head}"));
     let mut html = format!(
@@ -150,7 +151,7 @@ fn quantiles(facts: &Facts) -> String {
     html + "</table>"
 }
 
-fn rate(facts: &Facts) -> String {
+fn rate(facts: &HistoryView) -> String {
     let mut canvas = Canvas::new(facts, 90);
     let seconds = 1 + canvas.span / SECOND / 200;
     let step = seconds * SECOND;
@@ -171,7 +172,7 @@ fn rate(facts: &Facts) -> String {
     canvas.finish("Calls per second", &OUTCOMES)
 }
 
-fn clocks(facts: &Facts) -> String {
+fn clocks(facts: &HistoryView) -> String {
     let legend = [
         (BLUE, "n1"),
         (AMBER, "n2"),
@@ -220,7 +221,7 @@ fn clocks(facts: &Facts) -> String {
     )
 }
 
-fn workers(facts: &Facts) -> Option<String> {
+fn workers(facts: &HistoryView) -> Option<String> {
     let workers = grouped(facts.ok("run"), |run| run.process.as_str().unwrap_or(""));
     let mut canvas = Canvas::new(facts, signed(workers.len()) * ROW);
     for (n, (worker, runs)) in workers.iter().enumerate() {
@@ -236,7 +237,7 @@ fn workers(facts: &Facts) -> Option<String> {
                 run.value.text("execution_id"),
                 run.value["fencing_token"]
             );
-            canvas.bar((run.value.int("start"), run.end), row, colour, &tip);
+            canvas.bar(run.value.int("start"), run.end, row, colour, &tip);
         }
     }
     let legend = [
@@ -247,17 +248,17 @@ fn workers(facts: &Facts) -> Option<String> {
     (!workers.is_empty()).then(|| canvas.finish("Workers", &legend))
 }
 
-fn runs(calls: &[Call], whole: &Facts) -> Option<String> {
+fn runs(calls: &[HistoryOp], whole: &HistoryView) -> Option<String> {
     let (mut canvas, mut n) = (
         Canvas::new(whole, signed(whole.ok("schedule").count()) * ROW),
         0,
     );
     for workload in whole.setting.text("workloads").split(',') {
-        let facts = Facts::of(calls, Some(workload));
+        let facts = HistoryView::of(calls, Some(workload));
         let accepted = facts
             .ok("run")
             .map(|run| &run.value)
-            .filter(|run| facts.counts(run));
+            .filter(|run| facts.is_completion(run));
         let runs = grouped(accepted, |run| {
             (run.text("schedule_id"), run.int("nominal_at"))
         });
@@ -277,9 +278,9 @@ fn runs(calls: &[Call], whole: &Facts) -> Option<String> {
                     ),
                     None => (RED, format!("{target} did not run")),
                 };
-                canvas.bar((due, due + SECOND * 3 / 4), (y, 8), colour, &tip);
+                canvas.bar(due, due + SECOND * 3 / 4, (y, 8), colour, &tip);
                 if let Some(start) = start {
-                    canvas.bar((start, start), (y + 6, 6), BLACK, &tip);
+                    canvas.bar(start, start, (y + 6, 6), BLACK, &tip);
                 }
             }
         }
@@ -293,7 +294,7 @@ fn runs(calls: &[Call], whole: &Facts) -> Option<String> {
     (n > 0).then(|| canvas.finish("Targets and runs", &legend))
 }
 
-fn moves(facts: &Facts) -> Option<String> {
+fn moves(facts: &HistoryView) -> Option<String> {
     let crons = grouped(runs_of_moved(facts), |((id, _), _)| *id);
     let mut canvas = Canvas::new(facts, signed(crons.len()) * ROW);
     for (n, (id, times)) in crons.iter().enumerate() {
@@ -301,7 +302,8 @@ fn moves(facts: &Facts) -> Option<String> {
         for moved in facts.ok("moved").filter(|moved| moved.value["id"] == *id) {
             let tip = format!("to {}", moved.value.text("to"));
             canvas.bar(
-                (moved.value.int("start"), moved.end),
+                moved.value.int("start"),
+                moved.end,
                 (row.0 + 3, 6),
                 GREY,
                 &tip,
@@ -314,7 +316,7 @@ fn moves(facts: &Facts) -> Option<String> {
                 _ => RED,
             };
             let at = (due - facts.wall_ms(0)) * MS;
-            canvas.bar((at, at + SECOND * 3 / 4), row, colour, &due.to_string());
+            canvas.bar(at, at + SECOND * 3 / 4, row, colour, &due.to_string());
         }
     }
     let legend = [
@@ -326,7 +328,7 @@ fn moves(facts: &Facts) -> Option<String> {
     (!crons.is_empty()).then(|| canvas.finish("Moved crons", &legend))
 }
 
-pub(super) fn all(calls: &[Call], facts: &Facts) -> String {
+pub(super) fn all(calls: &[HistoryOp], facts: &HistoryView) -> String {
     let (runs, workers) = (
         runs(calls, facts).unwrap_or_default(),
         workers(facts).unwrap_or_default(),

@@ -4,16 +4,16 @@
 //! 1. A client's n-th action depends only on the seed. Responses only supply revisions, cursors and ids.
 //! 2. Every write has a unique value, so that a checker can trace a value to its write.
 
-mod moves;
-mod stage;
-mod turns;
+mod client_actions;
+mod provider_moves;
+mod runner;
 mod worker;
 
 use clap::ValueEnum;
 
-pub(super) use self::stage::Stage;
-use super::Fields;
-use super::history::Call;
+pub(super) use self::runner::WorkloadRunner;
+use super::JsonFields;
+use super::history::HistoryOp;
 use super::nemesis::{Nemesis, name};
 
 /// The comments are what `--help` shows.
@@ -58,13 +58,13 @@ pub enum Workload {
 }
 
 /// An event that must occur for the workload to be a meaningful test: its description, and a predicate that detects it.
-type Need = (&'static str, fn(&Call) -> bool);
+type RequiredEvent = (&'static str, fn(&HistoryOp) -> bool);
 
-const RAN: Need = ("a completed run", |c| {
+const RAN: RequiredEvent = ("a completed run", |c| {
     c.did("run") && c.value["accepted"] == true
 });
 
-const MOVED: &[Need] = &[
+const MOVED: &[RequiredEvent] = &[
     RAN,
     ("a move to the provider", |c| {
         c.did("moved") && c.value["to"] == "outside"
@@ -90,7 +90,7 @@ impl Workload {
 
     /// Returns the number of clients, the mean pause between a client's actions in milliseconds, and the number of
     /// workers.
-    const fn cast(self) -> (usize, i64, usize) {
+    const fn concurrency(self) -> (usize, i64, usize) {
         match self {
             Self::Register => (5, 500, 0),
             Self::Set | Self::Audit => (3, 900, 0),
@@ -104,7 +104,7 @@ impl Workload {
         }
     }
 
-    fn needs(self) -> &'static [Need] {
+    fn required_events(self) -> &'static [RequiredEvent] {
         match self {
             Self::Register => &[
                 ("a compare-and-set that won", |c| c.did("cas")),
@@ -112,19 +112,19 @@ impl Workload {
                     c.error.starts_with("412")
                 }),
                 ("a read of a value", |c| {
-                    c.did("read") && !c.answer.is_null()
+                    c.did("read") && !c.response.is_null()
                 }),
             ],
             Self::Set => &[("a list with schedules", |c| {
-                c.did("list") && !c.answer.list("items").is_empty()
+                c.did("list") && !c.response.list("items").is_empty()
             })],
             Self::Audit => &[("several pages of records", |c| {
-                c.did("audit") && c.answer.list("items").len() > turns::PAGE
+                c.did("audit") && c.response.list("items").len() > client_actions::PAGE
             })],
             Self::Feed => &[
                 RAN,
                 ("events", |c| {
-                    c.did("poll") && !c.answer.list("events").is_empty()
+                    c.did("poll") && !c.response.list("events").is_empty()
                 }),
             ],
             Self::Plans => &[("an applied plan", |c| c.did("inspect"))],
@@ -154,7 +154,7 @@ impl Workload {
                 RAN,
                 ("a resume", |c| c.did("resume")),
                 ("a cancel in time", |c| {
-                    c.did("cancel") && c.answer["outcome"] != "already_final"
+                    c.did("cancel") && c.response["outcome"] != "already_final"
                 }),
             ],
             Self::Retries => &[RAN, ("a replayed dead letter", |c| c.did("replay"))],
@@ -170,8 +170,11 @@ impl Workload {
     }
 
     /// Lists the workload's required events that do not occur in `calls`.
-    pub(super) fn missing<'a>(self, calls: impl Iterator<Item = &'a Call>) -> Vec<&'static str> {
-        let (mut needs, name) = (self.needs().to_vec(), name(&self));
+    pub(super) fn missing<'a>(
+        self,
+        calls: impl Iterator<Item = &'a HistoryOp>,
+    ) -> Vec<&'static str> {
+        let (mut needs, name) = (self.required_events().to_vec(), name(&self));
         for call in calls.filter(|call| call.workload == name) {
             needs.retain(|(_, is_met)| !is_met(call));
         }

@@ -3,43 +3,43 @@
 
 use serde_json::{Value, json};
 
-use super::{Stage, Workload};
+use super::{Workload, WorkloadRunner};
 use crate::chaos::client::{Client, Request};
-use crate::chaos::dice::Dice;
 use crate::chaos::run::Phase;
-use crate::chaos::{Fields, rest};
+use crate::chaos::seeded_rng::SeededRng;
+use crate::chaos::{JsonFields, sleep_ms};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Habit {
+enum WorkerBehaviour {
     Good,
     /// The worker stalls until another worker has taken over its execution, and then continues as if it still held the
     /// lease.
     Stalls,
     Vanishes,
-    GivesBack,
+    Releases,
     ReportsTwice,
     RenewsInBursts,
 }
 
 struct Worker<'a> {
-    stage: &'a Stage<'a>,
+    stage: &'a WorkloadRunner<'a>,
     client: Client<'a>,
     id: String,
-    dice: Dice,
+    rng: SeededRng,
 }
 
-impl Stage<'_> {
+impl WorkloadRunner<'_> {
     pub(super) async fn work(&self, number: usize) {
         let id = format!("{}-{}", self.name, number + 1);
         let (client, dice) = (
             Client::new(self.run, &self.name, &id),
-            Dice::new(self.run.options.seed, &id),
+            SeededRng::new(self.run.options.seed, &id),
         );
         let mut worker = Worker {
             stage: self,
             client,
             id,
-            dice,
+            rng: dice,
         };
         let mut claims = 0;
         while !self.run.is_over() {
@@ -64,11 +64,11 @@ impl Stage<'_> {
                 .client
                 .repeat("claim", json!({"worker": worker.id}), &request)
                 .await;
-            for lease in claim.answer.list("leases") {
+            for lease in claim.response.list("leases") {
                 worker.handle(lease).await;
             }
-            if claim.answer.list("leases").is_empty() {
-                rest(100).await;
+            if claim.response.list("leases").is_empty() {
+                sleep_ms(100).await;
             }
         }
     }
@@ -82,7 +82,7 @@ impl Stage<'_> {
         let write = json!({"execution_id": id, "fencing_token": token, "attempt": lease["attempt"], "accepted": token == *highest});
         self.run
             .history
-            .testify("resource", &self.name, "fence", write);
+            .note_from("resource", &self.name, "fence", write);
     }
 
     fn is_overtaken(&self, lease: &Value) -> bool {
@@ -95,20 +95,20 @@ impl Worker<'_> {
         format!("chaos-{:x}-{}", self.stage.run.epoch_ms, self.id)
     }
 
-    fn habit(&mut self) -> Habit {
-        use Habit::{GivesBack, Good, RenewsInBursts, ReportsTwice, Stalls, Vanishes};
-        let bad = self.dice.pick(&[
+    fn pick_behaviour(&mut self) -> WorkerBehaviour {
+        use WorkerBehaviour::{Good, Releases, RenewsInBursts, ReportsTwice, Stalls, Vanishes};
+        let bad = self.rng.pick(&[
             Stalls,
             Stalls,
             Stalls,
             Vanishes,
-            GivesBack,
+            Releases,
             ReportsTwice,
             RenewsInBursts,
         ]);
-        let (run, is_tempted) = (self.stage.run, self.dice.below(2) == 0);
-        if let Some(count) = run.mischief.get() {
-            run.mischief.set(Some(count + 1));
+        let (run, is_tempted) = (self.stage.run, self.rng.below(2) == 0);
+        if let Some(count) = run.mishandled.get() {
+            run.mishandled.set(Some(count + 1));
             return bad;
         }
         // The first worker behaves correctly, so that it can take over from stalled workers.
@@ -135,7 +135,11 @@ impl Worker<'_> {
     }
 
     async fn handle(&mut self, lease: &Value) {
-        let (stage, habit, work_ms) = (self.stage, self.habit(), self.dice.between(100, 600));
+        let (stage, habit, work_ms) = (
+            self.stage,
+            self.pick_behaviour(),
+            self.rng.between(100, 600),
+        );
         let mut record = lease.clone();
         record["start"] = stage.run.history.now().into();
         stage.write_fenced(lease);
@@ -145,18 +149,22 @@ impl Worker<'_> {
         ) {
             stage
                 .run
-                .rest_during(Phase::Healing, work_ms / stage.run.options.speed)
+                .sleep_during(Phase::Healing, work_ms / stage.run.options.speed)
                 .await;
         }
-        if habit == Habit::Stalls {
-            rest(work_ms).await;
+        if habit == WorkerBehaviour::Stalls {
+            sleep_ms(work_ms).await;
             self.report("renew", lease).await;
             for _ in (0..60).take_while(|_| !stage.is_overtaken(lease)) {
-                stage.run.rest_during(Phase::Healing, 100).await;
+                stage.run.sleep_during(Phase::Healing, 100).await;
             }
             stage.write_fenced(lease);
         }
-        for _ in 0..if habit == Habit::RenewsInBursts { 5 } else { 0 } {
+        for _ in 0..if habit == WorkerBehaviour::RenewsInBursts {
+            5
+        } else {
+            0
+        } {
             self.report("renew", lease).await;
         }
         record["end"] = stage.run.history.now().into();
@@ -165,13 +173,13 @@ impl Worker<'_> {
             .strip_prefix("fail-")
             .and_then(|n| n.parse().ok());
         let verb = match habit {
-            Habit::GivesBack => "release",
-            Habit::Vanishes => "vanish",
+            WorkerBehaviour::Releases => "release",
+            WorkerBehaviour::Vanishes => "vanish",
             _ if failures >= Some(lease.int("attempt")) => "fail",
             _ => "complete",
         };
-        let is_accepted = habit != Habit::Vanishes && self.report(verb, lease).await;
-        if habit == Habit::ReportsTwice {
+        let is_accepted = habit != WorkerBehaviour::Vanishes && self.report(verb, lease).await;
+        if habit == WorkerBehaviour::ReportsTwice {
             self.report(verb, lease).await;
         }
         record["report"] = verb.into();
@@ -179,6 +187,6 @@ impl Worker<'_> {
         stage
             .run
             .history
-            .testify(&self.id, &stage.name, "run", record);
+            .note_from(&self.id, &stage.name, "run", record);
     }
 }

@@ -14,7 +14,7 @@ use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId, Tenan
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::planner::{self, CatchUp};
-use punctual_calendar::{Compiled, ZoneData};
+use punctual_calendar::{CompiledRule, ZoneData};
 use punctual_leader::{Claim, Leader, Unavailable};
 use punctual_model::command::executions::{
     CancelExecution, CancelMode, ExecutionCommand, SubmitExecution,
@@ -27,17 +27,17 @@ use punctual_model::command::schedules::{
 use punctual_model::command::{Actor, Command, Envelope, Expect};
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, ScheduleSpec};
-use punctual_state::reader::Found;
+use punctual_state::reader::StoredExecution;
 use punctual_state::replica::Replica;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, Shared, steady};
+use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, WorkloadState, steady};
 use crate::sim::World;
 
 /// Maximum time that a client waits for a response.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time for the workers to finish the remaining jobs after the faults end.
 const DRAIN: Duration = Duration::from_secs(25);
 /// Number of schedules that are edited during the run.
@@ -47,14 +47,14 @@ pub(super) const SLOTS: u32 = 6;
 
 /// The clients' record of their writes, against which the final state is checked.
 #[derive(Default)]
-pub(super) struct Promises {
+pub(super) struct ClientExpectations {
     acked: Mutex<BTreeSet<ExecutionId>>,
     undrained: Mutex<Option<String>>,
     /// Cursors with which each schedule may have been created.
     planned: Mutex<BTreeMap<String, Vec<Timestamp>>>,
 }
 
-impl Promises {
+impl ClientExpectations {
     /// Cursors with which a schedule may have been created.
     pub(super) fn plans(&self, schedule: &str) -> Vec<Timestamp> {
         self.planned
@@ -158,13 +158,13 @@ fn envelope(command: Command) -> Envelope {
 
 /// Waits up to [`REQUEST_TIMEOUT`] for the response. Returns `None` on a timeout, or if no leader is available.
 async fn answered<T>(call: impl Future<Output = Result<T, Unavailable>>) -> Option<T> {
-    timeout(PATIENCE, call).await.ok()?.ok()
+    timeout(REQUEST_TIMEOUT, call).await.ok()?.ok()
 }
 
 impl Client {
-    fn leads(&self) -> Option<(Arc<Leader>, Arc<Replica>)> {
+    fn leader(&self) -> Option<(Arc<Leader>, Arc<Replica>)> {
         let member = self.workload.member(self.world.leader()?)?;
-        let leader = member.leader.filter(|leader| leader.in_office())?;
+        let leader = member.leader.filter(|leader| leader.is_leading())?;
         Some((leader, member.replica))
     }
 
@@ -191,7 +191,7 @@ impl Client {
 
     /// Creates or updates a schedule in the same way as the API handler.
     async fn put(&mut self, id: &str, spec: ScheduleSpec) -> bool {
-        let Some((leader, replica)) = self.leads() else {
+        let Some((leader, replica)) = self.leader() else {
             return false;
         };
         let schedule = name(ScheduleId::new(id));
@@ -204,7 +204,8 @@ impl Client {
         let Ok(before) = replica.read().schedule(TenantNo::DEFAULT, &schedule) else {
             return false;
         };
-        let Ok(rule) = Compiled::new(&spec.rule, &ZoneData::bundled(), &format!("default/{id}"))
+        let Ok(rule) =
+            CompiledRule::new(&spec.rule, &ZoneData::bundled(), &format!("default/{id}"))
         else {
             return false;
         };
@@ -254,8 +255,8 @@ impl Client {
         done
     }
 
-    async fn hold(&self, id: &str) -> bool {
-        let Some((leader, _)) = self.leads() else {
+    async fn pause_schedule(&self, id: &str) -> bool {
+        let Some((leader, _)) = self.leader() else {
             return false;
         };
         let pause = PauseSchedule {
@@ -268,7 +269,7 @@ impl Client {
     }
 
     async fn resume(&mut self, id: &str) -> bool {
-        let Some((leader, replica)) = self.leads() else {
+        let Some((leader, replica)) = self.leader() else {
             return false;
         };
         let schedule = name(ScheduleId::new(id));
@@ -278,7 +279,7 @@ impl Client {
         };
         let identity = format!("default/{id}");
         let zones = ZoneData::bundled();
-        let Ok(rule) = Compiled::new(&definition.spec.rule, &zones, &identity) else {
+        let Ok(rule) = CompiledRule::new(&definition.spec.rule, &zones, &identity) else {
             return false;
         };
         let catch_up = match self.rng.random_range(0..3) {
@@ -315,7 +316,7 @@ impl Client {
                     self.put(&id, spec(grid(every))).await;
                 }
                 1 => {
-                    self.hold(&id).await;
+                    self.pause_schedule(&id).await;
                 }
                 _ => {
                     self.resume(&id).await;
@@ -329,7 +330,7 @@ impl Client {
             || self.world.counters().get("acked") < self.world.options().acked_min
         {
             self.pause(60..260).await;
-            let Some((leader, _)) = self.leads() else {
+            let Some((leader, _)) = self.leader() else {
                 continue;
             };
             let count = self.rng.random_range(1..4_usize);
@@ -384,7 +385,7 @@ impl Client {
                 let at = self.rng.random_range(0..acked.len().max(1));
                 acked.iter().nth(at).cloned()
             };
-            let (Some(id), Some((leader, _))) = (picked, self.leads()) else {
+            let (Some(id), Some((leader, _))) = (picked, self.leader()) else {
                 continue;
             };
             let mode = match self.rng.random_range(0..2) {
@@ -413,7 +414,7 @@ impl Client {
         let mut calls = 0_u64;
         let mut reports: Vec<ReportItem> = Vec::new();
         while !*stop.lock() {
-            let Some((leader, replica)) = self.leads() else {
+            let Some((leader, replica)) = self.leader() else {
                 self.pause(20..100).await;
                 continue;
             };
@@ -438,13 +439,13 @@ impl Client {
             // Some callers hang up early.
             let patience = match self.rng.random_range(0..12) {
                 0 => Duration::from_millis(self.rng.random_range(1..40)),
-                _ => PATIENCE,
+                _ => REQUEST_TIMEOUT,
             };
             match timeout(patience, leader.claim(claim)).await {
                 Ok(Ok(claimed)) => {
                     reports.clear();
                     if claimed.leases.is_empty() {
-                        let Shared {
+                        let WorkloadState {
                             stranded, witness, ..
                         } = &*self.workload.shared;
                         stranded.check(&self.world, witness, &replica, &worker);
@@ -528,11 +529,11 @@ impl Client {
         let mut open = u64::MAX;
         while Instant::now() < give_up {
             if let Some(id) = left.first().cloned() {
-                if self.hold(&id).await || self.is_missing(&id) {
+                if self.pause_schedule(&id).await || self.is_missing(&id) {
                     left.remove(&id);
                 }
-            } else if let Some((_, replica)) = self.leads() {
-                let usage = replica.resident().usage.get(&TenantNo::DEFAULT).copied();
+            } else if let Some((_, replica)) = self.leader() {
+                let usage = replica.memory().usage.get(&TenantNo::DEFAULT).copied();
                 open = usage.map_or(0, |usage| usage.open);
                 if open == 0 {
                     return;
@@ -541,7 +542,7 @@ impl Client {
             self.pause(50..100).await;
         }
         let stuck = self
-            .leads()
+            .leader()
             .map(|(_, replica)| self.stuck(&replica))
             .unwrap_or_default();
         let what = format!("{open} executions still open, schedules not held {left:?}; {stuck}");
@@ -551,7 +552,7 @@ impl Client {
     fn is_missing(&self, id: &str) -> bool {
         let schedule = name(ScheduleId::new(id));
         let found = self
-            .leads()
+            .leader()
             .map(|(_, r)| r.read().schedule(TenantNo::DEFAULT, &schedule));
         matches!(found, Some(Ok(None)))
     }
@@ -563,7 +564,7 @@ impl Client {
         let open = acked
             .iter()
             .find_map(|id| match reader.execution(TenantNo::DEFAULT, id) {
-                Ok(Some(Found::Open(execution, lease))) => Some((execution, lease)),
+                Ok(Some(StoredExecution::Open(execution, lease))) => Some((execution, lease)),
                 _ => None,
             });
         match open {

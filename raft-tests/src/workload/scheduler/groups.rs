@@ -15,15 +15,15 @@ use std::ops::ControlFlow;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::Timestamp;
-use punctual_model::after::RunIf;
 use punctual_model::batch::{BatchId, Counts, JobBatch};
+use punctual_model::dependency::RunIf;
 use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
 use punctual_model::history::LedgerRow;
 use punctual_model::host::Host;
 use punctual_state::replica::Replica;
 use punctual_store::{Direction, Family, KeyRange, value};
 
-use crate::sim::ledger::Counters;
+use crate::sim::counters::Counters;
 
 /// The timed schedule at the top of the chain.
 pub(super) const TOP: &str = "top";
@@ -41,23 +41,23 @@ pub(super) const DEAD_HOST: &str = "host-dead";
 pub(super) const HOSTS_AT_ONCE: u32 = 2;
 
 /// The acknowledged batches, each with its acknowledged members.
-pub(super) type Acknowledged = BTreeMap<BatchId, BTreeSet<ExecutionId>>;
+pub(super) type AcknowledgedBatches = BTreeMap<BatchId, BTreeSet<ExecutionId>>;
 
 /// A range of scheduled times with the same outcome: the first time, the last time, and their count.
-type Span = (Timestamp, Timestamp, u64);
+type OccurrenceRange = (Timestamp, Timestamp, u64);
 
 /// The finished executions and occurrence history read from the store.
 #[derive(Default)]
 struct History {
     ended: Vec<FinalExecution>,
     /// The occurrence history of each schedule, without replays.
-    ledgers: BTreeMap<String, Vec<Span>>,
+    occurrences: BTreeMap<String, Vec<OccurrenceRange>>,
 }
 
 /// Returns every invariant that `replica` violates.
 pub(super) fn check(
     replica: &Replica,
-    acknowledged: &Acknowledged,
+    acknowledged: &AcknowledgedBatches,
     counters: &Counters,
 ) -> Result<Vec<String>, Fault> {
     let history = History::read(replica)?;
@@ -85,7 +85,7 @@ pub(super) fn check(
         wrong.extend(found.iter().map(|what| format!("batch {id}: {what}")));
     }
     // After a clock was set back, a timed schedule can itself skip a nominal time twice.
-    let is_corrected = replica.resident().cluster.corrections.latest().is_some();
+    let is_corrected = replica.memory().cluster.corrections.latest().is_some();
     for (id, parents, run_if) in CHAIN {
         let mut found = history.chained_runs(id, parents, run_if, counters);
         if !is_corrected {
@@ -127,8 +127,8 @@ impl History {
                 Some([b'O', rest @ ..]) => {
                     let id = rest.split(|byte| *byte == 0).next().unwrap_or_default();
                     let id = String::from_utf8_lossy(id).into_owned();
-                    let ledger = history.ledgers.entry(id).or_default();
-                    ledger.extend(span(value::decode(&bytes)?));
+                    let occurrences = history.occurrences.entry(id).or_default();
+                    occurrences.extend(span(value::decode(&bytes)?));
                 }
                 _ => {}
             }
@@ -319,8 +319,8 @@ impl History {
 
     /// Compares a schedule's occurrence history with that of its first parent.
     fn outcomes(&self, id: &str, parent: &str) -> Vec<String> {
-        let ledger = |id: &str| self.ledgers.get(id).cloned().unwrap_or_default();
-        let (mut own, parent) = (ledger(id), ledger(parent));
+        let occurrences = |id: &str| self.occurrences.get(id).cloned().unwrap_or_default();
+        let (mut own, parent) = (occurrences(id), occurrences(parent));
         own.sort();
         let twice = own.windows(2).filter(|pair| pair[1].0 <= pair[0].1);
         let mut wrong: Vec<_> = twice.map(|p| format!("two outcomes: {p:?}")).collect();
@@ -338,7 +338,7 @@ impl History {
 }
 
 /// The scheduled times that an occurrence history row covers. Returns `None` for a replay.
-fn span(row: LedgerRow) -> Option<Span> {
+fn span(row: LedgerRow) -> Option<OccurrenceRange> {
     match row {
         LedgerRow::Ran {
             nominal_at, cause, ..

@@ -5,24 +5,28 @@ use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::place;
+use super::describe_path;
 
 /// Describes the first part of `value` that JSON would wrongly turn into `null`, if any.
 pub(super) fn find<T: Serialize>(value: &T) -> Option<String> {
-    let Flaw { path, what } = value.serialize(Walk::default()).err()?;
-    Some(format!("{} {}", place(path.trim_start_matches('.')), what?))
+    let LossyValue { path, what } = value.serialize(NullFinder::default()).err()?;
+    Some(format!(
+        "{} {}",
+        describe_path(path.trim_start_matches('.')),
+        what?
+    ))
 }
 
 #[derive(Debug, thiserror::Error)]
 #[error("{path}")]
-struct Flaw {
+struct LossyValue {
     path: String,
     /// Description of the problem. It is `None` if the value's own `Serialize` failed here, although writing the JSON
     /// had succeeded.
     what: Option<&'static str>,
 }
 
-impl Flaw {
+impl LossyValue {
     const fn new(what: Option<&'static str>) -> Self {
         Self {
             path: String::new(),
@@ -36,22 +40,22 @@ impl Flaw {
     }
 }
 
-impl ser::Error for Flaw {
+impl ser::Error for LossyValue {
     fn custom<T: fmt::Display>(_: T) -> Self {
         Self::new(None)
     }
 }
 
 /// Whether the value is written as `null`.
-type Found = Result<bool, Flaw>;
+type NullCheckResult = Result<bool, LossyValue>;
 
 #[derive(Default)]
-struct Walk {
+struct NullFinder {
     items: usize,
 }
 
-impl Walk {
-    fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Flaw> {
+impl NullFinder {
+    fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), LossyValue> {
         let index = self.items;
         self.items += 1;
         let found = value.serialize(Self::default());
@@ -61,8 +65,8 @@ impl Walk {
     }
 }
 
-fn field<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<(), Flaw> {
-    let found = value.serialize(Walk::default());
+fn field<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<(), LossyValue> {
+    let found = value.serialize(NullFinder::default());
     found
         .map(drop)
         .map_err(|flaw| flaw.inside(format_args!(".{name}")))
@@ -71,7 +75,7 @@ fn field<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<(), Flaw> {
 /// Defines serializer methods that ignore their arguments and return `$value`.
 macro_rules! always {
     ($value:expr => $($method:ident($($argument:ty),*)),* $(,)?) => {
-        $(fn $method(self $(, _: $argument)*) -> Found {
+        $(fn $method(self $(, _: $argument)*) -> NullCheckResult {
             Ok($value)
         })*
     };
@@ -81,15 +85,15 @@ macro_rules! compound {
     ($($method:ident($($argument:ty),*) -> $kind:ident),* $(,)?) => {
         $(type $kind = Self;
 
-        fn $method(self $(, _: $argument)*) -> Result<Self, Flaw> {
+        fn $method(self $(, _: $argument)*) -> Result<Self, LossyValue> {
             Ok(self)
         })*
     };
 }
 
-impl Serializer for Walk {
+impl Serializer for NullFinder {
     type Ok = bool;
-    type Error = Flaw;
+    type Error = LossyValue;
 
     always!(true => serialize_none(), serialize_unit(), serialize_unit_struct(&'static str));
     always!(false =>
@@ -108,27 +112,31 @@ impl Serializer for Walk {
         serialize_struct_variant(&'static str, u32, &'static str, usize) -> SerializeStructVariant,
     );
 
-    fn serialize_f32(self, number: f32) -> Found {
+    fn serialize_f32(self, number: f32) -> NullCheckResult {
         self.serialize_f64(number.into())
     }
 
-    fn serialize_f64(self, number: f64) -> Found {
+    fn serialize_f64(self, number: f64) -> NullCheckResult {
         const WHAT: &str = "is NaN or infinite, which JSON cannot hold; use an Option or a string";
         number
             .is_finite()
             .then_some(false)
-            .ok_or(Flaw::new(Some(WHAT)))
+            .ok_or(LossyValue::new(Some(WHAT)))
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Found {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> NullCheckResult {
         const WHAT: &str = "is Some of a null value, and would arrive as None; use an enum, or Task::checked if the type can read it back";
         match value.serialize(self)? {
-            true => Err(Flaw::new(Some(WHAT))),
+            true => Err(LossyValue::new(Some(WHAT))),
             false => Ok(false),
         }
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Found {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> NullCheckResult {
         value.serialize(self)
     }
 
@@ -138,20 +146,20 @@ impl Serializer for Walk {
         _: u32,
         variant: &'static str,
         value: &T,
-    ) -> Found {
+    ) -> NullCheckResult {
         field(variant, value).map(|()| false)
     }
 }
 
 macro_rules! sequences {
     ($($kind:ident::$method:ident),*) => {
-        $(impl ser::$kind for Walk {
+        $(impl ser::$kind for NullFinder {
             type Ok = bool;
-            type Error = Flaw;
+            type Error = LossyValue;
 
             always!(false => end());
 
-            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Flaw> {
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), LossyValue> {
                 self.item(value)
             }
         })*
@@ -160,13 +168,13 @@ macro_rules! sequences {
 
 macro_rules! structs {
     ($($kind:ident),*) => {
-        $(impl ser::$kind for Walk {
+        $(impl ser::$kind for NullFinder {
             type Ok = bool;
-            type Error = Flaw;
+            type Error = LossyValue;
 
             always!(false => end());
 
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Flaw> {
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), LossyValue> {
                 field(name, value)
             }
         })*
@@ -181,18 +189,18 @@ sequences!(
 );
 structs!(SerializeStruct, SerializeStructVariant);
 
-impl ser::SerializeMap for Walk {
+impl ser::SerializeMap for NullFinder {
     type Ok = bool;
-    type Error = Flaw;
+    type Error = LossyValue;
 
     always!(false => end());
 
     // `serde_json` itself rejects keys that it cannot write.
-    fn serialize_key<K: Serialize + ?Sized>(&mut self, _: &K) -> Result<(), Flaw> {
+    fn serialize_key<K: Serialize + ?Sized>(&mut self, _: &K) -> Result<(), LossyValue> {
         Ok(())
     }
 
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Flaw> {
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), LossyValue> {
         self.item(value)
     }
 
@@ -200,7 +208,7 @@ impl ser::SerializeMap for Walk {
         &mut self,
         key: &K,
         value: &T,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), LossyValue> {
         let name = || serde_json::to_string(key).unwrap_or_default();
         let found = value.serialize(Self::default());
         found

@@ -5,7 +5,7 @@
 //! 2. A warning names a field and a missing secret, but quotes nothing else from the request.
 
 use super::HttpHandler;
-use super::fill::Filler;
+use super::placeholders::SecretExpander;
 use super::request::url_of;
 use punctual_wire::{HttpCall, Warning};
 
@@ -22,7 +22,7 @@ impl HttpHandler {
             let code = code.to_owned();
             warnings.push(Warning { code, detail });
         };
-        match url_of(call).map(|url| self.places.check_in_advance(tenant, &url)) {
+        match url_of(call).map(|url| self.address_policy.check_in_advance(tenant, &url)) {
             Ok(Ok(())) => {}
             Ok(Err(why)) => warn("undeliverable", format!("url: cannot be delivered: {why}")),
             Err(_) => warn(
@@ -30,7 +30,7 @@ impl HttpHandler {
                 "url: the request cannot be sent, because the host or port is invalid".into(),
             ),
         }
-        let mut filler = Filler::new(&self.secrets, tenant);
+        let mut filler = SecretExpander::new(&self.secrets, tenant);
         let url = filler.url(call.url.as_deref().unwrap_or_default()).err();
         let mut texts = call.headers.iter().flatten();
         let header = texts.find_map(|(_, text)| filler.header(text).err());

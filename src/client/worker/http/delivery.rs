@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use reqwest::Url;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::fill::Filler;
-use super::places::bare;
-use super::{HttpHandler, REST};
+use super::address_policy::strip_brackets;
+use super::placeholders::SecretExpander;
+use super::{BUSY_HOST_DELAY, HttpHandler};
 use crate::worker::{Outcome, Work};
 use punctual_wire::{Cause, HttpCall};
 
@@ -18,7 +18,7 @@ use punctual_wire::{Cause, HttpCall};
 pub struct Delivery<'a> {
     handler: &'a HttpHandler,
     tenant: &'a str,
-    filler: Filler<'a>,
+    filler: SecretExpander<'a>,
 }
 
 impl HttpHandler {
@@ -29,7 +29,7 @@ impl HttpHandler {
         Delivery {
             handler: self,
             tenant,
-            filler: Filler::new(&self.secrets, tenant),
+            filler: SecretExpander::new(&self.secrets, tenant),
         }
     }
 }
@@ -70,7 +70,9 @@ impl Delivery<'_> {
     pub fn check_host(&self, host: &str) -> Result<(), String> {
         let url = Url::parse(&format!("http://{host}/"));
         let url = url.map_err(|why| format!("the host is invalid: {why}"))?;
-        self.handler.places.check_in_advance(self.tenant, &url)
+        self.handler
+            .address_policy
+            .check_in_advance(self.tenant, &url)
     }
 
     /// Resolves a host to its allowed addresses, and takes one of the host's connection permits. Connect to exactly
@@ -85,14 +87,14 @@ impl Delivery<'_> {
     ) -> Result<(Vec<SocketAddr>, OwnedSemaphorePermit), Outcome> {
         let forbidden = |why: String| Outcome::fail_for_good("Forbidden", why);
         self.check_host(host).map_err(forbidden)?;
-        let found = tokio::net::lookup_host((bare(host), port)).await;
+        let found = tokio::net::lookup_host((strip_brackets(host), port)).await;
         let unknown =
             |why| Outcome::fail("Connection", format!("{host} cannot be resolved: {why}"));
         let (mut open, mut closed) = (Vec::new(), format!("{host} has no address"));
         for address in found.map_err(unknown)? {
             match self
                 .handler
-                .places
+                .address_policy
                 .check_for_proxy(host, Ok(vec![address.ip()]))
             {
                 Ok(()) => open.push(address),
@@ -102,9 +104,9 @@ impl Delivery<'_> {
         if open.is_empty() {
             return Err(forbidden(closed));
         }
-        let slot = self.handler.hosts.enter(host).await;
+        let slot = self.handler.hosts.acquire(host).await;
         let slot = slot.ok_or_else(|| Outcome::Release {
-            delay: REST,
+            delay: BUSY_HOST_DELAY,
             reason: format!("{host} has too many open connections"),
         })?;
         Ok((open, slot))

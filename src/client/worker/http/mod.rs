@@ -24,36 +24,36 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Handler, Outcome, Stop, Work};
-use crate::transport::chain;
+use crate::transport::root_cause;
 use crate::{Authorities, Error, tls};
 use punctual_wire::http_call::{KIND, LABEL};
 use punctual_wire::{HttpCall, HttpPayload, Lease};
 
-mod answer;
+mod address_policy;
 mod check;
 mod delivery;
-mod fill;
-mod hosts;
-mod places;
+mod host_limits;
+mod placeholders;
 mod proxy;
 mod redact;
 mod request;
+mod response;
 mod secrets;
 
-use answer::Answer;
+use address_policy::{AddressPolicy, FilteringResolver, matches_host, strip_brackets};
 #[doc(hidden)]
 pub use delivery::Delivery;
-use fill::Filler;
-use hosts::Hosts;
-use places::{Places, Resolver, bare, covers};
+use host_limits::HostLimiter;
+use placeholders::SecretExpander;
 pub use proxy::Proxy;
+use response::TargetResponse;
 use secrets::Secrets;
 
 /// Timeout for the whole response, unless the job sets its own.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a job is postponed when its host already has the maximum number of concurrent requests.
-const REST: Duration = Duration::from_secs(5);
+const BUSY_HOST_DELAY: Duration = Duration::from_secs(5);
 
 /// Configuration of a worker that runs HTTP jobs.
 #[derive(Clone, Debug, Default)]
@@ -85,9 +85,9 @@ pub struct HttpHandler {
     /// The client that goes through a proxy, and the hosts that bypass it.
     proxied: Option<(reqwest::Client, Vec<String>)>,
     tls: rustls::ClientConfig,
-    places: Places,
+    address_policy: AddressPolicy,
     secrets: Secrets,
-    hosts: Hosts,
+    hosts: HostLimiter,
 }
 
 impl HttpHandler {
@@ -99,7 +99,7 @@ impl HttpHandler {
         let authorities = settings.authorities.as_ref();
         // A machine without CA certificates can still send plain HTTP requests.
         let tls = tls::config(authorities, true).or_else(|_| tls::config(authorities, false))?;
-        let places = Places {
+        let places = AddressPolicy {
             allowed: settings.allowed,
             is_public_only: settings.public_only,
         };
@@ -107,9 +107,9 @@ impl HttpHandler {
             http: client(tls.clone(), places.clone(), None)?,
             proxied: None,
             tls,
-            places,
+            address_policy: places,
             secrets: Secrets(settings.secrets),
-            hosts: Hosts::new(settings.per_host),
+            hosts: HostLimiter::new(settings.per_host),
         })
     }
 
@@ -122,14 +122,14 @@ impl HttpHandler {
     /// [`Error::Settings`] when the HTTP library cannot start.
     pub fn with_proxy(mut self, proxy: &Proxy, bypass: Vec<String>) -> Result<Self, Error> {
         // This client connects to the proxy only, which is usually in a private network.
-        let proxied = client(self.tls.clone(), Places::default(), Some(proxy))?;
+        let proxied = client(self.tls.clone(), AddressPolicy::default(), Some(proxy))?;
         self.proxied = Some((proxied, bypass));
         Ok(self)
     }
 
     async fn call(&self, work: &Work, call: &HttpCall) -> Result<Outcome, Outcome> {
         let lease = work.lease();
-        let mut filler = Filler::new(&self.secrets, &lease.tenant);
+        let mut filler = SecretExpander::new(&self.secrets, &lease.tenant);
         self.call_as(work, lease, call, &mut filler).await
     }
 
@@ -138,16 +138,16 @@ impl HttpHandler {
         work: &Work,
         lease: &Lease,
         call: &HttpCall,
-        filler: &mut Filler<'_>,
+        filler: &mut SecretExpander<'_>,
     ) -> Result<Outcome, Outcome> {
         let url = request::url_of(call)?;
-        let allowed = self.places.check(&lease.tenant, &url);
+        let allowed = self.address_policy.check(&lease.tenant, &url);
         allowed.map_err(|why| Outcome::fail_for_good("Forbidden", why))?;
         let request = request::build(lease, call, filler)?;
         let host = url.host_str().unwrap_or_default();
-        let share = unless_stopped(work, self.hosts.enter(host)).await?;
+        let share = unless_stopped(work, self.hosts.acquire(host)).await?;
         let _share = share.ok_or_else(|| Outcome::Release {
-            delay: REST,
+            delay: BUSY_HOST_DELAY,
             reason: format!("requeued, because too many earlier requests to {host} are still waiting for a response"),
         })?;
         let began = Instant::now();
@@ -159,7 +159,7 @@ impl HttpHandler {
             .map_err(|why| Outcome::fail("Connection", filler.redactor.hide(&why)))?;
         let left = timeout.saturating_sub(began.elapsed());
         let give_up = async { _ = tokio::time::timeout(left, work.stopped()).await };
-        let answer = Answer::read(response, give_up).await;
+        let answer = TargetResponse::read(response, give_up).await;
         Ok(answer.outcome(call, filler, began.elapsed()))
     }
 
@@ -169,16 +169,16 @@ impl HttpHandler {
         request: reqwest::Request,
     ) -> Result<reqwest::Response, String> {
         let client = match &self.proxied {
-            Some((proxied, bypass)) if !bypass.iter().any(|wanted| covers(wanted, host)) => {
-                let found = tokio::net::lookup_host((bare(host), 0)).await;
+            Some((proxied, bypass)) if !bypass.iter().any(|wanted| matches_host(wanted, host)) => {
+                let found = tokio::net::lookup_host((strip_brackets(host), 0)).await;
                 let found = found.map(|all| all.map(|address| address.ip()).collect());
-                self.places.check_for_proxy(host, found)?;
+                self.address_policy.check_for_proxy(host, found)?;
                 proxied
             }
             _ => &self.http,
         };
         let response = client.execute(request).await;
-        response.map_err(|error| chain(&error.without_url()))
+        response.map_err(|error| root_cause(&error.without_url()))
     }
 }
 
@@ -189,7 +189,7 @@ impl Handler for HttpHandler {
                 .call(&work, &payload.http)
                 .await
                 .unwrap_or_else(|early| early),
-            Err(error) => wrong(format!("the payload is not a valid HTTP job: {error}")),
+            Err(error) => invalid_payload(format!("the payload is not a valid HTTP job: {error}")),
         }
     }
 }
@@ -197,14 +197,14 @@ impl Handler for HttpHandler {
 /// Builds an HTTP client that connects only to the addresses that the policy `places` allows.
 fn client(
     tls: rustls::ClientConfig,
-    places: Places,
+    places: AddressPolicy,
     proxy: Option<&Proxy>,
 ) -> Result<reqwest::Client, Error> {
-    let failed = |e| Error::Settings(format!("the HTTP client cannot start: {}", chain(&e)));
+    let failed = |e| Error::Settings(format!("the HTTP client cannot start: {}", root_cause(&e)));
     let mut builder = reqwest::Client::builder()
         .tls_backend_preconfigured(tls)
         .no_proxy()
-        .dns_resolver(Resolver(places))
+        .dns_resolver(FilteringResolver(places))
         .connect_timeout(CONNECT_TIMEOUT)
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("punctual/", env!("CARGO_PKG_VERSION")));
@@ -227,7 +227,7 @@ async fn unless_stopped<T>(work: &Work, step: impl Future<Output = T>) -> Result
 }
 
 /// Builds the outcome for an invalid payload. The failure is permanent, because retrying cannot help.
-fn wrong(why: String) -> Outcome {
+fn invalid_payload(why: String) -> Outcome {
     Outcome::fail_for_good("Payload", why)
 }
 

@@ -146,31 +146,31 @@ fn encodings(secret: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// A text with some layers of escaping removed.
-struct View {
+struct UnescapedText {
     bytes: Vec<u8>,
     /// For each byte, where its source starts in the original text.
     origins: Vec<usize>,
 }
 
 /// The byte or character that an escape sequence stands for.
-enum Plain {
+enum DecodedEscape {
     Byte(u8),
     Char(char),
 }
 
 /// Reads one escape sequence at the start of a text, and returns its length too.
-type Unescape = fn(&[u8]) -> Option<(Plain, usize)>;
+type Unescape = fn(&[u8]) -> Option<(DecodedEscape, usize)>;
 
-impl View {
+impl UnescapedText {
     fn unescaped(&self, unescape: Unescape) -> Self {
         let (mut bytes, mut origins, mut at) = (Vec::new(), Vec::new(), 0);
         while let (Some(rest @ [first, ..]), Some(origin)) =
             (self.bytes.get(at..), self.origins.get(at))
         {
-            let (plain, length) = unescape(rest).unwrap_or((Plain::Byte(*first), 1));
+            let (plain, length) = unescape(rest).unwrap_or((DecodedEscape::Byte(*first), 1));
             match plain {
-                Plain::Byte(byte) => bytes.push(byte),
-                Plain::Char(c) => bytes.extend(c.encode_utf8(&mut [0; 4]).as_bytes()),
+                DecodedEscape::Byte(byte) => bytes.push(byte),
+                DecodedEscape::Char(c) => bytes.extend(c.encode_utf8(&mut [0; 4]).as_bytes()),
             }
             origins.resize(bytes.len(), *origin);
             at += length;
@@ -180,15 +180,15 @@ impl View {
 }
 
 /// The text itself, and every different text that results from removing layers of escaping in any order.
-fn views(text: &[u8]) -> Vec<View> {
-    let mut all = vec![View {
+fn views(text: &[u8]) -> Vec<UnescapedText> {
+    let mut all = vec![UnescapedText {
         bytes: text.to_vec(),
         origins: (0..text.len()).collect(),
     }];
     let mut done = 0;
     for _ in 0..LAYERS_MAX {
         let outer = all.iter().skip(done);
-        let inner: Vec<View> = outer
+        let inner: Vec<UnescapedText> = outer
             .flat_map(|view| [backslash, percent, entity].map(|kind| view.unescaped(kind)))
             .collect();
         done = all.len();
@@ -208,17 +208,17 @@ fn number(digits: &[u8], radix: u32) -> Option<u32> {
         .filter(|_| !text.starts_with('+'))
 }
 
-fn hex_byte(text: &[u8]) -> Option<Plain> {
+fn hex_byte(text: &[u8]) -> Option<DecodedEscape> {
     u8::try_from(number(text.get(..2)?, 16)?)
         .ok()
-        .map(Plain::Byte)
+        .map(DecodedEscape::Byte)
 }
 
-fn percent(text: &[u8]) -> Option<(Plain, usize)> {
+fn percent(text: &[u8]) -> Option<(DecodedEscape, usize)> {
     Some((hex_byte(text.strip_prefix(b"%")?)?, 3))
 }
 
-fn backslash(text: &[u8]) -> Option<(Plain, usize)> {
+fn backslash(text: &[u8]) -> Option<(DecodedEscape, usize)> {
     let unit = |at: usize| {
         let digits = text.get(at..)?.strip_prefix(b"\\u")?.get(..4)?;
         u16::try_from(number(digits, 16)?).ok()
@@ -229,18 +229,18 @@ fn backslash(text: &[u8]) -> Option<(Plain, usize)> {
             let c = char::decode_utf16(units.into_iter().flatten())
                 .next()?
                 .ok()?;
-            Some((Plain::Char(c), 6 * c.len_utf16()))
+            Some((DecodedEscape::Char(c), 6 * c.len_utf16()))
         }
         [b'x', rest @ ..] => Some((hex_byte(rest)?, 4)),
-        [b'n', ..] => Some((Plain::Byte(b'\n'), 2)),
-        [b'r', ..] => Some((Plain::Byte(b'\r'), 2)),
-        [b't', ..] => Some((Plain::Byte(b'\t'), 2)),
-        [other, ..] if other.is_ascii_punctuation() => Some((Plain::Byte(*other), 2)),
+        [b'n', ..] => Some((DecodedEscape::Byte(b'\n'), 2)),
+        [b'r', ..] => Some((DecodedEscape::Byte(b'\r'), 2)),
+        [b't', ..] => Some((DecodedEscape::Byte(b'\t'), 2)),
+        [other, ..] if other.is_ascii_punctuation() => Some((DecodedEscape::Byte(*other), 2)),
         _ => None,
     }
 }
 
-fn entity(text: &[u8]) -> Option<(Plain, usize)> {
+fn entity(text: &[u8]) -> Option<(DecodedEscape, usize)> {
     let rest = text.strip_prefix(b"&")?;
     let length = rest.iter().take(10).position(|byte| *byte == b';')?;
     let c = match rest.get(..length)? {
@@ -253,7 +253,7 @@ fn entity(text: &[u8]) -> Option<(Plain, usize)> {
                 .1
         }
     };
-    Some((Plain::Char(c), length + 2))
+    Some((DecodedEscape::Char(c), length + 2))
 }
 
 #[cfg(test)]

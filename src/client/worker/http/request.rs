@@ -5,8 +5,8 @@
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Request, Url};
 
-use super::fill::Filler;
-use super::{secrets, wrong};
+use super::placeholders::SecretExpander;
+use super::{invalid_payload, secrets};
 use crate::transport::wall_clock;
 use crate::worker::Outcome;
 use punctual_wire::http_call::{DELIVERY_ID_LABEL, is_own_header};
@@ -15,20 +15,20 @@ use punctual_wire::{Cause, HttpCall, Lease};
 /// Parses and checks the job's URL, before secrets are substituted.
 pub(super) fn url_of(call: &HttpCall) -> Result<Url, Outcome> {
     let Some(text) = &call.url else {
-        return Err(wrong("http.url is missing".into()));
+        return Err(invalid_payload("http.url is missing".into()));
     };
-    let url = Url::parse(text).map_err(|why| wrong(format!("http.url: {why}")))?;
+    let url = Url::parse(text).map_err(|why| invalid_payload(format!("http.url: {why}")))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(wrong(
+        return Err(invalid_payload(
             "http.url: must start with http:// or https://".into(),
         ));
     }
     if !url.username().is_empty() || url.password().is_some() {
         let fix = "http.url contains a password; send it in a header that refers to a secret: \"authorization\": \"Basic ${NAME}\"";
-        return Err(wrong(fix.into()));
+        return Err(invalid_payload(fix.into()));
     }
     if url.host_str().is_some_and(|host| host.contains("${")) {
-        return Err(wrong(
+        return Err(invalid_payload(
             "http.url: secrets work in the path and query, not in the host".into(),
         ));
     }
@@ -39,11 +39,11 @@ pub(super) fn url_of(call: &HttpCall) -> Result<Url, Outcome> {
 pub(super) fn build(
     lease: &Lease,
     call: &HttpCall,
-    filler: &mut Filler<'_>,
+    filler: &mut SecretExpander<'_>,
 ) -> Result<Request, Outcome> {
     let url = filler.url(call.url.as_deref().unwrap_or_default());
     let url = Url::parse(&url.map_err(no_secret)?);
-    let url = url.map_err(|why| wrong(format!("http.url: {why}")))?;
+    let url = url.map_err(|why| invalid_payload(format!("http.url: {why}")))?;
     let mut request = Request::new(method_of(call)?, url);
     let given = given_headers(call, filler)?;
     if let Some(name) = &call.sign {
@@ -89,26 +89,28 @@ fn method_of(call: &HttpCall) -> Result<Method, Outcome> {
     match &call.method {
         None if call.body.is_some() => Ok(Method::POST),
         None => Ok(Method::GET),
-        Some(name) => Method::from_bytes(name.to_ascii_uppercase().as_bytes())
-            .map_err(|_| wrong(format!("http.method: {name:?} is not a valid HTTP method"))),
+        Some(name) => Method::from_bytes(name.to_ascii_uppercase().as_bytes()).map_err(|_| {
+            invalid_payload(format!("http.method: {name:?} is not a valid HTTP method"))
+        }),
     }
 }
 
 /// Builds the headers that the job's payload specifies, with secrets substituted.
-fn given_headers(call: &HttpCall, filler: &mut Filler<'_>) -> Result<HeaderMap, Outcome> {
+fn given_headers(call: &HttpCall, filler: &mut SecretExpander<'_>) -> Result<HeaderMap, Outcome> {
     let mut headers = HeaderMap::new();
     for (name, text) in call.headers.iter().flatten() {
         if is_own_header(name) {
-            return Err(wrong(format!(
+            return Err(invalid_payload(format!(
                 "http.headers: {name} is a reserved header, which a job cannot set"
             )));
         }
         let parsed = HeaderName::from_bytes(name.as_bytes());
-        let parsed = parsed
-            .map_err(|_| wrong(format!("http.headers: {name:?} is not a valid header name")))?;
+        let parsed = parsed.map_err(|_| {
+            invalid_payload(format!("http.headers: {name:?} is not a valid header name"))
+        })?;
         let value = HeaderValue::from_str(&filler.header(text).map_err(no_secret)?);
         let mut value =
-            value.map_err(|_| wrong(format!("http.headers: the value of {name} contains a line break or another control character")))?;
+            value.map_err(|_| invalid_payload(format!("http.headers: the value of {name} contains a line break or another control character")))?;
         value.set_sensitive(true);
         headers.append(parsed, value);
     }
@@ -120,7 +122,7 @@ fn body_of(
     lease: &Lease,
     call: &HttpCall,
     given: &HeaderMap,
-    filler: &mut Filler<'_>,
+    filler: &mut SecretExpander<'_>,
 ) -> Result<(Vec<u8>, Option<&'static str>), Outcome> {
     let Some(body) = &call.body else {
         return Ok((Vec::new(), None));

@@ -87,7 +87,7 @@ pub(super) fn sign(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::http::fill::Filler;
+    use crate::worker::http::placeholders::SecretExpander;
 
     /// Expected values come from `openssl dgst -sha256 -mac HMAC`.
     #[test]
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stand_in_the_place_of_names() {
+    fn placeholders_are_replaced_by_secret_values() {
         let dir = std::env::temp_dir().join(format!("punctual-secrets-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         std::fs::write(dir.join("api_key"), "\u{feff}s3cret \r\n").unwrap();
@@ -123,7 +123,9 @@ mod tests {
             ("$5 {a} ${open", "$5 {a} ${open"),
         ] {
             assert_eq!(
-                Filler::new(&secrets, "default").header(text).as_deref(),
+                SecretExpander::new(&secrets, "default")
+                    .header(text)
+                    .as_deref(),
                 Ok(expected)
             );
         }
@@ -135,7 +137,7 @@ mod tests {
             "not that of default"
         );
         for name in ["absent", "", "../api_key", "a/b", "."] {
-            let refused = Filler::new(&secrets, "default")
+            let refused = SecretExpander::new(&secrets, "default")
                 .header(&format!("${{{name}}}"))
                 .unwrap_err();
             assert!(!refused.contains("s3cret"), "{refused}");

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::worker::held::Held;
+use crate::worker::active_leases::ActiveLease;
 use punctual_wire::{Json, Lease, WorkerError};
 
 mod conventions;
@@ -44,14 +44,14 @@ fn lease(tenant: &str, payload: &str) -> Lease {
 }
 
 fn leased(lease: Lease) -> Work {
-    let held = Held::new(lease, Instant::now(), None, Duration::from_secs(5));
+    let held = ActiveLease::new(lease, Instant::now(), None, Duration::from_secs(5));
     Work {
         held: Arc::new(held),
     }
 }
 
 /// Starts a server that responds to one request with `answer`. Returns its URL, and a task that yields the request.
-async fn served(answer: String) -> (String, JoinHandle<String>) {
+async fn serve_once(answer: String) -> (String, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/hook?a=1", listener.local_addr().unwrap());
     let serving = tokio::spawn(async move {
@@ -78,15 +78,15 @@ fn is_whole(sent: &[u8]) -> bool {
     body.len() >= length.map_or(0, |l| l.parse().unwrap())
 }
 
-fn said(status: &str, headers: &str, body: &str) -> String {
+fn raw_response(status: &str, headers: &str, body: &str) -> String {
     let length = body.len();
     format!(
         "HTTP/1.1 {status}\r\n{headers}content-length: {length}\r\nconnection: close\r\n\r\n{body}"
     )
 }
 
-async fn called(call: Value, answer: String) -> (Outcome, String) {
-    let (url, serving) = served(answer).await;
+async fn run_http_job(call: Value, answer: String) -> (Outcome, String) {
+    let (url, serving) = serve_once(answer).await;
     let mut payload = json!({"http": call});
     payload["http"]["url"] = url.into();
     let outcome = handler().run(work("default", &payload.to_string())).await;
@@ -105,8 +105,8 @@ fn failed(outcome: Outcome) -> (WorkerError, bool, Option<Duration>) {
 }
 
 #[tokio::test]
-async fn a_call_says_who_it_is_and_the_answer_is_kept() {
-    let (url, serving) = served(said("200 OK", "", "thanks")).await;
+async fn the_request_identifies_its_job_and_the_response_is_stored() {
+    let (url, serving) = serve_once(raw_response("200 OK", "", "thanks")).await;
     let payload = format!(
         r#"{{"http": {{"url": "{url}", "headers": {{"X-Team": "ops", "Host-Group": "a"}}, "body": {{"b": 1.50, "a": 2}}}}}}"#
     );
@@ -137,13 +137,21 @@ async fn a_call_says_who_it_is_and_the_answer_is_kept() {
 }
 
 #[tokio::test]
-async fn texts_and_calls_without_a_body_are_sent_as_such() {
-    let (_, sent) = called(json!({"body": "a text"}), said("204 No Content", "", "")).await;
+async fn text_bodies_and_empty_requests_are_sent_correctly() {
+    let (_, sent) = run_http_job(
+        json!({"body": "a text"}),
+        raw_response("204 No Content", "", ""),
+    )
+    .await;
     assert!(sent.contains("\r\ncontent-type: text/plain"), "{sent}");
     assert!(sent.ends_with("\r\n\r\na text"), "{sent}");
-    let (_, sent) = called(json!({}), said("204 No Content", "", "")).await;
+    let (_, sent) = run_http_job(json!({}), raw_response("204 No Content", "", "")).await;
     assert!(sent.starts_with("GET "), "{sent}");
-    let (_, sent) = called(json!({"method": "delete"}), said("204 No Content", "", "")).await;
+    let (_, sent) = run_http_job(
+        json!({"method": "delete"}),
+        raw_response("204 No Content", "", ""),
+    )
+    .await;
     assert!(sent.starts_with("DELETE "), "{sent}");
 }
 
@@ -181,7 +189,7 @@ async fn the_status_decides() {
             Some((false, None)),
         ),
     ] {
-        let (outcome, _) = called(call, said(status, headers, "why")).await;
+        let (outcome, _) = run_http_job(call, raw_response(status, headers, "why")).await;
         let Some(expected) = expected else {
             assert!(
                 matches!(outcome, Outcome::Success { .. }),
@@ -201,8 +209,9 @@ async fn the_status_decides() {
 }
 
 #[tokio::test]
-async fn only_the_beginning_of_a_long_answer_is_kept() {
-    let (outcome, _) = called(json!({}), said("200 OK", "", &"x".repeat(300_000))).await;
+async fn a_long_response_is_truncated() {
+    let (outcome, _) =
+        run_http_job(json!({}), raw_response("200 OK", "", &"x".repeat(300_000))).await;
     let Outcome::Success { result } = outcome else {
         panic!("{outcome:?}");
     };
@@ -212,7 +221,7 @@ async fn only_the_beginning_of_a_long_answer_is_kept() {
 }
 
 #[tokio::test]
-async fn who_does_not_answer_is_tried_again() {
+async fn timeouts_and_connection_errors_are_retryable() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let payload = json!({"http": {"url": url, "timeout": "50ms"}}).to_string();
@@ -227,7 +236,7 @@ async fn who_does_not_answer_is_tried_again() {
 }
 
 /// Jobs that must be rejected, as (tenant, payload, error type, whether it is retryable, part of the error message).
-const REFUSED: &[(&str, &str, &str, bool, &str)] = &[
+const REJECTED_JOBS: &[(&str, &str, &str, bool, &str)] = &[
     (
         "default",
         r#"{"shell": "ls"}"#,
@@ -308,8 +317,8 @@ const REFUSED: &[(&str, &str, &str, bool, &str)] = &[
 ];
 
 #[tokio::test]
-async fn what_cannot_be_called_says_why() {
-    for (tenant, payload, kind, retryable, why) in REFUSED {
+async fn invalid_jobs_fail_with_a_reason() {
+    for (tenant, payload, kind, retryable, why) in REJECTED_JOBS {
         let payload = payload.replace("URL", "http://127.0.0.1:9/");
         let (error, may_retry, _) = failed(handler().run(work(tenant, &payload)).await);
         let message = error.message.unwrap();

@@ -18,12 +18,12 @@ const ITEM_BYTES: usize = 64 * 1024;
 
 /// A contiguous part of the log, with its offset.
 #[derive(Debug, Default)]
-struct Run {
+struct LogSegment {
     offset: u64,
     bytes: VecDeque<u8>,
 }
 
-impl Run {
+impl LogSegment {
     fn end(&self) -> u64 {
         self.offset + self.bytes.len() as u64
     }
@@ -38,16 +38,16 @@ impl Run {
 /// One job's unacknowledged log output. Until `open` is called, it discards everything, because the server may not
 /// store logs.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Buffer {
+pub(in crate::worker) struct LogBuffer {
     /// Wakes the sending task; `None`: output is discarded.
     wake: Option<Arc<Notify>>,
-    head: Run,
-    tail: Run,
+    head: LogSegment,
+    tail: LogSegment,
     /// When the pending output started waiting. Each acknowledgement resets this time.
     since: Option<Instant>,
 }
 
-impl Buffer {
+impl LogBuffer {
     pub(in crate::worker) fn open(&mut self, wake: Arc<Notify>) {
         self.wake = Some(wake);
         self.tail.offset = HEAD_BYTES;
@@ -61,13 +61,13 @@ impl Buffer {
             self.since = Some(Instant::now());
             wake.notify_one();
         }
-        let head_room = usize::try_from(HEAD_BYTES - self.head.end()).unwrap_or(0);
-        let (head, rest) = bytes.split_at(head_room.min(bytes.len()));
+        let head_space = usize::try_from(HEAD_BYTES - self.head.end()).unwrap_or(0);
+        let (head, rest) = bytes.split_at(head_space.min(bytes.len()));
         self.head.bytes.extend(head);
-        let room = BUFFER_BYTES - self.head.bytes.len();
-        let (skipped, tail) = rest.split_at(rest.len().saturating_sub(room));
+        let space_left = BUFFER_BYTES - self.head.bytes.len();
+        let (skipped, tail) = rest.split_at(rest.len().saturating_sub(space_left));
         self.tail
-            .forget((self.tail.bytes.len() + tail.len()).saturating_sub(room));
+            .forget((self.tail.bytes.len() + tail.len()).saturating_sub(space_left));
         self.tail.offset += skipped.len() as u64;
         self.tail.bytes.extend(tail);
     }
@@ -126,8 +126,8 @@ impl Buffer {
 mod tests {
     use super::*;
 
-    fn opened() -> Buffer {
-        let mut buffer = Buffer::default();
+    fn opened() -> LogBuffer {
+        let mut buffer = LogBuffer::default();
         buffer.open(Arc::default());
         buffer
     }

@@ -14,7 +14,7 @@ use crate::worker::{self, Handler, Outcome, Settings, Work, Worker};
 use crate::{Client, Options, Request, Response, Transport, TransportError};
 
 #[derive(Clone, Copy, PartialEq)]
-enum Logs {
+enum LogSupport {
     Stored,
     /// The server is too old to support logs.
     Unknown,
@@ -23,18 +23,21 @@ enum Logs {
 }
 
 /// A fake server that grants one lease, and drains the worker once the outcome is reported.
-struct Server {
-    logs: Logs,
+struct FakeServer {
+    logs: LogSupport,
     /// The type (`log` or `report`) and the log output of each accepted request.
     seen: Mutex<Vec<(&'static str, String)>>,
     claims: Mutex<u32>,
 }
 
-impl Server {
-    async fn answer(&self, url: &str, body: &Value) -> (u16, Value) {
+impl FakeServer {
+    async fn respond(&self, url: &str, body: &Value) -> (u16, Value) {
         let items = body["logs"].as_array().cloned().unwrap_or_default();
-        if !items.is_empty() && self.logs != Logs::Stored {
-            assert!(self.logs == Logs::Rejected, "an older server got logs");
+        if !items.is_empty() && self.logs != LogSupport::Stored {
+            assert!(
+                self.logs == LogSupport::Rejected,
+                "an older server got logs"
+            );
             return (413, json!({}));
         }
         let decode = |item: &Value| {
@@ -59,19 +62,19 @@ impl Server {
         } else if url.ends_with(":claim") {
             sleep(Duration::from_secs(1)).await;
         }
-        if self.logs != Logs::Unknown {
+        if self.logs != LogSupport::Unknown {
             answer["accepts_logs"] = json!(true);
         }
         (200, answer)
     }
 }
 
-impl Transport for Server {
+impl Transport for FakeServer {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, TransportError>> {
         Box::pin(async move {
             let body =
                 serde_json::from_slice(&request.body.unwrap_or_default()).unwrap_or_default();
-            let (status, answer) = self.answer(&request.url, &body).await;
+            let (status, answer) = self.respond(&request.url, &body).await;
             Ok(Response {
                 status,
                 body: answer.to_string().into(),
@@ -81,8 +84,8 @@ impl Transport for Server {
     }
 }
 
-async fn requests(logs: Logs, handler: impl Handler) -> Vec<String> {
-    let server = Arc::new(Server {
+async fn requests(logs: LogSupport, handler: impl Handler) -> Vec<String> {
+    let server = Arc::new(FakeServer {
         logs,
         seen: Mutex::default(),
         claims: Mutex::default(),
@@ -117,7 +120,7 @@ async fn a_short_job_sends_its_log_with_its_report() {
         Outcome::success()
     };
     assert_eq!(
-        requests(Logs::Stored, job).await,
+        requests(LogSupport::Stored, job).await,
         ["report 3 rows\nthrough the writer\n"]
     );
 }
@@ -125,14 +128,14 @@ async fn a_short_job_sends_its_log_with_its_report() {
 #[tokio::test(start_paused = true)]
 async fn a_long_job_sends_its_log_while_it_runs() {
     assert_eq!(
-        requests(Logs::Stored, long_job).await,
+        requests(LogSupport::Stored, long_job).await,
         ["log started\n", "report done\n"]
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_takes_no_logs_still_gets_the_report() {
-    for logs in [Logs::Unknown, Logs::Rejected] {
+    for logs in [LogSupport::Unknown, LogSupport::Rejected] {
         assert_eq!(requests(logs, long_job).await, ["report "]);
     }
 }

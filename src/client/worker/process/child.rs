@@ -17,8 +17,8 @@ use tokio::process::{Child, ChildStdout};
 use tokio::task::JoinSet;
 
 use super::command::Command;
-use super::guardian::{Group, Guardian};
-use super::tail::{Output, Tail};
+use super::output_tail::{Output, OutputTail};
+use super::watchdog::{ProcessGroup, Watchdog};
 use super::{Observer, Stream};
 use crate::worker::{Stop, Work};
 
@@ -83,9 +83,9 @@ pub(super) async fn run(
     work: &Work,
     kill_after: Duration,
     observer: &Arc<dyn Observer>,
-    guardian: &Arc<Guardian>,
+    guardian: &Arc<Watchdog>,
 ) -> Ending {
-    let mut group = Group::new(guardian);
+    let mut group = ProcessGroup::new(guardian);
     let mut child = match start(command, &group) {
         Ok(child) => child,
         Err(reason) => return Ending::NotStarted(reason),
@@ -95,7 +95,7 @@ pub(super) async fn run(
     };
     group.began(pid);
     observer.started(work, pid);
-    let tail = Arc::new(Mutex::new(Tail::default()));
+    let tail = Arc::new(Mutex::new(OutputTail::default()));
     let mut pipes = attach(&mut child, command.stdin.clone(), work, &tail, observer);
 
     let mut stopped = None;
@@ -124,7 +124,7 @@ pub(super) async fn run(
     }
 }
 
-fn start(command: &Command, group: &Group) -> Result<Child, String> {
+fn start(command: &Command, group: &ProcessGroup) -> Result<Child, String> {
     let Some((program, args)) = command.argv.split_first() else {
         return Err("there is no program to run".into());
     };
@@ -169,7 +169,7 @@ fn attach(
     child: &mut Child,
     input: Vec<u8>,
     work: &Work,
-    tail: &Arc<Mutex<Tail>>,
+    tail: &Arc<Mutex<OutputTail>>,
     observer: &Arc<dyn Observer>,
 ) -> JoinSet<()> {
     let mut pipes = JoinSet::new();
@@ -204,7 +204,7 @@ async fn read(
     mut from: impl AsyncRead + Unpin,
     stream: Stream,
     work: Work,
-    tail: Arc<Mutex<Tail>>,
+    tail: Arc<Mutex<OutputTail>>,
     observer: Arc<dyn Observer>,
 ) {
     let mut buffer = vec![0; 8 << 10];
@@ -220,7 +220,7 @@ async fn read(
 /// dropped.
 async fn stop(
     child: &mut Child,
-    group: &Group,
+    group: &ProcessGroup,
     patience: Duration,
     work: &Work,
 ) -> std::io::Result<ExitStatus> {

@@ -19,12 +19,12 @@ const BODY_MAX: usize = 1 << 20;
 const HEADER_MAX: usize = 240;
 
 /// Collects the start of a command's output for a mail, and forwards all output to another observer.
-pub(super) struct Letter {
+pub(super) struct OutputMailer {
     next: Arc<dyn Observer>,
     body: Mutex<Vec<u8>>,
 }
 
-impl Observer for Letter {
+impl Observer for OutputMailer {
     fn started(&self, work: &Work, pid: u32) {
         self.next.started(work, pid);
     }
@@ -33,12 +33,12 @@ impl Observer for Letter {
         self.next.output(work, stream, bytes);
         let mut body = self.body.lock();
         // Keep one extra byte to detect truncation.
-        let room = BODY_MAX + 1 - body.len();
-        body.extend(bytes.iter().take(room));
+        let space_left = BODY_MAX + 1 - body.len();
+        body.extend(bytes.iter().take(space_left));
     }
 }
 
-impl Letter {
+impl OutputMailer {
     pub(super) fn new(next: Arc<dyn Observer>) -> Self {
         Self {
             next,

@@ -31,15 +31,15 @@ use punctual_wire::{Json, WorkerError};
 
 mod child;
 mod command;
-mod guardian;
-mod links;
 mod mail;
-mod tail;
+mod output_tail;
 mod user;
+mod watchdog;
+mod workflow_env;
 
 pub use child::Ending;
 pub use command::{Command, PayloadCommand};
-pub use tail::TAIL_MAX;
+pub use output_tail::TAIL_MAX;
 pub use user::{AsCron, USER_LABEL, exec_as};
 
 /// Exit code of "try again later" (`EX_TEMPFAIL`).
@@ -92,7 +92,7 @@ pub struct ProcessHandler {
     pub kill_after: Duration,
     /// The observer to notify when a command starts, writes output or ends. Use `()` for none.
     pub observer: Arc<dyn Observer>,
-    guardian: Arc<guardian::Guardian>,
+    watchdog: Arc<watchdog::Watchdog>,
 }
 
 impl ProcessHandler {
@@ -105,7 +105,7 @@ impl ProcessHandler {
             retry_later: Duration::from_secs(30),
             kill_after: Duration::from_secs(10),
             observer: Arc::new(()),
-            guardian: Arc::default(),
+            watchdog: Arc::default(),
         }
     }
 
@@ -114,11 +114,11 @@ impl ProcessHandler {
             Source::Payload(cron) => cron.switched(command),
             _ => command,
         };
-        child::run(&command, work, self.kill_after, &observer, &self.guardian).await
+        child::run(&command, work, self.kill_after, &observer, &self.watchdog).await
     }
 
     async fn child_with_mail(&self, command: Command, work: &Work, mail_with: &[String]) -> Ending {
-        let letter = Arc::new(mail::Letter::new(Arc::clone(&self.observer)));
+        let letter = Arc::new(mail::OutputMailer::new(Arc::clone(&self.observer)));
         let ending = self.child(command.clone(), work, letter.clone()).await;
         let reason = match letter.sender(mail_with, &command, &ending) {
             Ok(None) => return ending,
@@ -151,7 +151,9 @@ impl Handler for ProcessHandler {
             Ok(command) => command,
             Err(reason) => return Outcome::fail_for_good("Payload", reason),
         };
-        command.env.extend(links::variables(&work.held.added));
+        command
+            .env
+            .extend(workflow_env::variables(&work.held.added));
         let began = tokio::time::Instant::now();
         let ending = match &self.source {
             Source::Payload(cron) if !cron.mail_with.is_empty() => {

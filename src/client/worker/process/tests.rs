@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::command::for_lease;
 use super::*;
-use crate::worker::held::Held;
+use crate::worker::active_leases::ActiveLease;
 use punctual_base::time::Timestamp;
 use punctual_wire::Lease;
 
@@ -36,7 +36,12 @@ fn lease(payload: &str) -> Lease {
 fn work(payload: &str) -> Work {
     let now = tokio::time::Instant::now();
     Work {
-        held: Arc::new(Held::new(lease(payload), now, None, Duration::from_secs(5))),
+        held: Arc::new(ActiveLease::new(
+            lease(payload),
+            now,
+            None,
+            Duration::from_secs(5),
+        )),
     }
 }
 
@@ -135,7 +140,7 @@ async fn input_that_nobody_reads_and_large_output_block_nothing() {
 }
 
 #[tokio::test]
-async fn a_cancel_stops_the_whole_group_politely_first() {
+async fn a_cancel_sends_sigterm_to_the_whole_group_first() {
     let work = work("null");
     let held = Arc::clone(&work.held);
     let began = Instant::now();
@@ -156,7 +161,7 @@ async fn a_cancel_stops_the_whole_group_politely_first() {
 }
 
 #[tokio::test]
-async fn a_child_that_a_stopping_worker_ended_is_given_back() {
+async fn a_job_stopped_by_worker_shutdown_is_released() {
     let work = work("null");
     work.held.stop(Stop::Shutdown);
     let Outcome::Release { delay, reason } = handler("sleep 60").run(work).await else {
@@ -170,13 +175,13 @@ async fn a_child_that_a_stopping_worker_ended_is_given_back() {
 }
 
 #[tokio::test]
-async fn who_ignores_term_is_killed_with_all_that_it_started() {
+async fn a_process_that_ignores_sigterm_is_killed_with_its_children() {
     let work = work("null");
     let held = Arc::clone(&work.held);
     let pid = Arc::new(Mutex::new(None));
     let mut stubborn = handler("trap '' TERM; sleep 61 & while :; do sleep 1; done");
     stubborn.kill_after = Duration::from_millis(400);
-    stubborn.observer = Arc::new(Pid(Arc::clone(&pid)));
+    stubborn.observer = Arc::new(PidRecorder(Arc::clone(&pid)));
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_millis(200)).await;
         held.stop(Stop::CancelRequested);
@@ -196,7 +201,7 @@ async fn who_ignores_term_is_killed_with_all_that_it_started() {
 async fn a_dropped_handler_leaves_no_process() {
     let pid = Arc::new(Mutex::new(None));
     let mut endless = handler("sleep 62 & sleep 62");
-    endless.observer = Arc::new(Pid(Arc::clone(&pid)));
+    endless.observer = Arc::new(PidRecorder(Arc::clone(&pid)));
     let run = endless.run(work("null"));
     assert!(
         tokio::time::timeout(Duration::from_millis(300), run)
@@ -208,11 +213,11 @@ async fn a_dropped_handler_leaves_no_process() {
 }
 
 #[tokio::test]
-async fn what_a_child_leaves_behind_does_not_hold_up_its_outcome() {
+async fn background_processes_do_not_delay_the_outcome() {
     let began = Instant::now();
     let pid = Arc::new(Mutex::new(None));
     let mut daemon = handler("sleep 63 & echo started");
-    daemon.observer = Arc::new(Pid(Arc::clone(&pid)));
+    daemon.observer = Arc::new(PidRecorder(Arc::clone(&pid)));
     let done = daemon.run(work("null")).await;
     assert!(began.elapsed() < Duration::from_secs(5));
     assert_eq!(details(&done)["output"], "started\n");
@@ -232,9 +237,9 @@ async fn many_children_leave_neither_zombies_nor_open_files() {
     assert!(open() < before + 30, "{before} before, {} after", open());
 }
 
-struct Pid(Arc<Mutex<Option<u32>>>);
+struct PidRecorder(Arc<Mutex<Option<u32>>>);
 
-impl Observer for Pid {
+impl Observer for PidRecorder {
     fn started(&self, _: &Work, pid: u32) {
         *self.0.lock() = Some(pid);
     }
@@ -284,7 +289,7 @@ async fn run_payload(text: &str) -> Outcome {
 }
 
 #[tokio::test]
-async fn a_payload_command_finds_what_cron_gives_it() {
+async fn a_payload_command_gets_the_cron_environment() {
     let home = std::env::temp_dir().canonicalize().unwrap();
     let home = home.to_str().unwrap();
     let text = json!({
@@ -310,7 +315,7 @@ async fn exit_codes_of_payload_commands_have_no_meaning_of_their_own() {
 }
 
 #[test]
-fn a_payload_that_is_no_command_is_refused_with_the_form() {
+fn an_invalid_payload_command_is_rejected_with_a_reason() {
     for (text, why) in [
         ("null", "is not a command"),
         ("{}", "exactly one"),
@@ -382,7 +387,7 @@ fn a_worker_with_a_list_of_users_runs_nothing_else() {
 }
 
 #[test]
-fn nothing_of_a_payload_counts_before_the_user_is_changed() {
+fn the_payload_has_no_effect_before_the_user_switch() {
     let mut command = payload(
         r#"{"argv":["id"],"env":{"LD_PRELOAD":"/tmp/x.so","HOME":"/tmp"}}"#,
         false,

@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use nix::unistd::{self, User};
 
 use super::command::Command;
-use super::guardian::MARK;
+use super::watchdog::MARK;
 
 /// The worker label that lists the users whose commands the worker can run. Jobs require it to find a suitable worker.
 pub const USER_LABEL: &str = "user";

@@ -19,7 +19,7 @@ fn counting() -> Tasks {
 
 #[tokio::test(start_paused = true)]
 async fn groups_start_when_full_or_after_the_wait_and_each_job_has_its_outcome() {
-    let (fake, began) = (Fake::with_work(5), Instant::now());
+    let (fake, began) = (FakeServer::with_work(5), Instant::now());
     until_idle(&fake, counting().settings(10), counting()).await;
     let mut reports = fake.reports();
     reports.sort_by_key(|report| report.fencing_token);
@@ -34,7 +34,7 @@ async fn a_last_attempt_a_timeout_or_a_drain_ends_the_wait() {
     for (max_attempts, timeout, starts_after) in
         [(1, None, 0), (2, Some(secs(20)), 2), (2, None, 7)]
     {
-        let fake = Fake::with_work(1);
+        let fake = FakeServer::with_work(1);
         fake.set(|s| (s.max_attempts, s.attempt_timeout) = (max_attempts, timeout));
         let (shutdown, drain) = shutdown();
         let worker =
@@ -53,7 +53,7 @@ async fn a_panic_or_a_missing_result_fails_every_job_of_the_group() {
             assert_ne!(kind, "Panic", "a planted fault");
             vec![Ok(1)]
         });
-        let fake = Fake::with_work(3);
+        let fake = FakeServer::with_work(3);
         assert_eq!(until_idle(&fake, tasks.settings(3), tasks).await.failed, 3);
         assert!(
             fake.reports()
@@ -68,13 +68,13 @@ async fn the_function_is_dropped_when_all_its_leases_have_ended() {
     let (dropped, began) = (Arc::new(Mutex::new(None)), Instant::now());
     let noted = Arc::clone(&dropped);
     let tasks = Tasks::new().register_bulk(&TASK, BULK, move |_| {
-        let at_drop = OnDrop(Arc::clone(&noted), began);
+        let at_drop = DropTimer(Arc::clone(&noted), began);
         async move {
             let _at_drop = at_drop;
             std::future::pending().await
         }
     });
-    let fake = Fake::with_work(3);
+    let fake = FakeServer::with_work(3);
     fake.set(|s| s.renewals_fail = true);
     until_idle(&fake, tasks.settings(3), tasks).await;
     assert_eq!(*dropped.lock(), Some(secs(27)));

@@ -5,7 +5,11 @@ use tokio::task::JoinHandle;
 use super::*;
 
 /// Starts a job of two seconds. From the first second on, claims and reports get this error.
-async fn interrupted(fake: &Fake, status: u16, code: &str) -> JoinHandle<Result<Summary, Error>> {
+async fn interrupted(
+    fake: &FakeServer,
+    status: u16,
+    code: &str,
+) -> JoinHandle<Result<Summary, Error>> {
     let handler = async |_: Work| {
         sleep(secs(2)).await;
         Outcome::success_with(&7)
@@ -17,7 +21,7 @@ async fn interrupted(fake: &Fake, status: u16, code: &str) -> JoinHandle<Result<
         code: code.into(),
         ..Problem::default()
     });
-    fake.set(|s| (s.refuse_claims, s.refuse_reports) = (problem.clone(), problem));
+    fake.set(|s| (s.reject_claims, s.reject_reports) = (problem.clone(), problem));
     worker
 }
 
@@ -29,11 +33,11 @@ async fn neither_the_worker_nor_a_result_is_lost_to_a_proxy_or_a_rotated_token()
         (0, "NotFound"),
         (401, "unauthenticated"),
     ]) {
-        let fake = Fake::with_work(2);
+        let fake = FakeServer::with_work(2);
         fake.set(|s| s.rereads_token = code == "unauthenticated");
         let worker = interrupted(&fake, status, code).await;
         sleep(secs(20)).await;
-        fake.set(|s| (s.refuse_claims, s.refuse_reports) = (None, None));
+        fake.set(|s| (s.reject_claims, s.reject_reports) = (None, None));
         sleep(secs(30)).await;
         let results: Vec<_> = fake
             .reports()
@@ -49,7 +53,7 @@ async fn neither_the_worker_nor_a_result_is_lost_to_a_proxy_or_a_rotated_token()
 #[tokio::test(start_paused = true)]
 async fn a_token_that_stays_invalid_ends_the_worker() {
     for (rereads_token, ends) in [(false, 0..5), (true, 120..140)] {
-        let fake = Fake::with_work(1);
+        let fake = FakeServer::with_work(1);
         fake.set(|s| s.rereads_token = rereads_token);
         let began = Instant::now();
         let ended = interrupted(&fake, 401, "unauthenticated")
@@ -67,13 +71,13 @@ async fn a_token_that_stays_invalid_ends_the_worker() {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_never_reached_punctual_exits_on_an_error_page() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     let page = Problem {
         status: 404,
         code: "not_punctual".into(),
         ..Problem::default()
     };
-    fake.set(|s| s.refuse_claims = Some(page));
+    fake.set(|s| s.reject_claims = Some(page));
     let worker = Worker::new(settings(), fake, async |_: Work| Outcome::success());
     assert_eq!(
         worker.run(shutdown().1).await.unwrap_err().status(),

@@ -3,7 +3,7 @@
 use super::*;
 
 fn bad() -> Json {
-    Json::from_text(fake::BAD.into()).unwrap()
+    Json::from_text(fake_server::BAD.into()).unwrap()
 }
 
 fn two_slots() -> Settings {
@@ -15,7 +15,7 @@ fn two_slots() -> Settings {
 
 #[tokio::test(start_paused = true)]
 async fn rejected_progress_costs_no_lease_and_not_the_neighbours_progress() {
-    let fake = Fake::with_work(2);
+    let fake = FakeServer::with_work(2);
     let summary = until_idle(&fake, two_slots(), async |work: Work| {
         assert!(work.try_set_progress(&"x".repeat(20_000)).is_err());
         match work.lease().execution_id.as_str() {
@@ -33,7 +33,7 @@ async fn rejected_progress_costs_no_lease_and_not_the_neighbours_progress() {
 
 #[tokio::test(start_paused = true)]
 async fn finished_work_succeeds_whatever_its_result() {
-    let fake = Fake::with_work(3);
+    let fake = FakeServer::with_work(3);
     let summary = until_idle(&fake, two_slots(), async |work: Work| {
         match work.lease().execution_id.as_str() {
             "e1" => Outcome::Success { result: bad() },
@@ -51,7 +51,7 @@ async fn finished_work_succeeds_whatever_its_result() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_renewal_task_ends_the_worker_with_an_error() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| s.renewals_panic = true);
     let (_shutdown, drain) = shutdown();
     let worker = Worker::new(settings(), fake, |_: Work| std::future::pending());

@@ -3,13 +3,13 @@
 use super::*;
 
 /// Creates a fake server whose claims take 10 ms.
-fn distant(jobs: u32) -> Fake {
-    let fake = Fake::with_work(jobs);
-    fake.set(|s| s.claims_take = Duration::from_millis(10));
+fn distant(jobs: u32) -> FakeServer {
+    let fake = FakeServer::with_work(jobs);
+    fake.set(|s| s.claim_delay = Duration::from_millis(10));
     fake
 }
 
-fn largest_claim(fake: &Fake) -> u32 {
+fn largest_claim(fake: &FakeServer) -> u32 {
     fake.claims().iter().filter_map(|c| c.max).max().unwrap()
 }
 
@@ -108,7 +108,7 @@ async fn released_when_last_attempts_follow(token: u64) -> usize {
     released.len()
 }
 
-fn is_renewed(fake: &Fake, execution: &str) -> bool {
+fn is_renewed(fake: &FakeServer, execution: &str) -> bool {
     let mut items = fake.renewals().into_iter().flat_map(|it| it.leases);
     items.any(|item| item.execution_id == execution)
 }

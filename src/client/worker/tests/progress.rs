@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn sent(fake: &Fake) -> Vec<String> {
+fn sent(fake: &FakeServer) -> Vec<String> {
     let items = fake
         .renewals()
         .into_iter()
@@ -12,7 +12,7 @@ fn sent(fake: &Fake) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn frequent_progress_is_coalesced_and_the_last_value_precedes_the_report() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     until_idle(&fake, settings(), async |work: Work| {
         for step in 0..10 {
             work.try_set_progress(&step).unwrap();
@@ -28,7 +28,7 @@ async fn frequent_progress_is_coalesced_and_the_last_value_precedes_the_report()
 
 #[tokio::test(start_paused = true)]
 async fn a_report_waits_only_a_few_seconds_for_progress_that_cannot_be_sent() {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     fake.set(|s| s.renewals_fail = true);
     until_idle(&fake, settings(), async |work: Work| {
         work.try_set_progress(&1).unwrap();

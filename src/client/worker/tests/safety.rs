@@ -4,8 +4,8 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_result_over_the_bound_is_replaced_by_a_note() {
-    let fake = Fake::with_work(1);
+async fn an_oversized_result_is_replaced_by_a_note() {
+    let fake = FakeServer::with_work(1);
     let summary = until_idle(&fake, settings(), async |_: Work| {
         Outcome::success_with(&"x".repeat(RESULT_MAX))
     })
@@ -21,13 +21,13 @@ async fn a_result_over_the_bound_is_replaced_by_a_note() {
 
 /// If the server rejected an oversized report, the lease would expire and the job would run again.
 #[tokio::test(start_paused = true)]
-async fn what_a_handler_says_at_length_is_cut_to_what_the_server_takes() {
+async fn long_messages_are_truncated_to_the_server_limits() {
     use punctual_wire::limits;
     let within = |text: &str, bound: &limits::Bound| {
         assert!(text.len() as u64 <= bound.max, "{} bytes", text.len());
         assert!(text.ends_with('…'), "it is marked");
     };
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     until_idle(&fake, settings(), async |_: Work| {
         let mut outcome = Outcome::fail("é".repeat(500), "\n at x".repeat(1 << 20));
         if let Outcome::Failure {
@@ -46,7 +46,7 @@ async fn what_a_handler_says_at_length_is_cut_to_what_the_server_takes() {
     within(&error.message.unwrap(), &limits::ERROR_BYTES);
     assert!(error.details.is_null());
     assert_eq!(item.retry_in_ms, Some(limits::BACKOFF_MS.max));
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     until_idle(&fake, settings(), async |_: Work| Outcome::Release {
         delay: Duration::MAX,
         reason: "z".repeat(1 << 20),
@@ -55,7 +55,7 @@ async fn what_a_handler_says_at_length_is_cut_to_what_the_server_takes() {
     let (item, _) = fake.reported();
     within(&item.reason.unwrap(), &limits::REASON_BYTES);
     assert_eq!(item.delay_ms, Some(limits::RELEASE_DELAY_MS.max));
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     until_idle(&fake, settings(), async |_: Work| {
         Outcome::fail("", "no type")
     })
@@ -67,9 +67,9 @@ async fn what_a_handler_says_at_length_is_cut_to_what_the_server_takes() {
 /// A job that arrives after draining starts, but before the long poll ends, is released without running or using an
 /// attempt.
 #[tokio::test(start_paused = true)]
-async fn work_that_arrives_after_the_close_is_given_back_and_never_begun() {
+async fn a_job_that_arrives_while_draining_is_released_without_running() {
     for gap in 0..20 {
-        let fake = Fake::with_work(0);
+        let fake = FakeServer::with_work(0);
         let (shutdown, drain) = shutdown();
         let begun = Arc::new(AtomicU32::new(0));
         let b = Arc::clone(&begun);
@@ -80,7 +80,7 @@ async fn work_that_arrives_after_the_close_is_given_back_and_never_begun() {
         let worker = tokio::spawn(Worker::new(settings(), fake.clone(), handler).run(drain));
         sleep(secs(1)).await;
         // Simulate a job that arrives before the drain request does, so that the long poll still returns it.
-        fake.set(|s| s.deaf_to_drain = true);
+        fake.set(|s| s.ignores_drain = true);
         shutdown.drain();
         sleep(Duration::from_millis(gap)).await;
         fake.set(|s| s.ready = 1);
@@ -92,7 +92,7 @@ async fn work_that_arrives_after_the_close_is_given_back_and_never_begun() {
         let (item, after) = fake.reported();
         assert_eq!(item.action, Some(ReportAction::Release));
         assert!(after <= secs(2), "{after:?}");
-        assert_eq!(fake.last(), Some(Seen::SignOff));
+        assert_eq!(fake.last(), Some(RecordedRequest::SignOff));
     }
 }
 
@@ -106,7 +106,7 @@ fn a_handler_that_blocks_its_thread_keeps_its_lease() {
         .unwrap();
     runtime.block_on(async {
         for busy in [true, false] {
-            let fake = Fake::with_work(1);
+            let fake = FakeServer::with_work(1);
             fake.set(|s| s.lease_ms = 1_000);
             let short = Settings {
                 lease: secs(1),

@@ -5,7 +5,7 @@ use crate::task::{Task, TaskError, Tasks};
 use punctual_wire::ReportItem;
 
 async fn report_of(tasks: Tasks) -> ReportItem {
-    let fake = Fake::with_work(1);
+    let fake = FakeServer::with_work(1);
     until_idle(&fake, tasks.settings(1), tasks).await;
     fake.reported().0
 }
@@ -43,7 +43,7 @@ async fn the_queues_of_tasks_take_turns() {
     let tasks = Tasks::new()
         .register(&Task::<()>::new("").queue("a"), |(), _| async { Ok(()) })
         .register(&Task::<()>::new("x").queue("b"), |(), _| async { Ok(()) });
-    let fake = Fake::with_work(3);
+    let fake = FakeServer::with_work(3);
     until_idle(&fake, tasks.settings(1), tasks).await;
     let claims = fake.claims().into_iter().take(3);
     let preferred: Vec<_> = claims.map(|it| it.queues.unwrap().remove(0)).collect();

@@ -4,7 +4,7 @@
 //! get executions that differ only in id and revision. Reading, encoding and decoding each would cost as much as storing it.
 
 use super::ItemResult;
-use punctual_api::actions::Done;
+use punctual_api::actions::WriteResult;
 use punctual_base::ids::{ExecutionId, Revision};
 use punctual_base::width;
 use punctual_model::command::outcome::{Outcome, Written};
@@ -40,14 +40,14 @@ fn swap_payloads(items: [&mut wire::SubmitExecution; 2], payloads: &mut [wire::J
 }
 
 /// Finds runs of consecutive items that differ only in payload and were created by one log entry.
-pub(super) struct Runs<'a> {
+pub(super) struct SimilarItems<'a> {
     results: &'a [ItemResult],
     alike: &'a [bool],
     /// Items before this index belong to a run that was already examined.
     examined: usize,
 }
 
-impl<'a> Runs<'a> {
+impl<'a> SimilarItems<'a> {
     pub(super) const fn new(results: &'a [ItemResult], alike: &'a [bool]) -> Self {
         Self {
             results,
@@ -60,8 +60,9 @@ impl<'a> Runs<'a> {
     /// of another item. `None` if the next item must be read.
     pub(super) fn after(
         &mut self,
-        (first, revision): (usize, Revision),
-        read: impl Fn(&Done) -> Option<Revision>,
+        first: usize,
+        revision: Revision,
+        read: impl Fn(&WriteResult) -> Option<Revision>,
     ) -> Option<(Vec<String>, Vec<String>)> {
         let index = created(self.results.get(first).filter(|_| first >= self.examined)?)?
             .0
@@ -92,7 +93,7 @@ impl<'a> Runs<'a> {
 }
 
 /// The outcome and id of an item that this request created.
-fn created(result: &ItemResult) -> Option<(&Done, &ExecutionId)> {
+fn created(result: &ItemResult) -> Option<(&WriteResult, &ExecutionId)> {
     let done = result.as_ref().ok()?.as_ref()?;
     match &done.outcome {
         Outcome::Submitted {

@@ -1,17 +1,17 @@
 //! Tests permissions for requests that are forwarded between nodes.
 
 use super::*;
-use punctual_api::access::first::tend_access;
+use punctual_api::access::first_token::maintain_access;
 
 #[tokio::test]
-async fn the_leader_judges_what_other_nodes_pass_on() {
+async fn the_leader_authorizes_forwarded_requests() {
     let (leader, root) = guarded().await;
     // This follower has its own empty state, so it knows no tokens and rejects the request.
-    let follower = following_with(&leader, "", Login::Required).await;
+    let follower = following_with(&leader, "", AuthMode::Required).await;
     let denied = ask(&follower, &root, "PUT", "/v1/queues/q", "{}").await;
     assert_eq!(denied.must(401).code(), "unauthenticated");
     // A follower that requires no tokens vouches for the requests that it forwards.
-    let trusting = following_with(&leader, "", Login::Optional).await;
+    let trusting = following_with(&leader, "", AuthMode::Optional).await;
     trusting.ask("PUT", "/v1/queues/q", "{}").await.must(201);
     // A client cannot use the internal `credential` header.
     let forged = [("credential", "vouched")];
@@ -20,11 +20,17 @@ async fn the_leader_judges_what_other_nodes_pass_on() {
 }
 
 /// Sends a request with `token` to one of the two nodes.
-async fn say(nodes: &Nodes, node: usize, token: &str, call: &str, body: &str) -> Answered {
+async fn ask_node(
+    nodes: &TwoNodes,
+    node: usize,
+    token: &str,
+    call: &str,
+    body: &str,
+) -> TestResponse {
     let (method, target) = call.split_once(' ').unwrap();
     let bearer = format!("Bearer {token}");
     let headers = [("authorization", bearer.as_str())];
-    answer(
+    send_checked(
         &nodes.apis[node],
         request(method, target, body.as_bytes(), &headers),
     )
@@ -32,14 +38,17 @@ async fn say(nodes: &Nodes, node: usize, token: &str, call: &str, body: &str) ->
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_cluster_tells_one_admin_token_and_every_node_decides_alike() {
-    let nodes = Nodes::with_login(1, Login::Required).await;
+async fn a_new_cluster_announces_one_admin_token_and_all_nodes_authorize_alike() {
+    let nodes = TwoNodes::with_login(1, AuthMode::Required).await;
     let told = Arc::new(Mutex::new(Vec::new()));
     let tended = nodes.apis.iter().map(|api| {
         let told = Arc::clone(&told);
         let tell = Box::new(move |token: &str| told.lock().push(token.to_owned()));
-        let first = FirstToken { given: None, tell };
-        tend_access(Arc::clone(api), first)
+        let first = FirstToken {
+            given: None,
+            announce: tell,
+        };
+        maintain_access(Arc::clone(api), first)
     });
     let tended = futures::future::join_all(tended);
     let calls = async {
@@ -49,40 +58,40 @@ async fn a_new_cluster_tells_one_admin_token_and_every_node_decides_alike() {
             panic!("{} tokens were told", root.len());
         };
         let body = r#"{"token": "v", "roles": ["viewer"]}"#;
-        let made = say(&nodes, 1, root, "POST /v1/tokens", body)
+        let made = ask_node(&nodes, 1, root, "POST /v1/tokens", body)
             .await
             .must(201);
         let viewer = made.body["secret"].as_str().unwrap();
         for node in [1, 0] {
-            say(&nodes, node, viewer, "GET /v1/queues", "")
+            ask_node(&nodes, node, viewer, "GET /v1/queues", "")
                 .await
                 .must(200);
-            say(&nodes, node, viewer, "PUT /v1/queues/q", "{}")
+            ask_node(&nodes, node, viewer, "PUT /v1/queues/q", "{}")
                 .await
                 .must(403);
         }
         // Names in the body are checked on the node that handles the request, which also records the denial.
         let body = r#"{"token": "w", "roles": ["worker"], "queues": ["a"]}"#;
-        let made = say(&nodes, 0, root, "POST /v1/tokens", body)
+        let made = ask_node(&nodes, 0, root, "POST /v1/tokens", body)
             .await
             .must(201);
         let worker = made.body["secret"].as_str().unwrap();
         let claim = r#"{"worker_id": "w", "wait_ms": 0, "queues": ["b"]}"#;
-        say(&nodes, 1, worker, "POST /v1/leases:claim", claim)
+        ask_node(&nodes, 1, worker, "POST /v1/leases:claim", claim)
             .await
             .must(403);
-        say(&nodes, 0, root, "DELETE /v1/tokens/v", "")
+        ask_node(&nodes, 0, root, "DELETE /v1/tokens/v", "")
             .await
             .must(204);
         for node in [1, 0] {
-            say(&nodes, node, viewer, "GET /v1/queues", "")
+            ask_node(&nodes, node, viewer, "GET /v1/queues", "")
                 .await
                 .must(401);
         }
         // Records from either node reach the audit log within a minute.
         nodes.cluster.pass(70_000).await;
         let audit = "GET /v1/audit?object=access,token";
-        let audit = say(&nodes, 0, root, audit, "").await.must(200);
+        let audit = ask_node(&nodes, 0, root, audit, "").await.must(200);
         let items = audit.body["items"].as_array().unwrap();
         let is = |item: &&Value, actor: &str, action: &str| {
             item["actor"] == actor && item["action"] == action
@@ -92,7 +101,7 @@ async fn a_new_cluster_tells_one_admin_token_and_every_node_decides_alike() {
         assert_eq!(count("admin", "token.revoke"), 1, "{items:#?}");
         assert_eq!(count("v", "access.denied"), 2, "{items:#?}");
         assert_eq!(count("w", "access.denied"), 1, "{items:#?}");
-        let own = say(&nodes, 1, root, "GET /v1/tokens:self", "")
+        let own = ask_node(&nodes, 1, root, "GET /v1/tokens:self", "")
             .await
             .must(200);
         assert!(own.body["last_used_at"].is_string(), "{}", own.body);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::{post, tenant_token};
-use crate::testing::Node;
+use crate::testing::TestNode;
 use crate::tests::access::{ask, guarded};
-use punctual_api::shares::PerCaller;
+use punctual_api::tenant_shares::PerCallerLimit;
 
 /// The statuses of one request from tenant `a-1`, which has used up `limit`, and of the same request from `b-1`.
 async fn at_limit(
-    limit: fn(&Node) -> &PerCaller,
+    limit: fn(&TestNode) -> &PerCallerLimit,
     method: &str,
     path: &str,
     body: Value,
@@ -90,7 +90,7 @@ async fn writes_reports_and_dry_runs_are_limited_for_each_tenant() {
 }
 
 #[tokio::test]
-async fn minting_a_token_does_not_give_a_tenant_more_waiting_claims() {
+async fn deriving_a_token_does_not_give_a_tenant_more_waiting_claims() {
     let (node, root) = guarded().await;
     let body = json!({"token": "a", "roles": ["worker"], "tenants": ["a-*"]});
     let parent = post(&node, &root, "/v1/tokens", body).await.must(201);
@@ -116,7 +116,7 @@ async fn minting_a_token_does_not_give_a_tenant_more_waiting_claims() {
 
 #[tokio::test]
 async fn an_oversized_spec_is_rejected_before_it_is_parsed() {
-    let node = Node::leading();
+    let node = TestNode::leading();
     // If the spec were parsed, the error would be about the unknown field instead of the size.
     let spec = json!({"unknown": "x".repeat(1 << 20)});
     let plan = json!({"collection": "c", "manifests": [{"kind": "Schedule", "name": "default/a", "spec": spec}]});

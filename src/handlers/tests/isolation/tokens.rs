@@ -3,16 +3,16 @@
 use serde_json::{Value, json};
 
 use super::{post, tenant_token};
-use crate::testing::Node;
+use crate::testing::TestNode;
 use crate::tests::access::{ask, guarded};
 use punctual_base::time::Millis;
 
-async fn secret(node: &Node, token: &str, path: &str, body: Value) -> String {
+async fn secret(node: &TestNode, token: &str, path: &str, body: Value) -> String {
     let made = post(node, token, path, body).await.must(201);
     made.body["secret"].as_str().unwrap().to_owned()
 }
 
-async fn mint(node: &Node, parent: &str) -> String {
+async fn derive_token(node: &TestNode, parent: &str) -> String {
     secret(
         node,
         parent,
@@ -22,12 +22,12 @@ async fn mint(node: &Node, parent: &str) -> String {
     .await
 }
 
-async fn is_valid(node: &Node, token: &str) -> bool {
+async fn is_valid(node: &TestNode, token: &str) -> bool {
     ask(node, token, "GET", "/v1/tokens:self", "").await.status == 200
 }
 
 #[tokio::test]
-async fn the_audit_log_names_the_parent_of_a_minted_token() {
+async fn the_audit_log_names_the_parent_of_a_derived_token() {
     let (node, root) = guarded().await;
     let parent = tenant_token(&node, &root, "a-1").await;
     for (name, actor) in [
@@ -45,7 +45,7 @@ async fn the_audit_log_names_the_parent_of_a_minted_token() {
 }
 
 #[tokio::test]
-async fn minted_tokens_end_with_the_rotated_secret() {
+async fn derived_tokens_expire_with_the_rotated_secret() {
     let (node, root) = guarded().await;
     let rotate = async |keep: &str| {
         secret(
@@ -57,9 +57,12 @@ async fn minted_tokens_end_with_the_rotated_secret() {
         .await
     };
     let first = tenant_token(&node, &root, "a-1").await;
-    let before = mint(&node, &first).await;
+    let before = derive_token(&node, &first).await;
     let second = rotate("1m").await;
-    let (during, fresh) = (mint(&node, &first).await, mint(&node, &second).await);
+    let (during, fresh) = (
+        derive_token(&node, &first).await,
+        derive_token(&node, &second).await,
+    );
     assert!(is_valid(&node, &before).await && is_valid(&node, &during).await);
     node.wait(Millis::minutes(1));
     assert!(!is_valid(&node, &before).await && !is_valid(&node, &during).await);

@@ -3,33 +3,33 @@
 use serde_json::{Value, json};
 
 use super::{post, tenant_token};
-use crate::testing::{Answered, Node, each, request};
+use crate::testing::{TestNode, TestResponse, each, request};
 use crate::tests::access::{ask, created, guarded};
 use punctual_api::access::Credential;
-use punctual_api::call::Request;
-use punctual_api::dispatch::Origin;
+use punctual_api::dispatch::RequestOrigin;
+use punctual_api::request::Request;
 
 fn claim_body(worker: &str) -> Value {
     json!({"worker_id": worker, "queues": ["q"], "wait_ms": 0, "slots": 1})
 }
 
-async fn claim(node: &Node, token: &str, worker: &str) -> Value {
+async fn claim(node: &TestNode, token: &str, worker: &str) -> Value {
     let claimed = post(node, token, "/v1/leases:claim", claim_body(worker)).await;
     claimed.must(200).body
 }
 
 /// Claims as a node's built-in worker does.
-async fn claim_as_node(node: &Node) -> Value {
+async fn claim_as_node(node: &TestNode) -> Value {
     let body = claim_body("node-1").to_string();
     let request = Request {
         credential: Credential::Vouched,
         ..request("POST", "/v1/leases:claim", body.as_bytes(), &[])
     };
-    let reply = node.api.answer(request, Origin::Node).await;
-    Answered::of(reply).must(200).body
+    let reply = node.api.respond(request, RequestOrigin::Node).await;
+    TestResponse::of(reply).must(200).body
 }
 
-async fn submit(node: &Node, root: &str, tenant: &str) {
+async fn submit(node: &TestNode, root: &str, tenant: &str) {
     let path = format!("/v1/tenants/{tenant}/executions");
     let work = json!({"kind": "k", "queue": "q"});
     post(node, root, &path, work).await.must(201);
@@ -112,7 +112,7 @@ async fn tenants_that_use_the_same_worker_id_do_not_affect_each_other() {
     assert_eq!(claim(&node, &b, "w").await["drain"], false);
     let signed_off = ask(&node, &a, "DELETE", "/v1/workers/w", "").await;
     assert_eq!(signed_off.must(200).body["released"], 1);
-    assert_eq!(node.api.replica.resident().leases.len(), 1);
+    assert_eq!(node.api.replica.memory().leases.len(), 1);
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn an_execution_with_the_same_id_in_another_tenant_does_not_block_reports(
         post(&node, &held[caller].0, "/v1/leases:complete", body)
             .await
             .must(200);
-        assert_eq!(node.api.replica.resident().leases.len(), left);
+        assert_eq!(node.api.replica.memory().leases.len(), left);
     }
 }
 

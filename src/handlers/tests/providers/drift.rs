@@ -2,12 +2,12 @@
 
 use super::*;
 
-impl Site {
+impl FakeProvider {
     /// Reports `body` as the result of the next scan, and runs the steps that this causes.
     async fn scan_as(&mut self, body: Value) -> Value {
         self.wait(70);
         let answer = self
-            .say(
+            .send(
                 "scans:report",
                 &self.claim("sys.scan").await.expect("a scan"),
                 body,
@@ -22,7 +22,7 @@ impl Site {
             .await
     }
 
-    pub(super) async fn meddle(&mut self, field: &str, value: Value) {
+    pub(super) async fn cause_drift(&mut self, field: &str, value: Value) {
         let job = self.jobs.remove("a").filter(|_| !field.is_empty());
         self.jobs
             .extend(job.map(|job| ("a".to_owned(), with(job, field, value))));
@@ -53,9 +53,9 @@ async fn drift_is_dealt_with_by_its_class() {
         (("drift", json!("quarantine")), edit(), "quarantined", 0),
         (("ignore_fields", json!(["sql"])), edit(), "in_sync", 0),
     ] {
-        let mut site = Site::with(json!([with(job("a", "one"), setting, set)])).await;
+        let mut site = FakeProvider::with(json!([with(job("a", "one"), setting, set)])).await;
         site.work(0).await;
-        site.meddle(field, value).await;
+        site.cause_drift(field, value).await;
         let health = site.health().await;
         assert!(
             health["sync"] == sync && health["flaps"] == repairs,
@@ -74,7 +74,7 @@ async fn drift_is_dealt_with_by_its_class() {
 #[tokio::test]
 async fn drift_that_waits_ages_and_is_repaired_by_the_next_plan() {
     let manifests = json!([with(job("a", "one"), "class", json!("prod"))]);
-    let mut site = Site::with(manifests.clone()).await;
+    let mut site = FakeProvider::with(manifests.clone()).await;
     site.work(0).await;
     site.jobs.get_mut("a").unwrap()["enabled"] = json!(false);
     site.steer("reconcile").await;
@@ -97,11 +97,11 @@ async fn drift_that_waits_ages_and_is_repaired_by_the_next_plan() {
 }
 
 #[tokio::test]
-async fn a_fight_ends_in_quarantine_and_the_other_side_can_be_accepted() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+async fn repeated_drift_ends_in_quarantine_and_can_be_accepted() {
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     site.work(0).await;
     for left in ["one", "one", "one", "theirs"] {
-        site.meddle("spec.sql", json!("theirs")).await;
+        site.cause_drift("spec.sql", json!("theirs")).await;
         assert_eq!(site.jobs["a"]["spec"]["sql"], left);
     }
     assert_eq!(site.health().await["quarantine"], "flapping");
@@ -122,7 +122,8 @@ async fn a_fight_ends_in_quarantine_and_the_other_side_can_be_accepted() {
 
 #[tokio::test]
 async fn a_partial_scan_makes_the_provider_stale_and_no_job_missing() {
-    let mut site = Site::with(json!(["a", "b", "c", "d", "e"].map(|name| job(name, "x")))).await;
+    let mut site =
+        FakeProvider::with(json!(["a", "b", "c", "d", "e"].map(|name| job(name, "x")))).await;
     site.work(0).await;
     let all = site.jobs.clone();
     for (body, suspects) in [
@@ -154,8 +155,8 @@ async fn a_partial_scan_makes_the_provider_stale_and_no_job_missing() {
 }
 
 #[tokio::test]
-async fn a_job_of_others_is_touched_only_when_it_is_adopted() {
-    let mut site = Site::with(json!([job("a", "ours")])).await;
+async fn an_unmanaged_job_is_changed_only_when_it_is_adopted() {
+    let mut site = FakeProvider::with(json!([job("a", "ours")])).await;
     for name in ["a", "b"] {
         site.jobs.insert(
             name.into(),
@@ -194,7 +195,7 @@ async fn a_job_of_others_is_touched_only_when_it_is_adopted() {
 
 #[tokio::test]
 async fn a_scan_brings_a_cancelled_step_back() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     let path = format!(
         "/v1/tenants/sys/executions/{}:cancel",
         site.health().await["operation"]["execution_id"]
@@ -207,22 +208,22 @@ async fn a_scan_brings_a_cancelled_step_back() {
 }
 
 #[tokio::test]
-async fn dry_runs_change_nothing_and_allow_no_call() {
-    let mut site = Site::with(json!([with(job("a", "one"), "class", json!("prod"))])).await;
+async fn dry_runs_change_nothing_and_allow_no_provider_write() {
+    let mut site = FakeProvider::with(json!([with(job("a", "one"), "class", json!("prod"))])).await;
     let lease = site.claim("sys.step").await.unwrap();
     assert!(
-        site.say("steps:report?dry_run", &lease, json!({"absent": true}))
+        site.send("steps:report?dry_run", &lease, json!({"absent": true}))
             .await["send"]
             .is_null()
     );
     assert_eq!(site.health().await["operation"]["may_have_applied"], false);
     site.lose_lease(7).await;
     site.work(0).await;
-    site.meddle("enabled", json!(false)).await;
+    site.cause_drift("enabled", json!(false)).await;
     site.wait(70);
     let (before, lease) = (site.health().await, site.claim("sys.scan").await.unwrap());
     assert_eq!(
-        site.say("scans:report?dry_run", &lease, json!({"jobs": []}))
+        site.send("scans:report?dry_run", &lease, json!({"jobs": []}))
             .await["suspects"],
         1
     );

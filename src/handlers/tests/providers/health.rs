@@ -8,7 +8,7 @@ fn native() -> Value {
     json!({"kind": "Schedule", "name": "default/a", "spec": {"rule": {"cron": "* * * * *"}, "retry": {"max_attempts": 1}}})
 }
 
-impl Site {
+impl FakeProvider {
     /// Like `with`, but also waits for the newest feature level.
     pub(super) async fn current(manifests: Value) -> Self {
         let site = Self::with(manifests).await;
@@ -16,7 +16,7 @@ impl Site {
         while !node
             .api
             .replica
-            .resident()
+            .memory()
             .cluster
             .has(feature::LASTING_COMPLETION)
         {
@@ -82,7 +82,7 @@ impl Site {
 
 #[tokio::test]
 async fn a_job_that_matches_but_fails_or_does_not_run_is_not_healthy() {
-    let mut site = Site::current(json!([job("a", "one")])).await;
+    let mut site = FakeProvider::current(json!([job("a", "one")])).await;
     site.work(0).await;
     site.show_runs(json!({})).await;
     site.is("in_sync").await;
@@ -94,7 +94,7 @@ async fn a_job_that_matches_but_fails_or_does_not_run_is_not_healthy() {
     assert_eq!(site.scan().await["suspects"], 0, "only changes are logged");
     assert_eq!(site.health().await["sync"], "in_sync");
     assert!(site.health().await.to_string().contains("secret"));
-    let viewer = site.admin.hire("viewer", "viewer").await;
+    let viewer = site.admin.add_user("viewer", "viewer").await;
     let hidden = viewer.get(&format!("{A}/health")).await;
     assert!(hidden["health"] == "failing" && !hidden.to_string().contains("secret"));
     site.show_runs(json!({})).await;
@@ -105,7 +105,7 @@ async fn a_job_that_matches_but_fails_or_does_not_run_is_not_healthy() {
 
 #[tokio::test]
 async fn a_new_version_is_not_blamed_for_earlier_failures() {
-    let mut site = Site::current(json!([job("a", "one")])).await;
+    let mut site = FakeProvider::current(json!([job("a", "one")])).await;
     site.work(0).await;
     site.wait(60);
     let failed = site.run(false);
@@ -118,8 +118,8 @@ async fn a_new_version_is_not_blamed_for_earlier_failures() {
 }
 
 #[tokio::test]
-async fn a_native_schedule_is_judged_by_its_own_history() {
-    let mut site = Site::with(json!([native()])).await;
+async fn the_health_of_a_native_schedule_comes_from_its_own_history() {
+    let mut site = FakeProvider::with(json!([native()])).await;
     for (seconds, verb, state) in [
         (400, None, "not_running"),
         (0, Some("fail"), "failing"),
@@ -139,7 +139,7 @@ async fn a_native_schedule_is_judged_by_its_own_history() {
 
 #[tokio::test]
 async fn a_move_keeps_the_old_job_until_a_native_run_has_succeeded() {
-    let mut site = Site::with(json!([job("a", "one")])).await;
+    let mut site = FakeProvider::with(json!([job("a", "one")])).await;
     site.work(0).await;
     site.admin.apply(json!([native()]), &[]).await;
     for _ in 0..20 {
@@ -157,7 +157,7 @@ async fn a_move_keeps_the_old_job_until_a_native_run_has_succeeded() {
 #[tokio::test]
 async fn a_move_keeps_the_old_job_while_the_native_runs_are_skipped() {
     for is_by_quota in [true, false] {
-        let mut site = Site::current(json!([job("a", "one")])).await;
+        let mut site = FakeProvider::current(json!([job("a", "one")])).await;
         site.work(0).await;
         let tenant = "/v1/tenants/default";
         if is_by_quota {
@@ -192,7 +192,7 @@ async fn an_edit_of_its_manifest_does_not_run_a_finished_job_again() {
             let spec = json!({"rule": {"at": "2020-01-01T00:00:00Z"}, "description": description});
             json!([{"kind": "Schedule", "name": "default/a", "spec": spec}])
         };
-        let mut site = Site::current(once("first")).await;
+        let mut site = FakeProvider::current(once("first")).await;
         site.pass(1).await;
         site.admin.apply(once("while it runs"), &[]).await;
         site.run_native("complete").await;
@@ -218,7 +218,7 @@ async fn an_edit_of_its_manifest_does_not_run_a_finished_job_again() {
 #[tokio::test]
 async fn a_move_to_a_provider_waits_for_a_success_and_is_undone_by_a_failure() {
     for succeeded in [true, false] {
-        let mut site = Site::current(json!([native()])).await;
+        let mut site = FakeProvider::current(json!([native()])).await;
         site.admin.apply(json!([job("a", "one")]), &[]).await;
         for _ in 0..20 {
             site.pass(35).await;
@@ -241,7 +241,7 @@ async fn a_move_to_a_provider_waits_for_a_success_and_is_undone_by_a_failure() {
 #[tokio::test]
 async fn a_wiped_provider_has_missing_jobs_and_the_next_plan_restores_them() {
     let manifests = json!(["a", "b", "c", "d", "e"].map(|name| job(name, "x")));
-    let mut site = Site::with(manifests.clone()).await;
+    let mut site = FakeProvider::with(manifests.clone()).await;
     site.work(0).await;
     site.jobs.clear();
     assert_eq!(site.scan().await, json!({"complete": false, "suspects": 5}));
@@ -261,7 +261,7 @@ async fn a_wiped_provider_has_missing_jobs_and_the_next_plan_restores_them() {
 #[tokio::test]
 async fn the_next_plan_retries_a_failed_job() {
     let manifests = json!([job("a", "x"), job("b", "x")]);
-    let mut site = Site::with(manifests.clone()).await;
+    let mut site = FakeProvider::with(manifests.clone()).await;
     site.report(&site.begin().await.0, json!({"outcome": "rejected"}))
         .await;
     site.work(0).await;
@@ -275,9 +275,9 @@ async fn the_next_plan_retries_a_failed_job() {
 #[tokio::test]
 async fn a_plan_leaves_a_quarantined_job_alone_unless_the_manifest_matches_it() {
     let manifest = |sql| json!([with(job("a", sql), "drift", json!("quarantine"))]);
-    let mut site = Site::with(manifest("one")).await;
+    let mut site = FakeProvider::with(manifest("one")).await;
     site.work(0).await;
-    site.meddle("spec.sql", json!("hotfix")).await;
+    site.cause_drift("spec.sql", json!("hotfix")).await;
     site.is("quarantined").await;
     for sql in ["one", "two"] {
         assert_eq!(site.admin.plan(manifest(sql), &[]).await["status"], "empty");
@@ -289,7 +289,7 @@ async fn a_plan_leaves_a_quarantined_job_alone_unless_the_manifest_matches_it() 
 
 #[tokio::test]
 async fn a_half_applied_plan_is_reported_until_another_plan_finishes_it() {
-    let site = Site::with(json!([job("a", "x")])).await;
+    let site = FakeProvider::with(json!([job("a", "x")])).await;
     let admin = &site.admin;
     let manifests = super::super::plans::jobs(3, 2);
     let plan = admin.plan(manifests.clone(), &[]).await;
@@ -318,7 +318,7 @@ async fn a_half_applied_plan_is_reported_until_another_plan_finishes_it() {
 #[tokio::test]
 async fn a_pruned_provider_says_why_it_stays_and_takes_no_new_schedules() {
     let kept = json!([job("a", "x"), job("b", "x")]);
-    let mut site = Site::with(kept.clone()).await;
+    let mut site = FakeProvider::with(kept.clone()).await;
     site.admin.apply(kept, &["prune"]).await;
     site.work(0).await;
     let health = site.admin.get("/v1/resources/Provider%2Fpg/health").await;
@@ -332,7 +332,7 @@ async fn a_pruned_provider_says_why_it_stays_and_takes_no_new_schedules() {
 
 #[tokio::test]
 async fn any_number_of_change_events_make_one_waiting_scan() {
-    let site = Site::with(json!([job("a", "x")])).await;
+    let site = FakeProvider::with(json!([job("a", "x")])).await;
     let request = async |queue: &str| {
         let path = format!("/v1/queues/{queue}");
         site.admin.ask("POST", &path, Value::Null).await.status

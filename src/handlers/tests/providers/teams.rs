@@ -1,13 +1,13 @@
 //! Tests the control plane with tokens that are limited to a tenant. Also tests bulk repairs and renaming.
 
-use super::gate::many;
+use super::policy_checks::many;
 use super::*;
 
 fn of_team(name: &str) -> Value {
     with(job(name, "x"), "name", json!(format!("team/{name}")))
 }
 
-async fn team(site: &Site) -> Person {
+async fn team(site: &FakeProvider) -> TestUser {
     site.admin
         .ask("PUT", "/v1/tenants/team", json!({}))
         .await
@@ -21,8 +21,8 @@ async fn team(site: &Site) -> Person {
 
 #[tokio::test]
 async fn a_team_plans_only_for_its_tenant_collections_providers_and_queues() {
-    let site = Site::with_jobs(1).await;
-    Site::of(site.admin.clone(), "other").await;
+    let site = FakeProvider::with_jobs(1).await;
+    FakeProvider::of(site.admin.clone(), "other").await;
     let team = team(&site).await;
     let native =
         json!({"kind": "Schedule", "name": "team/n", "spec": {"rule": {"cron": "@daily"}}});
@@ -54,8 +54,8 @@ async fn a_team_plans_only_for_its_tenant_collections_providers_and_queues() {
 
 #[tokio::test]
 async fn a_team_sees_only_its_own_resources_plans_and_providers() {
-    let site = Site::with_jobs(3).await;
-    Site::of(site.admin.clone(), "other").await;
+    let site = FakeProvider::with_jobs(3).await;
+    FakeProvider::of(site.admin.clone(), "other").await;
     let team = team(&site).await;
     let own = team.apply(json!([of_team("b")]), &[]).await;
     let shared = site
@@ -113,17 +113,17 @@ async fn a_team_sees_only_its_own_resources_plans_and_providers() {
 
 #[tokio::test]
 async fn grants_need_a_tenant_and_a_derived_token_gets_no_more_of_them() {
-    let site = Site::with_jobs(1).await;
+    let site = FakeProvider::with_jobs(1).await;
     let team = team(&site).await;
     let whole = json!({"token": "t", "roles": ["viewer"], "collections": ["c"]});
     let refused = site.admin.ask("POST", "/v1/tokens", whole).await.body;
     assert_eq!(refused["errors"][0]["pointer"], "/collections");
-    let minted = team
+    let generated = team
         .ask("POST", "/v1/tokens:mint", Value::Null)
         .await
         .must(201)
         .body;
-    assert_eq!(minted["token"]["providers"], json!(["pg"]));
+    assert_eq!(generated["token"]["providers"], json!(["pg"]));
     for field in ["collections", "providers"] {
         team.ask("POST", "/v1/tokens:mint", json!({field: ["d"]}))
             .await
@@ -138,7 +138,7 @@ async fn one_plan_repairs_a_collection_or_its_jobs_at_one_provider() {
     let manifests = manifests
         .zip(classes)
         .map(|(job, class)| with(job, "drift", json!(class)));
-    let mut site = Site::with(manifests.collect()).await;
+    let mut site = FakeProvider::with(manifests.collect()).await;
     site.work(0).await;
     site.disable(0..4).await;
     let fix = |provider| {
@@ -159,7 +159,7 @@ async fn one_plan_repairs_a_collection_or_its_jobs_at_one_provider() {
 #[tokio::test]
 async fn a_new_name_for_the_same_job_renames_the_resource_without_a_write() {
     const NEW: &str = "/v1/resources/Schedule%2Fdefault%2Fnew";
-    let mut site = Site::with_jobs(1).await;
+    let mut site = FakeProvider::with_jobs(1).await;
     let renamed = with(job("j0", "one"), "name", json!("default/new"));
     let both = site
         .admin

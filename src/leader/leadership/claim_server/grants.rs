@@ -3,72 +3,74 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::admission::{SlotShares, Want};
-use crate::claims::Waiter;
-use crate::figures::LeaderMetric;
-use crate::leadership::claim_server::{ClaimServer, Tried};
-use crate::leadership::term::{Origin, Term};
+use crate::admission::{PickRequest, SlotShares};
+use crate::claims::PendingClaim;
+use crate::leadership::claim_server::{ClaimServer, GrantAttempt};
+use crate::leadership::term::{CommandOrigin, TermContext};
+use crate::metrics::LeaderMetric;
 use crate::{Claim, Unavailable};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo, WorkerId};
 use punctual_base::width;
 use punctual_model::command::leases::{GrantItem, GrantLeases, ITEMS_MAX, LeaseCommand};
 use punctual_model::command::outcome::{GrantResult, Granted, Outcome, ReadyItem};
 use punctual_model::command::{Command, Envelope};
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
 
 /// Maximum payload bytes in one response, because the HTTP body size is limited too.
-const ANSWER_BYTES: u64 = 6 * 1024 * 1024;
+const RESPONSE_BYTES: u64 = 6 * 1024 * 1024;
 
 impl ClaimServer {
     /// Picks jobs for a claim and queues the grant command. `changed` names the queue with new work; a claim on all
     /// queues then searches only that one. With `glued`, the grant shares a log entry with the claim's reports.
     pub(super) fn try_grant(
         &mut self,
-        term: &mut Term,
-        resident: &Resident,
+        term: &mut TermContext,
+        memory: &MemoryState,
         id: u64,
         changed: Option<QueueNo>,
         glued: bool,
-    ) -> Tried {
+    ) -> GrantAttempt {
         let Some(waiter) = self.claims.get(id) else {
-            return Tried::Nothing;
+            return GrantAttempt::Nothing;
         };
         let filter = Arc::clone(&waiter.filter);
-        let Some(max) = self.free_slots_of(term, resident, waiter) else {
-            return Tried::NoSlot;
+        let Some(max) = self.free_slots_of(term, memory, waiter) else {
+            return GrantAttempt::NoSlot;
         };
         let queues = match changed.filter(|_| waiter.claim.queues.is_empty()) {
             Some(queue) => vec![queue],
-            None => self.queues_of(resident, &waiter.claim),
+            None => self.queues_of(memory, &waiter.claim),
         };
         let max_bytes = waiter.claim.max_bytes;
-        let mut want = Want {
+        let mut want = PickRequest {
             filter: &filter,
             max,
-            bytes: max_bytes.min(ANSWER_BYTES),
+            bytes: max_bytes.min(RESPONSE_BYTES),
             first: true,
             shares: waiter
                 .shared_slots
-                .map(|slots| SlotShares::of(resident, &waiter.claim.worker, slots)),
+                .map(|slots| SlotShares::of(memory, &waiter.claim.worker, slots)),
         };
         let mut items = Vec::new();
         for queue in queues {
-            items.extend(self.admission.pick(resident, term.now, queue, &mut want));
+            items.extend(self.admission.pick(memory, term.now, queue, &mut want));
             if want.max == 0 {
                 break;
             }
         }
         if items.is_empty() {
             // Another worker with the same filter may have a slot for a tenant that has used up its share of this one.
-            return want.shares.map_or(Tried::Nothing, |_| Tried::NoSlot);
+            return want
+                .shares
+                .map_or(GrantAttempt::Nothing, |_| GrantAttempt::NoSlot);
         }
         self.claims.leave(id);
         self.turns = self.turns.wrapping_add(1);
         self.push_grant(term, id, items, glued);
-        Tried::Granting
+        GrantAttempt::Granting
     }
 
-    fn push_grant(&mut self, term: &mut Term, id: u64, items: Vec<ReadyItem>, glued: bool) {
+    fn push_grant(&mut self, term: &mut TermContext, id: u64, items: Vec<ReadyItem>, glued: bool) {
         let Some(waiter) = self.claims.get_mut(id) else {
             return;
         };
@@ -93,7 +95,7 @@ impl ClaimServer {
         *self.granting.entry(worker.clone()).or_default() +=
             u32::try_from(count).unwrap_or(u32::MAX);
         let envelope = Envelope::leader(Command::Lease(LeaseCommand::Grant(grant)));
-        let origin = Origin::Grant {
+        let origin = CommandOrigin::Grant {
             claim: id,
             worker: worker.clone(),
             items,
@@ -104,35 +106,43 @@ impl ClaimServer {
     }
 
     /// How many leases a claim may get now; `None`: its worker has no slot.
-    fn free_slots_of(&self, term: &Term, resident: &Resident, waiter: &Waiter) -> Option<usize> {
+    fn free_slots_of(
+        &self,
+        term: &TermContext,
+        memory: &MemoryState,
+        waiter: &PendingClaim,
+    ) -> Option<usize> {
         let claim = &waiter.claim;
         let max = width::to_usize(claim.max.into()).clamp(1, ITEMS_MAX);
         let Some(slots) = claim.slots else {
             return Some(max);
         };
-        let held = resident.held.get(&claim.worker).map_or(0, BTreeSet::len);
+        let held = memory
+            .leases_by_worker
+            .get(&claim.worker)
+            .map_or(0, BTreeSet::len);
         let granting = self.granting.get(&claim.worker).copied().unwrap_or(0);
         // Leases that this claim reports as ended free their slots, because the reports are applied before the grant.
         let is_live = |(execution, token): &&(ExecutionId, u64)| {
-            resident
+            memory
                 .leases_on(execution)
                 .any(|lease| lease.fencing_token == *token)
         };
         let over = match waiter.reporting {
-            true => waiter.over.iter().filter(is_live).count(),
+            true => waiter.ended_leases.iter().filter(is_live).count(),
             false => 0,
         };
         let slots = width::to_usize(slots.into());
         let mut taken = held.saturating_sub(over) + width::to_usize(granting.into());
         if taken + max > slots {
-            taken = taken.saturating_sub(self.held_by_others(term, resident, claim));
+            taken = taken.saturating_sub(self.held_by_others(term, memory, claim));
         }
         let free = slots.saturating_sub(taken).min(max);
         (free > 0).then_some(free)
     }
 
     /// Leases under a claim's worker id that belong to another tenant's worker with the same id.
-    fn held_by_others(&self, term: &Term, resident: &Resident, claim: &Claim) -> usize {
+    fn held_by_others(&self, term: &TermContext, memory: &MemoryState, claim: &Claim) -> usize {
         let others = match claim.tenants {
             Some(_) => BTreeSet::new(),
             None => term
@@ -148,19 +158,23 @@ impl ClaimServer {
             Some(own) => !own.contains(tenant),
             None => others.contains(tenant),
         };
-        let held = resident.held.get(&claim.worker).into_iter().flatten();
+        let held = memory
+            .leases_by_worker
+            .get(&claim.worker)
+            .into_iter()
+            .flatten();
         held.filter(|(_, tenant)| is_foreign(tenant)).count()
     }
 
-    pub(crate) fn grant_answered(
+    pub(crate) fn on_grant_outcome(
         &mut self,
-        term: &mut Term,
+        term: &mut TermContext,
         claim: u64,
         worker: &WorkerId,
         items: Vec<ReadyItem>,
         outcome: Outcome,
     ) {
-        self.grant_landed(worker, items.len());
+        self.grant_finished(worker, items.len());
         let mut granted = Vec::new();
         let results = match outcome {
             Outcome::Granted(results) => results,
@@ -168,12 +182,12 @@ impl ClaimServer {
         };
         let mut results = results.into_iter();
         let replica = Arc::clone(&term.shared.replica);
-        let resident = replica.resident();
+        let memory = replica.memory();
         let mut refused = 0;
         for item in items {
             let (queue, tenant) = (item.queue, item.tenant);
             self.dirty.insert(queue);
-            self.dirty.extend(self.admission.landed(&item));
+            self.dirty.extend(self.admission.grant_finished(&item));
             match results.next() {
                 Some(GrantResult::Granted(one)) => {
                     self.dirty.extend(self.admission.granted(queue, tenant));
@@ -181,18 +195,22 @@ impl ClaimServer {
                 }
                 Some(GrantResult::Refused { why, .. }) => {
                     refused += 1;
-                    let free = self.admission.refused(&resident, term.now, item, Some(why));
+                    let free = self.admission.rejected(&memory, term.now, item, Some(why));
                     self.dirty.extend(free);
                 }
                 None => {
-                    let free = self.admission.refused(&resident, term.now, item, None);
+                    let free = self.admission.rejected(&memory, term.now, item, None);
                     self.dirty.extend(free);
                 }
             }
         }
-        drop(resident);
-        term.shared.board.add(LeaderMetric::Granted, granted.len());
-        term.shared.board.add(LeaderMetric::GrantsRefused, refused);
+        drop(memory);
+        term.shared
+            .metrics
+            .add(LeaderMetric::Granted, granted.len());
+        term.shared
+            .metrics
+            .add(LeaderMetric::GrantsRefused, refused);
         note_lateness(term, &granted);
         let Some(waiter) = self.claims.get_mut(claim) else {
             return;
@@ -214,18 +232,18 @@ impl ClaimServer {
         count: usize,
         why: Unavailable,
     ) {
-        self.grant_landed(worker, count);
+        self.grant_finished(worker, count);
         self.fail_claim(id, why);
     }
 
     /// After a claim got no leases, processes the deferred claims that repeated its request id.
-    fn rerun_deferred(&mut self, term: &mut Term, claim: u64) {
+    fn rerun_deferred(&mut self, term: &mut TermContext, claim: u64) {
         for new in self.deferred.remove(&claim).unwrap_or_default() {
             self.claim(term, new);
         }
     }
 
-    fn grant_landed(&mut self, worker: &WorkerId, count: usize) {
+    fn grant_finished(&mut self, worker: &WorkerId, count: usize) {
         if let Some(granting) = self.granting.get_mut(worker) {
             *granting = granting.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
             if *granting == 0 {
@@ -235,15 +253,17 @@ impl ClaimServer {
     }
 }
 
-fn note_lateness(term: &Term, granted: &[Granted]) {
+fn note_lateness(term: &TermContext, granted: &[Granted]) {
     let now = term.shared.runtime.clock().wall();
     for one in granted {
         let (lease, execution) = (&one.lease, &one.execution);
         let is_first = lease.attempt == 1 && execution.attempts.is_empty();
         if is_first {
             let late = lease.granted_at.since(execution.due_at);
-            term.shared.board.late(lease.queue, lease.tenant, late);
-            term.shared.board.hour.lock().start(now, late);
+            term.shared
+                .metrics
+                .record_lateness(lease.queue, lease.tenant, late);
+            term.shared.metrics.hour.lock().start(now, late);
         }
     }
 }

@@ -3,29 +3,29 @@
 use std::sync::Arc;
 
 use crate::admission::Admission;
-use crate::figures::LeaderMetric;
-use crate::inbox::{LinePage, Message};
+use crate::inbox::{Message, TenantQueuePage};
 use crate::leadership::claim_server::ClaimServer;
-use crate::leadership::term::Term;
-use crate::lines::page;
+use crate::leadership::term::TermContext;
+use crate::metrics::LeaderMetric;
+use crate::ready_queue::page;
 use punctual_base::fault::Fault;
 use punctual_base::ids::WorkerId;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Effect;
-use punctual_state::resident::Resident;
+use punctual_state::memory::MemoryState;
 
 /// Maximum number of background tasks that read ready queues at once.
 const PAGE_JOBS: usize = 4;
 /// Maximum number of ready queues that one background task reads.
-const LINES_OF_JOB: usize = 16;
+const QUEUES_PER_JOB: usize = 16;
 
 impl ClaimServer {
     /// Updates the ready queues and the free slots after a change of the state.
-    pub(crate) fn update_admission(&mut self, resident: &Resident, effect: Effect) {
+    pub(crate) fn update_admission(&mut self, memory: &MemoryState, effect: Effect) {
         match effect {
             Effect::OfferReady(item) => {
                 self.dirty.insert(item.queue);
-                self.admission.offer(resident, *item);
+                self.admission.offer(memory, *item);
             }
             Effect::WithdrawReady {
                 queue,
@@ -49,20 +49,20 @@ impl ClaimServer {
                 let freed = self.admission.freed(queue, tenant, &execution, key);
                 self.dirty.extend(freed);
                 if let Some(key) = concurrency_key {
-                    self.free_slots.freed(resident, tenant, key);
+                    self.free_slots.freed(memory, tenant, key);
                 }
-                self.look_again_for(resident, &worker);
+                self.recheck_worker(memory, &worker);
             }
             Effect::ReviewAdmission => {
-                self.dirty.extend(self.admission.review(resident));
-                self.free_slots.review(resident);
+                self.dirty.extend(self.admission.review(memory));
+                self.free_slots.review(memory);
             }
             _ => {}
         }
     }
 
     /// Marks a worker's queues to be served again, because one of its limited slots is now free.
-    fn look_again_for(&mut self, resident: &Resident, worker: &WorkerId) {
+    fn recheck_worker(&mut self, memory: &MemoryState, worker: &WorkerId) {
         for id in self.claims.of_worker(worker) {
             let Some(waiter) = self
                 .claims
@@ -71,21 +71,21 @@ impl ClaimServer {
             else {
                 continue;
             };
-            self.dirty.extend(self.queues_of(resident, &waiter.claim));
+            self.dirty.extend(self.queues_of(memory, &waiter.claim));
         }
     }
 
     /// Starts reading the ready queue pages that waiting claims need.
-    pub(crate) fn read_lines(&mut self, term: &Term) {
+    pub(crate) fn read_ready_pages(&mut self, term: &TermContext) {
         while self.page_jobs < PAGE_JOBS {
             let Some(queue) = self.to_prefetch.pop_first() else {
                 return;
             };
-            let wanted = self.admission.pages_wanted(queue, LINES_OF_JOB);
+            let wanted = self.admission.pages_wanted(queue, QUEUES_PER_JOB);
             if wanted.is_empty() {
                 continue;
             }
-            if self.admission.is_hungry(queue) {
+            if self.admission.is_loading(queue) {
                 self.to_prefetch.insert(queue);
             }
             self.page_jobs += 1;
@@ -95,19 +95,25 @@ impl ClaimServer {
                 let (view, _, _) = replica.view();
                 let read = |(tenant, wanted)| {
                     let page = page::read(view.as_ref(), queue, tenant, &wanted)?;
-                    Ok(LinePage {
+                    Ok(TenantQueuePage {
                         queue,
                         tenant,
                         page,
                     })
                 };
-                let pages: Result<Vec<LinePage>, Fault> = wanted.into_iter().map(read).collect();
-                pages.map(|pages| Message::LinePages(reading, pages))
+                let pages: Result<Vec<TenantQueuePage>, Fault> =
+                    wanted.into_iter().map(read).collect();
+                pages.map(|pages| Message::ReadyPages(reading, pages))
             });
         }
     }
 
-    pub(crate) fn take_line_pages(&mut self, term: &Term, reading: u64, pages: Vec<LinePage>) {
+    pub(crate) fn merge_ready_pages(
+        &mut self,
+        term: &TermContext,
+        reading: u64,
+        pages: Vec<TenantQueuePage>,
+    ) {
         self.page_jobs = self.page_jobs.saturating_sub(1);
         if reading != self.queue_generation {
             // The ready queues were rebuilt during the read, so the changes needed to bring these pages up to date are
@@ -115,28 +121,28 @@ impl ClaimServer {
             return;
         }
         let replica = Arc::clone(&term.shared.replica);
-        let resident = replica.resident();
-        for LinePage {
+        let memory = replica.memory();
+        for TenantQueuePage {
             queue,
             tenant,
             page,
         } in pages
         {
             self.dirty.insert(queue);
-            let board = &term.shared.board;
-            board.add(LeaderMetric::LineRows, page.looked);
-            self.admission.page(&resident, (queue, tenant), page);
-            if self.admission.is_hungry(queue) {
+            let board = &term.shared.metrics;
+            board.add(LeaderMetric::LineRows, page.scanned);
+            self.admission.merge_page(&memory, queue, tenant, page);
+            if self.admission.is_loading(queue) {
                 self.to_prefetch.insert(queue);
             }
         }
     }
 
-    pub(crate) fn reload_queues(&mut self, resident: &Resident) {
-        self.admission = Admission::rebuild(resident);
-        self.free_slots.review(resident);
+    pub(crate) fn reload_queues(&mut self, memory: &MemoryState) {
+        self.admission = Admission::rebuild(memory);
+        self.free_slots.review(memory);
         self.queue_generation += 1;
-        self.dirty.extend(resident.queues.keys().copied());
+        self.dirty.extend(memory.queues.keys().copied());
     }
 
     /// When a rate limit or circuit breaker admits work again.
@@ -144,9 +150,9 @@ impl ClaimServer {
         self.admission.next_wake()
     }
 
-    pub(crate) fn set_queue_gauges(&self, term: &Term) {
+    pub(crate) fn set_queue_gauges(&self, term: &TermContext) {
         let (items, lines) = self.admission.size();
-        let board = &term.shared.board;
+        let board = &term.shared.metrics;
         board.set(LeaderMetric::LineItems, items);
         board.set(LeaderMetric::Lines, lines);
         board.set(LeaderMetric::ClaimsWaiting, self.claims.waiting());
@@ -155,12 +161,12 @@ impl ClaimServer {
     /// Checks the leader's lease counts. Skipped on a multi-threaded runtime, where the state may be ahead of the
     /// handled effects.
     #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn check_leased(&self, term: &Term) {
+    pub(crate) fn check_leased(&self, term: &TermContext) {
         use tokio::runtime::{Handle, RuntimeFlavor};
         let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
         if !matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
-            let resident = term.shared.replica.resident();
-            self.admission.check_leased(&resident);
+            let memory = term.shared.replica.memory();
+            self.admission.check_leased(&memory);
         }
     }
 }

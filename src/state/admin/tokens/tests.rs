@@ -1,7 +1,7 @@
 //! Tests the commands that create and revoke API tokens and record their use.
 
 use super::{CHILDREN_MAX, FORGET_MAX};
-use crate::testkit::World;
+use crate::testkit::StateFixture;
 use punctual_base::ids::{Revision, TokenId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, TokenSecret, TokenSpec};
@@ -30,7 +30,7 @@ fn spec(secret: u8) -> TokenSpec {
     }
 }
 
-fn put(world: &mut World, name: &str, spec: TokenSpec) -> Outcome {
+fn put(world: &mut StateFixture, name: &str, spec: TokenSpec) -> Outcome {
     world.admin(AdminCommand::PutToken(PutToken {
         token: id(name),
         spec,
@@ -38,7 +38,7 @@ fn put(world: &mut World, name: &str, spec: TokenSpec) -> Outcome {
     }))
 }
 
-fn did(outcome: &Outcome) -> Option<Written> {
+fn write_kind(outcome: &Outcome) -> Option<Written> {
     match outcome {
         Outcome::Written { written, .. } => Some(*written),
         _ => None,
@@ -54,8 +54,11 @@ fn until(spec: TokenSpec, end: Timestamp) -> TokenSpec {
 
 #[test]
 fn names_and_secrets_belong_to_one_token() {
-    let mut world = World::new();
-    assert_eq!(did(&put(&mut world, "a", spec(1))), Some(Written::Created));
+    let mut world = StateFixture::new();
+    assert_eq!(
+        write_kind(&put(&mut world, "a", spec(1))),
+        Some(Written::Created)
+    );
     for (name, secret) in [("a", 2), ("b", 1)] {
         let refused = put(&mut world, name, spec(secret));
         assert!(matches!(
@@ -63,24 +66,30 @@ fn names_and_secrets_belong_to_one_token() {
             Outcome::Refused(Refusal::AlreadyExists { .. })
         ));
     }
-    let found = world.state.token_like(&[1; 32]).expect("it is known");
+    let found = world
+        .state
+        .token_by_hash_prefix(&[1; 32])
+        .expect("it is known");
     assert_eq!(found.id, id("a"));
 }
 
 #[test]
-fn one_that_has_expired_leaves_its_name() {
-    let mut world = World::new();
+fn the_name_of_an_expired_token_can_be_reused() {
+    let mut world = StateFixture::new();
     let end = world.now.plus(Millis(1_000));
     put(&mut world, "a", until(spec(1), end));
     world.advance(Millis(1_000));
-    assert_eq!(did(&put(&mut world, "a", spec(2))), Some(Written::Created));
-    assert!(world.state.token_like(&[1; 32]).is_none());
+    assert_eq!(
+        write_kind(&put(&mut world, "a", spec(2))),
+        Some(Written::Created)
+    );
+    assert!(world.state.token_by_hash_prefix(&[1; 32]).is_none());
     const { assert!(FORGET_MAX >= 1) };
 }
 
 #[test]
-fn children_are_counted_and_go_with_their_parent() {
-    let mut world = World::new();
+fn derived_tokens_are_limited_and_revoked_with_their_parent() {
+    let mut world = StateFixture::new();
     put(&mut world, "p", spec(0));
     let child = |n: usize| TokenSpec {
         parent: Some(id("p")),
@@ -88,7 +97,7 @@ fn children_are_counted_and_go_with_their_parent() {
     };
     for n in 0..CHILDREN_MAX {
         let made = put(&mut world, &format!("p.{n}"), child(n));
-        assert_eq!(did(&made), Some(Written::Created));
+        assert_eq!(write_kind(&made), Some(Written::Created));
     }
     let full = put(&mut world, "p.more", child(CHILDREN_MAX));
     let quota = Quota::Tokens;
@@ -107,14 +116,17 @@ fn children_are_counted_and_go_with_their_parent() {
         Outcome::Refused(none.clone())
     );
     let revoke = AdminCommand::RevokeToken(RevokeToken { token: id("p") });
-    assert_eq!(did(&world.admin(revoke.clone())), Some(Written::Deleted));
-    assert!(world.state.tokens.is_empty() && world.state.token_marks.is_empty());
+    assert_eq!(
+        write_kind(&world.admin(revoke.clone())),
+        Some(Written::Deleted)
+    );
+    assert!(world.state.tokens.is_empty() && world.state.tokens_by_hash.is_empty());
     assert_eq!(world.admin(revoke), Outcome::Refused(none));
 }
 
 #[test]
 fn uses_and_denials_are_noted() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     put(&mut world, "a", spec(1));
     world.admin(AdminCommand::NoteAccess(NoteAccess {
         drained: Vec::new(),

@@ -1,24 +1,24 @@
 //! Tests the list of known hosts, and schedules that run on every host.
 
-mod crossing;
+mod interactions;
 
-use crate::testkit::{LEASE, TENANT, World, a_follower, a_host, a_put, queue_id};
+use crate::testkit::{LEASE, StateFixture, TENANT, a_follower, a_host, a_put, queue_id};
 use punctual_base::ids::{ExecutionId, Kind};
 use punctual_base::limits::HOSTS;
 use punctual_base::time::Millis;
-use punctual_model::after::RunIf;
 use punctual_model::batch::{BatchAction, BatchState};
 use punctual_model::command::Expect;
 use punctual_model::command::executions::CancelMode;
 use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::dependency::RunIf;
 use punctual_model::execution::ExecutionState;
 use punctual_model::host::{
     EachHost, FORGET_AFTER, HostWorker, NoteHosts, RetireHost, START_WITHIN,
 };
-use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_model::queue::QueueSpec;
 
-fn note(world: &mut World, workers: Vec<HostWorker>) -> Outcome {
+fn note(world: &mut StateFixture, workers: Vec<HostWorker>) -> Outcome {
     world.one(
         NoteHosts {
             tenant: None,
@@ -29,12 +29,12 @@ fn note(world: &mut World, workers: Vec<HostWorker>) -> Outcome {
 }
 
 /// Sets up the hosts `a`, `b` and `c`, and a schedule `s` that runs on each host and notifies on failure.
-fn fleet(each: EachHost) -> World {
+fn fleet(each: EachHost) -> StateFixture {
     fleet_at(punctual_base::record::LEVEL, each)
 }
 
-fn fleet_at(level: u16, each: EachHost) -> World {
-    let mut world = World::new();
+fn fleet_at(level: u16, each: EachHost) -> StateFixture {
+    let mut world = StateFixture::new();
     world.raise_level(level);
     note(&mut world, ["a", "b", "c"].map(a_host).into());
     let mut put = a_put("s");
@@ -56,21 +56,21 @@ fn fleet_at(level: u16, each: EachHost) -> World {
     world
 }
 
-fn start(world: &mut World, minute: u64) -> ExecutionId {
+fn start(world: &mut StateFixture, minute: u64) -> ExecutionId {
     let run = world.tick("s", minute);
     world.settle();
     run
 }
 
 /// The hosts that have an open execution.
-fn running(world: &World) -> Vec<String> {
+fn running(world: &StateFixture) -> Vec<String> {
     let open = world.all_open();
     open.iter()
         .filter_map(|row| row.host().map(str::to_owned))
         .collect()
 }
 
-fn on(world: &World, host: &str) -> ExecutionId {
+fn on(world: &StateFixture, host: &str) -> ExecutionId {
     let found = world
         .all_open()
         .into_iter()
@@ -78,7 +78,7 @@ fn on(world: &World, host: &str) -> ExecutionId {
     found.expect("an open execution").id
 }
 
-fn succeed_on(world: &mut World, hosts: &[&str]) {
+fn succeed_on(world: &mut StateFixture, hosts: &[&str]) {
     for host in hosts {
         world.succeed(&on(world, host));
         world.settle();
@@ -240,7 +240,7 @@ fn retired_and_forgotten_hosts_are_left_out_and_a_run_without_hosts_fails() {
 
 #[test]
 fn new_hosts_beyond_the_limit_take_the_place_of_forgotten_ones() {
-    let mut world = World::with_groups();
+    let mut world = StateFixture::with_groups();
     note(
         &mut world,
         (0..HOSTS.max).map(|n| a_host(&n.to_string())).collect(),

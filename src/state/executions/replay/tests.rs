@@ -1,7 +1,9 @@
 //! Tests replaying dead letters.
 
 use super::*;
-use crate::testkit::{World, a_put, complete, create, fail, minute, plan, queue_id, submission};
+use crate::testkit::{
+    StateFixture, a_put, complete, create, fail, minute, plan, queue_id, submission,
+};
 use punctual_base::ids::TenantId;
 use punctual_model::command::Command;
 use punctual_model::command::executions::{CancelMode, ExecutionCommand, OnConflict, UniqueKey};
@@ -11,7 +13,7 @@ use punctual_model::history::LedgerRow;
 use punctual_model::schedule::ScheduleState;
 use punctual_store::value;
 
-fn replay(world: &mut World, id: &ExecutionId, force: bool) -> Outcome {
+fn replay(world: &mut StateFixture, id: &ExecutionId, force: bool) -> Outcome {
     world.one(Command::Execution(ExecutionCommand::Replay(
         ReplayExecution {
             tenant: TenantId::default_tenant(),
@@ -32,7 +34,7 @@ fn made(outcome: Outcome) -> (Written, ExecutionId) {
 }
 
 /// Fails an execution until it becomes a dead letter.
-fn kill(world: &mut World, id: &ExecutionId) {
+fn exhaust_attempts(world: &mut StateFixture, id: &ExecutionId) {
     for _ in 0..3 {
         let granted = world.grant("w", id);
         world.report("w", &granted.lease, fail());
@@ -47,7 +49,7 @@ fn kill(world: &mut World, id: &ExecutionId) {
 
 #[test]
 fn a_dead_letter_runs_again_once_with_all_that_it_had() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut wanted = submission(world.now);
     wanted.template.payload = vec![b'7'; INLINE_PAYLOAD_MAX + 1];
     wanted.template.priority = 8;
@@ -58,7 +60,7 @@ fn a_dead_letter_runs_again_once_with_all_that_it_had() {
         keep_latest: false,
     });
     let dead = world.submit(wanted.clone());
-    kill(&mut world, &dead);
+    exhaust_attempts(&mut world, &dead);
     let (written, again) = made(replay(&mut world, &dead, false));
     assert_eq!(written, Written::Created);
     let row = world.must_open(&again);
@@ -100,7 +102,7 @@ fn a_dead_letter_runs_again_once_with_all_that_it_had() {
 
 #[test]
 fn only_dead_letters_run_again() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let open = world.plain();
     let refused = |state| Outcome::Refused(Refusal::NotDeadLettered { state });
     assert_eq!(
@@ -126,7 +128,7 @@ fn only_dead_letters_run_again() {
 
 #[test]
 fn from_level_3_force_runs_a_succeeded_execution_again() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.raise_level(3);
     let mut wanted = submission(world.now);
     wanted.template.payload = vec![b'7'; INLINE_PAYLOAD_MAX + 1];
@@ -151,7 +153,7 @@ fn from_level_3_force_runs_a_succeeded_execution_again() {
 /// For example, a replayed billing run must know which day it is for, and must block the next run from overlapping it.
 #[test]
 fn a_replay_stands_for_the_occurrence_and_counts_as_open() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.overlap.policy = punctual_model::policy::Overlap::Skip;
     world.put_seen(put);
@@ -162,7 +164,7 @@ fn a_replay_stands_for_the_occurrence_and_counts_as_open() {
         plan(minute(1), Some(minute(9))),
     )[0]
     .clone();
-    kill(&mut world, &dead);
+    exhaust_attempts(&mut world, &dead);
     let (_, again) = made(replay(&mut world, &dead, false));
     let occurrence = world.must_open(&again).occurrence.expect("of the schedule");
     assert_eq!(occurrence.nominal_at, Some(minute(1)));
@@ -184,7 +186,7 @@ fn a_replay_stands_for_the_occurrence_and_counts_as_open() {
     // The occurrence history has both runs. The replay does not overwrite the dead letter's row.
     let rows = world.rows(Family::History, &[]);
     let ran = rows.iter().filter(|(key, bytes)| {
-        key.get(9) == Some(&keys::LEDGER)
+        key.get(9) == Some(&keys::OCCURRENCE)
             && matches!(value::decode(bytes), Ok(LedgerRow::Ran { nominal_at, .. }) if nominal_at == minute(1))
     });
     assert_eq!(ran.count(), 2);
@@ -192,13 +194,14 @@ fn a_replay_stands_for_the_occurrence_and_counts_as_open() {
 
 #[test]
 fn a_completed_schedule_is_active_again_until_the_replay_has_ended() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     world.put_seen(a_put("once"));
     world.now = minute(1);
     let dead = world.fired("once", vec![create(minute(1))], plan(minute(1), None))[0].clone();
-    kill(&mut world, &dead);
-    let is_completed =
-        |world: &World| matches!(world.status("once").state, ScheduleState::Completed { .. });
+    exhaust_attempts(&mut world, &dead);
+    let is_completed = |world: &StateFixture| {
+        matches!(world.status("once").state, ScheduleState::Completed { .. })
+    };
     assert!(is_completed(&world));
     let (_, again) = made(replay(&mut world, &dead, false));
     assert!(!is_completed(&world));

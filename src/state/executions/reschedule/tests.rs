@@ -1,7 +1,7 @@
 //! Tests rescheduling waiting executions and ending delays early.
 
 use super::*;
-use crate::testkit::{LEASE, World, complete, fail, submission};
+use crate::testkit::{LEASE, StateFixture, complete, fail, submission};
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::executions::ExecutionCommand;
@@ -9,7 +9,7 @@ use punctual_model::command::leases::RevokeCause;
 use punctual_model::command::{Command, Expect};
 use punctual_model::execution::{FinalReason, RELEASES_AT_ONCE_MAX};
 
-fn ask(world: &mut World, id: &ExecutionId, due_at: Option<Timestamp>) -> Outcome {
+fn reschedule(world: &mut StateFixture, id: &ExecutionId, due_at: Option<Timestamp>) -> Outcome {
     world.one(Command::Execution(ExecutionCommand::Reschedule(
         RescheduleExecution {
             due_offset: None,
@@ -22,7 +22,7 @@ fn ask(world: &mut World, id: &ExecutionId, due_at: Option<Timestamp>) -> Outcom
 }
 
 #[track_caller]
-fn does(outcome: &Outcome, wanted: Written) {
+fn assert_written(outcome: &Outcome, wanted: Written) {
     assert!(
         matches!(outcome, Outcome::Written { written, .. } if *written == wanted),
         "{outcome:?}"
@@ -31,20 +31,20 @@ fn does(outcome: &Outcome, wanted: Written) {
 
 #[test]
 fn a_backoff_ends_early_and_spends_nothing() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     let granted = world.grant("w", &id);
     world.report("w", &granted.lease, fail());
     assert_eq!(world.must_open(&id).state, ExecutionState::BackingOff);
-    does(&ask(&mut world, &id, None), Written::Updated);
+    assert_written(&reschedule(&mut world, &id, None), Written::Updated);
     let row = world.must_open(&id);
     assert_eq!(
         (row.state, row.attempts_started, row.next_attempt_at),
         (ExecutionState::Ready, 1, None)
     );
-    does(&ask(&mut world, &id, None), Written::Unchanged);
+    assert_written(&reschedule(&mut world, &id, None), Written::Unchanged);
     let granted = world.grant("w", &id);
-    does(&ask(&mut world, &id, None), Written::Unchanged);
+    assert_written(&reschedule(&mut world, &id, None), Written::Unchanged);
     assert_eq!(granted.lease.attempt, 2);
     // Reaching the original end of the backoff changes nothing.
     world.advance(Millis::secs(5));
@@ -52,28 +52,31 @@ fn a_backoff_ends_early_and_spends_nothing() {
     world.report("w", &granted.lease, complete());
     let state = ExecutionState::Succeeded;
     let refused = Outcome::Refused(Refusal::AlreadyFinal { state });
-    assert_eq!(ask(&mut world, &id, None), refused);
+    assert_eq!(reschedule(&mut world, &id, None), refused);
     assert_eq!(world.audits(), ["execution.retry_now"]);
 }
 
 #[test]
 fn the_due_time_moves_both_ways_and_takes_the_start_deadline_along() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let start = world.now;
     let at = |minutes| start.plus(Millis::minutes(minutes));
     let mut wanted = submission(at(10));
     wanted.template.timeouts.start = Some(Millis::minutes(1));
     let id = world.submit(wanted);
-    does(&ask(&mut world, &id, Some(at(10))), Written::Unchanged);
-    does(&ask(&mut world, &id, Some(at(20))), Written::Updated);
+    assert_written(
+        &reschedule(&mut world, &id, Some(at(10))),
+        Written::Unchanged,
+    );
+    assert_written(&reschedule(&mut world, &id, Some(at(20))), Written::Updated);
     world.now = at(10);
     assert_eq!(world.process_due(), 0, "not yet");
-    does(&ask(&mut world, &id, Some(at(12))), Written::Updated);
+    assert_written(&reschedule(&mut world, &id, Some(at(12))), Written::Updated);
     world.now = at(12);
     assert_eq!(world.process_due(), 1);
     assert_eq!(world.must_open(&id).state, ExecutionState::Ready);
     // A ready execution can be postponed too.
-    does(&ask(&mut world, &id, Some(at(30))), Written::Updated);
+    assert_written(&reschedule(&mut world, &id, Some(at(30))), Written::Updated);
     world.now = at(14);
     assert_eq!(world.process_due(), 0, "its deadline has moved with it");
     world.now = at(31);
@@ -83,17 +86,17 @@ fn the_due_time_moves_both_ways_and_takes_the_start_deadline_along() {
 }
 
 #[test]
-fn what_a_worker_has_cannot_be_put_off() {
-    let mut world = World::new();
+fn a_leased_execution_cannot_be_postponed() {
+    let mut world = StateFixture::new();
     let id = world.plain();
     let granted = world.grant("w", &id);
     let later = world.now.plus(LEASE);
     assert_eq!(
-        ask(&mut world, &id, Some(later)),
+        reschedule(&mut world, &id, Some(later)),
         Outcome::Refused(Refusal::Leased)
     );
     world.report("w", &granted.lease, fail());
-    does(&ask(&mut world, &id, Some(later)), Written::Updated);
+    assert_written(&reschedule(&mut world, &id, Some(later)), Written::Updated);
     let row = world.must_open(&id);
     assert_eq!(
         (row.state, row.next_attempt_at),
@@ -103,8 +106,8 @@ fn what_a_worker_has_cannot_be_put_off() {
 
 /// Postponing a ready execution lets the next parked execution of its concurrency key become ready.
 #[test]
-fn one_that_is_put_off_lets_another_of_its_key_go() {
-    let mut world = World::new();
+fn postponing_an_execution_promotes_the_next_of_its_key() {
+    let mut world = StateFixture::new();
     world.put_key("k", Some(1));
     let mut wanted = submission(world.now);
     wanted.template.concurrency_key = Some("k".into());
@@ -112,17 +115,20 @@ fn one_that_is_put_off_lets_another_of_its_key_go() {
     let granted = world.grant("w", &running);
     let [first, second] = [(); 2].map(|()| world.submit(wanted.clone()));
     world.report("w", &granted.lease, complete());
-    let parked = |world: &World| [&first, &second].map(|id| world.must_open(id).parked);
+    let parked = |world: &StateFixture| [&first, &second].map(|id| world.must_open(id).parked);
     assert_eq!(parked(&world), [false, true]);
     let later = world.now.plus(Millis::hours(1));
-    does(&ask(&mut world, &first, Some(later)), Written::Updated);
+    assert_written(
+        &reschedule(&mut world, &first, Some(later)),
+        Written::Updated,
+    );
     assert_eq!(parked(&world), [false, false]);
     world.grant("w", &second);
 }
 
 #[test]
 fn one_that_backs_off_before_it_ever_started_gets_a_due_time_instead() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let id = world.plain();
     for _ in 0..=RELEASES_AT_ONCE_MAX {
         let lease = world.grant("w", &id).lease;
@@ -130,7 +136,7 @@ fn one_that_backs_off_before_it_ever_started_gets_a_due_time_instead() {
     }
     assert!(world.must_open(&id).next_attempt_at.is_some());
     let later = world.now.plus(Millis::hours(1));
-    does(&ask(&mut world, &id, Some(later)), Written::Updated);
+    assert_written(&reschedule(&mut world, &id, Some(later)), Written::Updated);
     let row = world.must_open(&id);
     assert_eq!((row.due_at, row.next_attempt_at), (later, None));
 }

@@ -1,7 +1,7 @@
 //! Tests the overlap policies that buffer occurrences.
 
 use super::*;
-use crate::testkit::{World, a_put, complete, fail, minute, plan, renew};
+use crate::testkit::{StateFixture, a_put, complete, fail, minute, plan, renew};
 use punctual_base::time::Millis;
 use punctual_model::command::Command;
 use punctual_model::command::executions::CancelMode;
@@ -11,8 +11,8 @@ use punctual_model::lease::Lease;
 use punctual_model::schedule::Planned;
 
 /// Creates a schedule with this overlap policy, and leases its first occurrence.
-fn busy(policy: Overlap, buffer: u32, drops_oldest: bool) -> (World, Lease) {
-    let mut world = World::new();
+fn busy(policy: Overlap, buffer: u32, drops_oldest: bool) -> (StateFixture, Lease) {
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.overlap = OverlapPolicy {
         policy,
@@ -27,13 +27,13 @@ fn busy(policy: Overlap, buffer: u32, drops_oldest: bool) -> (World, Lease) {
 }
 
 /// Fires the occurrence of minute `n` without advancing time, so that leases stay live.
-fn tick(world: &mut World, n: u64) -> Option<ExecutionId> {
+fn tick(world: &mut StateFixture, n: u64) -> Option<ExecutionId> {
     let steps = vec![create_now(world, n)];
     let made = world.fired("s", steps, plan(minute(n), Some(minute(n + 1))));
     made.into_iter().next()
 }
 
-fn create_now(world: &World, n: u64) -> Step {
+fn create_now(world: &StateFixture, n: u64) -> Step {
     Step::Create {
         planned: Planned {
             nominal_at: minute(n),
@@ -44,7 +44,7 @@ fn create_now(world: &World, n: u64) -> Step {
 }
 
 /// Returns the scheduled minutes of the buffered executions, and of the skipped occurrences.
-fn minutes(world: &World) -> (Vec<u64>, Vec<u64>) {
+fn minutes(world: &StateFixture) -> (Vec<u64>, Vec<u64>) {
     let of = |at: punctual_base::time::Timestamp| at.since(minute(0)).0 / 60_000;
     let waiting = world.status("s").buffered.into_iter().map(|id| {
         let row = world.must_open(&id);
@@ -59,7 +59,7 @@ fn minutes(world: &World) -> (Vec<u64>, Vec<u64>) {
 }
 
 /// Returns the scheduled minute and id of the only ready execution, if any.
-fn ready(world: &World) -> Option<(u64, ExecutionId)> {
+fn ready(world: &StateFixture) -> Option<(u64, ExecutionId)> {
     let open = world.status("s").open.into_iter();
     let mut ready = open.filter(|id| {
         world.must_open(id).state == ExecutionState::Ready && world.lease(id).is_none()
@@ -92,7 +92,7 @@ fn a_buffer_of_one_keeps_the_first_and_starts_it_after_the_end() {
 }
 
 #[test]
-fn a_buffer_has_a_bound_and_says_which_end_gives_way() {
+fn a_full_buffer_drops_the_oldest_or_the_newest_run() {
     for (drops_oldest, kept, skipped) in [
         (false, vec![2, 3], vec![4, 5]),
         (true, vec![4, 5], vec![2, 3]),
@@ -158,7 +158,7 @@ fn the_newest_takes_the_place_of_what_runs_when_that_has_ended() {
 }
 
 #[test]
-fn what_is_buffered_goes_on_while_paused_and_goes_with_a_deletion() {
+fn buffered_runs_start_while_paused_and_end_with_a_deletion() {
     let (mut world, lease) = busy(Overlap::Buffer, 5, false);
     tick(&mut world, 2);
     tick(&mut world, 3);
@@ -199,7 +199,7 @@ fn an_edit_to_allow_starts_everything_and_other_edits_leave_it() {
 
 #[test]
 fn a_start_deadline_holds_in_the_buffer_and_a_cancel_reaches_it() {
-    let mut world = World::new();
+    let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.overlap.policy = Overlap::BufferOne;
     put.spec.template.timeouts.start = Some(Millis::secs(30));
@@ -223,7 +223,7 @@ fn a_start_deadline_holds_in_the_buffer_and_a_cancel_reaches_it() {
 }
 
 #[test]
-fn a_run_by_hand_waits_like_the_others_or_is_refused() {
+fn a_manual_run_is_buffered_or_rejected() {
     let (mut world, lease) = busy(Overlap::BufferOne, 0, false);
     let Outcome::Submitted { execution, .. } = world.trigger("s") else {
         panic!("there is room in the buffer");
@@ -232,7 +232,7 @@ fn a_run_by_hand_waits_like_the_others_or_is_refused() {
     let blocker = lease.execution.clone();
     let refused = Outcome::Refused(Refusal::Overlap { blocker });
     assert_eq!(world.trigger("s"), refused);
-    let mut beside = World::a_trigger("s");
+    let mut beside = StateFixture::a_trigger("s");
     beside.overlap = Some(Overlap::Allow);
     let beside = world.one(Command::Schedule(ScheduleCommand::Trigger(beside)));
     let Outcome::Submitted {

@@ -6,8 +6,8 @@
 //! 2. Seeking to one tenant's records in one bucket counts as an examined row. This limits a page's cost even with ten
 //!    thousand tenants, but the page may be short.
 
-use super::{Bucket, EXAMINED_MAX, Listing, PageOf, Size};
-use crate::audit::{self, Checked};
+use super::{BucketCursor, EXAMINED_MAX, ListReader, PageLimits, PageOf};
+use crate::audit::{self, AuditCheckItem};
 use crate::history::kept_buckets;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
@@ -31,19 +31,23 @@ pub struct AuditRange {
 
 /// An audit record with its log index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Audited {
+pub struct IndexedAuditRecord {
     /// Log index of the entry that wrote the record.
-    pub token: u64,
+    pub log_index: u64,
     pub record: AuditRecord,
 }
 
-impl Listing {
+impl ListReader {
     /// Verifies one page of the audit log's hash chain; see [`audit::check`].
     #[must_use]
-    pub fn audit_chain(&self, position: Option<&[u8]>, size: Size) -> Option<PageOf<Checked>> {
+    pub fn audit_chain(
+        &self,
+        position: Option<&[u8]>,
+        size: PageLimits,
+    ) -> Option<PageOf<AuditCheckItem>> {
         audit::check(
             self.view.as_ref(),
-            (&self.cluster, self.token),
+            (&self.cluster, self.log_index),
             position,
             size,
         )
@@ -86,9 +90,9 @@ impl Listing {
         &self,
         range: &AuditRange,
         position: Option<&[u8]>,
-        size: Size,
+        size: PageLimits,
         mut keep: impl FnMut(&AuditRecord) -> bool,
-    ) -> Result<PageOf<Audited>, Fault> {
+    ) -> Result<PageOf<IndexedAuditRecord>, Fault> {
         let class = audit::class();
         let (first, mut before) = match position.and_then(|p| p.split_first_chunk::<BUCKET_LEN>()) {
             Some((bucket, before)) => (u32::from_be_bytes(*bucket), before),
@@ -106,17 +110,17 @@ impl Listing {
             if bucket > newest || bucket < oldest {
                 continue;
             }
-            let left = size.beside(&found);
+            let left = size.remaining_after(&found);
             if left.is_used_up() || examined >= size.examined {
                 found.next = Some(place(bucket, &[]));
                 return Ok(found);
             }
             let owners = range.owners.iter();
             let lines = owners.map(|owner| {
-                Bucket::new((class, bucket), keys::audit_prefix(class, bucket, *owner))
+                BucketCursor::new((class, bucket), keys::audit_prefix(class, bucket, *owner))
             });
             examined += range.owners.len();
-            let left = Size {
+            let left = PageLimits {
                 examined: size.examined.saturating_sub(examined).max(1),
                 ..left
             };
@@ -125,9 +129,15 @@ impl Listing {
             let page = self.merged(lines.collect(), start, left, |_, end, bytes| {
                 examined += 1;
                 let record: AuditRecord = value::decode(bytes)?;
-                let token = token_of(end)?;
+                let token = log_index_in_key(end)?;
                 let wanted = in_range(record.at) && keep(&record);
-                Ok(wanted.then_some((bytes.len(), Audited { token, record })))
+                Ok(wanted.then_some((
+                    bytes.len(),
+                    IndexedAuditRecord {
+                        log_index: token,
+                        record,
+                    },
+                )))
             })?;
             found.bytes += page.bytes;
             found.items.extend(page.items);
@@ -145,7 +155,7 @@ fn place(bucket: u32, before: &[u8]) -> Vec<u8> {
 }
 
 /// Extracts the log index from an audit record's key suffix, which holds the log index and the slot.
-fn token_of(end: &[u8]) -> Result<u64, Fault> {
+fn log_index_in_key(end: &[u8]) -> Result<u64, Fault> {
     let token = end.first_chunk().copied().map(u64::from_be_bytes);
     token.ok_or_else(|| Fault::corrupt("the key of an audit record cannot be decoded"))
 }

@@ -1,20 +1,20 @@
 //! Lists batches and their members, and looks up the outcome of one scheduled time.
 
-use super::page::Filling;
-use super::{Listing, PageOf, Size};
+use super::page::PageBuilder;
+use super::{ListReader, PageLimits, PageOf};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::batch::{BatchId, BatchTask, JobBatch, Member};
 use punctual_model::execution::Cause;
 use punctual_model::history::LedgerRow;
-use punctual_store::value::{self, Stored};
+use punctual_store::value::{self, StoredRow};
 use punctual_store::{Direction, keys};
 
 /// Maximum number of occurrence history rows searched for the outcome of one scheduled time.
-const LEDGER_ROWS: usize = 50;
+const OCCURRENCE_ROWS: usize = 50;
 
-impl Listing {
+impl ListReader {
     /// A tenant's batches before `before`, newest first.
     ///
     /// # Errors
@@ -23,10 +23,10 @@ impl Listing {
         &self,
         tenant: TenantNo,
         before: Option<&[u8]>,
-        size: Size,
+        size: PageLimits,
         mut keep: impl FnMut(&JobBatch) -> bool,
     ) -> Result<PageOf<JobBatch>, Fault> {
-        let keep = |batch: &JobBatch| !batch.is_at(BatchTask::Remove) && keep(batch);
+        let keep = |batch: &JobBatch| !batch.has_task(BatchTask::Remove) && keep(batch);
         self.page_of(
             &keys::of_tenant(keys::BATCH, tenant),
             (before, Direction::Backward),
@@ -44,7 +44,7 @@ impl Listing {
         tenant: TenantNo,
         batch: &BatchId,
         after: Option<&[u8]>,
-        size: Size,
+        size: PageLimits,
         keep: impl FnMut(&Member) -> bool,
     ) -> Result<PageOf<Member>, Fault> {
         self.page_of(
@@ -55,14 +55,14 @@ impl Listing {
         )
     }
 
-    fn page_of<T: Stored>(
+    fn page_of<T: StoredRow>(
         &self,
         prefix: &[u8],
         from: (Option<&[u8]>, Direction),
-        size: Size,
+        size: PageLimits,
         mut keep: impl FnMut(&T) -> bool,
     ) -> Result<PageOf<T>, Fault> {
-        self.filtered(prefix, from, Filling::new(size), |rows| {
+        self.filtered(prefix, from, PageBuilder::new(size), |rows| {
             let mut items = Vec::with_capacity(rows.len());
             for (_, bytes) in rows {
                 let row: T = value::decode(bytes)?;
@@ -76,18 +76,18 @@ impl Listing {
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
-    pub fn ledger_at(
+    pub fn occurrence_at(
         &self,
         tenant: TenantNo,
         schedule: &ScheduleId,
         at: Timestamp,
     ) -> Result<Option<LedgerRow>, Fault> {
         let before = at.plus(Millis(1)).since(Timestamp::MIN).0.to_be_bytes();
-        let page = self.ledger(
+        let page = self.occurrence_history(
             (tenant, schedule),
             (0, &[]),
             Some(&before),
-            Size::of(LEDGER_ROWS),
+            PageLimits::of(OCCURRENCE_ROWS),
         )?;
         Ok(page.items.into_iter().find(|row| match row {
             LedgerRow::Ran {

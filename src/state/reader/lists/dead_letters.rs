@@ -7,10 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::ControlFlow;
 
-use super::{Listing, Search, Size};
-use crate::dead_groups::OTHERS;
-use crate::history::{Place, first_row, is_kept, kept_range};
-use crate::reader::Found;
+use super::{ExecutionSearch, ListReader, PageLimits};
+use crate::dead_letter_groups::OVERFLOW_GROUP;
+use crate::history::{HistoryBucket, first_row, is_kept, kept_range};
+use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::width;
@@ -19,7 +19,7 @@ use punctual_model::execution::{ExecutionState, FinalExecution};
 use punctual_model::history::DeadGroup;
 use punctual_model::retention::RetentionClass;
 use punctual_store::keys::HistoryKey;
-use punctual_store::value::{self, Stored};
+use punctual_store::value::{self, StoredRow};
 use punctual_store::{Direction, Family, KeyRange, keys};
 
 /// Maximum number of dead letters that one search returns, so that a single command can handle them all.
@@ -30,7 +30,7 @@ const ROWS_MAX: usize = 5_000;
 
 /// Dead letters over their queue's limit.
 #[derive(Debug, Default)]
-pub struct OverLimit {
+pub struct ExcessDeadLetters {
     /// The dead letters, each with the limit that it exceeds.
     pub items: Vec<(DeadLetterRef, u64)>,
     /// Rows read, where a large row counts once for each KiB.
@@ -38,7 +38,7 @@ pub struct OverLimit {
     bytes: usize,
 }
 
-impl OverLimit {
+impl ExcessDeadLetters {
     /// Whether the search stopped early, so that there may be more.
     #[must_use]
     pub const fn is_full(&self) -> bool {
@@ -48,7 +48,7 @@ impl OverLimit {
 
 /// The dead letters without a group that were found in one part of the history.
 #[derive(Debug, Default)]
-pub struct Ungrouped {
+pub struct UngroupedDeadLetters {
     pub items: Vec<DeadLetterRef>,
     /// The key at which the search continues; `None`: it reached the end.
     pub next: Option<Vec<u8>>,
@@ -57,9 +57,9 @@ pub struct Ungrouped {
 }
 
 /// For each tenant and queue, an upper estimate of the number of dead letters, and the buckets that hold them.
-type Census = BTreeMap<(TenantNo, QueueNo), (u64, BTreeSet<Place>)>;
+type DeadLetterCounts = BTreeMap<(TenantNo, QueueNo), (u64, BTreeSet<HistoryBucket>)>;
 
-fn reference(done: FinalExecution, (class, bucket): Place) -> DeadLetterRef {
+fn reference(done: FinalExecution, (class, bucket): HistoryBucket) -> DeadLetterRef {
     DeadLetterRef {
         tenant: done.execution.tenant,
         id: done.execution.id,
@@ -72,14 +72,16 @@ fn lacks_group(done: &FinalExecution) -> bool {
     done.execution.state == ExecutionState::DeadLettered && done.error_group.is_none()
 }
 
-impl Listing {
+impl ListReader {
     /// Finds the dead letters beyond the newest `limits[queue]` of each tenant.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
-    pub fn over_limit(&self, limits: &BTreeMap<QueueNo, u64>) -> Result<OverLimit, Fault> {
-        let mut found = OverLimit::default();
-        for ((tenant, queue), (count, places)) in self.census(limits, &mut found.cost)? {
+    pub fn over_limit(&self, limits: &BTreeMap<QueueNo, u64>) -> Result<ExcessDeadLetters, Fault> {
+        let mut found = ExcessDeadLetters::default();
+        for ((tenant, queue), (count, places)) in
+            self.count_dead_letters(limits, &mut found.cost)?
+        {
             let Some(max) = limits.get(&queue).copied().filter(|max| count > *max) else {
                 continue;
             };
@@ -110,8 +112,12 @@ impl Listing {
 
     /// Sums the dead letter groups, with two seeks per tenant and bucket. The overflow group has no queue, so it counts
     /// towards every queue with a limit.
-    fn census(&self, limits: &BTreeMap<QueueNo, u64>, cost: &mut usize) -> Result<Census, Fault> {
-        let mut census = Census::new();
+    fn count_dead_letters(
+        &self,
+        limits: &BTreeMap<QueueNo, u64>,
+        cost: &mut usize,
+    ) -> Result<DeadLetterCounts, Fault> {
+        let mut census = DeadLetterCounts::new();
         for class in RetentionClass::all() {
             let mut range = kept_range(&self.cluster, class);
             while let Some((key, _)) = first_row(self.view.as_ref(), Family::History, &range)? {
@@ -122,7 +128,7 @@ impl Listing {
                 *cost += 2;
                 self.each_row(&prefix, |group, _, row: DeadGroup| {
                     *cost += 1;
-                    let is_others = group == OTHERS.to_be_bytes();
+                    let is_others = group == OVERFLOW_GROUP.to_be_bytes();
                     let own = limits.get_key_value(&row.queue).map(|(queue, _)| queue);
                     let all = limits.keys().take_while(|_| is_others && row.count > 0);
                     for queue in own.into_iter().chain(all) {
@@ -140,7 +146,7 @@ impl Listing {
     }
 
     /// Calls `visit` with the rest of the key, the size and the value of each history row under `prefix`, while it returns true.
-    fn each_row<T: Stored>(
+    fn each_row<T: StoredRow>(
         &self,
         prefix: &[u8],
         mut visit: impl FnMut(&[u8], usize, T) -> bool,
@@ -166,8 +172,8 @@ impl Listing {
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
-    pub fn ungrouped(&self, from: Vec<u8>) -> Result<Ungrouped, Fault> {
-        let (mut found, mut fault) = (Ungrouped::default(), None);
+    pub fn ungrouped(&self, from: Vec<u8>) -> Result<UngroupedDeadLetters, Fault> {
+        let (mut found, mut fault) = (UngroupedDeadLetters::default(), None);
         let (range, mut rows, mut bytes_found) = (KeyRange { from, to: None }, 0, 0);
         self.view.scan(
             Family::History,
@@ -212,8 +218,14 @@ impl Listing {
         if self.cluster.dead_letters_grouped {
             return Ok(true);
         }
-        let keep = |found: &Found| matches!(found, Found::Final(done) if lacks_group(done));
-        let page = self.search_final(tenant, &Search::default(), None, Size::of(1), keep)?;
+        let keep = |found: &StoredExecution| matches!(found, StoredExecution::Final(done) if lacks_group(done));
+        let page = self.search_final(
+            tenant,
+            &ExecutionSearch::default(),
+            None,
+            PageLimits::of(1),
+            keep,
+        )?;
         Ok(page.items.is_empty() && page.next.is_none())
     }
 }

@@ -1,21 +1,22 @@
 //! Reads executions through a tenant's label index. Pages have the same order and positions as those of a scan.
 
-use super::page::{Filling, weighed};
-use super::{Listing, PageOf, Size, named_prefix, open};
-use crate::reader::Found;
+use super::page::{PageBuilder, with_size};
+use super::{ListReader, PageLimits, PageOf, named_prefix, open};
+use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_store::{Direction, Family, keys};
 
-impl Listing {
+impl ListReader {
     /// Open executions that have `label` and whose ids start with `start`.
     pub(super) fn labelled_open(
         &self,
         (tenant, start): (TenantNo, &str),
         label: (&str, &str),
-        (before, size): (Option<&[u8]>, Size),
-        mut keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
+        before: Option<&[u8]>,
+        size: PageLimits,
+        mut keep: impl FnMut(&StoredExecution) -> bool,
+    ) -> Result<PageOf<StoredExecution>, Fault> {
         let start = start.as_bytes();
         let entries = [&keys::label_prefix(None, tenant, label), start].concat();
         let row = |tag, rest: &[u8]| {
@@ -23,7 +24,7 @@ impl Listing {
             self.view.get(Family::Live, &key)
         };
         let from = (before, Direction::Backward);
-        self.filtered(&entries, from, Filling::new(size), |entries| {
+        self.filtered(&entries, from, PageBuilder::new(size), |entries| {
             let (mut items, mut count, mut bytes) = (Vec::new(), 0, 0);
             // Stop reading once the page will be full. The remaining entries are never reached.
             for (rest, _) in entries {
@@ -36,7 +37,7 @@ impl Listing {
                 let lease = row(keys::LEASE, rest)?;
                 let stored = execution.len() + lease.as_ref().map_or(0, Vec::len);
                 let found = open(&execution, lease.as_deref())?;
-                let item = keep(&found).then(|| weighed(found, stored, size));
+                let item = keep(&found).then(|| with_size(found, stored, size));
                 count += usize::from(item.is_some());
                 bytes += item.as_ref().map_or(0, |(weight, _)| *weight);
                 items.push(item);
@@ -48,14 +49,14 @@ impl Listing {
 }
 
 #[cfg(test)]
-impl Listing {
-    pub(crate) fn of_world(world: &crate::testkit::World) -> Self {
+impl ListReader {
+    pub(crate) fn of_world(world: &crate::testkit::StateFixture) -> Self {
         use punctual_store::StateStore;
         Self {
             view: world.store.snapshot(),
             cluster: world.state.cluster.clone(),
             now: world.now,
-            token: crate::replica::token_of(&world.state),
+            log_index: crate::replica::log_index_of(&world.state),
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::history::kept_buckets;
-use crate::reader::lists::page::{Filling, Weighed};
-use crate::reader::lists::{Listing, PageOf, Place, Size};
+use crate::reader::lists::page::{PageBuilder, SizedItem};
+use crate::reader::lists::{HistoryBucket, ListReader, PageLimits, PageOf};
 use punctual_base::fault::Fault;
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Direction, Family};
@@ -13,15 +13,18 @@ use punctual_store::{Direction, Family};
 const BUCKET_CHUNK: usize = 32;
 /// Maximum size of a buffered history row. Larger rows are read on demand, because a merge buffers rows from hundreds
 /// of buckets.
-const HELD_BYTES: usize = 2_048;
+const BUFFERED_ROW_BYTES: usize = 2_048;
 
-impl Listing {
-    pub(super) fn buckets(&self, prefix: impl Fn(RetentionClass, u32) -> Vec<u8>) -> Vec<Bucket> {
+impl ListReader {
+    pub(super) fn buckets(
+        &self,
+        prefix: impl Fn(RetentionClass, u32) -> Vec<u8>,
+    ) -> Vec<BucketCursor> {
         RetentionClass::all()
             .flat_map(|class| {
                 kept_buckets(&self.cluster, class, self.now).map(move |bucket| (class, bucket))
             })
-            .map(|(class, bucket)| Bucket::new((class, bucket), prefix(class, bucket)))
+            .map(|(class, bucket)| BucketCursor::new((class, bucket), prefix(class, bucket)))
             .collect()
     }
 
@@ -29,16 +32,16 @@ impl Listing {
     /// value.
     pub(super) fn merged<T>(
         &self,
-        mut buckets: Vec<Bucket>,
+        mut buckets: Vec<BucketCursor>,
         before: Option<&[u8]>,
-        size: Size,
-        mut convert: impl FnMut(Place, &[u8], &[u8]) -> Result<Option<Weighed<T>>, Fault>,
+        size: PageLimits,
+        mut convert: impl FnMut(HistoryBucket, &[u8], &[u8]) -> Result<Option<SizedItem<T>>, Fault>,
     ) -> Result<PageOf<T>, Fault> {
         for bucket in buckets.iter_mut().filter(|bucket| !bucket.is_done) {
             self.refill(bucket, before, 1)?;
         }
         buckets.retain(|bucket| !bucket.rows.is_empty());
-        let mut page = Filling::new(size);
+        let mut page = PageBuilder::new(size);
         let mut last = before.map(<[u8]>::to_vec);
         let mut examined = 0;
         loop {
@@ -63,7 +66,7 @@ impl Listing {
                 }
             };
             let item = convert(bucket.place, &end, &bytes.unwrap_or_default())?;
-            if item.is_some_and(|item| !page.takes(item)) {
+            if item.is_some_and(|item| !page.try_push(item)) {
                 return Ok(page.ends_at(last));
             }
             examined += 1;
@@ -74,9 +77,14 @@ impl Listing {
         }
     }
 
-    fn refill(&self, bucket: &mut Bucket, before: Option<&[u8]>, want: usize) -> Result<(), Fault> {
+    fn refill(
+        &self,
+        bucket: &mut BucketCursor,
+        before: Option<&[u8]>,
+        want: usize,
+    ) -> Result<(), Fault> {
         let from = (before, Direction::Backward);
-        let short = |bytes: &[u8]| (bytes.len() <= HELD_BYTES).then(|| bytes.to_vec());
+        let short = |bytes: &[u8]| (bytes.len() <= BUFFERED_ROW_BYTES).then(|| bytes.to_vec());
         let (rows, is_last) = self.chunk(Family::History, &bucket.prefix, from, want, short)?;
         bucket.is_done = is_last;
         bucket.rows.extend(rows);
@@ -85,8 +93,8 @@ impl Listing {
 }
 
 /// The read position and buffered rows of one history bucket during a merge.
-pub(super) struct Bucket {
-    pub place: Place,
+pub(super) struct BucketCursor {
+    pub place: HistoryBucket,
     pub prefix: Vec<u8>,
     /// The buffered rows: each key suffix, with its value if that is small.
     pub rows: VecDeque<(Vec<u8>, Option<Vec<u8>>)>,
@@ -94,8 +102,8 @@ pub(super) struct Bucket {
     pub is_done: bool,
 }
 
-impl Bucket {
-    pub(super) const fn new(place: Place, prefix: Vec<u8>) -> Self {
+impl BucketCursor {
+    pub(super) const fn new(place: HistoryBucket, prefix: Vec<u8>) -> Self {
         Self {
             place,
             prefix,

@@ -6,7 +6,7 @@
 use punctual_base::{limits, width};
 use punctual_model::execution::{Execution, StoredPayload};
 
-use crate::reader::Found;
+use crate::reader::StoredExecution;
 
 /// Maximum number of rows examined for one page.
 pub const EXAMINED_MAX: usize = limits::PAGE_ROWS.longest();
@@ -34,7 +34,7 @@ impl<T> PageOf<T> {
 
 /// Limits on a page's size and on the work to fill it.
 #[derive(Clone, Copy, Debug)]
-pub struct Size {
+pub struct PageLimits {
     /// Maximum number of items.
     pub items: usize,
     /// Maximum number of rows examined.
@@ -45,7 +45,7 @@ pub struct Size {
     pub payloads: bool,
 }
 
-impl Size {
+impl PageLimits {
     /// The default limits for a page of up to `items` items, without payloads.
     #[must_use]
     pub const fn of(items: usize) -> Self {
@@ -59,7 +59,7 @@ impl Size {
 
     /// Returns the limits that remain after subtracting `page`.
     #[must_use]
-    pub fn beside<T>(self, page: &PageOf<T>) -> Self {
+    pub fn remaining_after<T>(self, page: &PageOf<T>) -> Self {
         Self {
             items: self.items.saturating_sub(page.items.len()),
             bytes: self.bytes.saturating_sub(page.bytes),
@@ -91,35 +91,39 @@ impl Size {
 }
 
 /// An item's size in bytes, and the item.
-pub(super) type Weighed<T> = (usize, T);
+pub(super) type SizedItem<T> = (usize, T);
 
 /// Pairs an execution with its counted size, given that its row has `stored` bytes.
-pub(super) fn weighed(mut found: Found, stored: usize, size: Size) -> Weighed<Found> {
+pub(super) fn with_size(
+    mut found: StoredExecution,
+    stored: usize,
+    size: PageLimits,
+) -> SizedItem<StoredExecution> {
     let weight = match &mut found {
-        Found::Open(execution, _) => size.weigh_execution(execution, stored),
-        Found::Final(done) => size.weigh_execution(&mut done.execution, stored),
+        StoredExecution::Open(execution, _) => size.weigh_execution(execution, stored),
+        StoredExecution::Final(done) => size.weigh_execution(&mut done.execution, stored),
     };
     (weight, found)
 }
 
 /// Collects items into a page until a limit is reached.
-pub(super) struct Filling<T> {
-    pub(super) size: Size,
+pub(super) struct PageBuilder<T> {
+    pub(super) size: PageLimits,
     page: PageOf<T>,
 }
 
-impl<T> Filling<T> {
-    pub(super) const fn new(size: Size) -> Self {
+impl<T> PageBuilder<T> {
+    pub(super) const fn new(size: PageLimits) -> Self {
         let page = PageOf::empty();
         Self { size, page }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.size.beside(&self.page).is_used_up()
+        self.size.remaining_after(&self.page).is_used_up()
     }
 
     /// Adds the item if it fits, and returns whether it did.
-    pub(super) fn takes(&mut self, (weight, item): Weighed<T>) -> bool {
+    pub(super) fn try_push(&mut self, (weight, item): SizedItem<T>) -> bool {
         let bytes = self.page.bytes.saturating_add(weight);
         if self.is_full() || (bytes > self.size.bytes && !self.page.items.is_empty()) {
             return false;

@@ -1,16 +1,16 @@
 //! Searches executions with filters that narrow the scan. An id prefix selects a key range, a finish time or dead
 //! letter group selects buckets, and a label can use its index.
 
-use super::page::{Filling, weighed};
-use super::{Listing, PageOf, Size};
-use crate::reader::Found;
+use super::page::{PageBuilder, with_size};
+use super::{ListReader, PageLimits, PageOf};
+use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_store::{Family, keys, value};
 
 #[derive(Clone, Debug, Default)]
-pub struct Search {
+pub struct ExecutionSearch {
     /// Required prefix of the execution id. Page positions are ids without this prefix.
     pub prefix: String,
     /// Text in lower case that the id, the kind or the schedule's name contains, ignoring case.
@@ -25,19 +25,19 @@ pub struct Search {
     pub indexed_label: Option<(String, String)>,
 }
 
-impl Search {
+impl ExecutionSearch {
     /// Whether open executions can match the search.
     #[must_use]
-    pub const fn takes_open(&self) -> bool {
+    pub const fn can_match_open(&self) -> bool {
         self.finished_from.is_none() && self.finished_to.is_none()
     }
 
     /// Whether the id, the names and the finish time match.
     #[must_use]
-    pub fn takes(&self, found: &Found) -> bool {
+    pub fn matches(&self, found: &StoredExecution) -> bool {
         let in_time = match found {
-            Found::Open(..) => self.takes_open(),
-            Found::Final(done) => {
+            StoredExecution::Open(..) => self.can_match_open(),
+            StoredExecution::Final(done) => {
                 self.finished_from
                     .is_none_or(|from| done.finished_at >= from)
                     && self.finished_to.is_none_or(|to| done.finished_at < to)
@@ -56,7 +56,7 @@ impl Search {
     }
 }
 
-impl Listing {
+impl ListReader {
     /// Searches open executions in descending id order, from position `before`.
     ///
     /// # Errors
@@ -64,17 +64,15 @@ impl Listing {
     pub fn search_open(
         &self,
         tenant: TenantNo,
-        search: &Search,
+        search: &ExecutionSearch,
         before: Option<&[u8]>,
-        size: Size,
-        keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
+        size: PageLimits,
+        keep: impl FnMut(&StoredExecution) -> bool,
+    ) -> Result<PageOf<StoredExecution>, Fault> {
         let range = (tenant, search.prefix.as_str());
         let mut page = match &search.indexed_label {
-            Some((name, value)) => {
-                self.labelled_open(range, (name, value), (before, size), keep)?
-            }
-            None => self.walk_open(range, before, Filling::new(size), keep)?,
+            Some((name, value)) => self.labelled_open(range, (name, value), before, size, keep)?,
+            None => self.walk_open(range, before, PageBuilder::new(size), keep)?,
         };
         // An empty position means that the id equals the prefix. That id comes last, so there is no next page.
         page.next.take_if(|rest| rest.is_empty());
@@ -88,11 +86,11 @@ impl Listing {
     pub fn search_final(
         &self,
         tenant: TenantNo,
-        search: &Search,
+        search: &ExecutionSearch,
         before: Option<&[u8]>,
-        size: Size,
-        mut keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
+        size: PageLimits,
+        mut keep: impl FnMut(&StoredExecution) -> bool,
+    ) -> Result<PageOf<StoredExecution>, Fault> {
         let start = search.prefix.as_bytes();
         let rows = |(class, bucket)| [&keys::final_prefix(class, bucket, tenant), start].concat();
         let mut buckets = self.buckets(|class, bucket| match &search.indexed_label {
@@ -124,8 +122,8 @@ impl Listing {
                 None => None,
             };
             let bytes = row.as_deref().unwrap_or(bytes);
-            let found = Found::Final(Box::new(value::decode(bytes)?));
-            Ok(keep(&found).then(|| weighed(found, bytes.len(), size)))
+            let found = StoredExecution::Final(Box::new(value::decode(bytes)?));
+            Ok(keep(&found).then(|| with_size(found, bytes.len(), size)))
         })
     }
 }

@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::reader::Found;
-use crate::resident::Resident;
+use crate::memory::MemoryState;
+use crate::reader::StoredExecution;
 use punctual_base::ids::QueueNo;
 use punctual_model::operation::Selection;
 use punctual_model::schedule::Schedule;
 
 /// A filter for executions and schedules, with its queue name resolved to numbers.
 #[derive(Clone, Debug)]
-pub struct Selector {
+pub struct JobSelector {
     selection: Selection,
     /// Numbers of the queues with the filter's queue name, including deleted queues.
     queues: Option<BTreeSet<QueueNo>>,
@@ -19,17 +19,17 @@ pub struct Selector {
     reached: Option<BTreeSet<QueueNo>>,
 }
 
-impl Selector {
+impl JobSelector {
     /// Prepares `selection` for matching, restricted to the accessible queues in `reached`.
     #[must_use]
     pub fn new(
-        resident: &Resident,
+        memory: &MemoryState,
         selection: Selection,
         reached: Option<BTreeSet<QueueNo>>,
     ) -> Self {
         let name = selection.queue.as_deref();
         Self {
-            queues: name.map(|name| resident.queues_named(name)),
+            queues: name.map(|name| memory.queues_named(name)),
             selection,
             reached,
         }
@@ -37,7 +37,7 @@ impl Selector {
 
     /// Whether the filter can match finished executions (if `is_final`) or open ones (otherwise).
     #[must_use]
-    pub fn looks_at(&self, is_final: bool) -> bool {
+    pub fn can_match(&self, is_final: bool) -> bool {
         let Selection { states, group, .. } = &self.selection;
         (is_final || group.is_none())
             && (states.is_empty() || states.iter().any(|s| s.is_final() == is_final))
@@ -45,12 +45,12 @@ impl Selector {
 
     /// Whether an execution matches the filter.
     #[must_use]
-    pub fn takes(&self, found: &Found) -> bool {
+    pub fn matches(&self, found: &StoredExecution) -> bool {
         let wanted = &self.selection;
         let row = found.execution();
         let group = match found {
-            Found::Final(done) => done.error_group,
-            Found::Open(..) => None,
+            StoredExecution::Final(done) => done.error_group,
+            StoredExecution::Open(..) => None,
         };
         let schedule = row.occurrence.as_ref().map(|o| &o.schedule);
         (wanted.group.is_none() || wanted.group == group)
@@ -59,19 +59,19 @@ impl Selector {
             && (wanted.operation.is_none() || wanted.operation == row.operation)
             && wanted.due_from.is_none_or(|from| row.due_at >= from)
             && wanted.due_to.is_none_or(|to| row.due_at < to)
-            && self.takes_work(row.queue, row.template.kind.as_str(), &row.template.labels)
+            && self.matches_job(row.queue, row.template.kind.as_str(), &row.template.labels)
     }
 
     /// Whether a schedule matches the filter.
     #[must_use]
-    pub fn takes_schedule(&self, row: &Schedule) -> bool {
+    pub fn matches_schedule(&self, row: &Schedule) -> bool {
         let template = &row.spec.template;
         let name = self.selection.schedule.as_ref();
         name.is_none_or(|name| *name == row.id)
-            && self.takes_work(row.queue, template.kind.as_str(), &template.labels)
+            && self.matches_job(row.queue, template.kind.as_str(), &template.labels)
     }
 
-    fn takes_work(&self, queue: QueueNo, kind: &str, labels: &BTreeMap<String, String>) -> bool {
+    fn matches_job(&self, queue: QueueNo, kind: &str, labels: &BTreeMap<String, String>) -> bool {
         let wanted = &self.selection;
         self.queues.as_ref().is_none_or(|q| q.contains(&queue))
             && self.reached.as_ref().is_none_or(|q| q.contains(&queue))

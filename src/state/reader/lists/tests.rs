@@ -3,17 +3,17 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
-use crate::testkit::{TENANT, World, a_put, by_anyone, complete, create, minute, plan};
+use crate::testkit::{StateFixture, TENANT, a_put, by_anyone, complete, create, minute, plan};
 use punctual_model::command::{Actor, Envelope};
-use punctual_store::{KeyRange, MemStore, StateStore, Visit, WriteBatch};
+use punctual_store::{KeyRange, MemStore, ScanVisitor, StateStore, WriteBatch};
 
 const ROWS: usize = 5_000;
 const EXAMINED: usize = 200;
 
 /// Counts the rows that are read.
-struct Counting(MemStore, AtomicUsize);
+struct ReadCountingStore(MemStore, AtomicUsize);
 
-impl View for Counting {
+impl View for ReadCountingStore {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         self.1.fetch_add(1, Ordering::Relaxed);
         self.0.get(family, key)
@@ -28,7 +28,7 @@ impl View for Counting {
         family: Family,
         range: &KeyRange,
         direction: Direction,
-        visit: &mut Visit<'_>,
+        visit: &mut ScanVisitor<'_>,
     ) -> Result<(), Fault> {
         self.0.scan(family, range, direction, &mut |key, bytes| {
             self.1.fetch_add(1, Ordering::Relaxed);
@@ -38,8 +38,8 @@ impl View for Counting {
 }
 
 /// Creates one row of every listed kind, then `ROWS` copies of each under longer keys.
-fn crowded() -> (Listing, Arc<Counting>, ExecutionId) {
-    let mut world = World::new();
+fn large_store() -> (ListReader, Arc<ReadCountingStore>, ExecutionId) {
+    let mut world = StateFixture::new();
     let actor = Actor::Named("ada".into());
     world.apply(vec![Envelope {
         actor,
@@ -69,15 +69,15 @@ fn crowded() -> (Listing, Arc<Counting>, ExecutionId) {
         }
     }
     world.store.write(copies).unwrap();
-    let token = token_of(&world.state);
-    let counting = Arc::new(Counting(world.store, AtomicUsize::new(0)));
-    let view = Arc::<Counting>::clone(&counting);
+    let token = log_index_of(&world.state);
+    let counting = Arc::new(ReadCountingStore(world.store, AtomicUsize::new(0)));
+    let view = Arc::<ReadCountingStore>::clone(&counting);
     (
-        Listing {
+        ListReader {
             view,
             cluster: world.state.cluster,
             now: world.now,
-            token,
+            log_index: token,
         },
         counting,
         id,
@@ -86,10 +86,10 @@ fn crowded() -> (Listing, Arc<Counting>, ExecutionId) {
 
 #[test]
 fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
-    let (all, counting, _) = crowded();
-    let size = Size {
+    let (all, counting, _) = large_store();
+    let size = PageLimits {
         examined: EXAMINED,
-        ..Size::of(ROWS)
+        ..PageLimits::of(ROWS)
     };
     let bounded = |what: &str, next: Option<Vec<u8>>| {
         let read = counting.1.swap(0, Ordering::Relaxed);
@@ -104,7 +104,7 @@ fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
     );
     bounded(
         "schedules",
-        all.schedules((TENANT, ""), None, size, |_, _| false)
+        all.schedules(TENANT, "", None, size, |_, _| false)
             .unwrap()
             .next,
     );
@@ -122,7 +122,7 @@ fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
     );
     bounded(
         "final",
-        all.search_final(TENANT, &Search::default(), None, size, |_| false)
+        all.search_final(TENANT, &ExecutionSearch::default(), None, size, |_| false)
             .unwrap()
             .next,
     );
@@ -134,7 +134,9 @@ fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
     );
     bounded(
         "ledger",
-        all.ledger((TENANT, &s), (1, &[]), None, size).unwrap().next,
+        all.occurrence_history((TENANT, &s), (1, &[]), None, size)
+            .unwrap()
+            .next,
     );
     let range = AuditRange {
         owners: vec![TENANT],
@@ -149,37 +151,37 @@ fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
 
 #[test]
 fn a_search_looks_only_where_it_can_find() {
-    let (all, _, id) = crowded();
-    let size = Size {
+    let (all, _, id) = large_store();
+    let size = PageLimits {
         examined: EXAMINED,
-        ..Size::of(ROWS)
+        ..PageLimits::of(ROWS)
     };
     for (search, count) in [
         (
-            Search {
+            ExecutionSearch {
                 prefix: format!("{id}-001"),
-                ..Search::default()
+                ..ExecutionSearch::default()
             },
             10,
         ),
         (
-            Search {
+            ExecutionSearch {
                 finished_to: Some(all.now.minus(Millis::days(1))),
-                ..Search::default()
+                ..ExecutionSearch::default()
             },
             0,
         ),
         (
-            Search {
+            ExecutionSearch {
                 finished_from: Some(all.now.plus(Millis::days(1))),
-                ..Search::default()
+                ..ExecutionSearch::default()
             },
             0,
         ),
         (
-            Search {
+            ExecutionSearch {
                 group: Some(7),
-                ..Search::default()
+                ..ExecutionSearch::default()
             },
             0,
         ),

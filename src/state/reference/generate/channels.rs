@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::{Dice, Model, expect, queue, schedules, tenant, work};
+use super::{Model, TestRng, expect, jobs, queue, schedules, tenant};
 use punctual_base::ids::{ChannelId, Kind};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::channel::{KIND, PutChannel, PutSubscription, Subscriber};
-use punctual_model::command::{Batch, Command, Envelope};
-use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_model::command::{Command, CommandBatch, Envelope};
+use punctual_model::notification::{NoticeEvent, Notify};
 
-fn channel(dice: &mut Dice) -> ChannelId {
+fn channel(dice: &mut TestRng) -> ChannelId {
     ChannelId::new(dice.word(&["ops", "pager"])).expect("a name")
 }
 
 /// Adds channels and the events of feature level 3.
-pub(super) fn extend(mut notify: Notify, dice: &mut Dice) -> Notify {
+pub(super) fn extend(mut notify: Notify, dice: &mut TestRng) -> Notify {
     notify.on.insert(NoticeEvent::Recovered);
     notify.running_longer_than = dice.maybe(|dice| Millis(*dice.pick(&[500, 2_000])));
     let running_long = notify.running_longer_than.map(|_| NoticeEvent::RunningLong);
@@ -26,7 +26,7 @@ pub(super) fn extend(mut notify: Notify, dice: &mut Dice) -> Notify {
     notify
 }
 
-pub(super) fn command(dice: &mut Dice) -> Command {
+pub(super) fn command(dice: &mut TestRng) -> Command {
     if dice.once_in(2) {
         let definition = (!dice.once_in(6)).then(|| dice.word(&["{}", "{ }"]).to_owned());
         return PutChannel {
@@ -41,12 +41,12 @@ pub(super) fn command(dice: &mut Dice) -> Command {
         true => Subscriber::Tenant(tenant(dice)),
         false => Subscriber::Queue(queue(dice)),
     };
-    let notify = (!dice.once_in(6)).then(|| Box::new(extend(work::notify(dice), dice)));
+    let notify = (!dice.once_in(6)).then(|| Box::new(extend(jobs::notify(dice), dice)));
     PutSubscription { subscriber, notify }.into()
 }
 
 /// Generates the next log entry for a test focused on jobs that notify channels.
-pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
+pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandBatch {
     if model.now == Timestamp::EPOCH {
         return super::batch(model, dice);
     }
@@ -54,11 +54,11 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
         Envelope::leader(match dice.below(12) {
             0 => command(dice),
             1 | 2 => Command::Schedule(schedules::command(model, dice)),
-            3..=5 if model.open.len() < 30 => Command::Execution(work::execution(model, dice)),
-            _ => Command::Lease(work::lease(model, dice)),
+            3..=5 if model.open.len() < 30 => Command::Execution(jobs::execution(model, dice)),
+            _ => Command::Lease(jobs::lease(model, dice)),
         })
     };
-    Batch {
+    CommandBatch {
         proposed_at: model.now.plus(Millis(700)),
         term: model.cluster.office_term,
         commands: (0..10).map(one).collect(),

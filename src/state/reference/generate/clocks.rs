@@ -1,6 +1,6 @@
 //! Generates random clock corrections, and the commands that adjust schedules afterwards.
 
-use super::Dice;
+use super::TestRng;
 use crate::reference::Model;
 use punctual_model::command::Command;
 use punctual_model::command::admin::CorrectClock;
@@ -8,7 +8,7 @@ use punctual_model::command::schedules::{Plan, RetimeSchedule};
 use punctual_model::schedule::Planned;
 
 /// Sometimes generates a clock correction, or a command that retimes a schedule.
-pub(super) fn command(model: &Model, dice: &mut Dice) -> Option<Command> {
+pub(super) fn command(model: &Model, dice: &mut TestRng) -> Option<Command> {
     if dice.once_in(30) {
         let offset = *dice.pick(&[0, 90_000, -90_000]);
         return Some(CorrectClock { offset }.into());

@@ -1,7 +1,7 @@
 //! Generates random commands that store, approve and apply plans while policies and objects change and approvals
 //! expire.
 
-use super::{Dice, Model, put_queue, put_tenant, schedules};
+use super::{Model, TestRng, put_queue, put_tenant, schedules};
 use crate::reference::control::edited;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, WorkerId};
@@ -9,7 +9,7 @@ use punctual_base::time::Millis;
 use punctual_model::command::control::*;
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::provider::*;
-use punctual_model::command::{Batch, Command, Envelope};
+use punctual_model::command::{Command, CommandBatch, Envelope};
 use punctual_model::control::*;
 
 const NAMES: &[&str] = &[
@@ -22,7 +22,7 @@ const NAMES: &[&str] = &[
 const PEOPLE: &[&str] = &["ada", "bob", "bob", "eve"];
 
 /// Generates the next log entry for a test focused on plans.
-pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
+pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandBatch {
     let mut batch = super::batch(model, dice);
     if model.cluster.office_term > 0 && !dice.once_in(6) {
         batch.commands = vec![Envelope::leader(command(model, dice))];
@@ -71,7 +71,7 @@ fn without_provider() -> [Command; 3] {
     ]
 }
 
-fn command(model: &Model, dice: &mut Dice) -> Command {
+fn command(model: &Model, dice: &mut TestRng) -> Command {
     let hash = if dice.once_in(10) { "b" } else { "a" }.to_owned();
     let plan = model
         .control
@@ -140,7 +140,7 @@ fn command(model: &Model, dice: &mut Dice) -> Command {
     ReviewPlan { hash, review }.into()
 }
 
-fn put_plan(model: &Model, hash: String, dice: &mut Dice) -> PutPlan {
+fn put_plan(model: &Model, hash: String, dice: &mut TestRng) -> PutPlan {
     let frozen = FrozenPlan {
         hash,
         base_hash: dice.below(3).to_string(),
@@ -157,7 +157,7 @@ fn put_plan(model: &Model, hash: String, dice: &mut Dice) -> PutPlan {
     }
 }
 
-fn evaluation(model: &Model, dice: &mut Dice) -> Evaluation {
+fn evaluation(model: &Model, dice: &mut TestRng) -> Evaluation {
     let finding = PolicyFinding {
         is_shadow: dice.once_in(2),
         effect: *dice.pick(RuleEffect::ALL),
@@ -183,7 +183,7 @@ fn evaluation(model: &Model, dice: &mut Dice) -> Evaluation {
     }
 }
 
-fn change(model: &Model, name: &str, dice: &mut Dice) -> PlannedChange {
+fn change(model: &Model, name: &str, dice: &mut TestRng) -> PlannedChange {
     use ChangeAction::{Adopt, Create, Delete, Release, Update};
     let name = ResourceName::parse(name).expect("a name");
     let base = model.base_of(&name);
@@ -208,7 +208,7 @@ fn change(model: &Model, name: &str, dice: &mut Dice) -> PlannedChange {
     }
 }
 
-fn write(model: &Model, dice: &mut Dice) -> ObjectWrite {
+fn write(model: &Model, dice: &mut TestRng) -> ObjectWrite {
     let command = match dice.below(6) {
         0 => Command::Admin(put_tenant(model, dice)),
         1 => Command::Admin(put_queue(model, dice)),
@@ -217,7 +217,7 @@ fn write(model: &Model, dice: &mut Dice) -> ObjectWrite {
     ObjectWrite::of(&command).unwrap_or_else(|| write(model, dice))
 }
 
-fn item(model: &Model, change: &PlannedChange, dice: &mut Dice) -> PlanItem {
+fn item(model: &Model, change: &PlannedChange, dice: &mut TestRng) -> PlanItem {
     let policy = PolicyVersion {
         policy_id: "p".into(),
         status: *dice.pick(PolicyStatus::ALL),

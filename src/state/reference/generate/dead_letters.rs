@@ -1,12 +1,12 @@
 //! Generates random commands that limit and maintain dead letters, with valid and invalid references.
 
-use super::{Dice, queue};
-use crate::reference::{Model, Record};
+use super::{TestRng, queue};
+use crate::reference::{HistoryRow, Model};
 use punctual_base::ids::QueueNo;
 use punctual_model::command::Command;
 use punctual_model::command::admin::{DeadLetterRef, MaintainDeadLetters, PutDeadLetterLimit};
 
-pub(in crate::reference) fn command(model: &Model, dice: &mut Dice) -> Command {
+pub(in crate::reference) fn command(model: &Model, dice: &mut TestRng) -> Command {
     if dice.once_in(2) {
         let limit = PutDeadLetterLimit {
             queue: queue(dice),
@@ -20,7 +20,7 @@ pub(in crate::reference) fn command(model: &Model, dice: &mut Dice) -> Command {
         ..MaintainDeadLetters::default()
     };
     for (key, record) in &model.history {
-        let Record::Final(done) = record else {
+        let HistoryRow::Final(done) = record else {
             continue;
         };
         let bucket = u32::from_be_bytes(key[1..5].try_into().expect("four bytes"));

@@ -1,16 +1,16 @@
 //! Generates random commands that set concurrency limits and throttles.
 
-use super::{Dice, key, kind, queue, rate, set_pause, tenant, work};
+use super::{TestRng, jobs, key, kind, queue, rate, set_pause, tenant};
 use crate::reference::Model;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::admin::{
     AdminCommand, PauseScope, PromoteParked, PutKey, PutQueue, PutThrottle,
 };
-use punctual_model::command::{Actor, Batch, Command, Envelope, Expect};
+use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect};
 use punctual_model::queue::{QueueDefaults, QueueSpec};
 use punctual_model::throttle::ThrottleSpec;
 
-pub(super) fn scope(dice: &mut Dice) -> PauseScope {
+pub(super) fn scope(dice: &mut TestRng) -> PauseScope {
     match dice.below(5) {
         0 => PauseScope::Cluster,
         1 => PauseScope::Tenant(tenant(dice)),
@@ -23,7 +23,7 @@ pub(super) fn scope(dice: &mut Dice) -> PauseScope {
     }
 }
 
-pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
+pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
     match dice.below(6) {
         0 => AdminCommand::PromoteParked(PromoteParked {
             tenant: tenant(dice),
@@ -64,7 +64,7 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
 
 /// Generates the next log entry for a test focused on limits. In ordinary sequences, too few leases compete for one
 /// key.
-pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
+pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandBatch {
     if model.now == Timestamp::EPOCH {
         return super::batch(model, dice);
     }
@@ -73,11 +73,11 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
         ..Envelope::leader(match dice.below(20) {
             0 => Command::Admin(command(model, dice)),
             1 => Command::Admin(set_pause(model, dice)),
-            2..=12 if model.open.len() < 40 => Command::Execution(work::execution(model, dice)),
-            _ => Command::Lease(work::lease(model, dice)),
+            2..=12 if model.open.len() < 40 => Command::Execution(jobs::execution(model, dice)),
+            _ => Command::Lease(jobs::lease(model, dice)),
         })
     };
-    Batch {
+    CommandBatch {
         proposed_at: model.now.plus(Millis(700)),
         term: model.cluster.office_term,
         commands: (0..16).map(one).collect(),

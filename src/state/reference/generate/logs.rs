@@ -1,13 +1,13 @@
 //! Generates random commands that append to, limit and delete job logs, with valid and invalid references.
 
-use super::{Dice, queue, work};
+use super::{TestRng, jobs, queue};
 use crate::logs::read::compress;
 use crate::reference::Model;
 use punctual_model::command::Command;
 use punctual_model::command::leases::{ReportAction, ReportItem, ReportLeases};
 use punctual_model::log::{DeleteLogs, PutLogLimit};
 
-pub(in crate::reference) fn command(model: &Model, dice: &mut Dice) -> Command {
+pub(in crate::reference) fn command(model: &Model, dice: &mut TestRng) -> Command {
     match dice.below(6) {
         0 => PutLogLimit {
             queue: queue(dice),
@@ -23,7 +23,7 @@ pub(in crate::reference) fn command(model: &Model, dice: &mut Dice) -> Command {
             DeleteLogs { logs }.into()
         }
         _ => {
-            let (_, lease, worker) = work::reference(model, dice);
+            let (_, lease, worker) = jobs::reference(model, dice);
             let mut offset = *dice.pick(&[0, 0, 150, 900]);
             let item = |_| {
                 let chunk = compress(offset, &b"x".repeat(*dice.pick(&[0, 5, 70, 150])));

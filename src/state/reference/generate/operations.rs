@@ -1,6 +1,6 @@
 //! Generates random commands for bulk operations, with valid and invalid steps.
 
-use super::{Dice, queue, schedules, tenant, work};
+use super::{TestRng, jobs, queue, schedules, tenant};
 use crate::reference::Model;
 use punctual_base::ids::{OperationId, Revision};
 use punctual_base::time::{Millis, Timestamp};
@@ -14,7 +14,7 @@ use punctual_model::operation::{
     BackfillRange, OperationAction, OperationSpec, ScheduleChanges, Selection,
 };
 
-pub(super) fn command(model: &Model, dice: &mut Dice) -> OperationCommand {
+pub(super) fn command(model: &Model, dice: &mut TestRng) -> OperationCommand {
     let all: Vec<_> = model.operations.values().collect();
     if all.is_empty() || dice.once_in(5) {
         return OperationCommand::Create(Box::new(create(dice)));
@@ -29,7 +29,7 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> OperationCommand {
         return OperationCommand::Steer(SteerOperation { operation, to });
     }
     let items: Vec<_> = (0..dice.below(5)).map(|_| item(model, dice)).collect();
-    let last = items.last().map(OperationItem::place);
+    let last = items.last().map(OperationItem::cursor);
     OperationCommand::Step(StepOperation {
         operation,
         seen: known.steps + u64::from(dice.once_in(9)),
@@ -38,7 +38,7 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> OperationCommand {
     })
 }
 
-fn create(dice: &mut Dice) -> CreateOperation {
+fn create(dice: &mut TestRng) -> CreateOperation {
     let selection = Selection {
         queue: dice.maybe(|_| "q1".to_owned()),
         label: dice.maybe(|dice| ("team".to_owned(), dice.maybe(|_| "a".to_owned()))),
@@ -64,8 +64,8 @@ fn create(dice: &mut Dice) -> CreateOperation {
             changes: dice.maybe(|dice| ScheduleChanges {
                 queue: dice.maybe(queue),
                 priority: dice.maybe(|dice| *dice.pick(&[0, 9])),
-                retry: dice.maybe(|dice| work::template(dice).retry),
-                timeouts: dice.maybe(|dice| work::template(dice).timeouts),
+                retry: dice.maybe(|dice| jobs::template(dice).retry),
+                timeouts: dice.maybe(|dice| jobs::template(dice).timeouts),
             }),
         },
         matched: dice.below(9) as u64,
@@ -74,7 +74,7 @@ fn create(dice: &mut Dice) -> CreateOperation {
 }
 
 /// Generates one item of a bulk operation from a random user command.
-fn item(model: &Model, dice: &mut Dice) -> OperationItem {
+fn item(model: &Model, dice: &mut TestRng) -> OperationItem {
     loop {
         if dice.once_in(4) {
             return OperationItem::Backfill(schedules::backfill(model, dice));
@@ -91,7 +91,7 @@ fn item(model: &Model, dice: &mut Dice) -> OperationItem {
                 _ => {}
             }
         }
-        match work::execution(model, dice) {
+        match jobs::execution(model, dice) {
             ExecutionCommand::Replay(c) => return OperationItem::Replay(c),
             ExecutionCommand::Cancel(c) => return OperationItem::Cancel(c),
             ExecutionCommand::Delete(c) => return OperationItem::Discard(c),

@@ -1,7 +1,7 @@
 //! Generates random commands for schedules, calendars and time zone data.
 
-use super::{Dice, expect, kind, queue, tenant};
-use crate::reference::{Model, Planned};
+use super::{TestRng, expect, kind, queue, tenant};
+use crate::reference::{Model, ModelSchedule};
 use punctual_base::ids::{CalendarId, ExecutionId, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::{CalendarSpec, RuleSpec, When, ZoneRelease, ZoneTable};
 use punctual_base::time::{Millis, Timestamp};
@@ -21,19 +21,19 @@ use punctual_model::schedule::{
 const MINUTE: Millis = Millis::minutes(1);
 
 /// A schedule's name, with its state in the model if it exists.
-struct Target<'m> {
+struct TargetSchedule<'m> {
     tenant: TenantId,
     number: u32,
     id: ScheduleId,
-    known: Option<&'m Planned>,
+    known: Option<&'m ModelSchedule>,
 }
 
-fn target<'m>(model: &'m Model, dice: &mut Dice) -> Target<'m> {
+fn target<'m>(model: &'m Model, dice: &mut TestRng) -> TargetSchedule<'m> {
     let tenant = tenant(dice);
     let number = model.tenant(&tenant).unwrap_or(99);
     let id = ScheduleId::new(dice.word(&["s1", "s2", "s3"])).expect("a name");
     let known = model.schedules.get(&(number, id.to_string()));
-    Target {
+    TargetSchedule {
         tenant,
         number,
         id,
@@ -42,7 +42,7 @@ fn target<'m>(model: &'m Model, dice: &mut Dice) -> Target<'m> {
 }
 
 /// Picks a random schedule, usually one that exists.
-fn known_target<'m>(model: &'m Model, dice: &mut Dice) -> Target<'m> {
+fn known_target<'m>(model: &'m Model, dice: &mut TestRng) -> TargetSchedule<'m> {
     for _ in 0..4 {
         let target = target(model, dice);
         if target.known.is_some() {
@@ -52,9 +52,9 @@ fn known_target<'m>(model: &'m Model, dice: &mut Dice) -> Target<'m> {
     target(model, dice)
 }
 
-pub(super) fn command(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+pub(super) fn command(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     match dice.below(24) {
-        20 | 21 => almanac(model, dice),
+        20 | 21 => calendar_command(model, dice),
         22 | 23 => replan(model, dice),
         0..=5 => put(model, dice),
         6 => {
@@ -90,7 +90,7 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> ScheduleCommand {
     }
 }
 
-pub(super) fn backfill(model: &Model, dice: &mut Dice) -> BackfillOccurrence {
+pub(super) fn backfill(model: &Model, dice: &mut TestRng) -> BackfillOccurrence {
     let target = known_target(model, dice);
     let known = target.known.map_or(1, |p| p.row.incarnation);
     BackfillOccurrence {
@@ -104,8 +104,8 @@ pub(super) fn backfill(model: &Model, dice: &mut Dice) -> BackfillOccurrence {
 }
 
 /// Generates the schedule state that a command expects. It is usually current, and sometimes wrong.
-fn seen(known: Option<&Planned>, dice: &mut Dice) -> Option<Seen> {
-    let mut seen = known.map(Planned::seen);
+fn seen(known: Option<&ModelSchedule>, dice: &mut TestRng) -> Option<Seen> {
+    let mut seen = known.map(ModelSchedule::seen);
     match dice.below(30) {
         0 => seen = None,
         1 => {
@@ -127,7 +127,7 @@ fn seen(known: Option<&Planned>, dice: &mut Dice) -> Option<Seen> {
 }
 
 /// Generates a plan that continues from `cursor`, or occasionally an invalid one that goes backwards.
-fn plan(cursor: Timestamp, dice: &mut Dice) -> Plan {
+fn plan(cursor: Timestamp, dice: &mut TestRng) -> Plan {
     let cursor = if dice.once_in(25) {
         cursor.minus(Millis(1))
     } else {
@@ -150,7 +150,7 @@ fn plan(cursor: Timestamp, dice: &mut Dice) -> Plan {
     Plan { cursor, next }
 }
 
-pub(super) fn spec(dice: &mut Dice) -> ScheduleSpec {
+pub(super) fn spec(dice: &mut TestRng) -> ScheduleSpec {
     let when = match dice.below(4) {
         0 => When::AfterEnd(Millis(*dice.pick(&[0, 30_000]))),
         1 => When::Cron("* * * * *".into()),
@@ -163,7 +163,7 @@ pub(super) fn spec(dice: &mut Dice) -> ScheduleSpec {
     rule.max_occurrences = dice.once_in(4).then(|| 1 + dice.below(3) as u64);
     ScheduleSpec {
         description: dice.word(&["one", "two"]).to_owned(),
-        template: super::work::template(dice),
+        template: super::jobs::template(dice),
         rule,
         misfire: MisfirePolicy::default(),
         overlap: OverlapPolicy {
@@ -179,7 +179,7 @@ pub(super) fn spec(dice: &mut Dice) -> ScheduleSpec {
     }
 }
 
-fn overlap(dice: &mut Dice) -> Overlap {
+fn overlap(dice: &mut TestRng) -> Overlap {
     *dice.pick(&[
         Overlap::Allow,
         Overlap::Allow,
@@ -192,7 +192,7 @@ fn overlap(dice: &mut Dice) -> Overlap {
     ])
 }
 
-fn put(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+fn put(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     let target = target(model, dice);
     let mut wanted = spec(dice);
     if let Some(known) = target.known.filter(|_| dice.once_in(2)) {
@@ -246,7 +246,7 @@ pub(super) fn skip(
     from: Timestamp,
     to: Timestamp,
     reason: SkipReason,
-    dice: &mut Dice,
+    dice: &mut TestRng,
 ) -> SkipRecord {
     SkipRecord {
         from,
@@ -263,7 +263,7 @@ pub(super) fn skip(
 }
 
 /// Generates firing steps after `from`, usually in order. Also returns the last step's time.
-fn steps(from: Timestamp, dice: &mut Dice) -> (Vec<Step>, Timestamp) {
+fn steps(from: Timestamp, dice: &mut TestRng) -> (Vec<Step>, Timestamp) {
     let mut at = from;
     let mut steps = Vec::new();
     for _ in 0..dice.below(4) {
@@ -293,7 +293,7 @@ fn steps(from: Timestamp, dice: &mut Dice) -> (Vec<Step>, Timestamp) {
     (steps, at)
 }
 
-fn fire(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+fn fire(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     let target = known_target(model, dice);
     let cursor = target.known.map_or(model.now, |p| p.status.cursor);
     let (steps, end) = steps(cursor, dice);
@@ -315,12 +315,12 @@ fn fire(model: &Model, dice: &mut Dice) -> ScheduleCommand {
     })
 }
 
-fn resume(model: &Model, dice: &mut Dice) -> ScheduleCommand {
-    let is_paused = |p: &&Planned| matches!(p.status.state, ScheduleState::Paused(_));
+fn resume(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
+    let is_paused = |p: &&ModelSchedule| matches!(p.status.state, ScheduleState::Paused(_));
     let mut target = known_target(model, dice);
     if let Some(paused) = model.schedules.values().find(is_paused) {
         let number = paused.row.tenant.0;
-        target = Target {
+        target = TargetSchedule {
             tenant: model.tenants[&number].id.clone(),
             number,
             id: paused.row.id.clone(),
@@ -344,7 +344,7 @@ fn resume(model: &Model, dice: &mut Dice) -> ScheduleCommand {
     })
 }
 
-fn trigger(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+fn trigger(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     let target = known_target(model, dice);
     ScheduleCommand::Trigger(TriggerSchedule {
         tenant: target.tenant,
@@ -355,7 +355,7 @@ fn trigger(model: &Model, dice: &mut Dice) -> ScheduleCommand {
     })
 }
 
-fn almanac(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+fn calendar_command(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     if dice.once_in(4) {
         let active = model.zones.active.as_ref().filter(|_| !dice.once_in(5));
         let table = ZoneTable {
@@ -384,7 +384,7 @@ fn almanac(model: &Model, dice: &mut Dice) -> ScheduleCommand {
     })
 }
 
-fn replan(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+fn replan(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     let item = |_| {
         let known = known_target(model, dice).known?;
         let (steps, end) = steps(known.status.cursor, dice);

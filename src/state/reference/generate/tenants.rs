@@ -1,6 +1,6 @@
 //! Generates random commands for tenant deletion, tenant retention and the change feed.
 
-use super::{Dice, expect, tenant};
+use super::{TestRng, expect, tenant};
 use crate::reference::Model;
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, DeleteTenant, PutFeed, PutTenant};
@@ -9,8 +9,8 @@ use punctual_model::command::{Command, Expect};
 use punctual_model::queue::QueueRetention;
 use punctual_model::tenant::TenantSpec;
 
-pub(super) fn admin(model: &Model, dice: &mut Dice) -> AdminCommand {
-    let span = |dice: &mut Dice| Millis::hours(*dice.pick(&[1, 24, 2_160]));
+pub(super) fn admin(model: &Model, dice: &mut TestRng) -> AdminCommand {
+    let span = |dice: &mut TestRng| Millis::hours(*dice.pick(&[1, 24, 2_160]));
     match dice.below(4) {
         0 => AdminCommand::PutFeed(PutFeed {
             retention: (!dice.once_in(4)).then(|| span(dice)),
@@ -34,7 +34,7 @@ pub(super) fn admin(model: &Model, dice: &mut Dice) -> AdminCommand {
     }
 }
 
-pub(in crate::reference) fn delete(model: &Model, dice: &mut Dice) -> DeleteTenant {
+pub(in crate::reference) fn delete(model: &Model, dice: &mut TestRng) -> DeleteTenant {
     let newest = model.tenants.values().next_back().expect("default");
     DeleteTenant {
         tenant: if dice.once_in(6) {
@@ -49,7 +49,7 @@ pub(in crate::reference) fn delete(model: &Model, dice: &mut Dice) -> DeleteTena
 }
 
 /// Sometimes generates the next step of a tenant deletion in progress.
-pub(super) fn step(model: &Model, dice: &mut Dice) -> Option<Command> {
+pub(super) fn step(model: &Model, dice: &mut TestRng) -> Option<Command> {
     let operation = model.tenants.values().find_map(|row| row.deletion)?;
     let seen = model.operations[&operation].steps;
     dice.once_in(4).then(|| {

@@ -1,17 +1,17 @@
 //! Generates random commands that create, rotate, derive, revoke and use API tokens.
 
-use super::{Dice, Model, expect};
+use super::{Model, TestRng, expect};
 use punctual_base::feature;
 use punctual_base::ids::{TokenId, WorkerId};
 use punctual_base::time::Millis;
 use punctual_model::access::{Role, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, NoteAccess, PutToken, RevokeToken};
 
-fn name(dice: &mut Dice) -> TokenId {
+fn name(dice: &mut TestRng) -> TokenId {
     TokenId::new(dice.word(&["ci", "ci", "ops", "ops.1", "ops.2"])).expect("a name")
 }
 
-pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
+pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
     let token = name(dice);
     match dice.below(8) {
         0 => AdminCommand::RevokeToken(RevokeToken { token }),
@@ -29,7 +29,7 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
         }),
         _ => {
             let row = model.tokens.get(token.as_str()).map(|row| row.revision);
-            let later = |dice: &mut Dice| model.now.plus(Millis(*dice.pick(&[1_000, 900_000])));
+            let later = |dice: &mut TestRng| model.now.plus(Millis(*dice.pick(&[1_000, 900_000])));
             let secrets = (0..=dice.below(2)).map(|_| TokenSecret {
                 hash: [u8::try_from(dice.below(40)).expect("fits"); 32],
                 until: dice.maybe(later),

@@ -103,7 +103,7 @@ fn shapes_are_written() {
 }
 
 #[test]
-fn only_marked_growth_is_growth() {
+fn additions_must_be_marked_with_a_new_level() {
     let lines = |text: &str| text.split('/').map(str::to_owned).collect::<Vec<_>>();
     let then = lines("A x:u8/B::C=0");
     for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@4/B::C=0/B::D=1@4/E@4 z:u8@4"] {
@@ -123,7 +123,7 @@ fn only_marked_growth_is_growth() {
 }
 
 /// Checks that a random value round-trips through both formats, and that truncated or corrupted bytes cause no panic.
-fn comes_back<T: Stored + PartialEq + Debug>(sampler: &mut Sampler) {
+fn round_trips<T: StoredRow + PartialEq + Debug>(sampler: &mut Sampler) {
     let row: T = sampler.value().expect("a value");
     let bytes = value::encode(&row).expect("encodes");
     assert_eq!(value::decode::<T>(&bytes).expect("decodes"), row);
@@ -140,15 +140,15 @@ fn comes_back<T: Stored + PartialEq + Debug>(sampler: &mut Sampler) {
 }
 
 #[test]
-fn any_value_and_command_comes_back() {
+fn every_value_and_command_round_trips() {
     for seed in 0..100 {
         let mut sampler = Sampler::new(seed);
         for (kind, ..) in KINDS {
-            with_stored!(*kind, Row => comes_back::<Row>(&mut sampler));
+            with_stored!(*kind, Row => round_trips::<Row>(&mut sampler));
         }
         for kind in codec::KINDS {
             let commands = vec![codec::sample(*kind, &mut sampler).expect("a known kind")];
-            let batch = Batch {
+            let batch = CommandBatch {
                 proposed_at: punctual_base::time::Timestamp::EPOCH,
                 term: 1,
                 commands,

@@ -18,15 +18,15 @@ fn record(term: u64, index: u64) -> LogRecord {
 
 /// A device whose syncs the test completes manually.
 #[derive(Default)]
-struct Manual(Mutex<Vec<Synced>>);
+struct ManualSyncDevice(Mutex<Vec<SyncCallback>>);
 
-impl SyncDevice for Manual {
-    fn sync(&self, _bytes: u64, done: Synced) {
+impl SyncDevice for ManualSyncDevice {
+    fn sync(&self, _bytes: u64, done: SyncCallback) {
         self.0.lock().push(done);
     }
 }
 
-fn flag() -> (Arc<Mutex<Vec<bool>>>, impl Fn() -> Synced) {
+fn flag() -> (Arc<Mutex<Vec<bool>>>, impl Fn() -> SyncCallback) {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let out = Arc::clone(&seen);
     (seen, move || {
@@ -38,7 +38,7 @@ fn flag() -> (Arc<Mutex<Vec<bool>>>, impl Fn() -> Synced) {
 #[test]
 fn callback_waits_for_the_sync_and_reads_do_not() -> Result<(), Fault> {
     let disk = MemDisk::new();
-    let device = Arc::new(Manual::default());
+    let device = Arc::new(ManualSyncDevice::default());
     let log = MemLog::open(&disk, Arc::clone(&device) as Arc<dyn SyncDevice>);
     let (seen, synced) = flag();
     log.submit(LogWrite::Append(vec![record(1, 0), record(1, 1)]), synced())?;
@@ -61,7 +61,7 @@ fn callback_waits_for_the_sync_and_reads_do_not() -> Result<(), Fault> {
 #[test]
 fn crash_keeps_what_was_synced_and_a_prefix_of_the_rest() -> Result<(), Fault> {
     let disk = MemDisk::new();
-    let device = Arc::new(Manual::default());
+    let device = Arc::new(ManualSyncDevice::default());
     let log = MemLog::open(&disk, Arc::clone(&device) as Arc<dyn SyncDevice>);
     let (_, synced) = flag();
     log.submit(LogWrite::Append(vec![record(1, 0)]), synced())?;
@@ -82,7 +82,7 @@ fn crash_keeps_what_was_synced_and_a_prefix_of_the_rest() -> Result<(), Fault> {
 }
 
 #[test]
-fn hole_is_refused_and_truncate_and_purge_keep_the_ends() -> Result<(), Fault> {
+fn a_gap_is_rejected_and_truncate_and_purge_keep_the_ends() -> Result<(), Fault> {
     let disk = MemDisk::new();
     let log = MemLog::open(&disk, Arc::new(InstantSync));
     let (_, synced) = flag();
@@ -120,7 +120,7 @@ fn hole_is_refused_and_truncate_and_purge_keep_the_ends() -> Result<(), Fault> {
 #[test]
 fn failed_sync_is_final() -> Result<(), Fault> {
     let disk = MemDisk::new();
-    let device = Arc::new(Manual::default());
+    let device = Arc::new(ManualSyncDevice::default());
     let log = MemLog::open(&disk, Arc::clone(&device) as Arc<dyn SyncDevice>);
     let (seen, synced) = flag();
     log.submit(LogWrite::Append(vec![record(1, 0)]), synced())?;

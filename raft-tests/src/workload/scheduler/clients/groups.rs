@@ -11,12 +11,12 @@ use punctual_base::ids::{ExecutionId, Kind, ScheduleId, TenantId, TenantNo, Work
 use punctual_base::rule::When;
 use punctual_base::time::Millis;
 use punctual_leader::Claim;
-use punctual_model::after::RunIf;
 use punctual_model::batch::{AddToBatch, BatchAction, BatchId, CreateBatch, FollowUp, SteerBatch};
 use punctual_model::command::Command;
 use punctual_model::command::executions::{CancelMode, ExecutionCommand, ReplayExecution};
 use punctual_model::command::leases::{LeaseRef, ReportAction, ReportItem};
 use punctual_model::command::outcome::{Granted, Outcome};
+use punctual_model::dependency::RunIf;
 use punctual_model::execution::{ExecutionState, Labels};
 use punctual_model::host::{self, EachHost};
 use punctual_model::policy::Overlap;
@@ -102,7 +102,7 @@ fn schedules() -> Vec<(&'static str, ScheduleSpec)> {
 
 /// Whether nothing is open, and no batch or chain has a step left.
 fn is_settled(replica: &Replica) -> bool {
-    let usage = replica.resident().usage.get(&TenantNo::DEFAULT).copied();
+    let usage = replica.memory().usage.get(&TenantNo::DEFAULT).copied();
     let is_decided = |id: &str| {
         let id = name(ScheduleId::new(id));
         let joins = replica.read().joins(TenantNo::DEFAULT, &id, 1_000);
@@ -120,7 +120,7 @@ fn is_settled(replica: &Replica) -> bool {
 impl Client {
     /// Submits one command. Returns the id in its outcome, if it was accepted and the response arrived.
     async fn send(&self, command: Command) -> Option<ExecutionId> {
-        let (leader, _) = self.leads()?;
+        let (leader, _) = self.leader()?;
         let answers = answered(leader.submit(vec![envelope(command)])).await?;
         match answers.into_iter().next()?.outcome {
             Outcome::Submitted { execution, .. } => Some(execution),
@@ -133,7 +133,7 @@ impl Client {
         let dead = name(WorkerId::new(DEAD_HOST));
         loop {
             self.pause(50..150).await;
-            let Some((leader, replica)) = self.leads() else {
+            let Some((leader, replica)) = self.leader() else {
                 continue;
             };
             let known = replica.read().hosts(None).unwrap_or_default();
@@ -155,7 +155,7 @@ impl Client {
         while !self.world.is_chaos_over() {
             self.pause(200..900).await;
             match self.rng.random_range(0..12) {
-                0 => self.hold(TOP).await,
+                0 => self.pause_schedule(TOP).await,
                 _ => self.resume(TOP).await,
             };
             for id in self.failed_runs() {
@@ -176,7 +176,7 @@ impl Client {
 
     /// The recent dead letters of the chain's schedules.
     fn failed_runs(&self) -> Vec<ExecutionId> {
-        let Some((_, replica)) = self.leads() else {
+        let Some((_, replica)) = self.leader() else {
             return Vec::new();
         };
         let ids = CHAIN.iter().map(|(id, ..)| *id).chain([TOP]);
@@ -209,14 +209,14 @@ impl Client {
                 0 => {}
                 1 => {
                     let mode = [CancelMode::Request, CancelMode::Now][created.len() % 2];
-                    self.steer(&batch, BatchAction::Cancel(mode)).await;
+                    self.update_batch(&batch, BatchAction::Cancel(mode)).await;
                 }
-                _ => self.steer(&batch, BatchAction::Seal).await,
+                _ => self.update_batch(&batch, BatchAction::Seal).await,
             }
             created.push(batch);
             if self.rng.random_ratio(1, 2) {
                 let earlier = &created[self.rng.random_range(0..created.len())];
-                self.steer(earlier, BatchAction::Retry).await;
+                self.update_batch(earlier, BatchAction::Retry).await;
             }
         }
     }
@@ -244,7 +244,7 @@ impl Client {
         Some(batch)
     }
 
-    async fn steer(&self, batch: &BatchId, action: BatchAction) {
+    async fn update_batch(&self, batch: &BatchId, action: BatchAction) {
         let steer = SteerBatch {
             tenant: TenantId::default_tenant(),
             id: batch.clone(),
@@ -255,7 +255,7 @@ impl Client {
 
     /// Adds `count` members, and records those that are acknowledged.
     async fn add(&mut self, batch: &BatchId, by: Option<&ExecutionId>, count: usize) {
-        let Some((leader, _)) = self.leads() else {
+        let Some((leader, _)) = self.leader() else {
             return;
         };
         let mut commands: Vec<_> = (0..count).map(|_| self.submission(&leader)).collect();
@@ -286,7 +286,7 @@ impl Client {
         let mut reports = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             let wait = Millis(self.rng.random_range(300..900));
-            let claimed = match self.leads() {
+            let claimed = match self.leader() {
                 Some((leader, _)) => {
                     answered(leader.claim(claim(&worker, wait, reports.clone()))).await
                 }
@@ -340,12 +340,12 @@ impl Client {
         let mut running = vec![TOP, ON_HOSTS];
         while Instant::now() < give_up {
             match running.last().copied() {
-                Some(id) if self.hold(id).await => running.truncate(running.len() - 1),
-                None if self.leads().is_some_and(|(_, r)| is_settled(&r)) => return,
+                Some(id) if self.pause_schedule(id).await => running.truncate(running.len() - 1),
+                None if self.leader().is_some_and(|(_, r)| is_settled(&r)) => return,
                 _ => self.pause(50..100).await,
             }
         }
-        let usage = self.leads().map(|(_, r)| r.resident().usage.clone());
+        let usage = self.leader().map(|(_, r)| r.memory().usage.clone());
         let what = format!("the groups did not end: {usage:?}, not paused: {running:?}");
         *self.workload.shared.promises.undrained.lock() = Some(what);
     }

@@ -7,9 +7,9 @@ use punctual_wire::http_call::DELIVERY_ID_LABEL;
 const SECRET: &str = "T0/b+\"&TAIL";
 
 /// A handler that knows the secret `key`, in a directory that is removed on drop.
-struct WithSecret(HttpHandler, PathBuf);
+struct HandlerWithSecret(HttpHandler, PathBuf);
 
-impl WithSecret {
+impl HandlerWithSecret {
     fn new() -> Self {
         let dir = std::env::temp_dir().join(format!("punctual-{}", crate::random_id()));
         std::fs::create_dir(&dir).unwrap();
@@ -23,7 +23,7 @@ impl WithSecret {
 
     /// Runs an HTTP job against a test server, whose address replaces the text `URL` in `call`.
     async fn send(&self, call: &str, cause: Cause, response: String) -> (Outcome, String) {
-        let (url, serving) = served(response).await;
+        let (url, serving) = serve_once(response).await;
         let call = call.replace("URL", url.trim_end_matches("/hook?a=1"));
         let lease = Lease {
             cause,
@@ -33,14 +33,14 @@ impl WithSecret {
     }
 }
 
-impl Drop for WithSecret {
+impl Drop for HandlerWithSecret {
     fn drop(&mut self) {
         std::fs::remove_dir_all(&self.1).unwrap();
     }
 }
 
 fn ok() -> String {
-    said("200 OK", "", "")
+    raw_response("200 OK", "", "")
 }
 
 fn result_of(outcome: Outcome) -> Value {
@@ -59,7 +59,7 @@ async fn an_empty_body_has_a_length() {
         (json!({"method": "DELETE", "body": ""}), true),
         (json!({}), false),
     ] {
-        let (_, sent) = called(call, ok()).await;
+        let (_, sent) = run_http_job(call, ok()).await;
         assert_eq!(
             sent.contains("\r\ncontent-length: 0\r\n"),
             has_length,
@@ -71,7 +71,7 @@ async fn an_empty_body_has_a_length() {
 #[tokio::test]
 async fn repeated_headers_are_all_sent_and_replace_defaults() {
     let headers = json!({"X-Tag": "a", "x-tag": "b", "Content-Type": "text/csv"});
-    let (_, sent) = called(json!({"headers": headers, "body": "1"}), ok()).await;
+    let (_, sent) = run_http_job(json!({"headers": headers, "body": "1"}), ok()).await;
     assert!(sent.contains("\r\nx-tag: a\r\nx-tag: b\r\n"), "{sent}");
     assert!(
         sent.contains("text/csv") && !sent.contains("text/plain"),
@@ -82,9 +82,9 @@ async fn repeated_headers_are_all_sent_and_replace_defaults() {
 #[tokio::test]
 async fn the_status_counts_when_the_body_breaks_off() {
     let broken = |status| format!("HTTP/1.1 {status}\r\ncontent-length: 100\r\n\r\nhalf");
-    let result = result_of(called(json!({}), broken("200 OK")).await.0);
+    let result = result_of(run_http_job(json!({}), broken("200 OK")).await.0);
     assert_eq!(result["output_truncated"], true);
-    let (error, retryable, _) = failed(called(json!({}), broken("404 Not Found")).await.0);
+    let (error, retryable, _) = failed(run_http_job(json!({}), broken("404 Not Found")).await.0);
     assert_eq!((error.kind.as_deref(), retryable), (Some("Http"), false));
 }
 
@@ -100,9 +100,9 @@ async fn the_status_counts_when_the_body_never_ends() {
         stream
     };
     let (response, _still_open) = tokio::join!(handler().http.get(url).send(), serving);
-    let answer = Answer::read(response.unwrap(), async {}).await;
+    let answer = TargetResponse::read(response.unwrap(), async {}).await;
     let secrets = Secrets::default();
-    let filler = Filler::new(&secrets, "default");
+    let filler = SecretExpander::new(&secrets, "default");
     let result = result_of(answer.outcome(&HttpCall::default(), &filler, Duration::ZERO));
     assert_eq!(result["output_truncated"], true);
 }
@@ -115,7 +115,7 @@ async fn a_retry_after_date_counts_from_the_targets_own_clock() {
         "Sun Nov  6 09:49:37 1994",
     ] {
         let headers = format!("date: Sun, 06 Nov 1994 08:49:37 GMT\r\nretry-after: {later}\r\n");
-        let (outcome, _) = called(json!({}), said("429 Slow", &headers, "")).await;
+        let (outcome, _) = run_http_job(json!({}), raw_response("429 Slow", &headers, "")).await;
         assert_eq!(
             failed(outcome).2,
             Some(Duration::from_secs(3_600)),
@@ -127,9 +127,9 @@ async fn a_retry_after_date_counts_from_the_targets_own_clock() {
 #[tokio::test]
 async fn secrets_are_encoded_for_the_url_and_hidden_in_the_response() {
     let echo = "/T0/b%2B%22%26TAIL?k=T0%2Fb%2B%22%26TAIL&n=";
-    let response = said("302 Found", &format!("location: {echo}\r\n"), echo);
+    let response = raw_response("302 Found", &format!("location: {echo}\r\n"), echo);
     let call = r#"{"url": "URL/${key}?k=${key}&n=${no.name}"}"#;
-    let (outcome, sent) = WithSecret::new()
+    let (outcome, sent) = HandlerWithSecret::new()
         .send(call, Cause::Submitted, response)
         .await;
     assert!(
@@ -155,11 +155,15 @@ async fn secrets_are_encoded_for_the_body() {
         (json, r#""[\"${key}\"]""#, r#"["T0/b+\"&TAIL"]"#),
     ] {
         let call = format!(r#"{{"url": "URL", {headers} "body": {body}}}"#);
-        let (_, sent) = WithSecret::new().send(&call, Cause::Submitted, ok()).await;
+        let (_, sent) = HandlerWithSecret::new()
+            .send(&call, Cause::Submitted, ok())
+            .await;
         assert!(sent.ends_with(&format!("\r\n\r\n{expected}")), "{sent}");
     }
     let script = r#"{"url": "URL", "body": "cd ${HOME}"}"#;
-    let (outcome, sent) = WithSecret::new().send(script, Cause::Submitted, ok()).await;
+    let (outcome, sent) = HandlerWithSecret::new()
+        .send(script, Cause::Submitted, ok())
+        .await;
     assert!(sent.ends_with("cd ${HOME}"), "{sent}");
     assert!(result_of(outcome)["warning"].is_string());
 }
@@ -168,20 +172,20 @@ async fn secrets_are_encoded_for_the_body() {
 async fn an_error_text_in_a_notification_reads_no_secret() {
     let call = r#"{"url": "URL", "body": {"event": "failed", "left_out": 0, "text": "${key}"}}"#;
     for cause in [Cause::Notification, Cause::Replay] {
-        let (_, sent) = WithSecret::new().send(call, cause, ok()).await;
+        let (_, sent) = HandlerWithSecret::new().send(call, cause, ok()).await;
         assert!(sent.contains("${key}") && !sent.contains("TAIL"), "{sent}");
     }
 }
 
 #[tokio::test]
 async fn the_delivery_id_is_the_idempotency_key_and_the_webhook_id() {
-    let (url, serving) = served(ok()).await;
+    let (url, serving) = serve_once(ok()).await;
     let mut lease = lease(
         "default",
         &json!({"http": {"url": url, "sign": "key"}}).to_string(),
     );
     lease.labels.insert(DELIVERY_ID_LABEL.into(), "c-1".into());
-    WithSecret::new().0.run(leased(lease)).await;
+    HandlerWithSecret::new().0.run(leased(lease)).await;
     let sent = serving.await.unwrap();
     for line in [
         "idempotency-key: c-1",
@@ -200,7 +204,7 @@ async fn a_proxy_carries_requests_that_pass_the_address_guard() {
         ("http", format!("GET http://{host}/ ")),
         ("https", format!("CONNECT {host} ")),
     ] {
-        let (url, serving) = served(ok()).await;
+        let (url, serving) = serve_once(ok()).await;
         let proxy = url.replace("/hook?a=1", "").replace("//", "//ann:pw@");
         let proxy: Proxy = proxy.parse().unwrap();
         let payload = json!({"http": {"url": format!("{scheme}://{host}/")}}).to_string();
@@ -224,7 +228,7 @@ async fn a_proxy_carries_requests_that_pass_the_address_guard() {
             "{sent}"
         );
     }
-    let (url, serving) = served(ok()).await;
+    let (url, serving) = serve_once(ok()).await;
     let bypass = vec!["127.0.0.1".to_owned()];
     let direct = handler()
         .with_proxy(&host.parse().unwrap(), bypass)
@@ -237,8 +241,8 @@ async fn a_proxy_carries_requests_that_pass_the_address_guard() {
 
 #[test]
 fn a_request_that_cannot_be_sent_is_known_in_advance() {
-    let mut with = WithSecret::new();
-    with.0.places.is_public_only = true;
+    let mut with = HandlerWithSecret::new();
+    with.0.address_policy.is_public_only = true;
     for (tenant, call, expected) in [
         (
             "default",

@@ -1,0 +1,161 @@
+//! Lets tests cut or delay traffic between nodes, with a TCP proxy in front of each node's peer listener.
+//!
+//! The proxy reads the connecting node's id from the handshake (eight bytes at offset nine). Cutting `a → b` holds back
+//! all bytes from node a to node b, whichever node opened the connection. As with dropped packets, connections stay
+//! open, and the bytes arrive once the link is restored.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+
+use crate::spawn;
+
+/// Length of the handshake up to and including the connecting node's id.
+const HEAD: usize = 17;
+/// Offset of the connecting node's id in the handshake.
+const CALLER: usize = 9;
+
+/// A fault on the traffic from one node to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LinkFault {
+    Cut,
+    Delayed(Duration),
+}
+
+type LinkFaults = BTreeMap<(u64, u64), LinkFault>;
+
+/// Controls the proxies between a cluster's nodes. The proxy tasks end with the test's runtime.
+pub struct PeerProxies {
+    rules: watch::Sender<LinkFaults>,
+}
+
+impl Default for PeerProxies {
+    fn default() -> Self {
+        Self {
+            rules: watch::channel(LinkFaults::new()).0,
+        }
+    }
+}
+
+impl PeerProxies {
+    /// Starts a proxy for `node`, whose peer listener is at `target`. Returns the proxy's address.
+    ///
+    /// # Errors
+    /// Fails if no port is free.
+    pub async fn start_proxy(&self, node: u64, target: SocketAddr) -> Result<SocketAddr, String> {
+        let listener = TcpListener::bind("127.0.0.1:0")
+            .await
+            .map_err(|e| e.to_string())?;
+        let address = listener.local_addr().map_err(|e| e.to_string())?;
+        let rules = self.rules.subscribe();
+        let _ends_with_the_runtime = spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let _same = spawn(pass(stream, node, target, rules.clone()));
+            }
+        });
+        Ok(address)
+    }
+
+    /// Blocks traffic from node `from` to node `to`.
+    pub fn cut_one_way(&self, from: u64, to: u64) {
+        self.rules.send_modify(|rules| {
+            rules.insert((from, to), LinkFault::Cut);
+        });
+    }
+
+    /// Blocks traffic between `a` and `b` in both directions.
+    pub fn cut(&self, a: u64, b: u64) {
+        self.cut_one_way(a, b);
+        self.cut_one_way(b, a);
+    }
+
+    /// Delays traffic between `a` and `b` in both directions.
+    pub fn delay(&self, a: u64, b: u64, by: Duration) {
+        self.rules.send_modify(|rules| {
+            rules.insert((a, b), LinkFault::Delayed(by));
+            rules.insert((b, a), LinkFault::Delayed(by));
+        });
+    }
+
+    /// Removes all cuts and delays.
+    pub fn heal(&self) {
+        self.rules.send_modify(LinkFaults::clear);
+    }
+}
+
+async fn pass(
+    mut caller: TcpStream,
+    to: u64,
+    target: SocketAddr,
+    rules: watch::Receiver<LinkFaults>,
+) {
+    let mut head = [0; HEAD];
+    if caller.read_exact(&mut head).await.is_err() {
+        return;
+    }
+    let Some(Ok(from)) = head.get(CALLER..).map(<[u8; 8]>::try_from) else {
+        return;
+    };
+    let from = u64::from_le_bytes(from);
+    let Ok(mut callee) = TcpStream::connect(target).await else {
+        return;
+    };
+    if caller.set_nodelay(true).is_err() || callee.set_nodelay(true).is_err() {
+        return;
+    }
+    if !let_through(from, to, &mut rules.clone()).await || callee.write_all(&head).await.is_err() {
+        return;
+    }
+    let (caller_reads, caller_writes) = caller.into_split();
+    let (callee_reads, callee_writes) = callee.into_split();
+    tokio::join!(
+        pump(caller_reads, callee_writes, from, to, rules.clone()),
+        pump(callee_reads, caller_writes, to, from, rules)
+    );
+}
+
+/// Copies one direction of a connection. Cuts and delays apply to the end of the stream, as they do to data.
+async fn pump(
+    mut reads: OwnedReadHalf,
+    mut writes: OwnedWriteHalf,
+    from: u64,
+    to: u64,
+    mut rules: watch::Receiver<LinkFaults>,
+) {
+    let mut buffer = vec![0; 64 * 1024];
+    loop {
+        let read = reads.read(&mut buffer).await.unwrap_or(0);
+        if !let_through(from, to, &mut rules).await {
+            return;
+        }
+        let bytes = buffer.get(..read).unwrap_or_default();
+        if read == 0 || writes.write_all(bytes).await.is_err() {
+            // The other side may be gone already.
+            let _closed = writes.shutdown().await;
+            return;
+        }
+    }
+}
+
+/// Waits while the link is cut or delayed. Returns `false` if the test is over.
+async fn let_through(from: u64, to: u64, rules: &mut watch::Receiver<LinkFaults>) -> bool {
+    loop {
+        let way = rules.borrow_and_update().get(&(from, to)).copied();
+        match way {
+            None => return true,
+            Some(LinkFault::Delayed(by)) => {
+                tokio::time::sleep(by).await;
+                return true;
+            }
+            Some(LinkFault::Cut) => {}
+        }
+        if rules.changed().await.is_err() {
+            return false;
+        }
+    }
+}

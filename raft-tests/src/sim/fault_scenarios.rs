@@ -1,0 +1,275 @@
+//! Injects faults that Raft alone does not handle, such as corrupted state or a disk restored from an old copy.
+//!
+//! The protections against these faults only work while the other nodes are healthy. So a run has at most one scenario,
+//! which replaces the random faults. The seed still decides the target, the timing and all other details.
+
+mod unknown_nodes;
+
+pub(super) use unknown_nodes::send_forged_request;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use punctual_base::record::{FIRST_LEVEL, LEVEL};
+use punctual_raft::Consensus;
+use punctual_store::log::directory_ids::DirectoryIds;
+use punctual_store::log::peer_positions::PeerLogPositions;
+use rand::RngExt;
+use tokio::time::sleep;
+
+use super::chaos::with_node;
+use super::options::Options;
+use super::seed::Seed;
+use super::world::World;
+
+/// How long a node may take to find out that it has to stop.
+const DETECTION_TIME: Duration = Duration::from_secs(12);
+
+/// A special fault that a simulation run can inject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FaultScenario {
+    /// A node's store gets a row that no entry wrote. It must stop.
+    Rot,
+    /// A node is started from an old copy of its disk. It must stop.
+    OldCopy,
+    /// A node is started from copied files while every node with the newest writes is down. It must wait for them.
+    UnwitnessedCopy,
+    /// A node comes back under its id with an empty disk. It must be refused, and stop.
+    WipedDisk,
+    /// All nodes run an older build, and get the new one in turn. Nothing new may be written before the last one has it.
+    Upgrade,
+    /// The leader dies while the others' clocks are months ahead, each differently. Time must not follow them.
+    SkewedElection,
+    /// Leaders are cut off, one after the other. Unless messages get lost, the next is elected when the lease has ended.
+    VanishedLeader,
+    /// All clocks are set back by two hours or 40 seconds, and forward again in the end. Time must keep its speed.
+    ClocksSetBack,
+    /// An empty node asks for the name of a living one, and must be refused. Then that one loses its disk, and another empty one
+    /// must get its vote, although a leader crashes on the way.
+    LostDisk,
+    /// An unknown peer sends whole or truncated requests with random terms and positions. No node may stop, and the
+    /// term may not jump.
+    HostilePeer,
+    /// For some seconds every disk rejects writes.
+    FullDisks,
+    /// Background reads deliver up to three seconds after they have read, while the leader changes again and again.
+    LateReads,
+}
+
+/// Picks a fault scenario for one in five of the runs that have enough nodes and time.
+pub(super) fn draw(seed: Seed, options: &mut Options) {
+    if options.nodes >= 3 && options.chaos_ms >= 20_000 && !options.only_fast_returns {
+        let all = FaultScenario::value_variants();
+        let drawn = all.get(seed.stream("ills", 0).random_range(0..all.len() * 5));
+        options.scenario = options.scenario.or(drawn.copied());
+    }
+    match options.scenario {
+        Some(FaultScenario::LateReads) => options.reads_late = true,
+        // Avoid sending snapshots: one sent before the next digest could spread the corrupt row to a majority.
+        Some(FaultScenario::Rot) => options.raft.log_tail_bytes = 1 << 30,
+        Some(FaultScenario::Upgrade) => options.raft.supported_level = FIRST_LEVEL,
+        _ => {}
+    }
+}
+
+pub(super) async fn inject(world: &World, fault: FaultScenario) {
+    let mut rng = world.rng("ill", 0);
+    let node = rng.random_range(1..=world.options().nodes);
+    let workload = &world.inner.workload;
+    wait_for_writes(world, rng.random_range(30..60)).await;
+    if fault != FaultScenario::Upgrade {
+        // Once the feature level has risen, the nodes have exchanged handshakes and clock corrections can be written.
+        level_rises(world).await;
+    }
+    world.trace().event("ill", node, &[]);
+    world.counters().add("ills", 1);
+    match fault {
+        FaultScenario::Rot => {
+            with_node(world, node, |slot| {
+                slot.must_stop = Some("its state differs")
+            });
+            workload.corrupt(node);
+        }
+        FaultScenario::OldCopy => {
+            let log = world.inner.nodes.lock()[&node].disk.log.copied();
+            workload.back_up(node);
+            wait_for_writes(world, 20).await;
+            // Let the peers learn this node's last log index. They ask once a second, and requests can be lost.
+            sleep(Duration::from_secs(4)).await;
+            world.crash(node);
+            workload.restore(node);
+            with_node(world, node, |slot| {
+                slot.disk.log = log;
+                slot.must_stop = Some("old copy");
+            });
+            world.start(node).await;
+        }
+        FaultScenario::ClocksSetBack => {
+            let by = if rng.random() { -7_200_000 } else { -40_000 };
+            for node in world.running() {
+                with_node(world, node, |slot| slot.clock.jump(by));
+            }
+            return sleep(Duration::from_secs(25)).await;
+        }
+        FaultScenario::VanishedLeader => return cut_leaders_off(world).await,
+        FaultScenario::UnwitnessedCopy => return restore_while_peers_are_down(world, node).await,
+        FaultScenario::WipedDisk => wipe(world, node).await,
+        FaultScenario::Upgrade => return upgrade(world).await,
+        FaultScenario::LostDisk => return unknown_nodes::replace(world, node, &mut rng).await,
+        FaultScenario::HostilePeer => {
+            return unknown_nodes::run_hostile_peer(world, &mut rng).await;
+        }
+        FaultScenario::FullDisks => return fill_disks(world).await,
+        FaultScenario::LateReads => return change_leaders(world).await,
+        FaultScenario::SkewedElection => {
+            world.crash(world.leader().unwrap_or(node));
+            for (n, node) in (1..).zip(world.running()) {
+                with_node(world, node, |slot| slot.clock.jump(n * 100 * 86_400_000));
+            }
+            return wait_for_writes(world, 50).await;
+        }
+    }
+    sleep(DETECTION_TIME).await;
+    if world.running().contains(&node) {
+        world
+            .observer()
+            .violation(format!("node {node} goes on after {fault:?}"));
+        world.destroy(node);
+    }
+}
+
+async fn wipe(world: &World, node: u64) {
+    world.destroy(node);
+    with_node(world, node, |slot| {
+        slot.gone = false;
+        slot.directory_ids = Arc::new(DirectoryIds::in_memory(!node));
+        slot.must_stop = Some("refused as Replaced");
+    });
+    world.start(node).await;
+}
+
+async fn restore_while_peers_are_down(world: &World, node: u64) {
+    let others: Vec<u64> = world
+        .running()
+        .into_iter()
+        .filter(|id| *id != node)
+        .collect();
+    let (behind, witnesses) = others.split_at(others.len() / 2);
+    let log = world.inner.nodes.lock()[&node].disk.log.copied();
+    world.inner.workload.back_up(node);
+    for id in behind {
+        world.crash(*id);
+    }
+    wait_for_writes(world, 30).await;
+    for id in world.running() {
+        world.crash(id);
+    }
+    world.inner.workload.restore(node);
+    with_node(world, node, |slot| {
+        slot.disk.log = log;
+        slot.remembered = PeerLogPositions::simulated_copy();
+    });
+    for id in behind.iter().chain([&node]) {
+        world.start(*id).await;
+    }
+    sleep(DETECTION_TIME).await;
+    for id in witnesses {
+        world.start(*id).await;
+    }
+}
+
+async fn upgrade(world: &World) {
+    for node in world.running() {
+        world.crash(node);
+        wait_for_writes(world, 10).await;
+        with_node(world, node, |slot| slot.reads = LEVEL);
+        world.start(node).await;
+        wait_for_writes(world, 20).await;
+        if let Some(raft) = world.leader().and_then(|id| world.raft(id)) {
+            raft.transfer_leader(Some(node)).await;
+        }
+        wait_for_writes(world, 20).await;
+    }
+    if !level_rises(world).await {
+        world
+            .observer()
+            .violation("the feature level did not rise".to_owned());
+    }
+}
+
+async fn level_rises(world: &World) -> bool {
+    for _ in 0..200 {
+        if world
+            .running()
+            .iter()
+            .all(|id| world.inner.workload.cluster_id(*id) != 0)
+        {
+            return true;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    false
+}
+
+async fn fill_disks(world: &World) {
+    for _ in 0..200 {
+        for node in world.running() {
+            with_node(world, node, |slot| {
+                slot.may_stop = true;
+                slot.disk.fail_next();
+            });
+        }
+        sleep(Duration::from_millis(25)).await;
+    }
+    wait_for_writes(world, 20).await;
+}
+
+async fn cut_leaders_off(world: &World) {
+    let (raft, network) = (&world.options().raft, &world.inner.network);
+    let mut in_time = 0;
+    for _ in 0..8 {
+        sleep(Duration::from_millis(2 * raft.election_max_ms)).await;
+        let Some(leader) = world.leader() else {
+            continue;
+        };
+        for node in world.running() {
+            network.set_cut(leader, node, true);
+            network.set_cut(node, leader, true);
+        }
+        sleep(Duration::from_millis(
+            raft.election_max_ms + raft.election_min_ms / 2,
+        ))
+        .await;
+        in_time += usize::from(world.leader().is_some_and(|next| next != leader));
+        network.heal();
+    }
+    if in_time < 3 {
+        world.observer().violation(format!(
+            "{in_time} of 8 silent leaders were replaced in time"
+        ));
+    }
+}
+
+async fn change_leaders(world: &World) {
+    for _ in 0..15 {
+        if let Some(raft) = world.leader().and_then(|id| world.raft(id)) {
+            raft.transfer_leader(None).await;
+        }
+        sleep(Duration::from_millis(700)).await;
+    }
+}
+
+/// Waits until `more` further writes have been acknowledged to clients.
+async fn wait_for_writes(world: &World, more: u64) {
+    let wanted = world.counters().get("acked") + more;
+    for _ in 0..600 {
+        if world.counters().get("acked") >= wanted {
+            return;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    world
+        .observer()
+        .violation("too few writes for a minute".to_owned());
+}

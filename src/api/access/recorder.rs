@@ -1,0 +1,210 @@
+//! Buffers token uses and denied requests, so that `last_used_at` and the audit log do not cost a log entry per
+//! request.
+//!
+//! Invariant: the buffer is limited. A token's use is recorded once an hour. The same denial is recorded once a minute,
+//! up to [`DENIALS_MAX`] different ones, but `/metrics` counts them all. Buffered records are lost when the process
+//! exits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::Rights;
+use crate::reply::Reply;
+use crate::request::Request;
+use crate::routes::Route;
+use crate::{Api, forward};
+use punctual_base::ids::TokenId;
+use punctual_base::time::Millis;
+use punctual_model::command::admin::{AdminCommand, NoteAccess};
+use punctual_model::command::{Actor, Command, Envelope};
+use punctual_validate::problem::{Code, Error};
+
+/// The resolution of `last_used_at`.
+const USE_STEP: Millis = Millis::hours(1);
+/// Maximum number of token uses in the buffer.
+const USED_MAX: usize = 100;
+/// Maximum number of different denials in the buffer.
+const DENIALS_MAX: usize = 20;
+/// Maximum number of lookups of unknown tokens per second.
+const FAILURES_MAX: u32 = 50;
+/// The path to which followers send their buffered records. It is not in the route table, so clients cannot use it.
+pub const PATH: &str = "/peers/access-notes";
+
+#[derive(Debug, Default)]
+pub struct AccessRecorder {
+    pending: Mutex<PendingRecords>,
+    failures: Mutex<(u64, u32)>,
+    denied: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct PendingRecords {
+    used: BTreeSet<TokenId>,
+    /// Denial counts by caller name (empty if unknown), and by endpoint with error code.
+    denied: BTreeMap<(String, String), u64>,
+}
+
+impl AccessRecorder {
+    /// Counts a request with an unknown token. Returns `false` if this second's limit is exceeded.
+    pub(super) fn may_fail(&self, now: Millis) -> bool {
+        let second = now.0 / 1_000;
+        let mut failures = self.failures.lock();
+        if failures.0 != second {
+            *failures = (second, 0);
+        }
+        failures.1 = failures.1.saturating_add(1);
+        failures.1 <= FAILURES_MAX
+    }
+
+    /// The number of requests that this node has denied.
+    pub fn denied(&self) -> u64 {
+        self.denied.load(Ordering::Relaxed)
+    }
+
+    fn take(&self) -> Option<PendingRecords> {
+        let pending = std::mem::take(&mut *self.pending.lock());
+        (!pending.used.is_empty() || !pending.denied.is_empty()).then_some(pending)
+    }
+}
+
+impl PendingRecords {
+    fn into_commands(self) -> Vec<Envelope> {
+        let note = |actor, used, denied| Envelope {
+            actor,
+            ..Envelope::leader(Command::Admin(AdminCommand::NoteAccess(NoteAccess {
+                used,
+                denied,
+                drained: Vec::new(),
+            })))
+        };
+        let mut commands = Vec::new();
+        if !self.used.is_empty() {
+            let used = self.used.into_iter().take(USED_MAX).collect();
+            commands.push(note(Actor::Leader, used, Vec::new()));
+        }
+        for ((name, call), count) in self.denied.into_iter().take(DENIALS_MAX) {
+            let actor = match name.is_empty() {
+                true => Actor::Anonymous,
+                false => Actor::Named(name),
+            };
+            let call = match count {
+                1 => call,
+                _ => format!("{call} ({count} times)"),
+            };
+            commands.push(note(actor, Vec::new(), vec![call]));
+        }
+        commands
+    }
+}
+
+pub(super) fn note_use(api: &Api, rights: &Rights) {
+    let Some(token) = &rights.token else { return };
+    let now = api.leader.now();
+    if token
+        .last_used_at
+        .is_some_and(|at| now.since(at) < USE_STEP)
+    {
+        return;
+    }
+    let mut pending = api.access.pending.lock();
+    if pending.used.len() < USED_MAX {
+        pending.used.insert(token.id.clone());
+    }
+}
+
+pub fn note_denial(api: &Api, route: &Route, actor: &Actor, code: Code) {
+    api.access.denied.fetch_add(1, Ordering::Relaxed);
+    let name = match actor {
+        Actor::Named(name) => name.clone(),
+        _ => String::new(),
+    };
+    tracing::debug!(
+        caller = name,
+        route = route.id,
+        code = code.as_str(),
+        "denied"
+    );
+    let mut pending = api.access.pending.lock();
+    let key = (name, format!("{} {}", route.id, code.as_str()));
+    if pending.denied.len() < DENIALS_MAX || pending.denied.contains_key(&key) {
+        *pending.denied.entry(key).or_default() += 1;
+    }
+}
+
+/// Writes the buffered records to the log, or forwards them to the leader.
+pub(super) async fn flush_records(api: &Api) {
+    let Some(pending) = api.access.take() else {
+        return;
+    };
+    let status = api.consensus.status();
+    if api.leader.is_leading() {
+        write_records(api, pending).await;
+    } else if let Some(leader) = status.leader.filter(|leader| *leader != status.id) {
+        let request = Request {
+            method: "POST".to_owned(),
+            path: PATH.to_owned(),
+            body: serde_json::to_vec(&ForwardedAuditNote::from(pending))
+                .unwrap_or_default()
+                .into(),
+            ..Request::default()
+        };
+        if let Ok(message) = forward::encode_request(&request) {
+            let sent = api.forward.forward(leader, message, forward::DEADLINE);
+            let _lost_without_a_leader = sent.await;
+        }
+    }
+}
+
+async fn write_records(api: &Api, pending: PendingRecords) {
+    let _lost_with_leadership = api.leader.submit(pending.into_commands()).await;
+}
+
+/// Writes the records that another node forwarded to the log.
+pub(crate) async fn receive_records(api: &Arc<Api>, body: &Bytes) -> Reply {
+    match serde_json::from_slice::<ForwardedAuditNote>(body) {
+        Ok(sent) if api.leader.is_leading() => {
+            write_records(api, sent.into()).await;
+            Reply::empty()
+        }
+        _ => Reply::problem(
+            &Error::new(Code::NoLeader, "this node is not the leader"),
+            "",
+        ),
+    }
+}
+
+/// The JSON form of [`PendingRecords`]. It uses lists, because JSON map keys must be strings.
+#[derive(Serialize, Deserialize)]
+struct ForwardedAuditNote {
+    used: Vec<TokenId>,
+    denied: Vec<(String, String, u64)>,
+}
+
+impl From<PendingRecords> for ForwardedAuditNote {
+    fn from(pending: PendingRecords) -> Self {
+        let denied = pending.denied.into_iter();
+        Self {
+            used: pending.used.into_iter().collect(),
+            denied: denied
+                .map(|((name, call), count)| (name, call, count))
+                .collect(),
+        }
+    }
+}
+
+impl From<ForwardedAuditNote> for PendingRecords {
+    fn from(sent: ForwardedAuditNote) -> Self {
+        let denied = sent.denied.into_iter();
+        Self {
+            used: sent.used.into_iter().collect(),
+            denied: denied
+                .map(|(name, call, count)| ((name, call), count))
+                .collect(),
+        }
+    }
+}

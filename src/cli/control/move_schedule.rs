@@ -1,0 +1,270 @@
+//! Implements `punctual move`, which rewrites a schedule's manifest for another provider and applies it.
+//!
+//! Invariants:
+//! 1. The manifest file changes together with the resource. Otherwise the next apply would move the schedule back.
+//! 2. The file changes only if the server accepts the plan.
+
+use std::fs;
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::apply_progress::WaitArgs;
+use super::export::yaml;
+use super::manifest_files::Manifests;
+use super::plan_output::PlanFormat;
+use super::{apply_if_allowed, print_preview, providers};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
+use punctual_base::time::Millis;
+use punctual_client::Client;
+use punctual_crontab::{self as crontab, Dialect, Flavour, Options, UserColumn};
+use punctual_model::control::NATIVE;
+use punctual_wire::{
+    CreatePlan, Json, Manifest, PlanStatus, ProviderSpec, ProviderType, ResourceKind,
+};
+
+#[derive(Debug, Args)]
+pub(crate) struct MoveArgs {
+    /// YAML file with the manifest of one managed schedule. Only the comments at the top of the file are kept.
+    file: PathBuf,
+    /// Provider to move to. `native` is Punctual itself.
+    #[arg(long, value_name = "PROVIDER")]
+    to: String,
+    /// Queue to use in Punctual [default: the name of the current provider].
+    #[arg(long)]
+    queue: Option<String>,
+    /// Connection string for psql when moving from pg_cron. Keep passwords in ~/.pgpass [default: service=PROVIDER].
+    #[arg(long, value_name = "CONNINFO")]
+    database: Option<String>,
+    /// Show what would change without changing it.
+    #[arg(long)]
+    dry_run: bool,
+    /// Rewrite the file without applying it, for example for a pull request.
+    #[arg(long, conflicts_with = "dry_run")]
+    edit_only: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+/// Returns a provider's type and time zone, or `None` if the provider is Punctual itself.
+async fn provider_info(
+    client: &Client,
+    name: &str,
+) -> Result<Option<(ProviderType, String)>, Failure> {
+    if name == NATIVE {
+        return Ok(None);
+    }
+    let kind = providers::named(client, name).await?.kind;
+    let row = client
+        .get_resource(&format!("Provider/{name}"))
+        .await?
+        .value;
+    let spec: ProviderSpec = row.desired_state.spec.parse().unwrap_or_default();
+    Ok(Some((
+        kind,
+        spec.time_zone.unwrap_or_else(|| "UTC".to_owned()),
+    )))
+}
+
+/// Converts a crontab job to a schedule, as `import crontab` does. It sets no start timeout, so no run is lost while a
+/// worker is missing.
+fn of_crontab(job: &Value, time_zone: &str, queue: &str) -> Result<Value, String> {
+    let [cron, user, command] =
+        ["cron", "user", "command"].map(|field| job[field].as_str().unwrap_or_default());
+    let options = Options {
+        user_column: UserColumn::Yes,
+        flavour: Some(Flavour::Debian),
+        dialect: Dialect::Unix,
+        path: None,
+        time_zone,
+    };
+    let mut read = crontab::plan(
+        format!("{cron} {user} {command}\n").as_bytes(),
+        &options,
+        &|_, _| Ok(()),
+    );
+    let Some(mut line) = read.jobs.pop() else {
+        return Err(read.refusals.pop().map(|it| it.reason).unwrap_or_default());
+    };
+    line.env = serde_json::from_value(job["env"].clone()).unwrap_or_default();
+    let whole = line.schedule(queue, "", Millis(0));
+    let kept = ["rule", "kind", "queue", "payload", "requires", "retry"];
+    Ok(kept
+        .into_iter()
+        .map(|field| (field, whole[field].clone()))
+        .collect())
+}
+
+fn of_pg_cron(job: &Value, time_zone: &str, queue: &str, database: &str) -> Value {
+    json!({
+        "rule": {"cron": job["cron"], "time_zone": time_zone},
+        "kind": crontab::KIND,
+        "queue": queue,
+        "payload": {"argv": ["psql", "-X", "-d", database, "-c", job["sql"]]},
+        // As in pg_cron: one attempt, and one run at a time.
+        "retry": {"max_attempts": 1},
+        "overlap": {"policy": "buffer"},
+    })
+}
+
+impl MoveArgs {
+    fn manual_move_error(&self, why: &str) -> Failure {
+        Failure::usage(format!(
+            "{}: {why}; to move it, give its manifest `provider: {}` and a spec for that provider, and apply it",
+            self.file.display(),
+            self.to
+        ))
+    }
+
+    async fn translated(
+        &self,
+        old: &Manifest,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Manifest, Failure> {
+        let from = old.provider.as_deref().unwrap_or(NATIVE);
+        let (job, queue) = (
+            old.spec.parse::<Value>().unwrap_or_default(),
+            self.queue.as_deref().unwrap_or(from),
+        );
+        let spec = match (
+            provider_info(client, from).await?,
+            provider_info(client, &self.to).await?,
+        ) {
+            // The manifest was already rewritten. This happens when the command is run again after an approval.
+            _ if from == self.to => return Ok(old.clone()),
+            (source, target) if source == target => {
+                return Ok(Manifest {
+                    provider: Some(self.to.clone()),
+                    external_name: None,
+                    ..old.clone()
+                });
+            }
+            (Some((ProviderType::Crontab, zone)), None) => {
+                of_crontab(&job, &zone, queue).map_err(|why| self.manual_move_error(&why))?
+            }
+            (Some((ProviderType::PgCron, zone)), None) => {
+                let database = self
+                    .database
+                    .clone()
+                    .unwrap_or_else(|| format!("service={from}"));
+                output.note(&format!(
+                    "the worker must be able to run: psql -d '{database}'"
+                ));
+                of_pg_cron(&job, &zone, queue, &database)
+            }
+            _ => {
+                return Err(self.manual_move_error(&format!(
+                    "the providers {from} and {} have different types or time zones",
+                    self.to
+                )));
+            }
+        };
+        output.note(&format!(
+            "the schedule now needs a worker: punctual worker --queue {queue} --run-payload-commands"
+        ));
+        Ok(Manifest {
+            spec: Json::from_stored(spec.to_string().as_bytes()),
+            provider: None,
+            external_name: None,
+            disabled: old.disabled.filter(|is_disabled| *is_disabled),
+            drift: None,
+            ignore_fields: None,
+            ..old.clone()
+        })
+    }
+
+    fn rewrite(&self, manifest: &Manifest) -> std::io::Result<()> {
+        let old = punctual_base::text::read(&self.file)?;
+        let head = old
+            .split_inclusive('\n')
+            .take_while(|line| line.starts_with('#'));
+        fs::write(&self.file, head.collect::<String>() + &yaml(manifest))
+    }
+
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let is_yaml = self
+            .file
+            .extension()
+            .is_some_and(|it| it == "yaml" || it == "yml");
+        let manifests = if is_yaml {
+            Manifests::read(&self.file)?.manifests
+        } else {
+            Vec::new()
+        };
+        let [
+            old @ Manifest {
+                kind: Some(ResourceKind::Schedule),
+                ..
+            },
+        ] = manifests.as_slice()
+        else {
+            return Err(self.manual_move_error(
+                "the manifest must be a YAML file that contains exactly one schedule",
+            ));
+        };
+        let row = client
+            .get_resource(&format!("Schedule/{}", old.name))
+            .await?
+            .value;
+        let new = self.translated(old, client, output).await?;
+        let body = CreatePlan {
+            collection: row.collection,
+            manifests: vec![new.clone()],
+            ..CreatePlan::default()
+        };
+        let mut plan = client
+            .v1()
+            .create_plan(&body, self.dry_run || self.edit_only)
+            .await?
+            .value;
+        plan.kept.clear();
+        if !self.dry_run && plan.status != PlanStatus::Denied && new != *old {
+            let file = self.file.display();
+            self.rewrite(&new)
+                .map_err(|why| Failure::other(format!("{file} cannot be written: {why}")))?;
+            output.note(&format!("rewrote {file}; commit it"));
+        }
+        if self.dry_run || self.edit_only {
+            return Ok(print_preview(&plan, output));
+        }
+        self.wait
+            .report_plan(
+                &apply_if_allowed(plan, &self.wait, client).await?,
+                PlanFormat::Text,
+                client,
+                output,
+            )
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crontab_line_keeps_its_meaning() {
+        let job = json!({"cron": "5 4 * * *", "user": "www", "command": r"date +\%F%hello", "env": {"A": "1"}});
+        let spec = of_crontab(&job, "Europe/Oslo", "q").unwrap();
+        assert_eq!(
+            spec["payload"],
+            json!({"shell": "date +%F", "stdin": "hello\n", "user": "www", "env": {"A": "1"}})
+        );
+        assert_eq!(
+            spec["rule"],
+            json!({"cron": "5 4 * * *", "time_zone": "Europe/Oslo"})
+        );
+        assert!(
+            of_crontab(
+                &json!({"cron": "@reboot", "user": "www", "command": "x"}),
+                "UTC",
+                "q"
+            )
+            .is_err()
+        );
+    }
+}

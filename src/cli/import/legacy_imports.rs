@@ -1,0 +1,50 @@
+//! Adopts the schedules of crontab imports that were made before imports recorded an origin. Without this, importing
+//! the same crontab again would run every job twice.
+//!
+//! Invariant: such a schedule may come from any file, so only an unchanged line in the same queue adopts it. Until
+//! then, `--prune` never removes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ParsedFile, PreviousImports, server};
+use punctual_client::{Client, Error};
+use punctual_crontab::Known;
+
+pub(super) async fn take_over(
+    files: &mut [ParsedFile],
+    earlier: &PreviousImports,
+    queue: &str,
+    client: &Client,
+) -> Result<(), Error> {
+    let known = earlier.values().flatten();
+    let known: BTreeSet<&str> = known.map(|it| it.schedule_id.as_str()).collect();
+    let plans = files.iter().filter_map(|file| file.plan.as_ref());
+    let mut jobs = plans.flat_map(|plan| &plan.jobs);
+    if jobs.all(|job| known.contains(job.schedule_id.as_str())) {
+        return Ok(());
+    }
+    let mut by_command = BTreeMap::<String, Vec<Known>>::new();
+    for old in server::without_origin(client).await? {
+        by_command.entry(old.loose_command()).or_default().push(old);
+    }
+    for file in files {
+        let Some(plan) = &file.plan else { continue };
+        for (job, entry) in plan.jobs.iter().zip(&mut file.reading.entries) {
+            let candidates = by_command.get_mut(&job.loose_command());
+            let Some(candidates) = candidates.filter(|_| !known.contains(entry.id())) else {
+                continue;
+            };
+            let is_same = |old: &Known| old.is_line_of(job, plan.flavour);
+            let mut places = candidates.iter();
+            if let Some(at) = places.position(|old| is_same(old) && old.queue == queue) {
+                entry.schedule["schedule_id"] = candidates.remove(at).schedule_id.into();
+            } else if let Some(old) = candidates.first() {
+                entry.notes.push(format!(
+                    "the schedule {} of an earlier import runs the same command ({}, queue {}); delete it if this line replaces it",
+                    old.schedule_id, old.cron, old.queue
+                ));
+            }
+        }
+    }
+    Ok(())
+}

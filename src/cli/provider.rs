@@ -1,0 +1,62 @@
+//! Implements `punctual provider`, which runs the built-in provider adapters and tests third-party ones. The `provider`
+//! crate and `conformance::provider` do the work.
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+
+use super::args::Connection;
+use super::conformance::provider::{self as kit, ProviderTestArgs};
+use super::exit::Code;
+use super::failure::Failure;
+use super::output::Output;
+use punctual_client::worker;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ProviderCommand {
+    /// Run the worker that changes and scans jobs in pg_cron, /etc/cron.d or an HTTP service. See
+    /// docs/reference/providers.md.
+    Run {
+        /// TOML file with one table per provider.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Run conformance tests against your own provider. Needs no server.
+    Test(ProviderTestArgs),
+    #[command(flatten)]
+    Operate(super::control::providers::ProviderAdminCommand),
+}
+
+pub(super) async fn run(
+    verb: ProviderCommand,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
+    match verb {
+        ProviderCommand::Run { config } => serve(&config, connection, output).await,
+        ProviderCommand::Operate(verb) => verb.run(&connection.client()?, output).await,
+        ProviderCommand::Test(test) => kit::run(&test, output).await,
+    }
+}
+
+async fn serve(config: &Path, connection: &Connection, output: &Output) -> Result<Code, Failure> {
+    let text = punctual_base::text::read(config).map_err(|e| format!("cannot be read: {e}"));
+    let providers = text.and_then(|text| punctual_provider::read(&text));
+    let providers =
+        providers.map_err(|why| Failure::usage(format!("{}: {why}", config.display())))?;
+    super::logging::to_stderr("info", punctual_config::LogFormat::Text)?;
+    let client = connection.client()?;
+    let (shutdown, drain) = worker::shutdown();
+    let signals = super::run_worker::on_signals(shutdown.clone(), true, output.for_worker())?;
+    let serving = providers.into_iter().map(|provider| async {
+        // If one provider fails, stop them all. A process that served only some would wrongly look healthy.
+        provider
+            .serve(client.clone(), drain.clone())
+            .await
+            .inspect_err(|_| shutdown.drain())
+    });
+    let ended = futures::future::join_all(serving).await;
+    signals.abort();
+    ended.into_iter().collect::<Result<(), _>>()?;
+    Ok(Code::Ok)
+}

@@ -1,0 +1,154 @@
+//! Defines the worker's API requests as a trait, so that tests need no server.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+
+use super::log::post_with_logs;
+use crate::{Answer, Call, Client, Error};
+use punctual_wire::{
+    AppendLogs, AppendLogsResult, Claim, ClaimResult, ClaimResultAdded, Extended, LogItem,
+    RenewLeases, ReportLeases, ReportResults,
+};
+
+pub(super) type ClaimResponse = Extended<ClaimResult, ClaimResultAdded>;
+
+/// The API requests that a worker makes. Each is sent once, and the worker's loop handles retries.
+pub trait LeaseCalls: Send + Sync + 'static {
+    /// Claims jobs from `claim.queues`. Returns as soon as jobs are available, or after `claim.wait_ms`.
+    fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>>;
+    /// Renews leases, with the timeout `limit`.
+    fn renew(
+        &self,
+        body: RenewLeases,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>>;
+    /// Reports job outcomes. Each lease has its own result, which says if it had already ended.
+    fn report(&self, body: ReportLeases) -> BoxFuture<'_, Result<ReportResults, Error>>;
+    /// Tells the server that this worker has stopped claiming jobs, which ends its long polls.
+    fn drain<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+    /// Deregisters the worker, and releases any leases that the server still has for it.
+    fn sign_off<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Like [`LeaseCalls::claim`], but also sends the remaining log output of the reported jobs. The default
+    /// implementation reports that the server accepts no logs, so the worker discards all output.
+    fn claim_with_logs(
+        &self,
+        claim: Claim,
+        _logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<Extended<ClaimResult, ClaimResultAdded>, Error>> {
+        let answer = self.claim(claim);
+        Box::pin(async move { Ok(Extended::new(answer.await?, ClaimResultAdded::default())) })
+    }
+
+    /// Like [`LeaseCalls::report`], but also sends the remaining log output of the reported jobs.
+    fn report_with_logs(
+        &self,
+        body: ReportLeases,
+        _logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        self.report(body)
+    }
+
+    /// Whether a rejected token may be replaced while the worker runs. The worker then retries for a while after a 401.
+    fn rereads_token(&self) -> bool {
+        false
+    }
+
+    /// Appends the output of running jobs.
+    fn append_logs(&self, _body: AppendLogs) -> BoxFuture<'_, Result<AppendLogsResult, Error>> {
+        Box::pin(async {
+            Err(Error::Settings(
+                "job logs are not sent, because this worker's custom implementation of the LeaseCalls trait does not support them".into(),
+            ))
+        })
+    }
+}
+
+impl LeaseCalls for Client {
+    fn rereads_token(&self) -> bool {
+        self.rereads_token
+    }
+
+    fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
+        Box::pin(async move { Ok(self.claim_with_logs(claim, Vec::new()).await?.base) })
+    }
+
+    fn claim_with_logs(
+        &self,
+        claim: Claim,
+        logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<ClaimResponse, Error>> {
+        Box::pin(async move {
+            let body = (claim.worker_id.as_str(), &claim);
+            let answer: Answer<ClaimResult> =
+                post_with_logs(self, Self::claim_call(claim.wait_ms), body, logs).await?;
+            let is_whole = answer.value.server_time.is_some()
+                && answer.value.reports.len() == claim.reports.len();
+            let answer = answer.require(is_whole, "the result of the claim")?;
+            let added = added_to_claim(&answer);
+            Ok(Extended::new(answer.value, added))
+        })
+    }
+
+    fn report_with_logs(
+        &self,
+        body: ReportLeases,
+        logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        Box::pin(async move {
+            let call = Call::repeatable_post("/v1/leases:report");
+            let answer = post_with_logs(self, call, (&body.worker_id, &body), logs).await?;
+            require_all_results(answer, body.leases.len())
+        })
+    }
+
+    fn append_logs(&self, body: AppendLogs) -> BoxFuture<'_, Result<AppendLogsResult, Error>> {
+        Box::pin(async move { Ok(Self::append_logs(self, &body).await?.value) })
+    }
+
+    fn renew(
+        &self,
+        body: RenewLeases,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        Box::pin(async move {
+            require_all_results(Self::renew(self, &body, limit).await?, body.leases.len())
+        })
+    }
+
+    fn report(&self, body: ReportLeases) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        Box::pin(
+            async move { require_all_results(Self::report(self, &body).await?, body.leases.len()) },
+        )
+    }
+
+    fn drain<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.drain_worker(worker_id).await.map(drop) })
+    }
+
+    fn sign_off<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.remove_worker(worker_id).await.map(drop) })
+    }
+}
+
+/// Reads the fields of a claim response that `ClaimResult` lacks, usually without parsing the response again. They are
+/// read separately because a flattened [`Extended`] cannot keep the exact JSON text of payloads.
+fn added_to_claim(answer: &Answer<ClaimResult>) -> ClaimResultAdded {
+    // Searching for these two names is enough: a lease with a `batch` or a `host` always contains `batch_id` too.
+    let has_links = [r#""parents""#, r#""batch_id""#].map(|name| answer.text.contains(name));
+    if has_links.contains(&true) || !answer.text.ends_with(r#","accepts_logs":true}"#) {
+        return answer.added();
+    }
+    let mut added = ClaimResultAdded::default();
+    added.accepts_logs = true;
+    added
+}
+
+fn require_all_results(
+    answer: Answer<ReportResults>,
+    leases: usize,
+) -> Result<ReportResults, Error> {
+    let is_whole = answer.value.results.len() == leases;
+    Ok(answer.require(is_whole, "a result for each lease")?.value)
+}

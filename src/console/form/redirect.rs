@@ -1,0 +1,50 @@
+//! Chooses the page to redirect to after a form has succeeded.
+
+use punctual_api::reply::Reply;
+use serde::Deserialize;
+
+use super::ActionContext;
+use crate::actions::NextPage;
+use crate::formatting::encoded;
+
+impl ActionContext<'_> {
+    pub(super) fn next(&self, reply: &Reply) -> String {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Made {
+            execution_id: Option<String>,
+            batch_id: Option<String>,
+            schedule_id: Option<String>,
+            operation: Option<String>,
+            plan_id: Option<String>,
+            delivered: bool,
+        }
+        let made = serde_json::from_slice::<Made>(&reply.body).unwrap_or_default();
+        let tenant = encoded(self.visitor.param("tenant").unwrap_or_default());
+        let place = |list: &str, id: Option<String>| {
+            id.map(|id| format!("/t/{tenant}/{list}/{}", encoded(&id)))
+        };
+        let next = match self.action.then {
+            NextPage::Back => None,
+            NextPage::TestResult if made.delivered => None,
+            NextPage::TestResult => {
+                return place("executions", made.execution_id).unwrap_or_default();
+            }
+            NextPage::Execution => place("executions", made.execution_id),
+            // A retried run on every host is a new execution, whose batch does not exist until it starts.
+            NextPage::Batch if made.batch_id.as_deref() != self.visitor.param("batch") => {
+                place("executions", made.batch_id)
+            }
+            NextPage::Batch => place("batches", made.batch_id),
+            NextPage::Schedule => place("schedules", made.schedule_id),
+            NextPage::Operation => made
+                .operation
+                .map(|id| format!("/operations/{}", encoded(&id))),
+            NextPage::Plan => made.plan_id.map(|id| format!("/plans/{}", encoded(&id))),
+            NextPage::List(list) => Some(format!("/t/{tenant}/{list}")),
+        };
+        let next = next.unwrap_or_else(|| self.back().to_owned());
+        let joint = if next.contains('?') { '&' } else { '?' };
+        format!("{next}{joint}done={}", self.action.call)
+    }
+}

@@ -1,0 +1,268 @@
+//! Formats times, numbers, states and JSON for the templates. Times are shown in UTC; time zone calculations stay in
+//! the planner.
+//!
+//! Invariant: every `HtmlSafe` type here either escapes its text or writes only text that the console generated.
+
+use std::fmt;
+
+use askama::filters::HtmlSafe;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use punctual_base::time::duration::rough;
+use punctual_base::time::{Millis, Timestamp, instant};
+use punctual_wire::{ExecutionState, Instant, Json};
+
+/// The characters to percent-encode in path segments and query values: all except the unreserved ones.
+const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// Percent-encodes `text` for use as a path segment or query value.
+pub(crate) fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, PLAIN).to_string()
+}
+
+/// Whether an address leads to a page of this node.
+pub(crate) fn is_local(address: &str) -> bool {
+    let is_plain = |b: u8| b.is_ascii_graphic() && b != b'\\';
+    address.starts_with('/') && !address.starts_with("//") && address.bytes().all(is_plain)
+}
+
+/// Displays a timestamp as the time of day plus a relative time, or as date and time if it is at least a day away.
+pub(crate) struct TimeDisplay {
+    pub(crate) at: Timestamp,
+    pub(crate) now: Timestamp,
+}
+
+impl HtmlSafe for TimeDisplay {}
+
+impl fmt::Display for TimeDisplay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = self.at.to_rfc3339();
+        let (date, time) = text.split_at(text.len().min(10));
+        let time = time.get(1..9).unwrap_or_default();
+        let (distance, is_past) = match self.at <= self.now {
+            true => (self.now.since(self.at), true),
+            false => (self.at.since(self.now), false),
+        };
+        write!(f, "<time datetime=\"{text}\" title=\"{date} {time} UTC\">")?;
+        match distance >= Millis::days(1) {
+            true => write!(f, "{date} {}</time>", time.get(..5).unwrap_or_default()),
+            false => {
+                let ms = self.at.millis();
+                write!(
+                    f,
+                    "{time}</time> <small data-at=\"{ms}\">{}</small>",
+                    RelativeTime(distance, is_past)
+                )
+            }
+        }
+    }
+}
+
+/// Formats a local time such as `2026-12-23T02:30:00+01:00[Europe/Berlin]` with its weekday, and without offset and
+/// zone.
+pub(crate) fn local(text: &str) -> String {
+    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
+    let end = text.find('[').unwrap_or(text.len());
+    let label = instant::read(text.get(..end).unwrap_or_default()).map(|written| written.label);
+    let day = label.and_then(|label| usize::try_from(label.div_euclid(86_400).rem_euclid(7)).ok());
+    match day.and_then(|day| DAYS.get(day)).zip(text.get(..19)) {
+        Some((day, text)) => format!("{day} {}", text.replace('T', " ")),
+        None => text.to_owned(),
+    }
+}
+
+/// A sentence from the API, with its timestamps written as everywhere else in the console.
+pub(crate) fn prose(text: &str) -> String {
+    let word = |word: &str| {
+        let (timestamp, rest) = word.split_at(word.find('Z')? + 1);
+        Timestamp::parse_rfc3339(timestamp)?;
+        Some(format!(
+            "{} UTC{rest}",
+            timestamp.get(..19)?.replace('T', " ")
+        ))
+    };
+    let words = text.split_inclusive(' ');
+    words
+        .map(|it| word(it).unwrap_or_else(|| it.to_owned()))
+        .collect()
+}
+
+/// Displays a relative time, such as `in 20 s` or `3 m ago`. The flag is true for the past.
+struct RelativeTime(Millis, bool);
+
+impl fmt::Display for RelativeTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.1 {
+            true => write!(f, "{} ago", rough(self.0)),
+            false => write!(f, "in {}", rough(self.0)),
+        }
+    }
+}
+
+/// A measured length of time: `12 ms`, `1.9 s`, `3 m 20 s`.
+pub(crate) fn measured(ms: u64) -> String {
+    match ms {
+        0..1_000 => format!("{ms} ms"),
+        1_000..60_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
+        60_000..3_600_000 => format!("{} m {} s", ms / 60_000, ms / 1_000 % 60),
+        _ => format!("{} h {} m", ms / 3_600_000, ms / 60_000 % 60),
+    }
+}
+
+/// `1204` as `1,204`.
+pub(crate) fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::new();
+    for (place, digit) in digits.chars().enumerate() {
+        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// Displays a state as a symbol, a colour and a word, so that the meaning never depends on just one of them.
+pub(crate) struct StatusBadge {
+    pub(crate) class: &'static str,
+    pub(crate) mark: char,
+    pub(crate) word: String,
+}
+
+impl StatusBadge {
+    fn new(class: &'static str, mark: char, word: &str) -> Self {
+        let word = word.replace('_', " ");
+        Self { class, mark, word }
+    }
+
+    /// Returns the badge for an execution state.
+    pub(crate) fn of(state: ExecutionState) -> Self {
+        let (class, mark) = match state {
+            ExecutionState::Waiting => ("off", '○'),
+            ExecutionState::Ready => ("run", '●'),
+            ExecutionState::Leased => ("run", '▶'),
+            ExecutionState::BackingOff => ("late", '↻'),
+            ExecutionState::Succeeded => ("ok", '✓'),
+            ExecutionState::Cancelled => ("off", '⊘'),
+            ExecutionState::DeadLettered => ("bad filled", '✕'),
+            ExecutionState::Expired => ("bad", '!'),
+        };
+        match state {
+            ExecutionState::Leased => Self::new(class, mark, "running"),
+            ExecutionState::BackingOff => Self::new(class, mark, "awaiting retry"),
+            ExecutionState::DeadLettered => Self::new(class, mark, "failed"),
+            _ => Self::new(class, mark, state.as_str()),
+        }
+    }
+
+    /// Returns the badge for any state by its name, such as the state of a schedule, health check or attempt.
+    pub(crate) fn named(word: &str) -> Self {
+        if let Some(state) = ExecutionState::from_word(word) {
+            return Self::of(state);
+        }
+        let (class, mark) = match word {
+            "active" | "ok" | "in_sync" | "approved" => ("ok", '✓'),
+            "paused" => ("late", '‖'),
+            "completed" | "skipped" | "rejected" | "draft" | "deleting" | "unused" => ("off", '–'),
+            "awaiting_approval" | "awaiting_window" => ("late", '○'),
+            "open" | "unfinished" => ("run", '●'),
+            "awaiting_parents" => ("off", '○'),
+            "missed" => ("late", '!'),
+            "not_run" | "no_run_recorded" => ("off", '–'),
+            "drifted" => ("late", '≠'),
+            "unknown" => ("bad", '?'),
+            "leader" | "running" | "applying" | "pending" => ("run", '▶'),
+            "late" | "behind" | "released" | "stale" => ("late", '↻'),
+            _ => ("bad", '✕'),
+        };
+        Self::new(class, mark, word)
+    }
+}
+
+impl HtmlSafe for StatusBadge {}
+
+impl fmt::Display for StatusBadge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (class, mark) = (self.class, self.mark);
+        write!(
+            f,
+            "<span class=\"state {class}\"><b aria-hidden=\"true\">{mark}</b> {}</span>",
+            HtmlEscaped(&self.word)
+        )
+    }
+}
+
+/// Displays text with HTML escaping.
+pub(crate) struct HtmlEscaped<'a>(pub(crate) &'a str);
+
+impl fmt::Display for HtmlEscaped<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for c in self.0.chars() {
+            match c {
+                '<' => f.write_str("&lt;")?,
+                '>' => f.write_str("&gt;")?,
+                '&' => f.write_str("&amp;")?,
+                '"' => f.write_str("&quot;")?,
+                '\'' => f.write_str("&#39;")?,
+                c => fmt::Write::write_char(f, c)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Pretty-prints JSON, preserving its numbers and field order.
+pub(crate) fn json(json: &Json) -> String {
+    let mut out = String::new();
+    let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
+    let line = |out: &mut String, depth: usize| {
+        out.push('\n');
+        out.extend(std::iter::repeat_n("  ", depth));
+    };
+    let mut letters = json.text().chars().filter(|c| !c.is_control()).peekable();
+    while let Some(c) = letters.next() {
+        if is_text {
+            out.push(c);
+            is_text = is_escaped || c != '"';
+            is_escaped = c == '\\' && !is_escaped;
+            continue;
+        }
+        match c {
+            ' ' => {}
+            '{' | '[' => {
+                out.push(c);
+                while letters.next_if_eq(&' ').is_some() {}
+                if letters.peek().is_some_and(|next| !"]}".contains(*next)) {
+                    depth += 1;
+                    line(&mut out, depth);
+                } else {
+                    out.extend(letters.next());
+                }
+            }
+            '}' | ']' => {
+                depth = depth.saturating_sub(1);
+                line(&mut out, depth);
+                out.push(c);
+            }
+            ',' => {
+                out.push(c);
+                line(&mut out, depth);
+            }
+            ':' => out.push_str(": "),
+            c => {
+                out.push(c);
+                is_text = c == '"';
+            }
+        }
+    }
+    out
+}
+
+/// Formats the duration between two times. Returns an empty string if either is unknown.
+pub(crate) fn between(from: Option<Instant>, to: Option<Instant>) -> String {
+    let span = from.zip(to).map(|(from, to)| to.0.since(from.0).0);
+    span.map(measured).unwrap_or_default()
+}

@@ -1,0 +1,142 @@
+//! Renders a worker's result, progress or error. Output and stack traces appear as text instead of escaped JSON.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use askama::filters::HtmlSafe;
+use punctual_wire::{Json, WorkerError};
+
+use crate::formatting::{self, HtmlEscaped};
+use crate::terminal::TerminalRenderer;
+
+/// Fields that contain lines of text, with their titles.
+const TEXTS: [(&str, &str); 4] = [
+    ("stack", "Stack trace"),
+    ("output", "Output"),
+    ("stdout", "Standard output"),
+    ("stderr", "Standard error"),
+];
+
+enum ReportSection {
+    /// An error's type and message.
+    Headline(String),
+    Text(String),
+    Json(Json),
+}
+
+/// A worker's result, progress or error as a list of sections, each with an optional title.
+pub(crate) struct JobReport(Vec<(&'static str, ReportSection)>);
+
+impl JobReport {
+    /// The value as indented JSON, whatever its fields are.
+    pub(crate) fn of_payload(json: &Json) -> Self {
+        Self(vec![("", ReportSection::Json(json.clone()))])
+    }
+
+    pub(crate) fn of(json: &Json) -> Self {
+        if let Ok(text) = json.parse::<String>() {
+            return Self(vec![("", ReportSection::Text(text))]);
+        }
+        let mut fields: BTreeMap<String, Json> = json.parse().unwrap_or_default();
+        let mut blocks = Vec::new();
+        for (name, title) in TEXTS {
+            if let Some(text) = fields.get(name).and_then(|field| field.parse().ok()) {
+                fields.remove(name);
+                blocks.push((title, ReportSection::Text(text)));
+            }
+        }
+        if blocks.is_empty() && !json.is_null() {
+            return Self::of_payload(json);
+        } else if !fields.is_empty() {
+            let rest = Json::from_value(&fields).unwrap_or_default();
+            blocks.push(("Details", ReportSection::Json(rest)));
+        }
+        Self(blocks)
+    }
+
+    pub(crate) fn of_error(json: &Json) -> Self {
+        let Ok(error) = json.parse::<WorkerError>() else {
+            return Self::of(json);
+        };
+        let headline: Vec<_> = error.kind.into_iter().chain(error.message).collect();
+        let mut report = Self::of(&error.details);
+        report
+            .0
+            .insert(0, ("", ReportSection::Headline(headline.join(": "))));
+        report
+    }
+}
+
+impl HtmlSafe for JobReport {}
+
+impl fmt::Display for JobReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (title, block) in &self.0 {
+            let (class, html) = match block {
+                ReportSection::Headline(text) => ("headline", rendered(text)),
+                ReportSection::Text(text) => ("terminal", rendered(text)),
+                ReportSection::Json(json) => ("json", highlighted(&formatting::json(json))),
+            };
+            if html.is_empty() {
+                continue;
+            }
+            if !title.is_empty() {
+                write!(f, "<p class=\"caption\">{title}</p>")?;
+            }
+            write!(f, "<pre class=\"{class}\" tabindex=\"0\">{html}</pre>")?;
+        }
+        Ok(())
+    }
+}
+
+fn rendered(text: &str) -> String {
+    let mut terminal = TerminalRenderer::default();
+    terminal.write(text);
+    terminal.into_html()
+}
+
+/// Marks the field names in indented JSON, where each starts its line.
+fn highlighted(json: &str) -> String {
+    let line = |line: &str| {
+        let mut values = serde_json::Deserializer::from_str(line).into_iter::<String>();
+        let end = values
+            .next()
+            .and_then(Result::ok)
+            .map(|_| values.byte_offset());
+        match end.and_then(|end| line.split_at_checked(end)) {
+            Some((name, rest)) if rest.starts_with(':') => {
+                format!("<var>{}</var>{}", HtmlEscaped(name), HtmlEscaped(rest))
+            }
+            _ => HtmlEscaped(line).to_string(),
+        }
+    };
+    json.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_shows_its_stack_and_output_as_escaped_text() {
+        let error = r#"{"type":"KeyError","message":"<card>","details":{"code":12345678901234567890,
+            "stack":"Traceback:\r\n  line 3","output":"\u001b[1;31mred\u001b[0m\u0007\r50%"}}"#;
+        let shown = JobReport::of_error(&serde_json::from_str(error).unwrap()).to_string();
+        for part in [
+            ">KeyError: &lt;card&gt;</pre>",
+            "Stack trace</p><pre class=\"terminal\" tabindex=\"0\">Traceback:\n  line 3</pre>",
+            "<span class=\"bold fg1\">red</span>\n50%</pre>",
+            "12345678901234567890",
+        ] {
+            assert!(shown.contains(part), "{part}\n{shown}");
+        }
+    }
+
+    #[test]
+    fn other_values_stay_json() {
+        let shown = |text| JobReport::of(&serde_json::from_str(text).unwrap()).to_string();
+        assert!(shown(r#"{"output":[1]}"#).contains("&quot;output&quot;</var>: ["));
+        assert_eq!(shown("7"), "<pre class=\"json\" tabindex=\"0\">7</pre>");
+        assert_eq!(shown("null"), "");
+    }
+}

@@ -1,0 +1,141 @@
+//! Converts between form inputs and JSON. Each input is named by the JSON pointer of its field.
+
+use std::collections::BTreeMap;
+
+use punctual_wire::Json;
+use serde::Serialize;
+
+use crate::actions::{FieldKind, FormField};
+use crate::formatting;
+
+/// A JSON value that can be edited by JSON pointer. Untouched values keep their exact text, including long numbers and
+/// field order.
+#[derive(Clone, Debug, Serialize)]
+#[serde(untagged)]
+pub(crate) enum JsonNode {
+    Object(BTreeMap<String, JsonNode>),
+    Whole(Json),
+}
+
+impl JsonNode {
+    /// Splits an object into its fields without parsing their values. Returns an empty map if `json` is not an object.
+    pub(crate) fn opened(json: &Json) -> BTreeMap<String, Self> {
+        let members: BTreeMap<String, Json> = serde_json::from_str(json.text()).unwrap_or_default();
+        members
+            .into_iter()
+            .map(|(name, json)| (name, Self::Whole(json)))
+            .collect()
+    }
+
+    pub(crate) fn set(&mut self, pointer: &str, value: Json) {
+        let Some(rest) = pointer.strip_prefix('/') else {
+            *self = Self::Whole(value);
+            return;
+        };
+        let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if let Self::Whole(json) = self {
+            *self = Self::Object(Self::opened(json));
+        }
+        if let Self::Object(members) = self {
+            let member = members
+                .entry(name.to_owned())
+                .or_insert_with(|| Self::Whole(Json::default()));
+            member.set(rest, value);
+        }
+    }
+}
+
+/// Returns the value at a JSON pointer, or `None` if it is missing or the pointer is invalid.
+pub(crate) fn at(json: &Json, pointer: &str) -> Option<Json> {
+    let mut names = pointer.strip_prefix('/')?.split('/');
+    names.try_fold(json.clone(), |found, name| {
+        let mut members: BTreeMap<String, Json> = serde_json::from_str(found.text()).ok()?;
+        members.remove(name)
+    })
+}
+
+impl FormField {
+    /// Returns this field's value in `object` as the text for its form input.
+    pub(crate) fn text_of(&self, object: &Json) -> String {
+        let Some(json) = at(object, self.place).filter(|json| !json.is_null()) else {
+            return String::new();
+        };
+        if let FieldKind::Pairs(separator) = self.kind {
+            let pairs: BTreeMap<String, String> = json.parse().unwrap_or_default();
+            let lines = pairs
+                .iter()
+                .map(|(name, value)| format!("{name}{separator}{value}"));
+            return lines.collect::<Vec<_>>().join("\n");
+        }
+        if self.kind == FieldKind::List {
+            let items: Vec<Json> = json.parse().unwrap_or_default();
+            let items = items.iter().map(|item| item.text().trim_matches('"'));
+            return items.collect::<Vec<_>>().join(", ");
+        }
+        match serde_json::from_str::<String>(json.text()) {
+            Ok(text) if self.kind != FieldKind::Json => text,
+            _ => formatting::json(&json),
+        }
+    }
+
+    /// Converts the entered text to JSON. An invalid number is sent as a string, so that the API reports the error.
+    pub(crate) fn value_of(&self, text: &str) -> Result<Json, String> {
+        if text.is_empty() {
+            return Ok(Json::default());
+        }
+        if let FieldKind::Pairs(separator) = self.kind {
+            return pairs(text, separator);
+        }
+        if self.kind == FieldKind::List {
+            let words = text.split([',', ' ']).filter(|word| !word.is_empty());
+            let is_status = self.place.starts_with("/http/");
+            let item = |word: &str| match word.parse::<u16>() {
+                Ok(status) if is_status => serde_json::json!(status),
+                _ => serde_json::json!(word),
+            };
+            return Json::from_value(&words.map(item).collect::<Vec<_>>())
+                .map_err(|error| error.to_string());
+        }
+        let is_number = self.kind == FieldKind::Number && text.parse::<f64>().is_ok();
+        if is_number || matches!(self.kind, FieldKind::Json | FieldKind::Boolean) {
+            return serde_json::from_str(text)
+                .map_err(|error| format!("This is not valid JSON: {error}."));
+        }
+        Json::from_value(&text).map_err(|error| error.to_string())
+    }
+}
+
+fn pairs(text: &str, separator: &str) -> Result<Json, String> {
+    let mut pairs = BTreeMap::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let Some((name, value)) = line.split_once(separator.trim()) else {
+            return Err(format!("Write each line as name{separator}value."));
+        };
+        if pairs.insert(name.trim(), value.trim()).is_some() {
+            return Err(format!("{} is given twice.", name.trim()));
+        }
+    }
+    Json::from_value(&pairs).map_err(|error| error.to_string())
+}
+
+/// The merge patch that turns `old` into `new`. Objects merge, so fields that `new` lacks are removed explicitly.
+pub(crate) fn replacement(old: &Json, new: &Json) -> Result<Json, String> {
+    let Ok(fields) = new.parse::<BTreeMap<String, Json>>() else {
+        return Ok(new.clone());
+    };
+    let mut patch: BTreeMap<String, Json> = old.parse().unwrap_or_default();
+    let old = patch.clone();
+    patch
+        .values_mut()
+        .for_each(|value| *value = Json::default());
+    for (name, value) in fields {
+        if value.is_null() {
+            return Err(format!(
+                "This form cannot set {name} to null. Use `punctual schedule put`."
+            ));
+        }
+        let before = old.get(&name).cloned().unwrap_or_default();
+        patch.insert(name, replacement(&before, &value)?);
+    }
+    Json::from_value(&patch).map_err(|error| error.to_string())
+}

@@ -1,0 +1,75 @@
+//! Handles the search box, which accepts a label, an execution id or part of a name.
+
+use askama::Template;
+use punctual_api::reply::Reply;
+use punctual_wire::Json;
+use punctual_wire::v1::{Execution, Schedule};
+
+use super::cross_tenant::{self, TenantRows};
+use super::{PagedList, of_tenant, render};
+use crate::formatting::encoded;
+use crate::layout::Layout;
+use crate::navigation::Tenants;
+use crate::visitor::{PageError, Visitor};
+
+/// Goes to an exact match if there is one, and otherwise searches all of the visitor's tenants.
+pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+    if let Some(part) = visitor.param("contains") {
+        return results(visitor, part).await;
+    }
+    let wanted = visitor.param("q").unwrap_or_default().trim();
+    let name = encoded(wanted);
+    if wanted.contains('=') {
+        return Err(PageError::Redirect(format!("/executions?label={name}")));
+    }
+    let tenants = Tenants::of(visitor).await;
+    let selected = tenants.select(visitor.param("tenant").unwrap_or_default());
+    let here = ["schedules", "executions"].map(|list| (&selected, list));
+    let others = tenants.names.iter().filter(|tenant| **tenant != selected);
+    let places: Vec<_> = here
+        .into_iter()
+        .chain(others.map(|tenant| (tenant, "executions")))
+        .collect();
+    for (tenant, list) in places {
+        if tenant.is_empty() || name.is_empty() {
+            continue;
+        }
+        let item = format!("{list}/{name}");
+        if visitor
+            .try_get::<Json>(&of_tenant(tenant, &item), &[])
+            .await
+            .is_some()
+        {
+            return Err(PageError::Redirect(format!(
+                "/t/{}/{item}",
+                encoded(tenant)
+            )));
+        }
+    }
+    Err(PageError::Redirect(match wanted {
+        "" => "/executions".to_owned(),
+        _ => format!("/find?contains={name}"),
+    }))
+}
+
+#[derive(Template)]
+#[template(path = "find.html")]
+struct SearchResultsPage<'a> {
+    f: &'a Layout,
+    part: &'a str,
+    schedules: PagedList<TenantRows<Schedule>>,
+    executions: PagedList<TenantRows<Execution>>,
+}
+
+/// The schedules and executions of all tenants whose names contain `part`.
+async fn results(visitor: &Visitor, part: &str) -> Result<Reply, PageError> {
+    let filter = [("contains", part)];
+    let (schedules, _) = cross_tenant::list(visitor, ("", "schedules"), &filter).await?;
+    let (executions, _) = cross_tenant::list(visitor, ("", "executions"), &filter).await?;
+    render(&SearchResultsPage {
+        f: &Layout::new(visitor, "", "Search").await.every(0),
+        part,
+        schedules,
+        executions,
+    })
+}

@@ -1,0 +1,171 @@
+//! Pages through executions as one list: first the open ones, then the finished ones, each with the newest id first.
+
+use crate::range_filter;
+use punctual_api::cursor::ListQuery;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_model::execution::ExecutionState;
+use punctual_model::label_index::LabelState;
+use punctual_model::operation::Selection;
+use punctual_state::reader::StoredExecution;
+use punctual_state::reader::lists::{ExecutionSearch, JobSelector, ListReader, PageLimits, PageOf};
+use punctual_state::replica::Replica;
+use punctual_validate::convert::filters::{group_of, label_of};
+use punctual_validate::convert::operation::operation_of;
+use punctual_validate::problem::Error;
+
+/// The first byte of a cursor position among the open executions.
+const OPEN: u8 = b'o';
+/// The first byte of a cursor position among the finished executions.
+const FINAL: u8 = b'f';
+
+/// Reads the open and then the finished executions as one filtered list.
+pub(super) struct ExecutionPager<'a> {
+    pub(super) listing: &'a ListReader,
+    pub(super) tenant: TenantNo,
+    pub(super) schedule: Option<&'a ScheduleId>,
+    pub(super) selector: &'a JobSelector,
+    pub(super) search: &'a ExecutionSearch,
+}
+
+impl ExecutionPager<'_> {
+    pub(super) fn page(
+        &self,
+        position: Option<&[u8]>,
+        size: PageLimits,
+    ) -> Result<PageOf<StoredExecution>, Error> {
+        let (part, place) = match position.and_then(|p| p.split_first()) {
+            None => (OPEN, None),
+            Some((part, place)) => (*part, (!place.is_empty()).then_some(place)),
+        };
+        let mut shown = PageOf::empty();
+        if part == OPEN && self.selector.can_match(false) && self.search.can_match_open() {
+            shown = self.open(place, size)?;
+            if let Some(next) = shown.next {
+                shown.next = Some(tagged(OPEN, &next));
+                return Ok(shown);
+            }
+        }
+        if !self.selector.can_match(true) {
+            return Ok(shown);
+        }
+        let left = size.remaining_after(&shown);
+        if left.is_used_up() {
+            shown.next = Some(vec![FINAL]);
+            return Ok(shown);
+        }
+        let place = place.filter(|_| part == FINAL);
+        let page = self.ended(place, left)?;
+        shown.items.extend(page.items);
+        shown.next = page.next.map(|next| tagged(FINAL, &next));
+        Ok(shown)
+    }
+
+    fn open(
+        &self,
+        before: Option<&[u8]>,
+        size: PageLimits,
+    ) -> Result<PageOf<StoredExecution>, Error> {
+        let keep =
+            |found: &StoredExecution| self.selector.matches(found) && self.search.matches(found);
+        Ok(match self.schedule {
+            Some(schedule) => {
+                self.listing
+                    .open_executions_of(self.tenant, schedule, before, size, keep)?
+            }
+            None => self
+                .listing
+                .search_open(self.tenant, self.search, before, size, keep)?,
+        })
+    }
+
+    fn ended(
+        &self,
+        before: Option<&[u8]>,
+        size: PageLimits,
+    ) -> Result<PageOf<StoredExecution>, Error> {
+        let keep =
+            |found: &StoredExecution| self.selector.matches(found) && self.search.matches(found);
+        Ok(match self.schedule {
+            Some(schedule) => {
+                self.listing
+                    .final_executions_of(self.tenant, schedule, before, size, keep)?
+            }
+            None => self
+                .listing
+                .search_final(self.tenant, self.search, before, size, keep)?,
+        })
+    }
+}
+
+/// Returns a snapshot of the store. Also returns `label` if that snapshot has a complete index for it.
+pub(super) fn listing_for(
+    replica: &Replica,
+    tenant: TenantNo,
+    label: Option<(String, Option<String>)>,
+) -> (ListReader, Option<(String, String)>) {
+    let is_ready = |(name, _): &(String, String)| {
+        let memory = replica.memory();
+        let state = memory
+            .tenants
+            .get(&tenant)
+            .and_then(|row| row.label_index.as_ref()?.labels.get(name));
+        state == Some(&LabelState::Ready)
+    };
+    // Check before and after taking the snapshot, because the index may change in between.
+    let label = label
+        .and_then(|(name, value)| Some((name, value?)))
+        .filter(is_ready);
+    (ListReader::of(replica), label.filter(is_ready))
+}
+
+fn tagged(part: u8, place: &[u8]) -> Vec<u8> {
+    let mut position = vec![part];
+    position.extend_from_slice(place);
+    position
+}
+
+/// Parses the filters of a request to list executions.
+pub(super) fn filters(
+    query: &ListQuery,
+    states: Option<Vec<ExecutionState>>,
+) -> Result<(Selection, ExecutionSearch), Error> {
+    let (due_from, due_to) = range_filter(query, "due_from", "due_to")?;
+    let (finished_from, finished_to) = range_filter(query, "finished_from", "finished_to")?;
+    let schedule = match query.filter("schedule") {
+        None => None,
+        Some(text) => Some(
+            ScheduleId::new(text)
+                .map_err(|why| Error::parameter("query:schedule", format!("the name {why}")))?,
+        ),
+    };
+    let selection = Selection {
+        states: states.unwrap_or_default(),
+        schedule,
+        queue: query.filter("queue").map(str::to_owned),
+        kind: query.filter("kind").map(str::to_owned),
+        label: query.filter("label").map(label_of),
+        group: parsed(query, "group", group_of)?,
+        due_from,
+        due_to,
+        operation: parsed(query, "operation", operation_of)?,
+    };
+    let search = ExecutionSearch {
+        prefix: query.filter("prefix").unwrap_or_default().to_owned(),
+        contains: query.filter("contains").map(str::to_lowercase),
+        finished_from,
+        finished_to,
+        group: selection.group,
+        indexed_label: None,
+    };
+    Ok((selection, search))
+}
+
+/// Parses the filter `name` with `read`, if it is given.
+fn parsed<T>(
+    query: &ListQuery,
+    name: &str,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, Error> {
+    let read = |text| read(text).map_err(|why| Error::parameter(format!("query:{name}"), why));
+    query.filter(name).map(read).transpose()
+}

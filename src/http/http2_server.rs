@@ -1,0 +1,126 @@
+//! Serves HTTP/2 connections, with the same limits and timeouts as HTTP/1.1. Clients select HTTP/2 in the TLS
+//! handshake.
+//!
+//! Invariants:
+//! 1. Each stream is tracked and aborted separately, so an unread response does not affect other streams.
+//! 2. A connection with no traffic and no request in progress is closed after the same timeouts as in HTTP/1.1. It is
+//!    closed earlier if the client ignores pings.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Extension, Request, State};
+use axum::response::Response;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::Watcher;
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::connections::{ActiveRequest, CHUNK_BYTES, Connection};
+use super::{HEAD_BYTES, ServerConfig, ServerState, reply, streamed_body, to_response};
+use punctual_api::reply::Reply;
+use punctual_base::rt::Runtime;
+use punctual_validate::problem::{Code, Error};
+
+/// Maximum number of concurrent requests on one connection. Clients queue any further requests.
+const STREAMS_MAX: u32 = 128;
+/// Flow control windows: the unread bytes that a client may send per stream, and per connection.
+const STREAM_WINDOW: u32 = 64 * 1024;
+const CONNECTION_WINDOW: u32 = 256 * 1024;
+
+/// Runs hyper's per-stream tasks on the node's runtime.
+#[derive(Clone)]
+struct StreamExecutor(Arc<dyn Runtime>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
+    fn execute(&self, stream: F) {
+        let _detached = self.0.spawn("http stream", Box::pin(stream));
+    }
+}
+
+/// Serves a connection until it ends.
+pub(super) async fn serve<S>(
+    shared: &Arc<ServerState>,
+    stream: S,
+    carrier: &Arc<Connection>,
+    watcher: Watcher,
+) where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let router = Router::new()
+        .fallback(respond)
+        .layer(Extension(Arc::clone(carrier)))
+        .with_state(Arc::clone(shared));
+    let config = shared.config;
+    let mut builder = http2::Builder::new(StreamExecutor(Arc::clone(&shared.api.runtime)));
+    builder
+        .timer(TokioTimer::new())
+        .keep_alive_interval(config.write)
+        .keep_alive_timeout(config.write)
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_send_buf_size(CHUNK_BYTES);
+    let service = TowerToHyperService::new(router);
+    let serving = watcher.watch(builder.serve_connection(TokioIo::new(stream), service));
+    tokio::select! {
+        biased;
+        () = idle_timeout(carrier, &config) => tracing::debug!("the connection has stalled"),
+        served = serving => {
+            if let Err(error) = served {
+                tracing::debug!(%error, "an API connection ended with an error");
+            }
+        }
+    }
+}
+
+/// Resolves when a connection has been idle for longer than its timeout.
+async fn idle_timeout(carrier: &Connection, config: &ServerConfig) {
+    loop {
+        let allowed = match carrier.begun() {
+            0 => config.first_byte,
+            _ => config.idle,
+        };
+        let left = allowed.saturating_sub(carrier.quiet_for());
+        if left == Duration::ZERO {
+            return;
+        }
+        tokio::time::sleep(left).await;
+    }
+}
+
+async fn respond(
+    State(shared): State<Arc<ServerState>>,
+    Extension(carrier): Extension<Arc<Connection>>,
+    request: Request,
+) -> Response {
+    let stream = shared.connections.open_stream(&carrier);
+    let exchange = ActiveRequest::new(Arc::clone(&stream), Arc::clone(&shared.connections));
+    let mut reply = tokio::select! {
+        biased;
+        () = stream.until_cut() => {
+            let detail = "the request arrived too slowly while other requests were waiting; try again";
+            Reply::problem(&Error::new(Code::TooManyRequests, detail), "")
+        }
+        reply = reply(&shared, &exchange, request) => reply,
+    };
+    // The `Connection` header is valid only in HTTP/1.1.
+    reply.headers.retain(|(name, _)| name != "connection");
+    if let Some(pieces) = reply.stream.take() {
+        return to_response(reply, streamed_body(&pieces, (exchange, stream)));
+    }
+    exchange.set_response(std::mem::take(&mut reply.body));
+    drop(exchange);
+    let mut response = to_response(reply, Body::empty());
+    let pieces = futures::stream::unfold(stream, |stream| async move {
+        let piece = stream.next_chunk()?;
+        Some((piece, stream))
+    });
+    *response.body_mut() = Body::from_stream(pieces);
+    response
+}

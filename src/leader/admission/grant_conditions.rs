@@ -1,0 +1,241 @@
+//! Checks from the in-memory state whether pauses and limits allow another lease, and looks up fairness settings. The
+//! state machine checks the same grant conditions again when it applies the grant.
+
+use std::collections::BTreeMap;
+
+use crate::admission::Admission;
+use crate::ready_queue::ClassBlocker;
+use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::circuit_breaker::BrakeScope;
+use punctual_model::command::outcome::{LineValue, ReadyItem};
+use punctual_model::queue::QueueOrder;
+use punctual_state::circuit_breakers;
+use punctual_state::grant_conditions::{self, GrantSubject};
+use punctual_state::memory::MemoryState;
+
+/// Whether a queue or tenant may get another lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GrantCheck {
+    Allowed,
+    /// Blocked until a lease ends or a setting changes.
+    Blocked,
+    /// Blocked until this time.
+    BlockedUntil(Timestamp),
+}
+
+impl Admission {
+    /// Checks whether the queue's and the cluster's limits allow another lease in `queue`.
+    pub(super) fn check_queue(
+        &mut self,
+        memory: &MemoryState,
+        now: Timestamp,
+        queue: QueueNo,
+    ) -> GrantCheck {
+        let Some(lines) = self.queues.get_mut(&queue) else {
+            return GrantCheck::Blocked;
+        };
+        if let Some(until) = lines.blocked_until {
+            if until > now {
+                return GrantCheck::BlockedUntil(until);
+            }
+            lines.blocked_until = None;
+        }
+        if !memory.queues.contains_key(&queue) {
+            return GrantCheck::Blocked;
+        }
+        let subject = GrantSubject {
+            queue: Some(queue),
+            ..GrantSubject::default()
+        };
+        let of_cluster = grant_conditions::GrantCondition::ClusterThrottle;
+        if of_cluster.throttle(memory, subject).is_some() {
+            let granting = self.tenant_granting.values().sum();
+            let condition = check_conditions(&[of_cluster], memory, now, subject, granting);
+            if condition != GrantCheck::Allowed {
+                self.behind_cluster.insert(queue);
+                return condition;
+            }
+        }
+        check_conditions(
+            grant_conditions::GrantCondition::OF_QUEUE,
+            memory,
+            now,
+            subject,
+            lines.granting,
+        )
+    }
+
+    /// Whether `tenant` may take one more lease in `queue`.
+    pub(super) fn check_tenant(
+        &mut self,
+        memory: &MemoryState,
+        now: Timestamp,
+        queue: QueueNo,
+        tenant: TenantNo,
+    ) -> GrantCheck {
+        if let Some(until) = self.tenant_blocked_until.get(&tenant).copied() {
+            if until > now {
+                return GrantCheck::BlockedUntil(until);
+            }
+            self.tenant_blocked_until.remove(&tenant);
+        }
+        let is_known = memory.tenants.contains_key(&tenant) && memory.queues.contains_key(&queue);
+        if !is_known {
+            return GrantCheck::Blocked;
+        }
+        let subject = GrantSubject {
+            tenant: Some(tenant),
+            queue: Some(queue),
+            ..GrantSubject::default()
+        };
+        let granting = self.tenant_granting.get(&tenant).copied().unwrap_or(0);
+        check_conditions(
+            grant_conditions::GrantCondition::OF_TENANT,
+            memory,
+            now,
+            subject,
+            granting,
+        )
+    }
+}
+
+/// Evaluates grant conditions in order. The first one that blocks decides the result.
+fn check_conditions(
+    conditions: &[grant_conditions::GrantCondition],
+    memory: &MemoryState,
+    now: Timestamp,
+    subject: GrantSubject<'_>,
+    under_way: u64,
+) -> GrantCheck {
+    match grant_conditions::first_blocking(conditions, memory, now, subject, under_way) {
+        None => GrantCheck::Allowed,
+        Some((_, hold)) => hold
+            .until()
+            .map_or(GrantCheck::Blocked, GrantCheck::BlockedUntil),
+    }
+}
+
+/// How much of each circuit breaker's rate the picked jobs have used, for breakers on kinds and keys. Without this,
+/// each trial slot would make the leader pick a full batch for every waiting worker, which the state machine would
+/// reject.
+#[derive(Debug, Default)]
+pub(super) struct CircuitBreakerUsage(BTreeMap<BrakeScope, u64>);
+
+impl CircuitBreakerUsage {
+    /// For each active circuit breaker, returns its usage after one more pick, or the time until which it blocks.
+    fn take<'a>(
+        &self,
+        memory: &'a MemoryState,
+        now: Timestamp,
+        subject: GrantSubject<'_>,
+    ) -> impl Iterator<
+        Item = (
+            grant_conditions::GrantCondition,
+            &'a BrakeScope,
+            Result<u64, Timestamp>,
+        ),
+    > {
+        grant_conditions::GrantCondition::BREAKERS
+            .iter()
+            .filter_map(move |condition| {
+                let brake = condition.breaker(memory, subject)?;
+                let spent = self.0.get(&brake.scope).copied().unwrap_or(0);
+                Some((
+                    *condition,
+                    &brake.scope,
+                    circuit_breakers::take(brake, spent, 0, now)?,
+                ))
+            })
+    }
+
+    /// Counts a picked job against its circuit breakers.
+    pub(super) fn add(&mut self, memory: &MemoryState, now: Timestamp, item: &ReadyItem) {
+        let taken = self.take(memory, now, subject_of(item.tenant, &item.hint));
+        let spent: Vec<_> = taken
+            .filter_map(|(_, scope, taken)| Some((scope.clone(), taken.ok()?)))
+            .collect();
+        self.0.extend(spent);
+    }
+
+    /// Returns the kind or concurrency key that blocks this job, if any, and the time when the block ends, if known.
+    pub(super) fn held_by(
+        &self,
+        memory: &MemoryState,
+        now: Timestamp,
+        queue: QueueNo,
+        tenant: TenantNo,
+        item: &LineValue,
+    ) -> Option<(ClassBlocker, Option<Timestamp>)> {
+        use grant_conditions::GrantCondition::{KindBreaker, KindPause, KindThrottle};
+        let subject = subject_of(tenant, item);
+        let in_queue = GrantSubject {
+            queue: Some(queue),
+            ..subject
+        };
+        let (condition, hold) = grant_conditions::first_blocking(
+            grant_conditions::GrantCondition::OF_ITEM,
+            memory,
+            now,
+            in_queue,
+            0,
+        )
+        .or_else(|| {
+            let mut taken = self.take(memory, now, subject);
+            taken.find_map(|(condition, _, taken)| {
+                Some((
+                    condition,
+                    grant_conditions::BlockReason::Until(taken.err()?),
+                ))
+            })
+        })?;
+        let by = match (condition, &item.concurrency_key) {
+            (KindPause | KindBreaker | KindThrottle, _) | (_, None) => {
+                ClassBlocker::Kind(item.kind.clone())
+            }
+            (_, Some(key)) => ClassBlocker::Key(key.clone()),
+        };
+        Some((by, hold.until()))
+    }
+}
+
+pub(super) fn subject_of(tenant: TenantNo, item: &LineValue) -> GrantSubject<'_> {
+    GrantSubject {
+        tenant: Some(tenant),
+        queue: None,
+        kind: Some(&item.kind),
+        key: item.concurrency_key.as_deref(),
+    }
+}
+
+/// Whether the job's concurrency key has a limit or a circuit breaker.
+pub(super) fn is_limited(memory: &MemoryState, tenant: TenantNo, item: &LineValue) -> bool {
+    let Some(key) = &item.concurrency_key else {
+        return false;
+    };
+    let state = memory.keys.get(&(tenant, key.clone()));
+    state.is_some_and(|state| state.max_leased.is_some() || state.rate.is_some())
+        || grant_conditions::GrantCondition::KeyBreaker
+            .breaker(memory, subject_of(tenant, item))
+            .is_some()
+}
+
+pub(super) fn weight(memory: &MemoryState, queue: QueueNo, tenant: TenantNo) -> u64 {
+    let Some(row) = memory.tenants.get(&tenant) else {
+        return 1;
+    };
+    let own = memory
+        .queues
+        .get(&queue)
+        .and_then(|q| q.spec.weights.get(&row.id));
+    u64::from(own.copied().unwrap_or(row.spec.weight)).max(1)
+}
+
+pub(super) fn ageing(memory: &MemoryState, queue: QueueNo) -> Option<Millis> {
+    memory.queues.get(&queue)?.spec.ageing
+}
+
+pub(super) fn is_priority_first(memory: &MemoryState, queue: QueueNo) -> bool {
+    let order = memory.queues.get(&queue).map(|q| q.spec.order);
+    order == Some(QueueOrder::PriorityFirst)
+}

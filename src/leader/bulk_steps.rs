@@ -1,0 +1,539 @@
+//! Finds the objects that a bulk operation matches, and builds its next step from one page of them. The operation's
+//! cursor is replicated, so this module keeps no state.
+//!
+//! Invariant: an operation skips objects that, after it started, were created, edited by a user, dead-lettered, or
+//! moved into a state that its filter selects.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::chain_backfill::ChainReader;
+use crate::rule_cache::RuleCache;
+use punctual_base::fault::Fault;
+use punctual_base::feature;
+use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_base::width;
+use punctual_calendar::CompiledRule;
+use punctual_calendar::planner::{self, CatchUp};
+use punctual_model::chain::BackfillOptions;
+use punctual_model::command::Expect;
+use punctual_model::command::executions::{CancelExecution, DeleteExecution, ReplayExecution};
+use punctual_model::command::operations::{
+    BackfillChain, BackfillOccurrence, ITEMS_MAX, OperationItem, StepOperation, UpdateSchedule,
+    items_max,
+};
+use punctual_model::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
+use punctual_model::execution::ExecutionState;
+use punctual_model::operation::{BackfillRange, Operation, OperationAction, OperationSpec};
+use punctual_model::policy::Overlap;
+use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::reader::StoredExecution;
+use punctual_state::reader::lists::{self, JobSelector, ListReader, PageLimits, PageOf};
+use punctual_state::replica::Replica;
+
+/// Maximum number of pages scanned to count matches.
+const PAGES_COUNTED: usize = 5;
+/// Maximum size of one step's objects, including payloads. The state machine may write them up to twice.
+const STEP_BYTES: usize = 512 * 1024;
+/// Maximum number of related rows that one step changes, such as the open executions of a schedule that moves to
+/// another queue.
+const STEP_ROWS: usize = 1_000;
+/// Number of example names returned with a count.
+const SAMPLE: u64 = 10;
+/// How long to wait for a due occurrence to fire before pausing, updating or deleting its schedule anyway.
+const DECIDED_WITHIN: Millis = Millis::secs(10);
+
+/// A preview of what a bulk operation would match.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MatchCount {
+    pub matched: u64,
+    /// Whether the scan stopped early, so that `matched` is only a lower bound.
+    pub at_least: bool,
+    /// The first matches: execution ids, schedule names or scheduled times.
+    pub sample: Vec<String>,
+}
+
+/// An object that a bulk operation matched.
+enum MatchedObject {
+    Execution(Box<StoredExecution>),
+    Schedule(Box<(Schedule, ScheduleStatus)>),
+}
+
+impl MatchedObject {
+    fn name(&self) -> String {
+        match self {
+            Self::Execution(found) => found.execution().id.to_string(),
+            Self::Schedule(found) => found.0.id.to_string(),
+        }
+    }
+
+    /// Number of related rows that `action` may write for this object.
+    fn rows(&self, action: OperationAction) -> usize {
+        let Self::Schedule(found) = self else {
+            return 0;
+        };
+        let (row, status) = &**found;
+        match action {
+            OperationAction::UpdateSchedules => status.open.len(),
+            OperationAction::DeleteSchedules => {
+                status.buffered.len() + width::to_usize(row.generation.min(100))
+            }
+            _ => 0,
+        }
+    }
+}
+
+/// Counts what an operation would find now. Blocks on the disk.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+pub fn count(
+    replica: &Replica,
+    tenant: TenantNo,
+    spec: &OperationSpec,
+) -> Result<MatchCount, Fault> {
+    let search = MatchSearch::new(replica, tenant, spec, None);
+    let mut count = MatchCount::default();
+    let mut cursor = Vec::new();
+    for _ in 0..PAGES_COUNTED {
+        let matched = &mut count.matched;
+        let page = search.page(&cursor, PageLimits::of(ITEMS_MAX), || {
+            *matched += 1;
+            *matched <= SAMPLE
+        })?;
+        count
+            .sample
+            .extend(page.items.iter().map(MatchedObject::name));
+        match page.next {
+            Some(next) => cursor = next,
+            None => return Ok(count),
+        }
+    }
+    count.at_least = true;
+    Ok(count)
+}
+
+/// Counts the scheduled times in a range, except those in `left_out`. Stops counting at `most + 1`.
+#[must_use]
+pub fn count_times(
+    rule: &CompiledRule,
+    range: BackfillRange,
+    left_out: &BTreeSet<Timestamp>,
+    most: u64,
+) -> MatchCount {
+    let times = times_of(rule, range, range.from.minus(Millis(1)));
+    let times = times.filter(|at| !left_out.contains(at));
+    let mut count = MatchCount::default();
+    for at in times.take(width::to_usize(most.saturating_add(1))) {
+        count.matched += 1;
+        if count.matched <= SAMPLE {
+            count.sample.push(at.to_string());
+        }
+    }
+    count
+}
+
+/// The rule's scheduled times that are later than `after` and before the end of `range`.
+fn times_of(
+    rule: &CompiledRule,
+    range: BackfillRange,
+    after: Timestamp,
+) -> impl Iterator<Item = Timestamp> + '_ {
+    let next = move |at: &Timestamp| rule.next(*at).map(|fire| fire.nominal);
+    let times = std::iter::successors(next(&after), next);
+    times.take_while(move |at| *at < range.to)
+}
+
+/// Searches for the objects that match a bulk operation's filter.
+struct MatchSearch<'a> {
+    listing: ListReader,
+    selector: JobSelector,
+    tenant: TenantNo,
+    spec: &'a OperationSpec,
+    /// The running operation, or `None` for a preview.
+    operation: Option<&'a Operation>,
+}
+
+impl<'a> MatchSearch<'a> {
+    fn new(
+        replica: &Replica,
+        tenant: TenantNo,
+        spec: &'a OperationSpec,
+        made: Option<&'a Operation>,
+    ) -> Self {
+        Self {
+            listing: ListReader::of(replica),
+            selector: JobSelector::new(&replica.memory(), spec.selection.clone(), None),
+            tenant,
+            spec,
+            operation: made,
+        }
+    }
+
+    /// Returns the next page of matches after `cursor`: executions by id, newest first, or schedules by name. `keep` is
+    /// called for each match and decides whether to include it.
+    fn page(
+        &self,
+        cursor: &[u8],
+        size: PageLimits,
+        mut keep: impl FnMut() -> bool,
+    ) -> Result<PageOf<MatchedObject>, Fault> {
+        let place = Some(cursor).filter(|cursor| !cursor.is_empty());
+        let keep_execution = |found: &StoredExecution| self.matches(found) && keep();
+        let executions = match self.spec.action {
+            OperationAction::Replay | OperationAction::Discard => {
+                let buckets = lists::ExecutionSearch {
+                    group: self.spec.selection.group,
+                    ..lists::ExecutionSearch::default()
+                };
+                self.listing
+                    .search_final(self.tenant, &buckets, place, size, keep_execution)?
+            }
+            OperationAction::Cancel => {
+                self.listing
+                    .open_executions(self.tenant, place, size, keep_execution)?
+            }
+            _ => {
+                let keep = |row: &Schedule, status: &ScheduleStatus| {
+                    self.matches_schedule(row, status) && keep()
+                };
+                let page = self.listing.schedules(self.tenant, "", place, size, keep)?;
+                return Ok(as_matches(page, |found| {
+                    MatchedObject::Schedule(Box::new(found))
+                }));
+            }
+        };
+        Ok(as_matches(executions, |found| {
+            MatchedObject::Execution(Box::new(found))
+        }))
+    }
+
+    fn matches(&self, found: &StoredExecution) -> bool {
+        let fits = match found {
+            StoredExecution::Open(..) => {
+                let states = &self.spec.selection.states;
+                let had_one = |row: &Operation| states.contains(&found.state_at(row.created_at));
+                states.is_empty() || self.operation.is_none_or(had_one)
+            }
+            StoredExecution::Final(done) => {
+                let may_go =
+                    self.spec.action == OperationAction::Discard || done.replayed_as.is_none();
+                let was_there = |row: &Operation| done.finished_at <= row.created_at;
+                done.execution.state == ExecutionState::DeadLettered
+                    && may_go
+                    && self.operation.is_none_or(was_there)
+            }
+        };
+        let revision = found.execution().revision;
+        fits && self.operation.is_none_or(|row| row.applies_to(revision))
+            && self.selector.matches(found)
+    }
+
+    fn matches_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> bool {
+        let fits = match self.spec.action {
+            OperationAction::PauseSchedules => status.state == ScheduleState::Active,
+            OperationAction::ResumeSchedules => match &status.state {
+                ScheduleState::Paused(pause) => self
+                    .operation
+                    .is_none_or(|made| pause.since <= made.created_at),
+                _ => false,
+            },
+            OperationAction::UpdateSchedules => {
+                !matches!(status.state, ScheduleState::Completed { .. })
+            }
+            _ => true,
+        };
+        fits && self
+            .operation
+            .is_none_or(|made| made.applies_to(row.revision))
+            && self.selector.matches_schedule(row)
+    }
+}
+
+fn as_matches<T>(page: PageOf<T>, make: impl Fn(T) -> MatchedObject) -> PageOf<MatchedObject> {
+    PageOf {
+        items: page.items.into_iter().map(make).collect(),
+        next: page.next,
+        bytes: page.bytes,
+    }
+}
+
+/// Builds an operation's next step, or returns `None` if it must wait. Blocks on the disk.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+pub fn next_step(
+    replica: &Replica,
+    rules: &RuleCache,
+    now: Timestamp,
+    row: &Operation,
+) -> Result<Option<StepOperation>, Fault> {
+    let making = StepBuilder::new(replica, rules, now, row)?;
+    if row.deletion.is_some() {
+        return Ok(Some(making.step(Vec::new(), None)));
+    }
+    if let Some(range) = row.spec.range {
+        return making.backfill(range);
+    }
+    let search = MatchSearch::new(replica, row.tenant, &row.spec, Some(row));
+    let size = PageLimits {
+        bytes: STEP_BYTES,
+        payloads: true,
+        ..PageLimits::of(making.batch_size())
+    };
+    let page = search.page(&row.cursor, size, || true)?;
+    let count = page.items.len();
+    let mut items = Vec::with_capacity(count);
+    let mut rows = 0;
+    for thing in &page.items {
+        rows += thing.rows(row.spec.action);
+        match making.item(thing) {
+            Some(item) if items.is_empty() || rows <= STEP_ROWS => items.push(item),
+            _ => break,
+        }
+    }
+    let next = match (items.last(), items.len() == count) {
+        (_, true) => page.next,
+        (Some(last), false) => Some(last.cursor()),
+        (None, false) => return Ok(None),
+    };
+    Ok(Some(making.step(items, next)))
+}
+
+/// Builds the items of a bulk operation's next step.
+struct StepBuilder<'a> {
+    row: &'a Operation,
+    tenant: TenantId,
+    rules: &'a RuleCache,
+    replica: &'a Replica,
+    now: Timestamp,
+}
+
+impl<'a> StepBuilder<'a> {
+    fn new(
+        replica: &'a Replica,
+        rules: &'a RuleCache,
+        now: Timestamp,
+        row: &'a Operation,
+    ) -> Result<Self, Fault> {
+        let memory = replica.memory();
+        let tenant = memory.tenants.get(&row.tenant).map(|t| t.id.clone());
+        let lost = || Fault::invariant(format!("operation {} has no tenant", row.id));
+        Ok(Self {
+            row,
+            tenant: tenant.ok_or_else(lost)?,
+            rules,
+            replica,
+            now,
+        })
+    }
+
+    fn step(&self, items: Vec<OperationItem>, next: Option<Vec<u8>>) -> StepOperation {
+        StepOperation {
+            operation: self.row.id,
+            seen: self.row.steps,
+            items,
+            next,
+        }
+    }
+
+    /// Number of items in the next step: a tenth of a second's worth at the operation's rate, within its remaining
+    /// allowance.
+    fn batch_size(&self) -> usize {
+        use OperationAction::{Cancel, Discard, Replay};
+        let by_rate = width::to_usize(self.row.rate_at(self.now).div_ceil(10).into());
+        let space_left = usize::try_from(self.row.remaining_capacity()).unwrap_or(usize::MAX);
+        let most = match self.row.spec.action {
+            // These actions allow more items, because each is small and `STEP_BYTES` covers all that they write.
+            Cancel | Discard | Replay => items_max(self.replica.memory().cluster.level()),
+            _ => ITEMS_MAX,
+        };
+        by_rate.min(space_left).clamp(1, most)
+    }
+
+    fn rule(&self, schedule: &Schedule, status: &ScheduleStatus) -> Option<Arc<CompiledRule>> {
+        let calendars = Arc::clone(&self.replica.memory().calendar_data);
+        let rule = self
+            .rules
+            .compiled(&calendars, &self.tenant, schedule, status.basis);
+        let id = &schedule.id;
+        rule.inspect_err(|why| tracing::error!(%id, "cannot compute the schedule's times: {why}"))
+            .ok()
+    }
+
+    /// Builds the step item for one object. Returns `None` if its schedule must first fire a due occurrence.
+    fn item(&self, thing: &MatchedObject) -> Option<OperationItem> {
+        match thing {
+            MatchedObject::Execution(found) => Some(self.on_execution(found)),
+            MatchedObject::Schedule(found) => self.on_schedule(&found.0, &found.1),
+        }
+    }
+
+    fn on_execution(&self, found: &StoredExecution) -> OperationItem {
+        let spec = &self.row.spec;
+        let (tenant, id) = (self.tenant.clone(), found.execution().id.clone());
+        match spec.action {
+            OperationAction::Replay => OperationItem::Replay(ReplayExecution {
+                tenant,
+                id,
+                force: false,
+                traceparent: None,
+            }),
+            OperationAction::Discard => OperationItem::Discard(DeleteExecution {
+                tenant,
+                id,
+                dead_only: true,
+            }),
+            _ => OperationItem::Cancel(CancelExecution {
+                tenant,
+                id,
+                mode: spec.mode,
+                expect: Expect::Revision(found.execution().revision),
+            }),
+        }
+    }
+
+    fn on_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> Option<OperationItem> {
+        let (tenant, id) = (self.tenant.clone(), row.id.clone());
+        let expect = Expect::Revision(row.revision);
+        if self.row.spec.action == OperationAction::ResumeSchedules {
+            let rule = self.rule(row, status)?;
+            let decision = planner::plan_resume(
+                status,
+                &rule,
+                self.now.shifted(-status.offset),
+                CatchUp::None,
+            );
+            return Some(OperationItem::Resume(ResumeSchedule {
+                tenant,
+                id,
+                expect,
+                seen: planner::seen(row, status),
+                plan: decision.plan,
+                steps: decision.steps,
+            }));
+        }
+        let due_at = status.next.map(|next| next.due_at.shifted(status.offset));
+        if due_at.is_some_and(|at| at <= self.now && at.plus(DECIDED_WITHIN) > self.now) {
+            return None;
+        }
+        Some(match self.row.spec.action {
+            OperationAction::PauseSchedules => OperationItem::Pause(PauseSchedule {
+                tenant,
+                id,
+                expect,
+                until: None,
+            }),
+            OperationAction::UpdateSchedules => {
+                OperationItem::Update(UpdateSchedule { tenant, id, expect })
+            }
+            _ => OperationItem::Delete(DeleteSchedule::new(tenant, id, expect)),
+        })
+    }
+
+    /// Builds the step that backfills the next scheduled times in `range`.
+    fn backfill(&self, range: BackfillRange) -> Result<Option<StepOperation>, Fault> {
+        let schedule = match &self.row.spec.selection.schedule {
+            Some(id) => self.replica.read().schedule(self.row.tenant, id)?,
+            None => None,
+        };
+        // Ignore a schedule that was recreated with the same name after the operation started.
+        let is_meant = |found: &(Schedule, _)| found.0.incarnation <= self.row.id.token();
+        let Some((schedule, status)) = schedule.filter(is_meant) else {
+            return Ok(Some(self.step(Vec::new(), None)));
+        };
+        let runs_alone = range.overlap.unwrap_or(schedule.spec.overlap.policy) != Overlap::Allow;
+        if runs_alone && self.row.waits_for.is_some() && !status.open.is_empty() {
+            return Ok(None);
+        }
+        let after = match self.row.cursor.as_slice().try_into() {
+            Ok(cursor) => Timestamp::from_millis(i64::from_be_bytes(cursor)),
+            Err(_) => range.from.minus(Millis(1)),
+        };
+        if range.chain {
+            return self.backfill_chain(range, &schedule.id, after).map(Some);
+        }
+        let Some(rule) = self.rule(&schedule, &status) else {
+            return Ok(None);
+        };
+        let most = if runs_alone { 1 } else { self.batch_size() };
+        let window = if range.skip_succeeded {
+            STEP_ROWS
+        } else {
+            most
+        };
+        let times: Vec<_> = times_of(&rule, range, after).take(window).collect();
+        let settled = match (times.first(), times.last()) {
+            (Some(first), Some(last)) if range.skip_succeeded => {
+                let span = *first..last.plus(Millis(1));
+                ListReader::of(self.replica).succeeded_or_open(
+                    self.row.tenant,
+                    &schedule.id,
+                    &span,
+                )?
+            }
+            _ => BTreeSet::new(),
+        };
+        let wanted = times.iter().copied().filter(|at| !settled.contains(at));
+        let wanted: Vec<_> = wanted.take(most).collect();
+        let reached = if wanted.len() == most {
+            wanted.last()
+        } else {
+            times.last()
+        };
+        let reached = reached.filter(|at| times_of(&rule, range, **at).next().is_some());
+        let next = reached.map(|at| at.millis().to_be_bytes().to_vec());
+        let knows_hosts = self
+            .replica
+            .memory()
+            .cluster
+            .has(feature::HOST_RUN_GUARANTEES);
+        let items = wanted.into_iter().map(|nominal_at| {
+            OperationItem::Backfill(BackfillOccurrence {
+                tenant: self.tenant.clone(),
+                id: schedule.id.clone(),
+                incarnation: schedule.incarnation,
+                nominal_at,
+                overlap: range.overlap,
+                skip_succeeded: range.skip_succeeded && knows_hosts,
+            })
+        });
+        Ok(Some(self.step(items.collect(), next)))
+    }
+
+    /// Builds the step that backfills the first scheduled time after `after`, with all runs that its chain needs.
+    fn backfill_chain(
+        &self,
+        range: BackfillRange,
+        id: &ScheduleId,
+        after: Timestamp,
+    ) -> Result<StepOperation, Fault> {
+        let chains = ChainReader {
+            replica: self.replica,
+            rules: self.rules,
+            tenant: (self.row.tenant, &self.tenant),
+            now: self.replica.memory().cluster.corrections.shown(self.now),
+        };
+        let rule = chains.rule(id)?;
+        let mut times = rule.iter().flat_map(|rule| times_of(rule, range, after));
+        let Some(nominal_at) = times.next() else {
+            return Ok(self.step(Vec::new(), None));
+        };
+        let item = OperationItem::BackfillChain(BackfillChain {
+            tenant: self.tenant.clone(),
+            nominal_at,
+            options: BackfillOptions {
+                overlap: range.overlap,
+                skip_succeeded: range.skip_succeeded,
+            },
+            runs: chains.runs((id.clone(), nominal_at), range.skip_succeeded)?,
+        });
+        // The operation ends in a step of its own, so that it can be paused or aborted until its last child has ended.
+        let next = match times.next() {
+            Some(_) => item.cursor(),
+            None => range.end().to_vec(),
+        };
+        Ok(self.step(vec![item], Some(next)))
+    }
+}

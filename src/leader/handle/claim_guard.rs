@@ -1,0 +1,117 @@
+//! Handles the caller's side of a claim: waits for the response, loads payloads, and cleans up if the caller
+//! disconnects.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tokio::sync::oneshot;
+
+use crate::handle::SharedLeaderState;
+use crate::inbox::{LeaseIdentity, Message};
+use crate::workers::WorkerKey;
+use crate::{Claim, ClaimOutcome, Unavailable};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::outcome::Granted;
+use punctual_model::execution::StoredPayload;
+use punctual_store::{Family, keys};
+
+/// A claim in progress. Dropping it cancels the claim and releases any leases that were granted meanwhile.
+pub(super) struct ClaimGuard {
+    shared: Arc<SharedLeaderState>,
+    pub(super) id: u64,
+    worker: WorkerKey,
+    receive: Option<oneshot::Receiver<Result<ClaimOutcome, Unavailable>>>,
+}
+
+impl ClaimGuard {
+    pub(super) fn begin(
+        shared: &Arc<SharedLeaderState>,
+        claim: &Claim,
+        receive: oneshot::Receiver<Result<ClaimOutcome, Unavailable>>,
+        now: Timestamp,
+    ) -> Result<Self, Unavailable> {
+        let call = Self {
+            shared: Arc::clone(shared),
+            id: shared.next_claim.fetch_add(1, Ordering::Relaxed),
+            worker: claim.worker_key(),
+            receive: Some(receive),
+        };
+        shared.workers.lock().claim_started(claim, now);
+        if shared.claims.fetch_add(1, Ordering::Relaxed) >= shared.settings.claims_max {
+            return Err(Unavailable::Overloaded {
+                retry_after: Millis::secs(1),
+            });
+        }
+        Ok(call)
+    }
+
+    pub(super) async fn finish(mut self) -> Result<ClaimOutcome, Unavailable> {
+        let Some(receive) = self.receive.as_mut() else {
+            return Err(Unavailable::Unknown);
+        };
+        let claimed = receive.await.unwrap_or(Err(Unavailable::Unknown));
+        self.receive = None;
+        let mut claimed = claimed?;
+        self.read_bodies(&mut claimed);
+        Ok(claimed)
+    }
+
+    /// Loads payloads that are stored separately. A missing payload means that the execution has ended, so its lease is
+    /// left out.
+    fn read_bodies(&self, claimed: &mut ClaimOutcome) {
+        let store = self.shared.replica.store();
+        let mut bodies = Vec::with_capacity(claimed.leases.len());
+        let mut kept = Vec::with_capacity(claimed.leases.len());
+        for granted in &claimed.leases {
+            let execution = &granted.execution;
+            if execution.payload == StoredPayload::Inline {
+                bodies.push(None);
+                kept.push(true);
+                continue;
+            }
+            let key = keys::body(execution.tenant, &execution.id);
+            match store.get(Family::Body, &key) {
+                Ok(Some(body)) => {
+                    bodies.push(Some(body));
+                    kept.push(true);
+                }
+                Ok(None) => kept.push(false),
+                Err(fault) => {
+                    tracing::error!(execution = %execution.id, "cannot read a payload: {fault}");
+                    kept.push(false);
+                }
+            }
+        }
+        let mut keep = kept.iter().copied();
+        claimed.leases.retain(|_| keep.next().unwrap_or(true));
+        let mut keep = kept.iter().copied();
+        claimed.deadlines.retain(|_| keep.next().unwrap_or(true));
+        claimed.bodies = bodies;
+    }
+}
+
+impl Drop for ClaimGuard {
+    fn drop(&mut self) {
+        self.shared.workers.lock().claim_ended(&self.worker);
+        self.shared.claims.fetch_sub(1, Ordering::Relaxed);
+        let Some(mut receive) = self.receive.take() else {
+            return;
+        };
+        receive.close();
+        let message = match receive.try_recv() {
+            Ok(Ok(claimed)) => {
+                let name = |g: &Granted| -> LeaseIdentity {
+                    let lease = &g.lease;
+                    (lease.tenant, lease.execution.clone(), lease.fencing_token)
+                };
+                Message::Undelivered {
+                    worker: self.worker.0.clone(),
+                    leases: claimed.leases.iter().map(name).collect(),
+                }
+            }
+            Ok(Err(_)) => return,
+            Err(_) => Message::HangUp(self.id),
+        };
+        let _not_leading = self.shared.inbox.push(message);
+    }
+}

@@ -1,0 +1,23 @@
+//! Exposes the leader's recent activity for the status overview.
+
+use super::Leader;
+use crate::recent_activity::ActivityCounts;
+use punctual_base::time::Timestamp;
+
+impl Leader {
+    /// Returns the activity in each minute of the last hour, or since this node became leader, oldest first.
+    #[must_use]
+    pub fn last_hour(&self) -> Vec<(Timestamp, ActivityCounts)> {
+        self.shared
+            .metrics
+            .hour
+            .lock()
+            .list(self.shared.runtime.clock().wall())
+    }
+
+    /// Due time of the oldest occurrence that waits to be fired or skipped.
+    #[must_use]
+    pub fn oldest_due(&self) -> Option<Timestamp> {
+        *self.shared.metrics.oldest_due.lock()
+    }
+}

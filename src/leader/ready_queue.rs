@@ -1,0 +1,361 @@
+//! Caches one tenant's ready jobs in one queue, and finds the first job that a worker may run, however many blocked
+//! jobs precede it.
+//!
+//! Jobs are grouped into *classes*. No claim filter, pause or key limit distinguishes the jobs of a class, so a blocked
+//! class is skipped as a whole. The store holds all jobs in one list, ordered by priority and time. Memory holds each
+//! class's first jobs, up to a position called its *boundary*.
+//!
+//! Invariants:
+//! 1. Memory holds every stored job of a class before the class's boundary, unless it was removed or is being granted.
+//!    So the first job in memory is the first of its class, however long the queue is.
+//! 2. A class that is not in memory has no job before the queue's own boundary ([`overflow`] handles too many classes).
+//!    So a queue that was read to its end, or was empty when this leader first saw it, adds new classes without any
+//!    read.
+//! 3. A page is read from a boundary, and advances every boundary inside it. Changes during the read are recorded and
+//!    merged, because the page's snapshot may predate them.
+//!
+//! Cost: after an election, the queue is scanned once if a worker asks for jobs that are not at its head. Later, a
+//! class that runs low is read from its first uncached job. So a class of `n` jobs in a queue of `N` costs at most
+//! `N / n` rows per grant, and none while its jobs fit in memory ([`CACHE_CAPACITY`]).
+
+mod filter;
+mod job_classes;
+mod merge;
+mod order;
+mod overflow;
+pub mod page;
+
+pub use filter::ClaimFilter;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::ready_queue::page::ReadyPageRequest;
+
+use punctual_base::ids::{ExecutionId, Kind};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::outcome::LineValue;
+use punctual_model::execution::Labels;
+use punctual_model::policy::Preference;
+
+/// Initial number of rows scanned for a page.
+const PAGE: usize = 256;
+/// Maximum number of rows scanned for a page. Each page that adds no jobs makes the next one four times as large.
+const PAGE_MAX: usize = 65_536;
+/// Number of jobs that a ready queue caches, divided among its classes.
+const CACHE_CAPACITY: usize = 2_048;
+/// Number of jobs that each class may cache, however many classes there are.
+const CLASS_CAPACITY_MIN: usize = 8;
+/// Maximum number of changes recorded during a page read. With more, the page is read again.
+const CHANGES_MAX: usize = 4_096;
+
+/// A job's position in a ready queue: rank (9 − priority), time and execution id.
+pub type QueuePosition = (u8, Timestamp, ExecutionId);
+
+/// The reason why one class of jobs is blocked while others may run.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClassBlocker {
+    /// A pause, throttle or circuit breaker on this job kind.
+    Kind(Kind),
+    /// The limits of a concurrency key.
+    Key(String),
+}
+
+/// A ready job, read from the store or reported by the state machine.
+#[derive(Clone, Debug)]
+pub struct ReadyJob {
+    pub order: QueuePosition,
+    pub value: LineValue,
+    /// Whether the job's concurrency key has limits, which can block it independently of other jobs.
+    pub is_limited: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct JobClass {
+    kind: Kind,
+    requires: Labels,
+    prefers: Option<Box<Preference>>,
+    /// The priority rank. Set only if waiting time matters, which is with ageing or preferred workers.
+    rank: Option<u8>,
+    /// A concurrency key that has limits, or had some when the class was made.
+    key: Option<String>,
+}
+
+/// The position up to which a stored ready queue has been read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReadBoundary {
+    /// Nothing was read yet.
+    #[default]
+    Start,
+    /// Read up to this position, inclusive if the flag is `true`.
+    At(QueuePosition, bool),
+    /// The whole queue has been read.
+    End,
+}
+
+impl ReadBoundary {
+    fn covers(&self, order: &QueuePosition) -> bool {
+        match self {
+            Self::Start => false,
+            Self::At(edge, with) => order < edge || (*with && order == edge),
+            Self::End => true,
+        }
+    }
+}
+
+/// The first jobs of one class, cached in memory.
+#[derive(Debug, Default)]
+struct ClassCache {
+    items: BTreeMap<QueuePosition, LineValue>,
+    boundary: ReadBoundary,
+    held: Option<ClassBlocker>,
+    /// Position of the job that represents this class in [`ReadyQueue::heads`].
+    head: Option<QueuePosition>,
+}
+
+#[derive(Debug)]
+struct PendingPageRead {
+    from: ReadBoundary,
+    offered: Vec<ReadyJob>,
+    withdrawn: BTreeSet<QueuePosition>,
+    /// Whether the page must be discarded, because a boundary moved back or too many changes happened.
+    is_stale: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct ReadyQueue {
+    classes: BTreeMap<Arc<JobClass>, ClassCache>,
+    /// Number of classes that have a concurrency key.
+    keyed: usize,
+    /// The queue's ageing setting.
+    ageing: Option<Millis>,
+    /// The first job of each unblocked class, sorted by [`order::aged`].
+    heads: BTreeMap<QueuePosition, Arc<JobClass>>,
+    held: BTreeMap<ClassBlocker, BTreeSet<Arc<JobClass>>>,
+    /// Classes that are not in memory have no jobs before this position.
+    boundary: ReadBoundary,
+    /// Where the next page should start, if one is needed.
+    wanted: Option<ReadBoundary>,
+    /// Number of consecutive pages that added no jobs.
+    empty_pages: u32,
+    loading: Option<PendingPageRead>,
+    limits: overflow::ClassLimits,
+    /// How far each search has read beyond the queue's own boundary.
+    searched: BTreeMap<overflow::ClassSearch, ReadBoundary>,
+    /// Searches that need another page.
+    pending_searches: BTreeSet<overflow::ClassSearch>,
+}
+
+impl ReadyQueue {
+    /// Creates a ready queue whose jobs must still be read from the store.
+    #[must_use]
+    pub fn unread() -> Self {
+        Self {
+            wanted: Some(ReadBoundary::Start),
+            ..Self::default()
+        }
+    }
+
+    /// Creates a ready queue that is known to be empty in the store.
+    #[must_use]
+    pub fn empty() -> Self {
+        Self {
+            boundary: ReadBoundary::End,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a job that became ready, or puts back one whose grant failed.
+    pub fn offer(&mut self, offer: ReadyJob) {
+        let class = match self.class_for(offer.order.0, &offer.value, offer.is_limited) {
+            Ok(class) => class,
+            Err(class) => return self.leave_uncached(&class, offer),
+        };
+        if self
+            .classes
+            .get(&class)
+            .is_some_and(|w| w.boundary.covers(&offer.order))
+        {
+            self.change(&class, |w| w.items.insert(offer.order, offer.value));
+            self.trim(&class);
+        } else {
+            self.note(|notes| notes.offered.push(offer));
+            // Drop the class again if it was created only for this job.
+            self.change(&class, |_| ());
+            if self.heads.is_empty() && !self.can_add_class() {
+                self.search(None, None);
+            }
+        }
+    }
+
+    /// Removes a job that left the stored queue without being granted.
+    pub fn withdraw(&mut self, order: &QueuePosition) {
+        let holder = self
+            .classes
+            .iter()
+            .find(|(_, w)| w.items.contains_key(order));
+        if let Some(class) = holder.map(|(class, _)| Arc::clone(class)) {
+            let edge = self.change(&class, |w| {
+                w.items.remove(order);
+                (w.items.is_empty() && w.held.is_none()).then(|| w.boundary.clone())
+            });
+            self.want(edge.flatten());
+        }
+        self.note(|notes| {
+            notes.offered.retain(|offer| offer.order != *order);
+            notes.withdrawn.insert(order.clone());
+        });
+    }
+
+    /// Takes the first item of a class out to grant it.
+    pub fn take(&mut self, order: &QueuePosition) -> Option<LineValue> {
+        let class = Arc::clone(self.heads.get(&order::aged(order, self.ageing))?);
+        let low = self.share() / 8;
+        let (value, edge) = self.change(&class, |w| {
+            let edge = (w.items.len() <= low).then(|| w.boundary.clone());
+            (w.items.remove(order), edge)
+        })?;
+        self.want(edge);
+        if !self.boundary.covers(order) {
+            // Record the removal. Otherwise, if the class is evicted, an older page could bring the job back.
+            self.note(|notes| notes.withdrawn.extend([order.clone()]));
+        }
+        if self.heads.is_empty() {
+            self.want_more(None);
+        }
+        value
+    }
+
+    /// Blocks a job's class until [`ReadyQueue::release`]. A block by concurrency key only affects jobs with that key.
+    pub fn hold(&mut self, by: ClassBlocker, rank: u8, value: &LineValue) {
+        let is_limited = matches!(by, ClassBlocker::Key(_));
+        let Ok(class) = self.class_for(rank, value, is_limited) else {
+            return;
+        };
+        if let Some(before) = self.classes.get(&class).and_then(|w| w.held.clone()) {
+            self.unlist(&before, &class);
+        }
+        let classes = self.held.entry(by.clone()).or_default();
+        classes.insert(Arc::clone(&class));
+        self.change(&class, |w| w.held = Some(by));
+        if self.heads.is_empty() {
+            // A fully blocked queue is offered to no worker, so no claim would trigger the next read.
+            self.want_more(None);
+        }
+    }
+
+    /// Unblocks the classes that `by` blocked.
+    pub fn release(&mut self, by: &ClassBlocker) {
+        for class in self.held.remove(by).unwrap_or_default() {
+            let edge = self.change(&class, |w| {
+                w.held = None;
+                w.items.is_empty().then(|| w.boundary.clone())
+            });
+            self.want(edge.flatten());
+        }
+    }
+
+    /// Unblocks all classes.
+    pub fn release_all(&mut self) {
+        let held: Vec<ClassBlocker> = self.held.keys().cloned().collect();
+        for by in &held {
+            self.release(by);
+        }
+    }
+
+    /// Requests more jobs from the store, after a worker found none in memory for its filter.
+    pub fn look_deeper(&mut self, filter: &ClaimFilter) {
+        self.want_more(Some(filter));
+    }
+
+    /// Requests a search for matching jobs ahead of `found`, in classes that did not fit in memory.
+    pub fn look_before(&mut self, filter: &ClaimFilter, found: &QueuePosition) {
+        self.search(Some(filter), Some(found));
+    }
+
+    /// Whether a page should be read now.
+    #[must_use]
+    pub fn wants_page(&self) -> bool {
+        self.wanted.is_some() && self.loading.is_none()
+    }
+
+    /// Returns the page to read, and starts recording changes. Take the snapshot only after this call.
+    pub fn begin_page(&mut self) -> Option<ReadyPageRequest> {
+        let from = self.wanted.take()?;
+        // Evict now rather than after a page, so that workers first get a chance at the jobs that the page added.
+        self.evict_classes();
+        self.loading = Some(PendingPageRead {
+            from: from.clone(),
+            offered: Vec::new(),
+            withdrawn: BTreeSet::new(),
+            is_stale: false,
+        });
+        let rows = PAGE.saturating_mul(4_usize.saturating_pow(self.empty_pages));
+        Some(ReadyPageRequest {
+            from,
+            rows: rows.min(PAGE_MAX),
+        })
+    }
+
+    /// Whether the queue is known to be empty and has no read in progress, so that it can be dropped.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.boundary == ReadBoundary::End && self.classes.is_empty() && self.loading.is_none()
+    }
+
+    /// Number of jobs in memory.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.classes.values().map(|w| w.items.len()).sum()
+    }
+
+    /// Whether no job in memory can be granted now.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.heads.is_empty()
+    }
+
+    /// Requests more jobs from the store that match `filter`, or any jobs if it is `None`.
+    fn want_more(&mut self, filter: Option<&ClaimFilter>) {
+        self.refill_empty_classes(|class| {
+            filter.is_none_or(|f| f.admits(&class.kind, &class.requires))
+        });
+        self.search(filter, None);
+    }
+
+    fn refill_empty_classes(&mut self, classes: impl Fn(&JobClass) -> bool) {
+        let is_short = |(class, w): &(&Arc<JobClass>, &ClassCache)| {
+            w.items.is_empty() && w.held.is_none() && classes(class)
+        };
+        let short = self.classes.iter().filter(is_short);
+        let known = short.map(|(_, w)| &w.boundary).min().cloned();
+        self.want(known);
+    }
+
+    fn want(&mut self, from: Option<ReadBoundary>) {
+        let from = from.filter(|from| *from != ReadBoundary::End);
+        self.wanted = match (self.wanted.take(), from) {
+            (Some(a), Some(b)) => Some(a.min(b)),
+            (a, b) => a.or(b),
+        };
+    }
+
+    fn note(&mut self, note: impl FnOnce(&mut PendingPageRead)) {
+        if let Some(loading) = &mut self.loading {
+            note(loading);
+            if loading.offered.len() + loading.withdrawn.len() > CHANGES_MAX {
+                loading.is_stale = true;
+            }
+        }
+    }
+
+    /// Discards the page being read. Call when a boundary moves back, because the page may lack the jobs now beyond it.
+    fn invalidate_page(&mut self) {
+        if let Some(loading) = &mut self.loading {
+            loading.is_stale = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,39 @@
+//! Matches jobs against the kinds, labels and tenants that a claim accepts.
+
+use std::collections::BTreeSet;
+
+use crate::Claim;
+
+use punctual_base::ids::{Kind, TenantNo};
+use punctual_model::execution::Labels;
+use punctual_model::host;
+
+/// Selects the jobs that a worker accepts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClaimFilter {
+    /// Job kinds that the worker can run. `None` means all.
+    pub kinds: Option<BTreeSet<Kind>>,
+    /// The worker's labels, which are matched against a job's `requires`.
+    pub labels: Labels,
+    /// Tenants whose jobs the worker may get. `None` means all.
+    pub tenants: Option<BTreeSet<TenantNo>>,
+}
+
+impl ClaimFilter {
+    #[must_use]
+    pub fn of(claim: &Claim) -> Self {
+        let kinds = claim.kinds.as_ref();
+        Self {
+            kinds: kinds.map(|kinds| kinds.iter().cloned().collect()),
+            labels: claim.labels.clone(),
+            tenants: claim.tenants.clone(),
+        }
+    }
+
+    /// Whether the worker can run a job with this kind and these required labels. A worker's label may list several
+    /// values (`ann,bob`) or match all (`*`).
+    #[must_use]
+    pub fn admits(&self, kind: &Kind, requires: &Labels) -> bool {
+        host::admits(self.kinds.as_ref(), &self.labels, kind, requires)
+    }
+}

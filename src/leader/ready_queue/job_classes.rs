@@ -1,0 +1,165 @@
+//! Creates, splits, updates and evicts the job classes of a ready queue.
+
+use std::sync::Arc;
+
+use crate::ready_queue::order::aged;
+use crate::ready_queue::{
+    CACHE_CAPACITY, CLASS_CAPACITY_MIN, ClassBlocker, ClassCache, JobClass, ReadBoundary,
+    ReadyQueue,
+};
+use punctual_model::command::outcome::LineValue;
+
+impl ReadyQueue {
+    /// Finds or creates a job's class. Returns the class as `Err` if the limit on classes is reached.
+    pub(super) fn class_for(
+        &mut self,
+        rank: u8,
+        value: &LineValue,
+        is_limited: bool,
+    ) -> Result<Arc<JobClass>, JobClass> {
+        let mut class = JobClass {
+            kind: value.kind.clone(),
+            requires: value.requires.clone(),
+            prefers: value.prefers.clone(),
+            rank: (self.ageing.is_some() || value.prefers.is_some()).then_some(rank),
+            key: value.concurrency_key.clone(),
+        };
+        if class.key.is_some() {
+            if let Some((known, _)) = self.classes.get_key_value(&class) {
+                return Ok(Arc::clone(known));
+            }
+            if is_limited {
+                return Ok(self.split(class));
+            }
+            class.key = None;
+        }
+        if let Some((known, _)) = self.classes.get_key_value(&class) {
+            return Ok(Arc::clone(known));
+        }
+        if !self.can_add_class() {
+            return Err(class);
+        }
+        Ok(self.insert_class(class))
+    }
+
+    /// Adds a class that has no concurrency key and is not in memory yet.
+    pub(super) fn insert_class(&mut self, class: JobClass) -> Arc<JobClass> {
+        let class = Arc::new(class);
+        let window = ClassCache {
+            boundary: self.uncached_boundary(&class).clone(),
+            ..ClassCache::default()
+        };
+        self.classes.insert(Arc::clone(&class), window);
+        class
+    }
+
+    /// Moves the jobs with the concurrency key of `class` into their own class, which inherits the original class's
+    /// boundary.
+    fn split(&mut self, class: JobClass) -> Arc<JobClass> {
+        let from = JobClass {
+            key: None,
+            ..class.clone()
+        };
+        let class = Arc::new(class);
+        let mut window = ClassCache {
+            boundary: self.uncached_boundary(&from).clone(),
+            ..ClassCache::default()
+        };
+        if let Some((from, _)) = self.classes.get_key_value(&from) {
+            let from = Arc::clone(from);
+            self.change(&from, |w| {
+                window.boundary = w.boundary.clone();
+                window.items = w
+                    .items
+                    .extract_if(.., |_, v| v.concurrency_key == class.key)
+                    .collect();
+            });
+        }
+        self.classes.insert(Arc::clone(&class), window);
+        self.keyed += 1;
+        class
+    }
+
+    /// Applies `change` to a class and updates `heads`. Drops the class if it is empty and no longer needed.
+    pub(super) fn change<T>(
+        &mut self,
+        class: &Arc<JobClass>,
+        change: impl FnOnce(&mut ClassCache) -> T,
+    ) -> Option<T> {
+        let window = self.classes.get_mut(class)?;
+        let answer = change(window);
+        let first = window.items.first_key_value().map(|(order, _)| order);
+        let head = first.filter(|_| window.held.is_none());
+        if head != window.head.as_ref() {
+            let head = head.cloned();
+            if let Some(old) = std::mem::replace(&mut window.head, head.clone()) {
+                self.heads.remove(&aged(&old, self.ageing));
+            }
+            if let Some(new) = head {
+                self.heads
+                    .insert(aged(&new, self.ageing).into_owned(), Arc::clone(class));
+            }
+        }
+        if window.items.is_empty() && self.can_drop(class) {
+            self.keyed -= usize::from(class.key.is_some());
+            let held = self.classes.remove(class).and_then(|w| w.held);
+            if let Some(by) = held {
+                self.unlist(&by, class);
+            }
+        }
+        Some(answer)
+    }
+
+    /// Whether an empty class can be dropped safely: recreating it would not move its boundary past unread jobs.
+    fn can_drop(&self, class: &JobClass) -> bool {
+        let base = class.key.as_ref().and_then(|_| {
+            let base = JobClass {
+                key: None,
+                ..class.clone()
+            };
+            self.classes.get(&base)
+        });
+        let again = base.map_or_else(|| self.uncached_boundary(class), |w| &w.boundary);
+        self.classes
+            .get(class)
+            .is_some_and(|w| w.boundary >= *again)
+    }
+
+    /// Removes a class from the set of classes that `by` blocks.
+    pub(super) fn unlist(&mut self, by: &ClassBlocker, class: &Arc<JobClass>) {
+        if let Some(classes) = self.held.get_mut(by) {
+            classes.remove(class);
+            if classes.is_empty() {
+                self.held.remove(by);
+            }
+        }
+    }
+
+    /// Whether another class fits. Classes with a concurrency key do not count, or full keys could exclude all other
+    /// work.
+    pub(super) fn can_add_class(&self) -> bool {
+        self.classes.len() - self.keyed < self.limits.classes
+    }
+
+    /// Number of jobs that each class may cache.
+    pub(super) fn share(&self) -> usize {
+        (CACHE_CAPACITY / self.classes.len().max(1)).max(CLASS_CAPACITY_MIN)
+    }
+
+    /// Evicts the last jobs of a class that has grown beyond twice its share.
+    pub(super) fn trim(&mut self, class: &Arc<JobClass>) {
+        let share = self.share();
+        let is_large = |w: &ClassCache| w.items.len() > 2 * share;
+        if !self.classes.get(class).is_some_and(is_large) {
+            return;
+        }
+        self.change(class, |w| {
+            let last = w.items.keys().nth(share).cloned();
+            if let Some(last) = last {
+                w.items.split_off(&last);
+                w.boundary = ReadBoundary::At(last, false);
+            }
+        });
+        self.invalidate_page();
+    }
+}

@@ -1,0 +1,132 @@
+//! Merges a page read from the store into the in-memory ready queue.
+//!
+//! Invariant: a page only advances boundaries that lie inside it, and never past a job that it left out.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::ready_queue::overflow::{SearchProgress, loads_class};
+use crate::ready_queue::page::ReadyPage;
+use crate::ready_queue::{JobClass, QueuePosition, ReadBoundary, ReadyJob, ReadyQueue};
+
+/// Working state for merging one page.
+struct PageMerge {
+    from: ReadBoundary,
+    to: ReadBoundary,
+    skipped_from: BTreeSet<QueuePosition>,
+    withdrawn: BTreeSet<QueuePosition>,
+    searches: Vec<SearchProgress>,
+    /// Classes for which only part of the page fits in memory.
+    full: BTreeSet<Arc<JobClass>>,
+    /// Position of the first job whose class did not fit in memory.
+    outside: Option<ReadBoundary>,
+    added: usize,
+}
+
+impl PageMerge {
+    fn has_inside(&self, edge: &ReadBoundary) -> bool {
+        self.from <= *edge && *edge < self.to
+    }
+}
+
+impl ReadyQueue {
+    /// Merges the page that [`ReadyQueue::begin_page`] requested.
+    pub fn end_page(&mut self, page: ReadyPage) {
+        let Some(loading) = self.loading.take() else {
+            return;
+        };
+        if loading.is_stale {
+            return self.want(Some(loading.from));
+        }
+        let mut merge = PageMerge {
+            from: loading.from,
+            to: page
+                .last
+                .map_or(ReadBoundary::End, |last| ReadBoundary::At(last, true)),
+            skipped_from: page.skipped_from,
+            withdrawn: loading.withdrawn,
+            searches: Vec::new(),
+            full: BTreeSet::new(),
+            outside: None,
+            added: 0,
+        };
+        // Split classes first. A split can empty and drop a class, which is unsafe once the merge has skipped some of
+        // its jobs.
+        for offer in page.items.iter().filter(|offer| offer.is_limited) {
+            let _split = self.class_for(offer.order.0, &offer.value, true);
+        }
+        merge.searches = self.begin_searches(|edge| merge.has_inside(edge));
+        for offer in page.items {
+            self.merge_item(offer, &mut merge);
+        }
+        self.advance_boundaries(&mut merge);
+        self.wanted.take_if(|edge| merge.has_inside(edge));
+        self.empty_pages = if merge.added > 0 {
+            0
+        } else {
+            self.empty_pages + 1
+        };
+        if (self.empty_pages > 0 || self.ageing.is_some()) && self.can_add_class() {
+            // Keep reading, so that the rest of the queue is scanned once rather than for every claim.
+            self.want(Some(self.boundary.clone()));
+        }
+        for offer in loading.offered {
+            self.offer(offer);
+        }
+        // Refill each empty class now, without waiting for the others to run out.
+        self.refill_empty_classes(|_| true);
+        if self.heads.is_empty() {
+            self.want_more(None);
+        }
+    }
+
+    fn merge_item(&mut self, offer: ReadyJob, merge: &mut PageMerge) {
+        let class = match self.class_for(offer.order.0, &offer.value, offer.is_limited) {
+            Ok(class) => class,
+            Err(class) if loads_class(&mut merge.searches, &class, &offer.order) => {
+                self.insert_class(class)
+            }
+            Err(_) => {
+                merge
+                    .outside
+                    .get_or_insert(ReadBoundary::At(offer.order, false));
+                return;
+            }
+        };
+        let share = self.share();
+        let Some(window) = self.classes.get_mut(&class) else {
+            return;
+        };
+        let is_known = window.boundary.covers(&offer.order);
+        let is_passed_by = merge.skipped_from.contains(&offer.order);
+        if is_known && is_passed_by {
+            // The rows that the page skipped may extend beyond the class's boundary.
+            merge.full.insert(Arc::clone(&class));
+        }
+        if is_known || !merge.has_inside(&window.boundary) || merge.full.contains(&class) {
+            return;
+        }
+        if window.items.len() >= share || is_passed_by {
+            window.boundary = ReadBoundary::At(offer.order, false);
+            merge.full.insert(class);
+        } else if !merge.withdrawn.contains(&offer.order) {
+            window.items.insert(offer.order, offer.value);
+            merge.added += 1;
+        }
+    }
+
+    fn advance_boundaries(&mut self, merge: &mut PageMerge) {
+        if merge.has_inside(&self.boundary) {
+            self.boundary = merge.outside.take().unwrap_or_else(|| merge.to.clone());
+        }
+        self.end_searches(std::mem::take(&mut merge.searches), &merge.to);
+        let classes: Vec<_> = self.classes.keys().cloned().collect();
+        for class in classes {
+            self.change(&class, |w| {
+                if merge.has_inside(&w.boundary) && !merge.full.contains(&class) {
+                    w.boundary = merge.to.clone();
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Chooses a worker's next job in a ready queue, by priority, age and the job's preferred workers.
+//!
+//! Invariant: all jobs age equally fast, so their order never changes, and nothing needs rewriting or sorting again.
+
+use std::borrow::Cow;
+
+use crate::ready_queue::{ClaimFilter, JobClass, QueuePosition, ReadBoundary, ReadyQueue};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::outcome::LineValue;
+
+/// The sort key for comparing the first jobs of different classes. With ageing, a job sorts as if it had top priority
+/// but arrived one ageing interval later for each priority level that it lacks.
+pub(super) fn aged(order: &QueuePosition, ageing: Option<Millis>) -> Cow<'_, QueuePosition> {
+    let (rank, at, id) = order;
+    ageing.map_or(Cow::Borrowed(order), |span| {
+        Cow::Owned((
+            0,
+            at.plus(Millis(span.0.saturating_mul(u64::from(*rank)))),
+            id.clone(),
+        ))
+    })
+}
+
+/// If the job prefers other workers than this one, returns the time until which it is reserved for them.
+fn reserved_until(
+    class: &JobClass,
+    order: &QueuePosition,
+    filter: &ClaimFilter,
+) -> Option<Timestamp> {
+    let prefers = class.prefers.as_ref()?;
+    (!filter.admits(&class.kind, &prefers.labels)).then(|| order.1.plus(prefers.wait))
+}
+
+impl ReadyQueue {
+    /// The first job of each unblocked class that matches `filter`.
+    fn firsts(
+        &self,
+        filter: &ClaimFilter,
+    ) -> impl Iterator<Item = (&JobClass, (&QueuePosition, &LineValue))> {
+        let admitted = self
+            .heads
+            .values()
+            .filter(|class| filter.admits(&class.kind, &class.requires));
+        admitted
+            .filter_map(|class| Some((&**class, self.classes.get(class)?.items.first_key_value()?)))
+    }
+
+    /// The first item that a worker may have at `now`.
+    #[must_use]
+    pub fn find(
+        &self,
+        filter: &ClaimFilter,
+        now: Timestamp,
+    ) -> Option<(&QueuePosition, &LineValue)> {
+        self.firsts(filter).find_map(|(class, item)| {
+            reserved_until(class, item.0, filter)
+                .is_none_or(|at| at <= now)
+                .then_some(item)
+        })
+    }
+
+    /// The earliest time at which a job reserved for preferred workers becomes available to this worker.
+    #[must_use]
+    pub fn opens_at(&self, filter: &ClaimFilter) -> Option<Timestamp> {
+        self.firsts(filter)
+            .filter_map(|(class, item)| reserved_until(class, item.0, filter))
+            .min()
+    }
+
+    /// Rank of the first unblocked job, for comparison with the queue's other tenants. The lowest rank goes first.
+    #[must_use]
+    pub fn head_rank(&self) -> Option<u64> {
+        let ((rank, at, _), _) = self.heads.first_key_value()?;
+        Some(self.ageing.map_or(u64::from(*rank), |span| {
+            at.since(Timestamp::MIN).0 / span.0.max(1)
+        }))
+    }
+
+    /// Applies the queue's ageing setting. Classes depend on it, so a change makes a non-empty queue reload.
+    pub fn age_by(&mut self, ageing: Option<Millis>) {
+        if ageing != self.ageing && !self.is_idle() {
+            self.invalidate_page();
+            *self = Self {
+                wanted: Some(ReadBoundary::Start),
+                loading: self.loading.take(),
+                ..Self::default()
+            };
+        }
+        self.ageing = ageing;
+    }
+}

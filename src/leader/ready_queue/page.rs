@@ -1,0 +1,134 @@
+//! Reads a page of a ready queue from the store.
+//!
+//! Invariant: among rows with equal values, a page returns only the first ones, and marks where it began to skip. So a
+//! long run of blocked jobs costs a scan but no memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use crate::ready_queue::{QueuePosition, ReadBoundary, ReadyJob};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_model::command::outcome::LineValue;
+use punctual_store::{Direction, Family, KeyRange, View, keys, value};
+
+/// Maximum number of rows with equal values in a page.
+const EQUAL_ROWS_MAX: usize = 1_024;
+/// Maximum total number of rows in a page.
+const ITEMS: usize = 8_192;
+
+/// The part of a stored ready queue to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadyPageRequest {
+    /// Where the read starts.
+    pub from: ReadBoundary,
+    /// Maximum number of rows to scan.
+    pub rows: usize,
+}
+
+/// The result of reading part of a stored ready queue.
+#[derive(Debug, Default)]
+pub struct ReadyPage {
+    /// Jobs in queue order. The caller must set `is_limited`, because the stored rows do not record it.
+    pub items: Vec<ReadyJob>,
+    /// Positions from which (inclusive) the page skipped rows with the same value.
+    pub skipped_from: BTreeSet<QueuePosition>,
+    /// Number of rows scanned.
+    pub scanned: usize,
+    /// Position of the last scanned row, or `None` if the scan reached the end of the queue.
+    pub last: Option<QueuePosition>,
+}
+
+/// Maps a row's bytes to its decoded value and its count in this page. A backlog usually has few distinct values.
+type ValueCounts = BTreeMap<Vec<u8>, (LineValue, usize)>;
+
+/// Reads a page. Blocks on the disk.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+pub fn read(
+    view: &dyn View,
+    queue: QueueNo,
+    tenant: TenantNo,
+    wanted: &ReadyPageRequest,
+) -> Result<ReadyPage, Fault> {
+    let prefix = keys::ready_prefix(queue, tenant);
+    let mut range = KeyRange::prefix(&prefix);
+    if let ReadBoundary::At((rank, at, id), with) = &wanted.from {
+        range.from = keys::ready(queue, tenant, 9_u8.saturating_sub(*rank), *at, id);
+        if *with {
+            range.from.push(0);
+        }
+    }
+    let mut page = ReadyPage::default();
+    let mut fault = None;
+    let (mut last, mut seen) = (Vec::new(), ValueCounts::new());
+    let mut is_whole = true;
+    view.scan(
+        Family::Queues,
+        &range,
+        Direction::Forward,
+        &mut |key, bytes| {
+            if page.scanned >= wanted.rows || page.items.len() >= ITEMS {
+                is_whole = false;
+                return ControlFlow::Break(());
+            }
+            page.scanned += 1;
+            if last.first() != key.get(prefix.len()) {
+                // Restart the counts for each priority, because its jobs may form separate classes.
+                seen.clear();
+            }
+            last.clear();
+            last.extend_from_slice(key.get(prefix.len()..).unwrap_or_default());
+            match add_row(&last, bytes, &mut seen, &mut page) {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(why) => {
+                    fault = Some(why);
+                    ControlFlow::Break(())
+                }
+            }
+        },
+    )?;
+    if let Some(fault) = fault {
+        return Err(fault);
+    }
+    if !is_whole {
+        page.last = Some(order_of(&last)?);
+    }
+    Ok(page)
+}
+
+/// Adds a row to the page, unless the page has enough rows with the same value.
+fn add_row(
+    order: &[u8],
+    bytes: &[u8],
+    seen: &mut ValueCounts,
+    page: &mut ReadyPage,
+) -> Result<(), Fault> {
+    if !seen.contains_key(bytes) {
+        seen.insert(bytes.to_vec(), (value::decode(bytes)?, 0));
+    }
+    let Some((value, count)) = seen.get_mut(bytes) else {
+        return Ok(());
+    };
+    *count += 1;
+    if *count > EQUAL_ROWS_MAX + 1 {
+        return Ok(());
+    }
+    let order = order_of(order)?;
+    if *count > EQUAL_ROWS_MAX {
+        page.skipped_from.insert(order.clone());
+    }
+    page.items.push(ReadyJob {
+        order,
+        value: value.clone(),
+        is_limited: false,
+    });
+    Ok(())
+}
+
+fn order_of(key: &[u8]) -> Result<QueuePosition, Fault> {
+    let (priority, at, id) = keys::decode_queue_order(key)
+        .ok_or_else(|| Fault::corrupt("a key in a ready queue cannot be decoded"))?;
+    Ok((9_u8.saturating_sub(priority), at, id))
+}

@@ -1,0 +1,78 @@
+//! Caches compiled schedule rules, so that a rule is not compiled each time it fires.
+//!
+//! Invariants:
+//! 1. A cached rule is valid for one schedule definition (incarnation and generation) and one revision of the calendar
+//!    data.
+//! 2. The cache holds at most [`CACHE_MAX`] rules, and keeps the recently used ones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::rule_compiler::RuleCompiler;
+use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
+use punctual_calendar::CompiledRule;
+use punctual_model::calendars::CalendarData;
+use punctual_model::schedule::Schedule;
+
+/// Maximum number of cached rules.
+pub const CACHE_MAX: usize = 20_000;
+
+type RuleKey = (TenantNo, ScheduleId);
+/// A schedule's incarnation and generation, and the revision of the calendar data.
+type RuleVersion = (u64, u64, Revision);
+type CachedRule = (RuleVersion, Arc<CompiledRule>);
+
+/// An approximate LRU cache. Used entries move to `young`. When `young` is full, it replaces `old`.
+#[derive(Debug, Default)]
+struct TwoGenerationCache {
+    young: BTreeMap<RuleKey, CachedRule>,
+    old: BTreeMap<RuleKey, CachedRule>,
+}
+
+#[derive(Debug, Default)]
+pub struct RuleCache {
+    pub(crate) compiler: RuleCompiler,
+    cache: Mutex<TwoGenerationCache>,
+}
+
+impl RuleCache {
+    /// Returns a schedule's rule, compiled with the calendar data of revision `basis`.
+    ///
+    /// # Errors
+    /// See [`RuleCompiler::stored`].
+    pub fn compiled(
+        &self,
+        calendars: &CalendarData,
+        tenant: &TenantId,
+        schedule: &Schedule,
+        basis: Revision,
+    ) -> Result<Arc<CompiledRule>, String> {
+        let name = (schedule.tenant, schedule.id.clone());
+        let of = (schedule.incarnation, schedule.generation, basis);
+        if let Some(rule) = self.cache.lock().get(&name, of) {
+            return Ok(rule);
+        }
+        let rule = Arc::new(self.compiler.stored(calendars, tenant, schedule, basis)?);
+        self.cache.lock().insert(name, (of, Arc::clone(&rule)));
+        Ok(rule)
+    }
+}
+
+impl TwoGenerationCache {
+    fn get(&mut self, name: &RuleKey, wanted: RuleVersion) -> Option<Arc<CompiledRule>> {
+        if let Some(found) = self.old.remove(name) {
+            self.insert(name.clone(), found);
+        }
+        let (of, rule) = self.young.get(name)?;
+        (*of == wanted).then(|| Arc::clone(rule))
+    }
+
+    fn insert(&mut self, name: RuleKey, cached: CachedRule) {
+        if self.young.len() >= CACHE_MAX / 2 {
+            self.old = std::mem::take(&mut self.young);
+        }
+        self.young.insert(name, cached);
+    }
+}

@@ -1,0 +1,90 @@
+//! Defines notification settings, and the state that remembers which notifications were sent. A notification itself is
+//! an ordinary execution.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::due::DueKey;
+use punctual_base::ids::{ChannelId, Kind, QueueId};
+use punctual_base::time::{Millis, Timestamp};
+pub use punctual_base::vocabulary::NoticeEvent;
+
+/// The notification settings of a schedule or execution: which events to report, and the jobs that deliver them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notify {
+    /// The events to report.
+    pub on: BTreeSet<NoticeEvent>,
+    /// Notify when the schedule has had no success for this long; `None`: disabled.
+    pub not_succeeded_within: Option<Millis>,
+    /// Minimum time between two notifications for the same schedule and event.
+    pub at_most_every: Millis,
+    /// The queue for notification jobs, which is created if it does not exist.
+    pub queue: QueueId,
+    /// The kind of the notification jobs.
+    pub kind: Kind,
+    /// Labels that a worker needs to claim the notification jobs.
+    pub requires: BTreeMap<String, String>,
+    /// The JSON text that precedes the event in the notification's payload.
+    #[serde(with = "serde_bytes")]
+    pub before: Vec<u8>,
+    /// The JSON text that follows the event in the notification's payload.
+    #[serde(with = "serde_bytes")]
+    pub after: Vec<u8>,
+    /// Notify when an attempt has run for this long; `None`: disabled.
+    pub running_longer_than: Option<Millis>,
+    /// Channels of the job's tenant that are notified.
+    pub channels: BTreeSet<ChannelId>,
+}
+
+impl Notify {
+    /// Whether a worker or URL is notified, in addition to any channels.
+    #[must_use]
+    pub fn has_own_destination(&self) -> bool {
+        self.channels.is_empty() || self.kind.as_str() != crate::channel::KIND
+    }
+}
+
+/// The latest notifications sent to one destination about one schedule, kind or circuit breaker, by event.
+pub type NotificationHistory = BTreeMap<NoticeEvent, Told>;
+
+/// Whether a success after this event counts as a recovery.
+#[must_use]
+pub const fn is_problem(event: NoticeEvent) -> bool {
+    matches!(
+        event,
+        NoticeEvent::DeadLettered
+            | NoticeEvent::Failed
+            | NoticeEvent::Skipped
+            | NoticeEvent::PausedItself
+            | NoticeEvent::NotSucceeded
+            | NoticeEvent::RunningLong
+    )
+}
+
+/// Whether a problem was reported, and no recovery since.
+#[must_use]
+pub fn has_problem(memory: &NotificationHistory) -> bool {
+    let mut all = memory.iter();
+    all.any(|(event, told)| is_problem(*event) && told.at.is_some())
+}
+
+/// Tracks the notifications sent for one type of event, to limit their rate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Told {
+    /// Log time of the latest notification.
+    pub at: Option<Timestamp>,
+    /// Number of notifications suppressed since the latest one, because of `at_most_every` or a quota.
+    pub left_out: u64,
+}
+
+/// The timer for a schedule's `not_succeeded_within` notification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alarm {
+    /// Maximum time without a successful run.
+    pub within: Millis,
+    /// The time of the last success, or the time when monitoring began.
+    pub since: Timestamp,
+    /// The timer's entry in the due index, at or before the deadline; `None` once the alarm has fired.
+    pub due_key: Option<DueKey>,
+}

@@ -1,0 +1,391 @@
+//! Starts and stops the components of a node in the right order.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+
+use crate::boot_clock::BootClock;
+use crate::certificates::Certificates;
+use crate::http_calls::BuiltInHttpWorker;
+use crate::identity::{has_generated_id, identify, join_cluster, presence, restart_if_replaced};
+use crate::manual_clock::clock_of;
+use crate::read_failures::{ReadFailureHandler, stop_if_damaged};
+use crate::resource_limits::recent_free_bytes;
+use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
+use crate::stop::{ShutdownSignals, end_process, raft_hook};
+use crate::{DataDir, NodeError, disk, reload, store_maintenance};
+use punctual_api::access::FirstToken;
+use punctual_api::access::first_token::maintain_access;
+use punctual_api::forward::{self, ForwardReceiver};
+use punctual_api::members::audit_members;
+use punctual_api::{Api, ApiComponents};
+use punctual_base::fault::Fault;
+use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
+use punctual_base::width;
+use punctual_client::worker::Shutdown;
+use punctual_config::{ClockMode, ServeConfig};
+use punctual_console::Console;
+use punctual_leader::clock::{NoTrustedTimeStore, TrustedTimeStore};
+use punctual_leader::peer_clocks::MeasuredClocks;
+use punctual_leader::{Leader, LeaderDependencies};
+use punctual_oidc::Sso;
+use punctual_raft::net::{ListenerDependencies, TcpTransport, handshake_with_all, listen};
+use punctual_raft::{
+    Consensus, ForwardHandler, RaftDependencies, RequestForwarder, TokioNode, other_voters,
+};
+use punctual_rocks::log::RocksLog;
+use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_state::replica::Replica;
+use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
+use punctual_store::log::LogStore;
+use punctual_store::log::high_water_mark::REJOIN_INSTRUCTIONS;
+use punctual_store::log::peer_positions::PeerLogPositions;
+use punctual_store::{ErrorReportingStore, StateStore, WriteBack};
+
+/// How long a graceful shutdown waits for another node to become leader.
+const HAND_OVER: Duration = Duration::from_secs(3);
+
+/// Runs the node until it gets a signal to stop. The store may keep up to `open_files` files open.
+pub(super) async fn serve(
+    config: ServeConfig,
+    data: &DataDir,
+    open_files: u16,
+    first: FirstToken,
+    background: crate::Background,
+    raft_handle: Handle,
+) -> Result<(), NodeError> {
+    let issuers = issuers(&config)?;
+    let signals = ShutdownSignals::listen()?;
+    let listener = listening(config.listen, punctual_http::listen(config.listen))?;
+    let (replica, unreadable) = open_state(&config, data, open_files)?;
+    let clock = clock_of(&config, data, &replica)?;
+    let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), clock));
+    let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
+    let _reloading = (tls.watch_files(&rt), reload::on_hangup(&config, &tls, &rt)?);
+    let config = identify(config, data, &replica, &tls, &rt).await?;
+    let late = Arc::new(DeferredForwardHandler::default());
+    let raft = start_raft(&config, data, &replica, &late, &tls, (&rt, raft_handle)).await?;
+    unreadable.set_consensus(Arc::downgrade(&raft.node) as _);
+    let settings = leader_settings(&config);
+    let peers = MeasuredClocks::new(
+        Arc::clone(&raft.node) as Arc<dyn Consensus>,
+        rt.clock(),
+        settings.clock.skew,
+    );
+    let leader = Leader::start(LeaderDependencies {
+        consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
+        replica: Arc::clone(&replica),
+        runtime: Arc::clone(&rt),
+        peers: Arc::new(peers),
+        time_store: kept_clock(&config, data),
+        on_unfit: Box::new(stop_if_damaged(Arc::clone(&replica))),
+        settings,
+    });
+    let reserve = config.disk_reserve.unwrap_or(0);
+    let _upkeep = start_maintenance(data, reserve, &replica, &raft, &rt);
+    let api = Api::new(ApiComponents {
+        leader,
+        consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
+        replica: Arc::clone(&replica),
+        forward: Arc::clone(&raft.node) as Arc<dyn RequestForwarder>,
+        runtime: Arc::clone(&rt),
+        free_bytes: Box::new(recent_free_bytes(data.path().to_owned())),
+        certificate_expiry: tls.expiry(),
+        routes: punctual_handlers::all(),
+        config: api_config(&config, reserve),
+    });
+    api.enable_sso(issuers);
+    api.set_pages(Arc::new(Console::default()));
+    late.0
+        .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
+    let calls = BuiltInHttpWorker::start(&config, &api, &rt)
+        .map_err(|error| NodeError::Config(format!("http_calls: {error}")))?;
+    let _tasks = start_tasks(&config, &api, first, background);
+    announce(&config, raft.node.status().members.voters.is_empty());
+    let told = calls.as_ref().map(BuiltInHttpWorker::shutdown);
+    let parts = (Arc::clone(&raft.node), Arc::clone(&api), Arc::clone(&rt));
+    let stop = shut_down_on_signal(signals, told, parts);
+    punctual_http::serve(api, listener, tls.clients, server_config(&config), stop).await;
+    if let Some(calls) = calls {
+        calls.ended().await;
+    }
+    raft.node.shutdown().await;
+    let last = Arc::clone(&replica);
+    if let Some(Err(fault)) = punctual_base::rt::blocking(rt.as_ref(), move || last.flush()).await {
+        return Err(fault.into());
+    }
+    tracing::info!("stopped");
+    Ok(())
+}
+
+fn issuers(config: &ServeConfig) -> Result<Sso, NodeError> {
+    Sso::new(&config.oidc).map_err(|(key, why)| NodeError::Config(format!("{key}: {why}")))
+}
+
+/// Starts the tasks that write through the API.
+fn start_tasks(
+    config: &ServeConfig,
+    api: &Arc<Api>,
+    first: FirstToken,
+    background: crate::Background,
+) -> Vec<AbortOnDrop> {
+    let rt = &api.runtime;
+    let mut tasks = vec![
+        rt.spawn("access", Box::pin(maintain_access(Arc::clone(api), first))),
+        rt.spawn("background", background(Arc::clone(api), config)),
+    ];
+    if config.peer_listen.is_some() {
+        tasks.push(rt.spawn("members", Box::pin(audit_members(Arc::clone(api)))));
+    }
+    tasks.into_iter().map(AbortOnDrop::from).collect()
+}
+
+/// Starts flushing the state and watching the disk.
+fn start_maintenance(
+    data: &DataDir,
+    reserve: u64,
+    replica: &Arc<Replica>,
+    raft: &RunningRaft,
+    rt: &Arc<dyn Runtime>,
+) -> [AbortOnDrop; 2] {
+    let on_fault: store_maintenance::FaultCallback = Arc::new(|fault| end_process(fault));
+    let keeping = store_maintenance::run(Arc::clone(replica), Arc::clone(rt), on_fault);
+    let watching = disk::watch(data.path().to_owned(), reserve, Arc::clone(&raft.node) as _);
+    [
+        rt.spawn("upkeep", keeping),
+        rt.spawn("disk", Box::pin(watching)),
+    ]
+    .map(AbortOnDrop::from)
+}
+
+/// Waits for a signal to stop, then stops accepting work and transfers leadership.
+async fn shut_down_on_signal(
+    mut signals: ShutdownSignals,
+    calls: Option<Shutdown>,
+    (node, api, rt): (Arc<TokioNode>, Arc<Api>, Arc<dyn Runtime>),
+) {
+    let signal = signals.next().await;
+    tracing::info!(
+        signal,
+        "stopping: finishing requests in progress (a second signal stops at once)"
+    );
+    super::full_disk::disable_restart();
+    api.begin_stop();
+    if let Some(calls) = calls {
+        calls.drain();
+    }
+    hand_over(node.as_ref()).await;
+    let _ends_with_the_process = rt.spawn("second signal", end_on(signals));
+}
+
+async fn hand_over(node: &dyn Consensus) {
+    let status = node.status();
+    if status.is_leader() && status.members.voters.len() > 1 {
+        let taken = tokio::time::timeout(HAND_OVER, node.transfer_leader(None)).await;
+        if !matches!(taken, Ok(true)) {
+            tracing::info!(
+                "no other node took over leadership in time; the others will elect a leader"
+            );
+        }
+    }
+}
+
+fn end_on(mut signals: ShutdownSignals) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let signal = signals.next().await;
+        tracing::warn!(signal, "stopping at once; no acknowledged write is lost");
+        std::process::exit(130);
+    })
+}
+
+fn listening(
+    address: SocketAddr,
+    listener: std::io::Result<TcpListener>,
+) -> Result<TcpListener, NodeError> {
+    listener.map_err(|source| NodeError::Listen { address, source })
+}
+
+fn open_state(
+    config: &ServeConfig,
+    data: &DataDir,
+    open_files: u16,
+) -> Result<(Arc<Replica>, Arc<ReadFailureHandler>), NodeError> {
+    let size = width::to_usize;
+    let memory = RocksMemory::new(
+        size(config.store.cache_bytes),
+        size(config.store.write_buffer_bytes),
+    )
+    .with_open_files(open_files)
+    .with_file_bytes(disk::file_bytes(data.path()));
+    let store = RocksStore::open(data.path(), &memory)?;
+    let unreadable = Arc::new(ReadFailureHandler::default());
+    let met = Arc::clone(&unreadable);
+    // Keep the buffer small, because the state machine waits while a full buffer is written.
+    let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
+    let read_ahead = size(config.store.cache_bytes / 3).min(64 << 20);
+    let store = WriteBack::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
+    let store = ErrorReportingStore::new(Arc::new(store), Arc::new(move |fault| met.handle(fault)));
+    let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
+    Ok((Arc::new(replica), unreadable))
+}
+
+fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore> {
+    match config.clock {
+        ClockMode::System => Arc::new(BootClock::new(data.path())),
+        // A manual clock restarts with each process and never jumps, so no trusted time is saved.
+        ClockMode::Manual => Arc::new(NoTrustedTimeStore),
+    }
+}
+
+/// The Raft node, and the background tasks that must live as long as it does.
+struct RunningRaft {
+    node: Arc<TokioNode>,
+    _listener: Option<AbortOnDrop>,
+    _greetings: AbortOnDrop,
+    _entrance: AbortOnDrop,
+}
+
+async fn start_raft(
+    config: &ServeConfig,
+    data: &DataDir,
+    replica: &Arc<Replica>,
+    late: &Arc<DeferredForwardHandler>,
+    tls: &Certificates,
+    (api_rt, handle): (&Arc<dyn Runtime>, Handle),
+) -> Result<RunningRaft, NodeError> {
+    let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(handle.clone(), api_rt.clock()));
+    if config.accept_data_loss {
+        accept_loss(config, data, &replica.applied())?;
+    }
+    let log = RocksLog::open_sized(data.path(), disk::file_bytes(data.path()))?;
+    let log: Arc<dyn LogStore> = Arc::new(log);
+    let presence = presence(config, data, replica, tls, rt.as_ref())?;
+    let presence = restart_if_replaced(presence, config, Arc::downgrade(&log));
+    let transport =
+        TcpTransport::forwarding_on(presence.clone(), Arc::clone(&rt), Arc::clone(api_rt));
+    let parts = RaftDependencies {
+        id: config.node_id,
+        cluster: config.cluster_name.clone(),
+        settings: raft_settings(config),
+        log,
+        peer_progress: PeerLogPositions::open(data.path())?,
+        machine: Arc::clone(replica) as Arc<dyn ReplicatedStateMachine>,
+        transport: Arc::new(transport.clone()),
+        forwards: Arc::clone(late) as Arc<dyn ForwardHandler>,
+        rt: Arc::clone(&rt),
+        on_stop: raft_hook(data.path().to_owned()),
+    };
+    let members = members(config);
+    let id = config.node_id;
+    let is_alone = !config.join && members.len() == 1 && !has_generated_id(config);
+    let introduced = match presence.directory_ids.is_new() || config.join {
+        true => handshake_with_all(&transport, id, &members),
+        false => Box::pin(std::future::ready(())),
+    };
+    // Start Raft inside its own runtime, so that all of its tasks run there.
+    let starting = handle.spawn(async move {
+        let (node, handler) = TokioNode::start(parts).await?;
+        introduced.await;
+        if is_alone {
+            node.bootstrap(members).await?;
+        }
+        Ok::<_, Fault>((node, handler))
+    });
+    let (node, handler) = starting
+        .await
+        .map_err(|e| NodeError::Config(format!("node {id}: Raft did not start: {e}")))??;
+    let node = Arc::new(node);
+    let consensus: std::sync::Weak<dyn Consensus> = Arc::downgrade(&node) as _;
+    let greetings = presence.start_handshakes(&transport, consensus, &rt);
+    let entrance = join_cluster(config, &node, &presence, rt.as_ref());
+    let parts = ListenerDependencies {
+        local: presence,
+        handler,
+        rt,
+        forward_rt: Arc::clone(api_rt),
+    };
+    let listener = config.peer_listen.map(|at| listen_for_peers(at, parts));
+    Ok(RunningRaft {
+        node,
+        _listener: listener.transpose()?,
+        _greetings: greetings.into(),
+        _entrance: entrance,
+    })
+}
+
+/// Resets the log to continue after the last applied entry. Fails if other voters could rely on the lost entries.
+fn accept_loss(
+    config: &ServeConfig,
+    data: &DataDir,
+    state: &AppliedPosition,
+) -> Result<(), NodeError> {
+    match other_voters(state, config.node_id)? {
+        0 => Ok(RocksLog::accept_loss(data.path(), state.position)?),
+        others => Err(NodeError::Config(format!(
+            "--accept-data-loss is only for a single node, and this cluster has {others} other voters: {REJOIN_INSTRUCTIONS}"
+        ))),
+    }
+}
+
+fn listen_for_peers(
+    address: SocketAddr,
+    parts: ListenerDependencies,
+) -> Result<AbortOnDrop, NodeError> {
+    let socket = listening(address, rt::listen(address, None))?;
+    Ok(listen(socket, parts).into())
+}
+
+/// Logs the node's URL. For a node that waits to join a cluster, also logs how to add it.
+fn announce(config: &ServeConfig, is_alone: bool) {
+    let url = config.own_api_url();
+    tracing::info!(
+        node = config.node_id,
+        version = env!("CARGO_PKG_VERSION"),
+        url,
+        data_dir = %config.data_dir.display(),
+        connections_max = config.bounds.connections_max,
+        "serving; console at {url}, API page at {url}/docs"
+    );
+    if config.dev {
+        tracing::info!("no authentication: only this machine can reach the API");
+    } else if config.insecure_no_auth {
+        tracing::warn!(
+            "insecure_no_auth: anyone who can reach {} has full access without a token",
+            config.listen
+        );
+    }
+    if config.join && is_alone && !has_generated_id(config) {
+        announce_joining(config);
+    }
+}
+
+fn announce_joining(config: &ServeConfig) {
+    let peer = config.peer_listen.map(|a| a.to_string());
+    tracing::info!(
+        "this node is empty and waits to be added. If it replaces a voter that lost its data, and the cluster has a peer \
+         secret or peer TLS, that happens automatically. To add it as a new node, run: punctual --server URL-OF-A-MEMBER \
+         cluster add-member --node {} --peer {} --api {}",
+        config.node_id,
+        peer.unwrap_or_default(),
+        config.own_api_url()
+    );
+}
+
+/// A handler for forwarded requests that is set later. They can arrive as soon as Raft runs, before the API has
+/// started.
+#[derive(Default)]
+struct DeferredForwardHandler(OnceLock<ForwardReceiver>);
+
+impl ForwardHandler for DeferredForwardHandler {
+    fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {
+        match self.0.get() {
+            Some(handler) => handler.handle(from, request),
+            None => Box::pin(std::future::ready(forward::starting_response())),
+        }
+    }
+}

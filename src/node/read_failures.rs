@@ -1,0 +1,58 @@
+//! Handles failures to read this node's state.
+//!
+//! A damaged block makes the same requests, or the leader's loop, fail forever. So the node exits if other voters,
+//! which have intact copies, can take over. A single node keeps serving the readable data, unless its leader loop needs
+//! the damaged rows.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use super::stop::end_process;
+use punctual_base::fault::Fault;
+use punctual_raft::{Consensus, unreadable};
+use punctual_state::replica::Replica;
+
+/// Decides whether a failed read stops the node, depending on whether there are other voters.
+#[derive(Default)]
+pub(super) struct ReadFailureHandler {
+    consensus: OnceLock<Weak<dyn Consensus>>,
+    is_logged: AtomicBool,
+}
+
+impl ReadFailureHandler {
+    /// Sets the source of the cluster's membership, once Raft has started.
+    pub(super) fn set_consensus(&self, consensus: Weak<dyn Consensus>) {
+        let _set_once = self.consensus.set(consensus);
+    }
+
+    /// Handles a failed read. If the node keeps running, the reader also gets the fault.
+    pub(super) fn handle(&self, fault: &Fault) {
+        let Some(consensus) = self.consensus.get().and_then(Weak::upgrade) else {
+            return; // During startup, the caller reports the error.
+        };
+        let status = consensus.status();
+        if status.members.voters.keys().any(|id| *id != status.id) {
+            end_process(&unreadable(fault));
+        }
+        if !self.is_logged.swap(true, Ordering::AcqRel) {
+            tracing::error!(
+                %fault,
+                "part of the state cannot be read, and no other node has it: requests for it fail with 500, and other requests \
+                 still work. Check the disk"
+            );
+        }
+    }
+}
+
+/// Returns the callback for a failed leader loop, which exits if the store is damaged. Otherwise the node would become
+/// leader and resign again forever.
+pub(super) fn stop_if_damaged(replica: Arc<Replica>) -> impl Fn() {
+    move || {
+        if let Some(fault) = replica.store().damage() {
+            end_process(&Fault::Lost(format!(
+                "this node cannot be the leader because part of its state cannot be read ({fault}), and no other node has it. \
+                 Check the disk. If this repeats after a restart, run: punctual backup restore"
+            )));
+        }
+    }
+}

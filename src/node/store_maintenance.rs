@@ -1,0 +1,88 @@
+//! Runs the state store's background maintenance on every node. It flushes by age and amount of work, so that a restart
+//! replays little and the log can be purged. It also deletes the files of expired history, and reads rows to compute
+//! state digests.
+//!
+//! Invariant: at most [`FLUSH_AFTER`] or [`FLUSH_WEIGHT`] of work is replayed after a crash. The store also flushes by
+//! itself when its memory budget is full.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use punctual_base::fault::Fault;
+use punctual_base::rt::{Runtime, blocking};
+use punctual_state::digest::below_watermarks;
+use punctual_state::replica::Replica;
+use punctual_state::state_machine::ReplicatedStateMachine;
+
+/// Age of unflushed work at which it is flushed.
+pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
+/// Amount of unflushed work at which it is flushed. A batch of a hundred leases counts as a hundred.
+pub(super) const FLUSH_WEIGHT: u64 = 120_000;
+/// How often the files of expired history (below the watermarks) are deleted.
+const DISCARD_EVERY: Duration = Duration::from_secs(300);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Number of bytes that each maintenance round reads for a state digest.
+const DIGEST_BYTES: usize = 4 << 20;
+
+/// Callback for a fault. In production, it ends the process.
+pub(super) type FaultCallback = Arc<dyn Fn(&Fault) + Send + Sync>;
+
+/// Runs the maintenance loop until the future is dropped.
+pub(super) fn run(
+    replica: Arc<Replica>,
+    rt: Arc<dyn Runtime>,
+    on_fault: FaultCallback,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut flushed_at = Instant::now();
+        let mut discarded_at = Instant::now();
+        loop {
+            sleep(LOOK_EVERY).await;
+            let waiting = replica.unflushed_weight();
+            let due = flushed_at.elapsed() >= FLUSH_AFTER && waiting > 0;
+            if due || waiting >= FLUSH_WEIGHT {
+                let store = Arc::clone(&replica);
+                let flushed = blocking(rt.as_ref(), move || store.flush().map(drop)).await;
+                report(flushed, &on_fault);
+                flushed_at = Instant::now();
+            } else if waiting == 0 {
+                flushed_at = Instant::now();
+            }
+            if replica.digests.is_reading() {
+                let store = Arc::clone(&replica);
+                // Ignore the result: the store has already reported any failed read to `read_failures`.
+                let _heard = blocking(rt.as_ref(), move || store.digests.step(DIGEST_BYTES)).await;
+            } else if discarded_at.elapsed() >= DISCARD_EVERY {
+                let store = Arc::clone(&replica);
+                let done = blocking(rt.as_ref(), move || discard(&store)).await;
+                report(done, &on_fault);
+                discarded_at = Instant::now();
+            }
+        }
+    })
+}
+
+fn report(done: Option<Result<(), Fault>>, on_fault: &FaultCallback) {
+    if let Some(Err(fault)) = done {
+        on_fault(&fault);
+    }
+}
+
+/// Deletes the files of expired history. It reads the watermarks and then flushes before deleting, because otherwise a
+/// crash could restore an older watermark whose rows are gone.
+fn discard(replica: &Replica) -> Result<(), Fault> {
+    let cluster = replica.memory().cluster.clone();
+    // Check this after reading the watermarks, so that any digest that starts later sees these watermarks or higher
+    // ones.
+    if replica.digests.is_reading() {
+        return Ok(());
+    }
+    replica.flush()?;
+    for (family, range) in below_watermarks(&cluster) {
+        replica.store().discard_files(family, &range)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,190 @@
+//! Handles one lease of a provider worker: a scan, or one attempt at a step. A step reads the job, asks the server what
+//! to do, writes once, reads again and reports.
+//!
+//! Invariant: the server ends the lease when it accepts the final report. If reporting fails, the worker releases the
+//! lease.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{JOBS_MAX, Provider, excerpt, sent};
+use punctual_client::worker::{Handler, Outcome, Work};
+use punctual_client::{Call, Client, Error};
+use punctual_wire::v1::{ProviderJob, ScanReport, StepReport};
+use punctual_wire::{
+    Fields, Mutation, ScanAnswer, SendOutcome, SendResult, StepAnswer, StepPayload, system,
+};
+
+/// The timeout of a scan as a multiple of the read timeout, because a scan may read many pages.
+const READS_IN_A_SCAN: u32 = 6;
+
+pub(super) struct ProviderLeaseHandler {
+    pub provider: Provider,
+    pub client: Client,
+}
+
+impl Handler for ProviderLeaseHandler {
+    const ENDS_LEASE: bool = true;
+
+    async fn run(&self, work: Work) -> Outcome {
+        let done = match (work.lease().kind.as_str(), work.payload::<StepPayload>()) {
+            (system::SCAN, _) => self.scan(&work).await,
+            (system::STEP, Ok(step)) => self.step(&work, &step.name).await,
+            _ => {
+                return Outcome::fail_for_good(
+                    "Payload",
+                    "a provider worker runs only executions of the kinds sys.step and sys.scan",
+                );
+            }
+        };
+        let Err(error) = done else {
+            return Outcome::success();
+        };
+        tracing::warn!(provider = self.provider.name, %error, "the server did not accept this provider worker's report");
+        Outcome::Release {
+            delay: Duration::from_secs(if error.is_transient() { 1 } else { 30 }),
+            reason: error.to_string(),
+        }
+    }
+}
+
+/// Removes the run history from the jobs of a report, and returns whether there was any.
+fn remove_runs(report: &mut Value) -> bool {
+    let jobs = match report["jobs"].is_array() {
+        true => report["jobs"].as_array_mut().map(Vec::as_mut_slice),
+        false => report.get_mut("job").map(std::slice::from_mut),
+    };
+    let jobs = jobs.into_iter().flatten().filter_map(Value::as_object_mut);
+    jobs.filter_map(|job| job.remove("runs")).count() > 0
+}
+
+impl ProviderLeaseHandler {
+    /// Sends a report to `steps:report` or `scans:report`.
+    async fn report<T: DeserializeOwned + Send>(
+        &self,
+        work: &Work,
+        noun: &str,
+        report: &(impl Serialize + Sync),
+    ) -> Result<T, Error> {
+        let post =
+            || Call::repeatable_post(format!("/v1/queues/{}/{noun}:report", work.lease().queue));
+        let first = self
+            .client
+            .call(post().json(report)?)
+            .await
+            .map(|answer| answer.value);
+        // Servers of release 0.1.0 reject the field `runs`, so retry without it.
+        if matches!(&first, Err(Error::Problem(problem)) if problem.code == "invalid_request")
+            && let Ok(mut report) = serde_json::to_value(report)
+            && remove_runs(&mut report)
+        {
+            return Ok(self.client.call(post().json(&report)?).await?.value);
+        }
+        first
+    }
+
+    async fn read(&self, name: Option<&str>) -> Result<Vec<ProviderJob>, String> {
+        let limit = self.provider.read_timeout * name.map_or(READS_IN_A_SCAN, |_| 1);
+        let error = match timeout(limit, self.provider.adapter.read(name)).await {
+            Ok(Ok(jobs)) if jobs.len() <= JOBS_MAX => return Ok(jobs),
+            Ok(Ok(_)) => {
+                format!(
+                    "the provider has more than {JOBS_MAX} jobs; split it into several providers"
+                )
+            }
+            Ok(Err(error)) => excerpt(&error),
+            Err(_) => {
+                format!("no response within {limit:?}; check the provider, or raise read_timeout")
+            }
+        };
+        tracing::warn!(
+            provider = self.provider.name,
+            error,
+            "the provider cannot be read"
+        );
+        Err(error)
+    }
+
+    async fn scan(&self, work: &Work) -> Result<(), Error> {
+        let report = |read: Result<Vec<ProviderJob>, String>| async move {
+            let mut report = ScanReport::default();
+            report
+                .worker_id
+                .clone_from(&self.provider.settings.worker_id);
+            report.lease = work.lease().reference();
+            report.error = read.as_ref().err().cloned();
+            report.jobs = read.ok();
+            self.report::<ScanAnswer>(work, "scans", &report)
+                .await
+                .map(drop)
+        };
+        match report(self.read(None).await).await {
+            // Report the rejection as a scan error, so that operators see it in the provider's health.
+            Err(error) if !error.is_transient() => {
+                report(Err(excerpt(&format!(
+                    "the server rejected the provider's list of jobs: {error}"
+                ))))
+                .await
+            }
+            done => done,
+        }
+    }
+
+    async fn observe(&self, work: &Work, name: &str, sent: Option<SendResult>) -> StepReport {
+        let read = self.read(Some(name)).await;
+        let absent = read.as_ref().is_ok_and(Vec::is_empty).then_some(true);
+        let error = read.as_ref().err().cloned();
+        let job = read.unwrap_or_default().pop();
+        Fields::<StepReport> {
+            worker_id: self.provider.settings.worker_id.clone(),
+            lease: work.lease().reference(),
+            absent,
+            error,
+            job,
+            sent,
+            adapter_version: Some(self.provider.adapter.version().into()),
+        }
+        .into()
+    }
+
+    async fn step(&self, work: &Work, name: &str) -> Result<(), Error> {
+        let before = self.observe(work, name, None).await;
+        let asked = Instant::now();
+        let answer: StepAnswer = self.report(work, "steps", &before).await?;
+        let Some(call) = answer.send else {
+            return Ok(());
+        };
+        let result = self
+            .write(&call, asked + Duration::from_millis(call.deadline_ms))
+            .await;
+        tracing::info!(
+            provider = self.provider.name, job = name, version = call.version, outcome = ?result.outcome, detail = result.detail,
+            "{}", if call.delete { "delete" } else if call.enabled { "put" } else { "put, disabled" }
+        );
+        let after = self.observe(work, name, Some(result)).await;
+        self.report::<StepAnswer>(work, "steps", &after)
+            .await
+            .map(drop)
+    }
+
+    async fn write(&self, call: &Mutation, deadline: Instant) -> SendResult {
+        // Check the deadline first, because `timeout_at` would start the write even if it has passed.
+        if Instant::now() >= deadline {
+            return sent(
+                SendOutcome::Throttled,
+                "the write was not sent, because the server's response arrived after send_deadline",
+            );
+        }
+        let in_time = timeout_at(deadline, self.provider.adapter.write(call, deadline)).await;
+        in_time.unwrap_or_else(|_| {
+            sent(
+                SendOutcome::Unknown,
+                "the provider did not respond within send_deadline",
+            )
+        })
+    }
+}

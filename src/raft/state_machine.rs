@@ -1,0 +1,264 @@
+//! Adapts [`ReplicatedStateMachine`] to openraft's state machine traits. It applies committed entries in batches of limited size, and
+//! builds and installs snapshots.
+//!
+//! Invariants:
+//! 1. A proposer gets its response only after the batch with its entry is applied.
+//! 2. A snapshot's log position is read from the snapshot itself, never from memory.
+//! 3. At most one snapshot is kept for sending.
+
+use std::io;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{
+    ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot,
+};
+use openraft::{EntryPayload, OptionalSend};
+use parking_lot::Mutex;
+
+use super::NodeAddress;
+use super::runtime::NodeRuntime;
+use super::types::{
+    ApplyResponse, EntryId, RaftLeaderId, RaftSnapshotMeta, StoredMembers, TypeConfig,
+    encode_members, from_position, io_error, stored_members, to_position,
+};
+use punctual_base::fault::Fault;
+use punctual_base::pace::Pace;
+use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
+use punctual_store::log::{LogBody, LogRecord};
+use punctual_store::{Checkpoint, StagingArea};
+
+/// Limit on the bytes of entries in one call of [`ReplicatedStateMachine::apply`].
+const APPLY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Maximum number of entries applied in one call.
+const APPLY_ENTRIES_MAX: usize = 1024;
+/// Batches up to this size are applied inline, because moving other tasks off the thread would take longer.
+const APPLY_IN_PLACE_MAX: usize = 16 * 1024;
+/// Chunk size for copying a node's own snapshot into its staging area.
+const COPY_BYTES: usize = 1024 * 1024;
+
+/// The data of a snapshot on this node.
+pub(super) enum SnapshotContents {
+    /// A checkpoint of this node's state, to be sent.
+    Local(Arc<dyn Checkpoint>),
+    /// A completely received snapshot, ready to be installed.
+    Received(Box<dyn StagingArea>),
+}
+
+pub(super) type RaftSnapshot = Snapshot<RaftLeaderId, u64, NodeAddress, SnapshotContents>;
+
+struct CurrentSnapshot {
+    meta: RaftSnapshotMeta,
+    checkpoint: Arc<dyn Checkpoint>,
+}
+
+/// openraft's interface to the state machine. Clones share the state machine and the current snapshot.
+pub(super) struct MachineAdapter<R> {
+    machine: Arc<dyn ReplicatedStateMachine>,
+    kept: Arc<Mutex<Option<CurrentSnapshot>>>,
+    /// Tracks how long small batches take. They become slow when their reads miss the cache.
+    applies: Pace,
+    runtime: PhantomData<fn() -> R>,
+}
+
+impl<R> Clone for MachineAdapter<R> {
+    fn clone(&self) -> Self {
+        Self {
+            machine: Arc::clone(&self.machine),
+            kept: Arc::clone(&self.kept),
+            applies: self.applies,
+            runtime: PhantomData,
+        }
+    }
+}
+
+fn meta_of(applied: &AppliedPosition) -> Result<RaftSnapshotMeta, Fault> {
+    Ok(RaftSnapshotMeta {
+        last_log_id: applied.position.as_ref().map(from_position),
+        last_membership: stored_members(applied.membership.as_ref())?,
+    })
+}
+
+struct ApplyBatch<R: NodeRuntime> {
+    entries: Vec<LogRecord>,
+    responders: Vec<Option<ApplyResponder<TypeConfig<R>>>>,
+    bytes: usize,
+}
+
+impl<R: NodeRuntime> ApplyBatch<R> {
+    fn new() -> Self {
+        Self {
+            entries: Vec::new(),
+            responders: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    fn push(&mut self, (entry, responder): EntryResponder<TypeConfig<R>>) {
+        let body = match entry.payload {
+            EntryPayload::Blank => LogBody::Blank,
+            EntryPayload::Normal(batch) => {
+                self.bytes = self.bytes.saturating_add(batch.0.len());
+                LogBody::Batch(batch.0)
+            }
+            EntryPayload::Membership(members) => LogBody::Membership(encode_members(&members)),
+        };
+        self.entries.push(LogRecord {
+            position: to_position(&entry.log_id),
+            body,
+        });
+        self.responders.push(responder);
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= APPLY_BYTES_MAX || self.entries.len() >= APPLY_ENTRIES_MAX
+    }
+}
+
+impl<R: NodeRuntime> MachineAdapter<R> {
+    pub(super) fn new(machine: Arc<dyn ReplicatedStateMachine>) -> Self {
+        Self {
+            machine,
+            kept: Arc::new(Mutex::new(None)),
+            applies: Pace::default(),
+            runtime: PhantomData,
+        }
+    }
+
+    fn apply_chunk(&mut self, chunk: ApplyBatch<R>) -> io::Result<()> {
+        let count = chunk.entries.len();
+        let apply = || self.machine.apply(chunk.entries);
+        let (is_small, began) = (
+            chunk.bytes <= APPLY_IN_PLACE_MAX,
+            tokio::time::Instant::now(),
+        );
+        let answers = if is_small && self.applies.is_quick() {
+            apply()
+        } else {
+            R::blocking(apply)
+        };
+        if is_small {
+            self.applies.note(began.elapsed());
+        }
+        let answers = answers.map_err(|f| io_error(&f))?;
+        if answers.len() != count {
+            let fault = Fault::invariant("apply answered another number of entries than it got");
+            return Err(io_error(&fault));
+        }
+        for (responder, answer) in chunk.responders.into_iter().zip(answers) {
+            if let Some(responder) = responder {
+                responder.send(ApplyResponse(answer));
+            }
+        }
+        Ok(())
+    }
+
+    fn build(&self) -> Result<RaftSnapshot, Fault> {
+        let (applied, checkpoint) = R::blocking(|| self.machine.checkpoint())?;
+        let meta = meta_of(&applied)?;
+        *self.kept.lock() = Some(CurrentSnapshot {
+            meta: meta.clone(),
+            checkpoint: Arc::clone(&checkpoint),
+        });
+        Ok(Snapshot {
+            meta,
+            snapshot: SnapshotContents::Local(checkpoint),
+        })
+    }
+
+    /// Copies a local snapshot into the staging area, so that it can be installed on this same node.
+    fn stage_copy(&self, checkpoint: &dyn Checkpoint) -> Result<Box<dyn StagingArea>, Fault> {
+        let mut staging = self.machine.stage()?;
+        for file in checkpoint.files() {
+            staging.append(&file.name, &[])?;
+            let mut offset = 0u64;
+            while offset < file.len {
+                let bytes = checkpoint.read(&file.name, offset, COPY_BYTES)?;
+                if bytes.is_empty() {
+                    return Err(Fault::corrupt(format!("{} is short", file.name)));
+                }
+                offset = offset.saturating_add(bytes.len() as u64);
+                staging.append(&file.name, &bytes)?;
+            }
+        }
+        staging.seal()?;
+        Ok(staging)
+    }
+
+    fn install(&self, meta: &RaftSnapshotMeta, image: SnapshotContents) -> Result<(), Fault> {
+        let staging = match image {
+            SnapshotContents::Received(staging) => staging,
+            SnapshotContents::Local(checkpoint) => self.stage_copy(checkpoint.as_ref())?,
+        };
+        let applied = self.machine.install(staging)?;
+        if applied.position.as_ref().map(from_position) != meta.last_log_id {
+            return Err(Fault::invariant(format!(
+                "the installed image ends at {:?}, its sender said {:?}",
+                applied.position, meta.last_log_id
+            )));
+        }
+        // Replace the snapshot kept for sending, so that this node never sends one older than the one just installed.
+        let (applied, checkpoint) = self.machine.checkpoint()?;
+        *self.kept.lock() = Some(CurrentSnapshot {
+            meta: meta_of(&applied)?,
+            checkpoint,
+        });
+        Ok(())
+    }
+}
+
+impl<R: NodeRuntime> RaftSnapshotBuilder<TypeConfig<R>> for MachineAdapter<R> {
+    type SnapshotData = SnapshotContents;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
+        self.build().map_err(|f| io_error(&f))
+    }
+}
+
+impl<R: NodeRuntime> RaftStateMachine<TypeConfig<R>> for MachineAdapter<R> {
+    type SnapshotData = SnapshotContents;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<EntryId>, StoredMembers)> {
+        let applied = self.machine.applied();
+        let members = stored_members(applied.membership.as_ref()).map_err(|f| io_error(&f))?;
+        Ok((applied.position.as_ref().map(from_position), members))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig<R>>>> + Unpin + OptionalSend,
+    {
+        let mut chunk = ApplyBatch::new();
+        while let Some(entry) = entries.try_next().await? {
+            chunk.push(entry);
+            if chunk.is_full() {
+                self.apply_chunk(std::mem::replace(&mut chunk, ApplyBatch::new()))?;
+            }
+        }
+        if chunk.entries.is_empty() {
+            return Ok(());
+        }
+        self.apply_chunk(chunk)
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &RaftSnapshotMeta,
+        image: SnapshotContents,
+    ) -> io::Result<()> {
+        R::blocking(|| self.install(meta, image)).map_err(|f| io_error(&f))
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
+        Ok(self.kept.lock().as_ref().map(|kept| Snapshot {
+            meta: kept.meta.clone(),
+            snapshot: SnapshotContents::Local(Arc::clone(&kept.checkpoint)),
+        }))
+    }
+}

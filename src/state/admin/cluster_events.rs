@@ -1,0 +1,83 @@
+//! Records events that happen outside the state machine: membership changes and scheduled backups.
+
+use crate::apply::{Apply, ApplyResult, NO_TENANT};
+use crate::context::Context;
+use crate::memory::MemoryState;
+use crate::prefetch::PrefetchKeys;
+use punctual_base::ids::TenantNo;
+use punctual_model::command::admin::{RecordBackup, RecordMembers};
+use punctual_model::command::outcome::Outcome;
+
+/// Audits the difference from the last recorded list, so a change is audited once even if the leader changes meanwhile.
+impl Apply for RecordMembers {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        let recorded = &mut context.cluster_mut().recorded_members;
+        let before = std::mem::replace(recorded, self.members.clone());
+        // The first list is the starting point, not a change.
+        if before.is_empty() {
+            return Ok(Outcome::Done);
+        }
+        for (node, is_voter) in &self.members {
+            if !before.contains_key(node) {
+                context.audit(NO_TENANT, "member.add", node.to_string())?;
+            }
+            if *is_voter && before.get(node) != Some(&true) {
+                context.audit(NO_TENANT, "member.promote", node.to_string())?;
+            }
+        }
+        for node in before.keys() {
+            if !self.members.contains_key(node) {
+                context.audit(NO_TENANT, "member.remove", node.to_string())?;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Apply for RecordBackup {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        let cluster = context.cluster_mut();
+        match self.attempt.error {
+            Some(_) => cluster.failed_backup = Some(self.attempt.clone()),
+            None => {
+                cluster.last_backup = Some(self.attempt.clone());
+                cluster.failed_backup = None;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testkit::StateFixture;
+    use punctual_model::command::admin::{AdminCommand, RecordMembers};
+
+    #[test]
+    fn each_membership_change_is_audited_once() {
+        let mut world = StateFixture::new();
+        let mut record = |members: &[(u64, bool)]| {
+            let before = world.audits().len();
+            let members = members.iter().copied().collect();
+            world.admin(AdminCommand::RecordMembers(RecordMembers { members }));
+            world.audits().split_off(before)
+        };
+        assert!(record(&[(1, true), (2, true)]).is_empty());
+        assert_eq!(record(&[(1, true), (2, true), (3, false)]), ["member.add"]);
+        let replaced = [(1, true), (3, true)];
+        assert_eq!(record(&replaced), ["member.promote", "member.remove"]);
+        assert!(record(&replaced).is_empty());
+    }
+}

@@ -1,0 +1,292 @@
+//! Creates notifications about executions, schedules and circuit breakers.
+//!
+//! Invariants:
+//! 1. A notification is an ordinary execution with the event as its payload, created in the entry that caused the
+//!    event. It has no schedule and no notifications of its own.
+//! 2. Within `at_most_every`, each destination gets at most one notification per schedule and event. The next one says
+//!    how many were suppressed.
+//! 3. A notification is dropped if a quota is full or the tenant may not use the queue. This never causes a command to
+//!    be rejected.
+//! 4. `recovered` is sent only after a notification about a problem. The first problem after a recovery is never
+//!    suppressed.
+
+pub(crate) mod alarm;
+pub(crate) mod channels;
+mod event;
+pub(crate) mod overdue;
+
+use std::collections::BTreeMap;
+
+use crate::context::Context;
+use crate::executions::{self, NewExecution};
+use event::NotificationTrigger;
+pub(crate) use event::{EventDetails, EventSubject, attempt_error, payload};
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::time::Timestamp;
+use punctual_model::circuit_breaker::Brake;
+use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
+use punctual_model::notification::{
+    NoticeEvent, NotificationHistory, Notify, has_problem, is_problem,
+};
+use punctual_model::policy::{RetryPolicy, Timeouts};
+use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus, SkipReason, SkipRecord};
+
+/// Notifications go ahead of other work of their queue.
+pub(crate) const PRIORITY: u8 = 9;
+
+/// Sends the notifications for a finished execution. `memory` is its schedule's record of sent notifications, if it has
+/// a schedule.
+///
+/// # Errors
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
+pub(crate) fn on_execution_end(
+    context: &mut Context<'_>,
+    done: &FinalExecution,
+    memory: Option<&mut NotificationHistory>,
+) -> Result<(), Fault> {
+    let events: &[NoticeEvent] = match done.execution.state {
+        ExecutionState::Succeeded => &[NoticeEvent::Recovered, NoticeEvent::Succeeded],
+        ExecutionState::DeadLettered => &[NoticeEvent::DeadLettered, NoticeEvent::Failed],
+        ExecutionState::Expired => &[NoticeEvent::Failed],
+        _ => return Ok(()),
+    };
+    let occasion = NotificationTrigger {
+        subject: EventSubject::Execution(&done.execution),
+        details: EventDetails::Ended(done),
+        events,
+    };
+    let own = done.execution.template.notify.as_ref();
+    notify(context, &occasion, own, memory)
+}
+
+/// Notifies about scheduled times skipped because of an overlap, a misfire or a quota. Intended skips, such as pauses,
+/// are not reported.
+///
+/// # Errors
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
+pub(crate) fn on_skip(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    record: &SkipRecord,
+) -> Result<(), Fault> {
+    let is_news = matches!(
+        record.reason,
+        SkipReason::Overlap | SkipReason::Misfire | SkipReason::Quota
+    );
+    match is_news {
+        true => on_schedule_event(
+            context,
+            schedule,
+            status,
+            NoticeEvent::Skipped,
+            &EventDetails::Skipped(record),
+        ),
+        false => Ok(()),
+    }
+}
+
+/// Reports an event of a schedule.
+///
+/// # Errors
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
+pub(crate) fn on_schedule_event(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    event: NoticeEvent,
+    news: &EventDetails<'_>,
+) -> Result<(), Fault> {
+    let occasion = NotificationTrigger {
+        subject: EventSubject::Schedule(schedule),
+        details: *news,
+        events: &[event],
+    };
+    let own = schedule.spec.template.notify.as_ref();
+    notify(context, &occasion, own, Some(&mut status.told))
+}
+
+/// Reports that a circuit breaker has just engaged, or was released.
+///
+/// # Errors
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
+pub(crate) fn on_breaker_change(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    brake: &mut Brake,
+) -> Result<(), Fault> {
+    let (failed, of) = (brake.failures.count_ones(), brake.spec.window);
+    let (event, news) = match brake.slowed {
+        Some(_) => (
+            NoticeEvent::BrakeEngaged,
+            EventDetails::Engaged { failed, of },
+        ),
+        None => (NoticeEvent::BrakeReleased, EventDetails::Released),
+    };
+    let occasion = NotificationTrigger {
+        subject: EventSubject::Breaker(tenant, &brake.scope),
+        details: news,
+        events: &[event],
+    };
+    let own = brake.spec.notify.as_ref();
+    notify(context, &occasion, own, Some(&mut brake.told))
+}
+
+/// Notifies the worker or URL in the subject's own settings, and then the channels. `memory` records earlier
+/// notifications to that worker or URL.
+fn notify(
+    context: &mut Context<'_>,
+    occasion: &NotificationTrigger<'_>,
+    own: Option<&Notify>,
+    memory: Option<&mut NotificationHistory>,
+) -> Result<(), Fault> {
+    let now = context.now;
+    if let Some(notify) = own.filter(|notify| notify.has_own_destination())
+        && let Some(event) = choose(notify, occasion, memory.as_deref(), now)
+    {
+        let mut unremembered = NotificationHistory::new();
+        let memory = memory.unwrap_or(&mut unremembered);
+        let tenant = occasion.subject.tenant();
+        let is_sent = !is_early(notify, memory, event, now) && can_enqueue(context, tenant, notify);
+        if let Some(left_out) = record(memory, event, is_sent.then_some(now)) {
+            let event = payload_now(context, notify, occasion, event, left_out)?;
+            let payload = [notify.before.as_slice(), &event, &notify.after].concat();
+            enqueue(context, tenant, notify, template(notify, payload))?;
+        }
+    }
+    match context.state.channels.is_empty() {
+        true => Ok(()),
+        false => channels::publish(context, occasion, own),
+    }
+}
+
+/// Returns the first of the trigger's events that `notify` subscribes to and that applies now.
+fn choose(
+    notify: &Notify,
+    occasion: &NotificationTrigger<'_>,
+    memory: Option<&NotificationHistory>,
+    now: Timestamp,
+) -> Option<NoticeEvent> {
+    let applies = |event: &NoticeEvent| match (*event, occasion.details) {
+        // A recovery too soon after the last one waits for a later success. This limits notifications about a flapping
+        // job.
+        (NoticeEvent::Recovered, _) => {
+            memory.is_some_and(|sent| has_problem(sent) && !is_early(notify, sent, *event, now))
+        }
+        (_, EventDetails::RunningLong { passed, .. }) => notify
+            .running_longer_than
+            .is_some_and(|limit| (passed.0..=passed.1).contains(&limit)),
+        _ => true,
+    };
+    let events = occasion.events.iter().copied();
+    events
+        .filter(|event| notify.on.contains(event))
+        .find(applies)
+}
+
+fn is_early(
+    notify: &Notify,
+    memory: &NotificationHistory,
+    event: NoticeEvent,
+    now: Timestamp,
+) -> bool {
+    let latest = memory.get(&event).and_then(|told| told.at);
+    latest.is_some_and(|at| now < at.plus(notify.at_most_every))
+}
+
+/// Records a notification as sent at `sent_at`, or as suppressed if that is `None`. If sent, returns how many were
+/// suppressed since the previous one.
+fn record(
+    memory: &mut NotificationHistory,
+    event: NoticeEvent,
+    sent_at: Option<Timestamp>,
+) -> Option<u64> {
+    if event == NoticeEvent::Recovered && sent_at.is_some() {
+        memory.retain(|event, _| !is_problem(*event));
+    }
+    let told = memory.entry(event).or_default();
+    if sent_at.is_none() {
+        told.left_out = told.left_out.saturating_add(1);
+        return None;
+    }
+    told.at = sent_at;
+    Some(std::mem::take(&mut told.left_out))
+}
+
+fn payload_now(
+    context: &Context<'_>,
+    notify: &Notify,
+    occasion: &NotificationTrigger<'_>,
+    event: NoticeEvent,
+    left_out: u64,
+) -> Result<Vec<u8>, Fault> {
+    let tenant = context.state.tenants.get(&occasion.subject.tenant());
+    let tenant = tenant.ok_or_else(|| Fault::invariant("a notification without a tenant"))?;
+    let cluster = &context.state.cluster;
+    Ok(payload(
+        notify,
+        event,
+        tenant.id.as_str(),
+        occasion.subject,
+        (&occasion.details, left_out),
+        (cluster.corrections.shown(context.now), cluster.level()),
+    ))
+}
+
+/// Creates a notification's execution. The caller must have checked [`can_enqueue`].
+fn enqueue(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    notify: &Notify,
+    template: JobTemplate,
+) -> Result<(), Fault> {
+    let queue = context.ensure_queue(&notify.queue, Some(tenant));
+    let new = NewExecution {
+        tenant,
+        queue,
+        id: None,
+        occurrence: None,
+        cause: Cause::Notification,
+        template,
+        due_at: context.now,
+        unique_key: None,
+        traceparent: None,
+        fingerprint: 0,
+        replay_of: None,
+        buffered: false,
+        awaited: None,
+    };
+    match executions::create(context, new)? {
+        Ok(_) => Ok(()),
+        Err(refusal) => Err(Fault::invariant(format!(
+            "no room for a notice: {refusal:?}"
+        ))),
+    }
+}
+
+fn can_enqueue(context: &Context<'_>, tenant: TenantNo, notify: &Notify) -> bool {
+    let queue = context.queue(&notify.queue);
+    context.check_queue_access(&notify.queue, tenant).is_ok()
+        && executions::check_quota(context, tenant, queue, None).is_ok()
+}
+
+/// Builds the job that delivers a notification.
+pub(crate) fn template(notify: &Notify, payload: Vec<u8>) -> JobTemplate {
+    JobTemplate {
+        kind: notify.kind.clone(),
+        payload,
+        priority: PRIORITY,
+        concurrency_key: None,
+        labels: BTreeMap::new(),
+        requires: notify.requires.clone(),
+        retry: RetryPolicy::default(),
+        timeouts: Timeouts::default(),
+        notify: None,
+        key_slots: None,
+        prefers: None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

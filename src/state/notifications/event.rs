@@ -1,0 +1,304 @@
+//! Builds a notification's JSON payload, with structured fields for programs and a sentence for people. The result is
+//! the same on every node.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+
+use punctual_base::feature;
+use punctual_base::ids::TenantNo;
+use punctual_base::time::{Millis, Timestamp, duration};
+use punctual_model::circuit_breaker::BrakeScope;
+use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, FinalExecution};
+use punctual_model::notification::{NoticeEvent, Notify};
+use punctual_model::schedule::{Schedule, SkipRecord};
+
+/// Maximum number of characters of an error message in a notification.
+const ERROR_MAX: usize = 300;
+
+/// The object that a notification is about.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum EventSubject<'a> {
+    /// An execution, whether scheduled or submitted directly.
+    Execution(&'a Execution),
+    Schedule(&'a Schedule),
+    /// A circuit breaker, with the tenant that receives its notifications.
+    Breaker(TenantNo, &'a BrakeScope),
+}
+
+impl EventSubject<'_> {
+    pub(crate) const fn tenant(self) -> TenantNo {
+        match self {
+            Self::Execution(execution) => execution.tenant,
+            Self::Schedule(schedule) => schedule.tenant,
+            Self::Breaker(tenant, _) => tenant,
+        }
+    }
+
+    fn schedule(&self) -> Option<&str> {
+        match self {
+            Self::Execution(execution) => {
+                execution.occurrence.as_ref().map(|o| o.schedule.as_str())
+            }
+            Self::Schedule(schedule) => Some(schedule.id.as_str()),
+            Self::Breaker(..) => None,
+        }
+    }
+
+    /// The name under which a channel tracks notifications about this subject. One-off jobs of the same kind share a
+    /// name.
+    pub(crate) fn source(self) -> String {
+        match (self, self.schedule()) {
+            (Self::Breaker(_, scope), _) => format!("brake/{scope}"),
+            (Self::Execution(row), None) => format!("kind/{}", row.template.kind),
+            (_, schedule) => format!("schedule/{}", schedule.unwrap_or_default()),
+        }
+    }
+}
+
+/// A change in an execution, schedule or circuit breaker that may cause notifications.
+pub(super) struct NotificationTrigger<'a> {
+    pub(super) subject: EventSubject<'a>,
+    pub(super) details: EventDetails<'a>,
+    /// The notification events that match this change, most specific first.
+    pub(super) events: &'a [NoticeEvent],
+}
+
+/// The details of the change that a notification reports.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum EventDetails<'a> {
+    /// An execution ended.
+    Ended(&'a FinalExecution),
+    /// An attempt is still running.
+    RunningLong {
+        execution: &'a Execution,
+        attempt: u32,
+        /// The range of `running_longer_than` thresholds that the attempt has crossed since the last check.
+        passed: (Millis, Millis),
+    },
+    /// Scheduled times were skipped.
+    Skipped(&'a SkipRecord),
+    /// A schedule has paused itself.
+    Paused {
+        /// Number of consecutive dead letters.
+        failures: u32,
+    },
+    /// A schedule has not succeeded for too long.
+    NotSucceeded {
+        /// The configured `not_succeeded_within`.
+        within: Millis,
+        /// The start of the period without a success.
+        since: Timestamp,
+        /// Whether the schedule is paused.
+        is_paused: bool,
+    },
+    /// A circuit breaker has engaged.
+    Engaged {
+        /// Number of failed attempts in the breaker's window.
+        failed: u32,
+        /// Number of attempts in the breaker's window.
+        of: u32,
+    },
+    /// A circuit breaker has fully recovered and no longer limits jobs.
+    Released,
+}
+
+/// The JSON form of a notification's event. Fields that do not apply are omitted.
+#[derive(Debug, Default, Serialize)]
+struct Event<'a> {
+    event: &'a str,
+    text: String,
+    at: String,
+    tenant: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    execution_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    brake: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nominal_at: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
+    left_out: u64,
+}
+
+/// The event of a notification, as JSON.
+pub(crate) fn payload(
+    notify: &Notify,
+    event: NoticeEvent,
+    tenant: &str,
+    subject: EventSubject<'_>,
+    (news, left_out): (&EventDetails<'_>, u64),
+    (now, level): (Timestamp, u16),
+) -> Vec<u8> {
+    let mut told = Event {
+        event: event.as_str(),
+        at: now.to_string(),
+        tenant,
+        schedule_id: subject.schedule(),
+        left_out,
+        ..Event::default()
+    };
+    let text = describe_event(&mut told, news, notify);
+    let name = match (subject, told.schedule_id) {
+        (_, Some(schedule)) => schedule.to_owned(),
+        (EventSubject::Execution(row), None) => {
+            format!("execution {} ({})", row.id, row.template.kind)
+        }
+        (EventSubject::Schedule(row), None) => row.id.to_string(),
+        (EventSubject::Breaker(_, scope), None) => {
+            told.brake = Some(scope.to_string());
+            format!("the brake of {scope}")
+        }
+    };
+    let owner = match tenant {
+        "default" => String::new(),
+        _ if told.brake.is_some() => String::new(),
+        tenant => format!("{tenant}/"),
+    };
+    let more = match left_out {
+        0 => String::new(),
+        n => format!(" ({n} more since the last notice)"),
+    };
+    told.text = format!("{owner}{name} {text}{more}");
+    if feature::ESCAPED_NOTIFICATIONS.is_in(level) {
+        // Slack reads `text` as markup, in which these characters make mentions and links. The other fields stay as they are.
+        told.text = told
+            .text
+            .replace('&', "&amp;")
+            .replace('<', "&lt;")
+            .replace('>', "&gt;");
+    }
+    // Encoding strings and numbers cannot fail.
+    serde_json::to_vec(&told).unwrap_or_default()
+}
+
+/// Fills in the event's fields, and returns the rest of a sentence that starts with the subject's name.
+fn describe_event<'a>(told: &mut Event<'a>, news: &EventDetails<'a>, notify: &Notify) -> String {
+    match news {
+        EventDetails::RunningLong {
+            execution, attempt, ..
+        } => {
+            told.execution_id = Some(execution.id.as_str());
+            told.attempts = Some(*attempt);
+            let limit = duration::format(notify.running_longer_than.unwrap_or_default());
+            format!("has been running for more than {limit}")
+        }
+        EventDetails::Ended(done) => ended(told, done),
+        EventDetails::Engaged { failed, of } => {
+            told.count = Some(u64::from(*failed));
+            format!("has engaged: {failed} of the last {of} attempts failed")
+        }
+        EventDetails::Released => "is released".to_owned(),
+        EventDetails::Skipped(record) => {
+            told.nominal_at = Some(record.from.to_string());
+            told.reason = Some(record.reason_name());
+            told.count = Some(record.count);
+            let (reason, from, to) = (
+                record.reason_name(),
+                readable(record.from),
+                readable(record.to),
+            );
+            match record.count {
+                1 => format!("did not run at {from}: {reason}"),
+                n => format!("did not run {n} times from {from} to {to}: {reason}"),
+            }
+        }
+        EventDetails::Paused { failures } => {
+            told.count = Some(u64::from(*failures));
+            format!("has paused itself after {failures} failures in a row")
+        }
+        EventDetails::NotSucceeded {
+            within,
+            since,
+            is_paused,
+        } => {
+            told.since = Some(since.to_string());
+            let paused = if *is_paused { "; it is paused" } else { "" };
+            let within = duration::format(*within);
+            format!(
+                "has not succeeded for {within}, since {}{paused}",
+                readable(*since)
+            )
+        }
+    }
+}
+
+fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution) -> String {
+    let execution = &done.execution;
+    let nominal_at = execution.occurrence.as_ref().and_then(|o| o.nominal_at);
+    told.execution_id = Some(execution.id.as_str());
+    told.nominal_at = nominal_at.map(|at| at.to_string());
+    told.attempts = Some(execution.attempts_started);
+    told.reason = Some(done.reason.as_str());
+    let due = nominal_at
+        .map(|at| format!("of {} ", readable(at)))
+        .unwrap_or_default();
+    match execution.state {
+        ExecutionState::Succeeded if told.event == NoticeEvent::Recovered.as_str() => {
+            format!("{due}succeeded and has recovered")
+        }
+        ExecutionState::Succeeded => format!("{due}succeeded"),
+        _ if execution.is_host_run() && !done.result.is_empty() => {
+            let summary: Reported<'_> = serde_json::from_slice(&done.result).unwrap_or_default();
+            let message = summary.message.unwrap_or_default().into_owned();
+            let text = format!("{due}did not succeed: {message}");
+            told.error = Some(message);
+            text
+        }
+        ExecutionState::Expired => format!("{due}was not started in time and has expired"),
+        _ => {
+            let error = error(done);
+            let attempts = match execution.attempts_started {
+                1 => "1 attempt".to_owned(),
+                n => format!("{n} attempts"),
+            };
+            let text = format!("{due}failed for good after {attempts}: {error}");
+            told.error = Some(error);
+            text
+        }
+    }
+}
+
+/// An error as workers report it.
+#[derive(Debug, Default, Deserialize)]
+struct Reported<'a> {
+    #[serde(borrow, default, rename = "type")]
+    kind: Option<Cow<'a, str>>,
+    #[serde(borrow, default)]
+    message: Option<Cow<'a, str>>,
+}
+
+/// Describes an execution's last error: the first line of the worker's message, or else the attempt's outcome.
+fn error(done: &FinalExecution) -> String {
+    let Some(last) = done.execution.attempts.last() else {
+        return done.reason.as_str().to_owned();
+    };
+    attempt_error(last.outcome, &last.error)
+}
+
+/// The first line of the error that a worker reported, or how the attempt ended.
+pub(crate) fn attempt_error(outcome: AttemptOutcome, error: &[u8]) -> String {
+    if outcome != AttemptOutcome::Failed {
+        return outcome.as_str().to_owned();
+    }
+    let reported: Reported<'_> = serde_json::from_slice(error).unwrap_or_default();
+    let words = reported.message.or(reported.kind);
+    let first = words.as_deref().and_then(|text| text.lines().next());
+    let first = first.unwrap_or(outcome.as_str());
+    first.chars().take(ERROR_MAX).collect()
+}
+
+/// Formats a timestamp for people, omitting zero milliseconds.
+fn readable(at: Timestamp) -> String {
+    at.to_string().replace(".000Z", "Z")
+}

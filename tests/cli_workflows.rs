@@ -1,0 +1,333 @@
+//! Tests everyday command-line workflows against a real node.
+
+#![allow(
+    clippy::expect_used,
+    clippy::disallowed_methods,
+    reason = "a test fails by panicking, and waits for real processes"
+)]
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
+
+/// The prefix of every secret in these tests, used to detect leaks.
+const PLANTED: &str = "5ec2e75ec2e7";
+
+/// A node with authentication, trace logging, and a recognisable value for every kind of secret.
+struct Node {
+    _process: Process,
+    dir: tempfile::TempDir,
+    url: String,
+}
+
+impl Node {
+    fn start() -> Self {
+        let (dir, listen) = (tempfile::tempdir().expect("a directory"), free_address());
+        fs::create_dir(dir.path().join("secrets")).expect("a directory");
+        let config = format!(
+            "node_id = 1\ndata_dir = \"data\"\nlisten = \"{listen}\"\nadmin_token_file = \"token\"\n\
+             peer_secret = \"{PLANTED:1<64}\"\n[log]\nlevel = \"trace,openraft=info\"\n\
+             [http_calls]\nprivate_networks = true\nsecrets = \"secrets\"\n"
+        );
+        for (name, text) in [
+            ("node.toml", config),
+            ("token", format!("punctual_{PLANTED:2<64}")),
+            ("secrets/filed", format!("{PLANTED:3<32}")),
+        ] {
+            fs::write(dir.path().join(name), text).expect("a file");
+        }
+        let log = File::create(dir.path().join("log")).expect("a log");
+        let mut serve = punctual(&["serve", "--config", "node.toml"]);
+        serve.env("PUNCTUAL_SECRET_SET", format!("{PLANTED:4<32}"));
+        serve.stdout(log.try_clone().expect("the log")).stderr(log);
+        let process = serve.current_dir(&dir).spawn().expect("the binary starts");
+        let node = Self {
+            _process: Process(process),
+            dir,
+            url: format!("http://{listen}"),
+        };
+        node.shell("until punctual status; do sleep 0.1; done");
+        node
+    }
+
+    /// Runs shell commands that must all succeed, and returns their combined output.
+    fn shell(&self, lines: &str) -> String {
+        let place = Path::new(env!("CARGO_BIN_EXE_punctual"))
+            .parent()
+            .expect("its directory");
+        let script = format!(
+            "exec 2>&1; set -e; PATH='{}':$PATH; export PUNCTUAL_TOKEN=$(cat token)\n{lines}",
+            place.display()
+        );
+        let mut shell = Command::new("timeout");
+        shell.args([&TIMEOUT.as_secs().to_string(), "bash", "-c", &script]);
+        let out = shell
+            .env("PUNCTUAL_SERVER", &self.url)
+            .current_dir(&self.dir)
+            .output()
+            .expect("a shell");
+        let said = String::from_utf8_lossy(&out.stdout).into_owned();
+        assert!(out.status.success(), "{lines}\n{said}");
+        said
+    }
+
+    fn assert_prints(&self, lines: &str, words: &str) {
+        let said = self.shell(lines);
+        assert!(said.contains(words), "{lines}\n{said}");
+    }
+}
+
+#[test]
+fn the_pages_on_feed_and_history_do_what_they_say() {
+    let node = Node::start();
+    let run = |page: &str| {
+        let blocks = page.split("```sh\n").skip(1);
+        let blocks = blocks.filter_map(|block| block.split_once("```"));
+        blocks.map(|(code, _)| node.shell(code)).collect::<String>()
+    };
+    let said = run(include_str!("../docs/reference/change-feed.md"))
+        + &run(include_str!("../docs/reference/history.md"));
+    for words in [
+        "execution.created  default  welcome-17",
+        "invoice-4711  cancelled",
+        "audit.jsonl: intact",
+        "acme is disabled",
+    ] {
+        assert!(said.contains(words), "{words}\n{said}");
+    }
+    for (edit, words) in [
+        (
+            "s/duplicate/duplicata/",
+            "(execution.cancel acme/invoice-4711",
+        ),
+        ("2d", "entry 3 does not refer"),
+        ("$d", "no entry has the hash"),
+    ] {
+        let head = "$(punctual audit verify -f audit.jsonl | sed 's/.*head //')";
+        node.assert_prints(&format!("sed '{edit}' audit.jsonl > forged; ! punctual audit verify -f forged --expect {head}"), words);
+    }
+}
+
+#[test]
+fn the_page_about_calendars_does_what_it_shows() {
+    let (node, mut said) = (Node::start(), String::new());
+    for block in include_str!("../docs/reference/calendars.md")
+        .split("```console\n")
+        .skip(1)
+    {
+        for line in block.lines().take_while(|line| *line != "```") {
+            match line.strip_prefix("$ ") {
+                Some(command) => said = node.shell(command),
+                None => assert!(said.contains(line), "{line}\n{said}"),
+            }
+        }
+    }
+    assert!(said.contains("payroll"));
+}
+
+#[test]
+fn failed_jobs_are_listed_and_run_again() {
+    let node = Node::start();
+    node.shell(
+        "punctual worker run --queue mail -- false >/dev/null 2>&1 &
+         for id in a b c; do punctual execution submit --id $id --kind k --queue mail --max-attempts 1 --wait || true; done
+         kill $!; wait",
+    );
+    node.assert_prints("punctual status", "3 dead letters in mail");
+    node.assert_prints("punctual execution list --since 1h | wc -l", "4");
+    node.assert_prints("punctual execution list --until 1h | wc -l", "1");
+    node.assert_prints("punctual execution retry a", "a runs again as");
+    let retry = "punctual execution retry --state dead_lettered --since 1h --queue mail";
+    node.assert_prints(&format!("{retry} --dry-run"), "2 would be affected");
+    node.assert_prints(&format!("{retry} --wait"), "2 created");
+    node.assert_prints(&format!("{retry} --dry-run"), "0 would be affected\n");
+    node.assert_prints(
+        &format!("! {retry} --until 2h"),
+        "is later than the end of the range",
+    );
+    node.assert_prints(
+        "! punctual execution retry --state ready",
+        "in other states, pass their ids",
+    );
+    node.assert_prints("! punctual execution retry", "required");
+    node.assert_prints(
+        "punctual cluster pause --reason drill; punctual cluster status",
+        "drill",
+    );
+}
+
+#[test]
+fn the_shell_completes_names_errors_name_flags_and_reads_can_be_watched() {
+    let node = Node::start();
+    node.shell("punctual schedule put billing.close --every 1d --queue books");
+    for (line, offered) in [
+        ("schedule get bi", "billing.close"),
+        ("execution list --queue bo", "books"),
+        ("queue stats ''", "books default"),
+        ("sche", "schedule"),
+    ] {
+        let typed = format!(
+            "source <(punctual completions bash); COMP_WORDS=(punctual {line}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
+             _punctual_names punctual \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"; echo \"[${{COMPREPLY[*]}}]\""
+        );
+        node.assert_prints(&typed, &format!("[{offered}]"));
+    }
+    node.assert_prints("! punctual schedule put x --cron '61 * * * *'", "--cron: ");
+    node.assert_prints(
+        "punctual schedule list --watch | head -4 | grep -c billing.close",
+        "2",
+    );
+    node.assert_prints(
+        "! punctual schedule trigger billing.close --watch",
+        "only with read-only commands",
+    );
+}
+
+/// Starts a server that echoes each request's headers, with the status code given in the path. Returns its URL.
+fn echo() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("its address"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = lines
+                .take_while(|line| !line.is_empty())
+                .collect::<Vec<_>>()
+                .join(" ");
+            let (status, length) = (head.get(5..8).unwrap_or("400"), head.len());
+            let _hung_up = write!(
+                stream,
+                "HTTP/1.1 {status} X\r\nlocation: /{head}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{head}"
+            );
+        }
+    });
+    url
+}
+
+#[test]
+fn no_secret_is_in_any_log_page_metric_or_error() {
+    let (node, echo) = (Node::start(), echo());
+    let said = node.shell(&format!(
+        r#"get() {{ curl -sS -i --oauth2-bearer "$PUNCTUAL_TOKEN" "$PUNCTUAL_SERVER$1"; }}
+        for status in 200 302 500; do
+          punctual execution submit --id e$status --get {echo}/$status --header 'x-a: ${{filed}}' --header 'x-b: ${{SET}}' \
+            --sign filed --max-attempts 1 --wait || true
+          get /t/default/executions/e$status
+        done
+        for wrong in punctual_{PLANTED:5<64} {PLANTED}; do
+          PUNCTUAL_TOKEN=$wrong punctual status || true
+          PUNCTUAL_TOKEN=$wrong get /v1/queues
+          curl -sS -i -H "Origin: $PUNCTUAL_SERVER" -d token=$wrong $PUNCTUAL_SERVER/sign-in
+        done
+        curl -sS -i -H "Origin: $PUNCTUAL_SERVER" -d token=$PUNCTUAL_TOKEN $PUNCTUAL_SERVER/sign-in
+        for path in / /audit /cluster /t/default/dead-letters /metrics /v1/cluster /v1/tokens /v1/audit \
+          '/v1/tenants/default/executions?view=full'; do get "$path"; done
+        punctual config dump --config node.toml
+        sed 's/^peer_secret = "/peer_secret = /' node.toml > broken.toml
+        punctual config check --config broken.toml || true
+        punctual --help; cat log; grep -rao {PLANTED} data || true"#
+    ));
+    assert!(
+        said.contains("x-a: ") && said.contains("x-b: "),
+        "the calls were made: {said:.2000}"
+    );
+    let leaks: Vec<_> = said.lines().filter(|line| line.contains(PLANTED)).collect();
+    assert!(leaks.is_empty(), "{leaks:#?}");
+}
+
+/// Runs every command in the troubleshooting guide, including inline ones, on objects that exist.
+#[test]
+fn the_troubleshooting_commands_work() {
+    let node = Node::start();
+    node.shell(
+        "punctual schedule put billing --every 1d --queue billing; punctual queue put mail
+         for id in dead other more; do punctual execution submit --id $id --kind k --queue mail; done
+         punctual execution submit --id later --kind k --delay 1d
+         punctual worker --queue mail -- sh -c 'exit 65' >/dev/null 2>&1 &
+         trap \"kill $!\" EXIT
+         for id in dead other more; do until punctual execution get $id | grep -q dead_lettered; do sleep 0.1; done; done",
+    );
+    let groups = node.shell("punctual execution dead-letters");
+    let group = groups
+        .split_whitespace()
+        .find(|word| word.len() == 16 && word.chars().all(|c| c.is_ascii_hexdigit()));
+    let page = include_str!("../docs/guides/troubleshooting.md");
+    let blocks = page.split("```sh\n").skip(1);
+    let blocks = blocks.filter_map(|block| Some(block.split_once("```")?.0));
+    let in_sentences = page
+        .split('`')
+        .filter(|text| text.starts_with("punctual ") && *text != "punctual worker");
+    let commands: Vec<_> = blocks.chain(in_sentences).collect();
+    assert!(commands.len() > 25, "{commands:?}");
+    for command in commands {
+        let id = match command.split(' ').nth(2) {
+            _ if command.contains(" schedule ") => "billing",
+            Some("retry") => "later",
+            Some("discard") => "other",
+            _ => "dead",
+        };
+        let names = [
+            ("ID …", id),
+            ("ID", id),
+            ("06f3k…", "later"),
+            ("QUEUE", "mail"),
+            ("GROUP", group.expect(&groups)),
+        ];
+        node.shell(
+            &names
+                .iter()
+                .fold(command.to_owned(), |text, (name, value)| {
+                    text.replace(name, value)
+                }),
+        );
+    }
+}
+
+/// A script that starts a worker whose jobs record their environment variables. A job of the kind `split` adds another
+/// job to its batch.
+const WORKER: &str = r#"
+cat >job <<'END'
+echo "$PUNCTUAL_KIND on [$PUNCTUAL_HOST] after [$PUNCTUAL_PARENTS] of [$PUNCTUAL_ENDED_BATCH]" >>ran
+[ "$PUNCTUAL_KIND" != split ] || punctual batch add "$PUNCTUAL_BATCH_ID" --kind part --token-file token
+echo "output of $PUNCTUAL_KIND"
+END
+punctual worker --queue default --label "host=$(uname -n)" -- sh -e job >worker.log 2>&1 &
+trap "kill $!; wait" EXIT
+"#;
+
+#[test]
+fn a_batch_grows_from_inside_and_runs_its_follow_up() {
+    let node = Node::start();
+    let said = node.shell(&format!(
+        "batch=$(punctual batch create --on-success publish)
+        seq 2 | punctual batch add $batch --kind split --payload-lines -
+        punctual batch seal $batch
+        {WORKER}
+        punctual batch get $batch --watch
+        until grep '^publish' ran; do sleep 0.1; done"
+    ));
+    assert!(said.contains("4 of 4 finished: 4 succeeded"), "{said}");
+    assert!(said.contains(r#""state":"succeeded""#), "{said}");
+}
+
+#[test]
+fn a_schedule_runs_on_the_workers_host_and_passes_results_down_a_chain() {
+    let node = Node::start();
+    let said = node.shell(&format!(
+        r#"{WORKER}
+        until punctual host list | grep -F "$(uname -n) "; do sleep 0.1; done
+        punctual schedule put rotate --at 2099-01-01T00:00:00Z --each host
+        punctual schedule put extract --after-schedule rotate
+        punctual schedule put report --after-schedule extract
+        punctual schedule trigger rotate --wait
+        until grep '^report' ran; do sleep 0.1; done
+        grep -F "rotate on [$(uname -n)]" ran
+        punctual schedule chain report"#
+    ));
+    assert!(said.contains("output of extract"), "{said}");
+    assert!(said.contains("triggered manually"), "{said}");
+}
