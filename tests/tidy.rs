@@ -304,7 +304,7 @@ fn only_the_libraries_use_their_compatibility_modules() {
     for (path, text) in &sources {
         let is_library = path.starts_with("src/wire/") || path.starts_with("src/client/");
         // The node's own worker uses `LeaseCalls` and `Work`, whose released signatures name released types.
-        let is_worker = ["src/node/channels.rs", "src/node/http_calls.rs"].contains(&path.as_str());
+        let is_worker = ["src/channels/lib.rs", "src/node/http_calls.rs"].contains(&path.as_str());
         if is_test_file(path) || is_library || is_worker {
             continue;
         }

@@ -19,7 +19,6 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use crate::channels::{self, NotificationSender};
 use punctual_api::access::Credential;
 use punctual_api::dispatch::RequestOrigin;
 use punctual_api::http_jobs::{HttpWorker, set_http_worker};
@@ -27,6 +26,7 @@ use punctual_api::{Api, request};
 use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
+use punctual_channels::{self as channels, NotificationSender};
 use punctual_client::worker::http::{self, HttpHandler};
 use punctual_client::worker::{
     self, Drain, Handler as _, LeaseCalls, Outcome, Settings, Shutdown, Work, Worker,

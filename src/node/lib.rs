@@ -19,7 +19,6 @@
 
 mod boot_clock;
 mod certificates;
-mod channels;
 mod data_dir;
 mod disk;
 mod environment;

@@ -37,11 +37,11 @@ const CATCH_UP: (u32, Duration) = (250, Duration::from_millis(20));
 const CONCEALED_MIN: usize = 6;
 
 /// Sends notifications from this node.
-pub(crate) struct NotificationSender {
+pub struct NotificationSender {
     /// A weak reference avoids a cycle: the API owns the worker, which owns this sender.
-    pub(crate) api: Weak<Api>,
+    pub api: Weak<Api>,
     /// The console's public URL, without a trailing slash.
-    pub(crate) console_url: String,
+    pub console_url: String,
 }
 
 /// The data that one delivery reads from the replicated state.
@@ -54,7 +54,7 @@ struct DeliveryContext {
 }
 
 impl NotificationSender {
-    pub(crate) async fn deliver(&self, handler: &HttpHandler, work: &Work) -> Outcome {
+    pub async fn deliver(&self, handler: &HttpHandler, work: &Work) -> Outcome {
         let mut delivery = handler.delivery(&work.lease().tenant);
         let outcome = self.attempt(&mut delivery, work).await;
         explained(outcome.unwrap_or_else(|early| early), &delivery)
@@ -256,7 +256,7 @@ fn explained(mut outcome: Outcome, delivery: &Delivery<'_>) -> Outcome {
 }
 
 /// Returns warnings if this node could not deliver to the channel. It sends nothing and makes no DNS lookup.
-pub(crate) fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> Vec<Warning> {
+pub fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> Vec<Warning> {
     let warning = |code: &str, why: &str| Warning {
         code: code.to_owned(),
         detail: format!("the notification cannot be delivered: {why}"),
