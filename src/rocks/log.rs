@@ -398,6 +398,11 @@ impl LogStore for RocksLog {
             let next = start.saturating_add(taken.len() as u64);
             let bytes: u64 = taken.iter().map(LogRecord::weight).sum();
             if next >= on_disk_to && next < to && bytes < max_bytes {
+                // Appends may have evicted entry `next` from memory during the scan.
+                let oldest = state.tail.records.front();
+                if oldest.is_some_and(|placed| placed.record.position.index > next) {
+                    continue;
+                }
                 taken.extend(state.tail.read(next, to, max_bytes - bytes));
             }
             return Ok(taken);

@@ -450,3 +450,23 @@ fn writes_in_place_and_by_the_thread_are_one_stream() -> Result<(), Fault> {
     assert_eq!(indexes(&RocksLog::open(dir.path())?)?.len(), 300);
     Ok(())
 }
+
+/// A read that starts on disk continues in memory, where each append evicts the oldest entries.
+#[test]
+fn a_read_has_no_gap_when_entries_leave_memory_during_it() -> Result<(), Fault> {
+    const IN_MEMORY: u64 = 64;
+    let dir = tempfile::tempdir().map_err(io)?;
+    let log = RocksLog::open(dir.path())?;
+    let size = (TAIL_BYTES / IN_MEMORY) as usize;
+    let append = |index| write(&log, LogWrite::Append(vec![record(1, index, size)]));
+    (0..2 * IN_MEMORY).try_for_each(append)?;
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| (2 * IN_MEMORY..3 * IN_MEMORY).try_for_each(append));
+        while !writer.is_finished() {
+            for (expected, (_, index)) in (0..).zip(indexes(&log)?) {
+                assert_eq!(index, expected);
+            }
+        }
+        writer.join().expect("the writer does not panic")
+    })
+}
