@@ -130,6 +130,10 @@ impl CompiledRule {
     /// 8601 repeats in days or months are counted only up to a million. Always zero for `after_end`.
     #[must_use]
     pub fn count(&self, from: Timestamp, to: Timestamp, cap: u64) -> OccurrenceCount {
+        let cap = match self.kind {
+            RuleKind::Repeat(_) | RuleKind::Rrule(_) => cap.min(STEPS_MAX),
+            _ => cap,
+        };
         let n = self.count_in(from, to, cap, &self.excluded) + self.count_rolled(from, to);
         OccurrenceCount {
             n: n.min(cap),
@@ -314,7 +318,9 @@ impl CompiledRule {
     fn grid_next(&self, from: i64) -> Option<FireTime> {
         match &self.kind {
             RuleKind::Every(grid) => self.plain(grid.next(from)?),
-            RuleKind::Repeat(repeat) => repeat.next(from).map(|f| self.read(f)),
+            RuleKind::Repeat(repeat) => repeat
+                .next(from)
+                .map(|(at, reading)| self.read(at, reading)),
             _ => None,
         }
     }
@@ -322,7 +328,9 @@ impl CompiledRule {
     fn grid_prev(&self, before: i64) -> Option<FireTime> {
         match &self.kind {
             RuleKind::Every(grid) => self.plain(grid.prev(before.min(HORIZON_END))?),
-            RuleKind::Repeat(repeat) => repeat.prev(before).map(|f| self.read(f)),
+            RuleKind::Repeat(repeat) => repeat
+                .prev(before)
+                .map(|(at, reading)| self.read(at, reading)),
             _ => None,
         }
     }
@@ -336,7 +344,7 @@ impl CompiledRule {
         })
     }
 
-    fn read(&self, (at, reading): (i64, ResolvedTime)) -> FireTime {
+    fn read(&self, at: i64, reading: ResolvedTime) -> FireTime {
         let reason = match reading {
             ResolvedTime::At(_) => FireReason::Regular,
             ResolvedTime::Gap(_) => FireReason::Shifted,
@@ -378,10 +386,9 @@ impl CompiledRule {
                 grid.count(low, high).saturating_sub(gone.sum())
             }
             RuleKind::At(_) | RuleKind::Repeat(_) | RuleKind::Rrule(_) => {
-                let max = cap.saturating_add(1).min(STEPS_MAX);
                 let mut n = 0;
                 let mut at = Timestamp::from_millis(low - 1);
-                while n < max
+                while n <= cap
                     && let Some(f) = self
                         .next_in(at, excluded)
                         .filter(|f| f.nominal.millis() < high)

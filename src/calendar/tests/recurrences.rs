@@ -250,3 +250,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_count_that_stops_at_a_million_is_marked_as_a_lower_limit() {
+    let rule = rrule("DTSTART:20260101T000000Z\nRRULE:FREQ=SECONDLY", None).unwrap();
+    let (from, to) = (at("2026-01-01T00:00:00Z"), at("2026-02-01T00:00:00Z"));
+    let count = rule.count(from, to, 1_000_000);
+    assert_eq!((count.n, count.at_least), (1_000_000, true));
+}
