@@ -99,10 +99,7 @@ pub fn check_watermarks(
             continue;
         }
         let page = DueScan::new(level, *from, to).read(view.as_ref())?;
-        // An incomplete page proves nothing about the rest of the range.
-        let seen = if page.rest.is_some() { *from } else { to };
-        let first = page.entries.iter().map(|e| e.key.at).min();
-        let proven = first.map_or(seen, |first| first.min(to));
+        let proven = page.empty_until(*from, to);
         if proven.since(*from) >= WATERMARK_STEP {
             levels.push((level, proven));
         }

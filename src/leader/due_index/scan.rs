@@ -33,6 +33,16 @@ pub struct DuePage {
     pub rest: Option<DueScan>,
 }
 
+impl DuePage {
+    /// Returns the time before which `from..to` certainly has no entry, given that this is its first page.
+    #[must_use]
+    pub fn empty_until(&self, from: Timestamp, to: Timestamp) -> Timestamp {
+        // Keys sort by shard before time, so an unread page may hold the earliest entry.
+        let limit = if self.rest.is_some() { from } else { to };
+        self.entries.iter().map(|e| e.key.at).fold(limit, Ord::min)
+    }
+}
+
 impl DueScan {
     /// Scans all entries of `level` in `from..to`. Whole buckets form one key range. A partly covered bucket needs one
     /// range per shard, so that rows outside the span (mostly tombstones) are never scanned.

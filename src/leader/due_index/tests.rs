@@ -273,3 +273,23 @@ fn many_quiet_tenants_do_not_keep_a_burst_out_of_memory() {
     index.len = SPARE_BELOW;
     assert_eq!(index.tenant_max(), TOTAL_MAX / 1_001);
 }
+
+/// Keys sort by shard before time, so the earliest entry can be on a later page.
+#[test]
+fn an_incomplete_page_does_not_raise_the_watermark_past_an_unread_entry() {
+    let mut tenants = [1, 2];
+    tenants.sort_by_key(|tenant| due_keys::shard(TenantNo(*tenant)));
+    let store = MemStore::default();
+    let earliest = entry(t0(), t0().plus(Millis(10)), tenants[1], 0);
+    put(&store, &earliest);
+    let (from, to) = (t0(), t0().plus(Millis(30)));
+    let empty_until = || {
+        let page = DueScan::new(earliest.key.level, from, to).read(store.snapshot().as_ref());
+        page.expect("readable").empty_until(from, to)
+    };
+    assert_eq!(empty_until(), earliest.key.at);
+    for id in (1..).take(PAGE_ENTRIES) {
+        put(&store, &entry(t0(), t0().plus(Millis(20)), tenants[0], id));
+    }
+    assert_eq!(empty_until(), from);
+}
