@@ -32,6 +32,7 @@ pub mod members;
 pub mod metrics;
 pub mod offload;
 pub mod pages;
+pub mod quorum;
 pub mod reads;
 pub mod reply;
 pub mod request;
@@ -213,12 +214,15 @@ impl Api {
     /// accepted.
     #[must_use]
     pub fn permissions_key(&self, credential: Credential) -> Option<String> {
+        // Only fields that grant nothing are cleared, so a new kind of permission is part of the key by default.
         let token = self.rights_by(credential)?.token;
-        let spec = token.as_ref().map(|token| &token.spec);
-        Some(format!(
-            "{:?}",
-            spec.map(|s| (&s.roles, &s.tenants, &s.queues, s.sees_payloads))
-        ))
+        let permissions = token.map(|token| punctual_model::access::TokenSpec {
+            secrets: Vec::new(),
+            parent: None,
+            expires_at: None,
+            ..token.spec.clone()
+        });
+        Some(format!("{permissions:?}"))
     }
 
     fn rights_by(&self, credential: Credential) -> Option<Rights> {

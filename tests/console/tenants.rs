@@ -312,3 +312,24 @@ fn a_selection_across_tenants_does_only_the_steps_that_were_confirmed() {
     assert_eq!(open["items"].as_array().map(Vec::len), Some(1));
     assert_eq!(open["items"][0]["replay_of"], "run-a");
 }
+
+#[test]
+fn a_refreshed_page_is_not_shared_between_tokens_with_different_collections() {
+    let fixture = TenantFixture::start();
+    let [owner, other] = ["one", "two"].map(|name| {
+        let spec = json!({"token": name, "roles": ["producer"], "tenants": ["billing"], "collections": [name], "payloads": true});
+        let created = fixture.api("POST", "tokens", &spec);
+        created["secret"].as_str().expect("a secret").to_owned()
+    });
+    let manifest =
+        json!({"kind": "Schedule", "name": "billing/job", "spec": {"rule": {"cron": "@daily"}}});
+    let request = json!({"collection": "one", "manifests": [manifest]});
+    let plan = fixture.api_as(&owner, "POST", "plans", &request);
+    let path = format!("/plans/{}", plan["plan_id"].as_str().expect("an id"));
+    for (token, status) in [(owner, 200), (other, 404)] {
+        let mut browser = Browser::at(&fixture.admin.listen);
+        browser.sign_in(&token);
+        let page = browser.ask("GET", &path, "sec-fetch-dest: empty\r\n", "");
+        assert_eq!(page.expect("a response").status, status);
+    }
+}
