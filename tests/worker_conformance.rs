@@ -45,7 +45,7 @@ fn assert_passes(options: &[&str], command: &[&str]) {
 
 #[test]
 fn the_worker_of_this_repository_passes_every_case() {
-    let (_, all) = run_suite(&[], &["true"]);
+    let (_, all) = run_suite(&["--strict"], &["true"]);
     let names = all.iter().filter_map(|verdict| verdict["case"].as_str());
     // A command cannot set progress, and the command line always rejects a missing token file.
     let names = names.filter(|name| !name.ends_with("progress") && *name != "no-token-file");
@@ -109,6 +109,7 @@ fn a_program_that_is_no_worker_passes_none_and_newer_cases_only_warn() {
             verdicts.iter().filter(|v| v["required"] == true).count(),
             required
         );
+        assert_eq!(verdicts.len(), required, "warnings are not results");
         assert_eq!(code, Some(1));
     }
 }

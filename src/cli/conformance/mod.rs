@@ -88,6 +88,10 @@ fn print_result(
     output: &Output,
 ) {
     if output.is_json() {
+        // Scripts treat any line with `"passed": false` as a failure, so a warning goes to standard error.
+        if let (Err(found), false) = (result, is_required) {
+            return output.note(&format!("warning: case {name}: {found}"));
+        }
         return output.json(&serde_json::json!({
             "case": name, "passed": result.is_ok(), "required": is_required, "expected": expected, "found": result.as_ref().err(),
         }));
