@@ -19,12 +19,11 @@ use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Option
 use punctual_wire::v1::Token;
 use punctual_wire::{Instant, Pause, Span};
 
-/// A distributed job scheduler.
+/// Punctual is a distributed scheduler for cron jobs, delayed jobs and background tasks.
 #[derive(Debug, Parser)]
 #[command(
     name = "punctual",
     version,
-    about,
     after_help = exit::table(),
     propagate_version = true,
     subcommand_required = true,
