@@ -10,6 +10,8 @@ import sys
 import zipfile
 from pathlib import Path
 
+from names import configured_repository
+
 HERE = Path(__file__).parent
 METADATA = """\
 Metadata-Version: 2.1
@@ -39,6 +41,8 @@ def main(binary: str, version: str, directory: str) -> None:
     files[script] = Path(binary).read_bytes()
     files.update({f"{info}/{path.name}": path.read_bytes() for path in sorted(HERE.parents[1].glob("LICENSE-*"))})
     files[f"{info}/METADATA"] = METADATA.format(version=version).encode()
+    if repository := configured_repository():
+        files[f"{info}/METADATA"] += f"Project-URL: Repository, {repository.url}\n".encode()
     files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: punctual\nRoot-Is-Purelib: false\nTag: {tag}\n".encode()
     files[f"{info}/entry_points.txt"] = b"[pytest11]\npunctual_server = punctual_server.pytest_plugin\n"
     record = "".join(record_line(path, content) for path, content in files.items())

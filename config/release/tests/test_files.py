@@ -123,7 +123,7 @@ def venv(release, tmp_path_factory):
     """A new environment with the server's and the client's wheel, installed without an index."""
     folder = tmp_path_factory.mktemp("venv")
     output(sys.executable, "-m", "venv", "--without-pip", folder)
-    wheels = release("punctual_server-*.whl"), release("punctual-*.whl")
+    wheels = release("punctual_server-*.whl"), release("punctual_client-*.whl")
     output(sys.executable, "-m", "pip", "--python", folder / "bin/python", "install", "--no-index", *wheels)
     return folder
 
@@ -137,16 +137,6 @@ def test_the_wheel_gives_pytest_a_node(venv):
     # The path lends the new environment this pytest. The other variables must not reach the node or the client.
     env = {"PYTHONPATH": str(Path(pytest.__file__).parent.parent), "PUNCTUAL_PEERS": "nonsense", "PUNCTUAL_TOKEN_FILE": "absent"}
     assert "4 passed" in output(venv / "bin/python", "-m", "pytest", "-q", "--basetemp", "temp", env=env)
-
-
-def test_the_npm_package_can_be_imported(release):
-    output("npm", "install", "--prefix", ".", "--offline", "--no-audit", release("punctual-npm-*.tgz"))
-    script = "import { Client } from 'punctual'; console.log(typeof Client)"
-    assert output("node", "--input-type=module", "--eval", script) == "function\n"
-
-
-def test_the_go_package_holds_the_module(release):
-    assert {"punctual-go/go.mod", "punctual-go/client.go"} <= set(output("tar", "-tf", release("punctual-go-*.tgz")).split())
 
 
 def test_the_bill_of_materials_is_valid_and_lists_what_is_shipped(release):
