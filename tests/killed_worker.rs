@@ -96,3 +96,62 @@ fn the_command_of_a_killed_worker_is_gone_before_the_next_attempt() {
         "the first one runs beside it"
     );
 }
+
+#[test]
+fn a_worker_that_inherits_orphans_reaps_them_and_keeps_the_exit_codes_of_its_jobs() {
+    // With PR_SET_CHILD_SUBREAPER, a process inherits orphans as PID 1 does.
+    const AS_INIT: &str = "import ctypes, os, sys; ctypes.CDLL(None).prctl(36, 1, 0, 0, 0); os.execv(sys.argv[1], sys.argv[1:])";
+    const JOBS: usize = 5;
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let listen = free_address().to_string();
+    let url = format!("http://{listen}");
+    let _node = start(
+        &url,
+        &[
+            "serve",
+            "--dev",
+            "--listen",
+            &listen,
+            "--data-dir",
+            &path("data"),
+        ],
+    );
+    let job = r#"{"kind": "k", "queue": "q", "retry": {"max_attempts": 1}}"#;
+    std::fs::write(path("job.json"), job).expect("a file");
+    for _ in 0..JOBS {
+        until("a submission", || submit(&url, &path("job.json")));
+    }
+    let worker = std::process::Command::new("python3")
+        .args(["-c", AS_INIT, env!("CARGO_BIN_EXE_punctual")])
+        .args([
+            "worker", "--server", &url, "--queue", "q", "--slots", "5", "--quiet",
+        ])
+        .args(["--shell", "--", "sleep 0.1 & echo $! >> orphans"])
+        .current_dir(&dir)
+        .spawn();
+    let _worker = Process(worker.expect("python3 starts"));
+    until("every job succeeds", || {
+        let mut list = punctual(&[
+            "execution",
+            "list",
+            "--server",
+            &url,
+            "--state",
+            "succeeded",
+            "-o",
+            "json",
+        ]);
+        let listed = list.stdout(Stdio::piped()).output().ok()?.stdout;
+        let listed: serde_json::Value = serde_json::from_slice(&listed).ok()?;
+        (listed["items"].as_array()?.len() == JOBS).then_some(())
+    });
+    for orphan in std::fs::read_to_string(path("orphans"))
+        .expect("a file")
+        .lines()
+    {
+        until("no zombie", || {
+            (!Path::new("/proc").join(orphan).exists()).then_some(())
+        });
+    }
+}

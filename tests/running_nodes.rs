@@ -136,8 +136,8 @@ fn sighup_reloads_the_peer_secret_and_keeps_it_if_the_file_is_invalid() {
 }
 
 #[test]
-fn a_joined_node_that_lost_its_disk_is_replaced_automatically() {
-    let [first, _second, mut third] = three_nodes(SECRET_FILE);
+fn a_joined_node_that_lost_its_disk_is_replaced_automatically_and_exits_once_removed() {
+    let [first, second, mut third] = three_nodes(SECRET_FILE);
     eventually(|| first.run("queue put mail --max-leased 7"));
     third.wipe_and_restart();
     third.wait_for_log("this node is now a voter");
@@ -149,6 +149,33 @@ fn a_joined_node_that_lost_its_disk_is_replaced_automatically() {
         let is_done = members.len() == 3 && members.iter().any(is_new);
         is_done.then_some(()).ok_or(text)
     });
+
+    // Its stored state names no members yet, and it must still learn of its removal.
+    let status = eventually(|| third.run("cluster status -o json"));
+    let status: Value = serde_json::from_str(&status).expect("JSON");
+    for node in [&first, &second] {
+        eventually(|| {
+            let known = fs::read_to_string(node.dir.path().join("data/births")).expect("a file");
+            known
+                .contains(&status["node"].to_string())
+                .then_some(())
+                .ok_or(known)
+        });
+    }
+    third.process = None;
+    eventually(|| first.run(&format!("cluster remove-member {}", status["node"])));
+    third.serve();
+    third.wait_for_log("this node is stopping: it was removed");
+    assert!(
+        !third
+            .process
+            .take()
+            .expect("a process")
+            .0
+            .wait()
+            .expect("an exit")
+            .success()
+    );
     assert!(eventually(|| third.run("queue get mail -o json")).contains("\"max_leased\":7"));
 }
 
@@ -215,4 +242,37 @@ fn membership_changes_are_audited_once_with_their_actor() {
     eventually(|| second.run("cluster remove-member 1"));
     wanted.push("anonymous member.remove 1");
     wait_for(&wanted);
+}
+
+#[test]
+fn the_last_node_reports_the_lost_majority_and_can_be_restored() {
+    let [mut first, second, third] = three_nodes(SECRET_FILE);
+    eventually(|| first.run("queue put precious"));
+    eventually(|| first.run("queue get precious"));
+    drop((second, third));
+    eventually(|| {
+        let curl = std::process::Command::new("curl")
+            .args(["-s", &format!("{}/metrics", first.api)])
+            .output();
+        let text = String::from_utf8(curl.expect("curl starts").stdout).expect("text");
+        text.contains("\npunctual_raft_has_leader 0")
+            .then_some(())
+            .ok_or(text)
+    });
+    let dir = first.dir.path().display().to_string();
+    first
+        .run(&format!("backup create {dir}/rescue --stale"))
+        .expect("a backup");
+    let error = first
+        .run(&format!("backup verify {dir}/data"))
+        .expect_err("the node runs");
+    assert!(error.contains("stop it first"), "{error}");
+
+    // After a crash, the queue is only in the log.
+    first.process = None;
+    fs::rename(format!("{dir}/data"), format!("{dir}/old")).expect("a data directory");
+    let restore = format!("backup restore {dir}/old --dev --data-dir {dir}/data");
+    first.run(&restore).expect("a restore");
+    first.serve();
+    eventually(|| first.run("queue get precious"));
 }

@@ -38,7 +38,7 @@ punctual_leader::metrics! {
             "How long the oldest ready execution has been waiting for a worker, by queue."
             => "Alert if this age is longer than your jobs can wait. `punctual queue explain QUEUE` shows whether the cause is a pause, a limit or too few workers.";
         HasLeader: Gauge "raft_has_leader" Count []
-            "1 if this node knows a leader."
+            "1 if this node has a leader that a majority follows."
             => "Alert if the value is 0 for 10 s: no schedule fires and no write is accepted. A majority of the nodes must be running and connected.";
         IsLeader: Gauge "raft_is_leader" Count []
             "1 if this node is the leader.";
@@ -48,6 +48,9 @@ punctual_leader::metrics! {
         FreeBytes: Gauge "data_dir_free_bytes" Bytes []
             "Free space on the disk of the data directory."
             => "Alert if less than 10% of the disk or 5 GiB is free. Below `disk_reserve` the leader rejects new work, and a node with a full disk waits for space.";
+        MemberReachable: Gauge "raft_member_reachable" Count ["node"]
+            "1 if a member has responded to this node in the last 10 s."
+            => "If it stays 0, start or replace the member.";
         MemberLag: Gauge "raft_member_lag_entries" Count ["node"]
             "How many log entries a member is behind the leader. Only the leader reports it."
             => "Alert if this lag grows for minutes: the member is down, disconnected or too slow, and one more failure may stop the cluster.";
@@ -63,6 +66,12 @@ punctual_leader::metrics! {
         BackupAge: Gauge "backup_age_seconds" Seconds []
             "Age of the last good scheduled backup. Absent without `backup.schedule`, and before the first backup."
             => "Alert if the last backup is older than the backup interval plus the time that a backup takes. `punctual status` shows the cause.";
+        NotificationAttempts: Counter "notification_attempts_total" Count ["outcome"]
+            "Notifications that this node tried to send: `delivered` or `failed`.";
+        ChannelsFailing: Gauge "channels_failing" Count []
+            "Channels that cannot deliver. `punctual status` shows their errors.";
+        DeadLettersDropped: Counter "dead_letters_dropped_total" Count ["queue"]
+            "Dead letters that the queue's limit removed. Every node reports the cluster's total.";
         BackupFailing: Gauge "backup_failing" Count []
             "1 if the latest scheduled backup failed."
             => "If the value stays 1, backups keep failing. The leader retries every 5 minutes, and `punctual status` shows the error.";
@@ -129,6 +138,8 @@ pub struct Metrics {
     by_route: Vec<RouteMetrics>,
     /// Indexed by position in [`Code::ALL`].
     rejections: [AtomicU64; Code::ALL.len()],
+    /// Attempts to send a notification that failed, and that succeeded.
+    notifications: [AtomicU64; 2],
     pub control_summary: CachedControlSummary,
 }
 
@@ -143,6 +154,7 @@ impl Metrics {
         });
         Self {
             by_route: answers.collect(),
+            notifications: Default::default(),
             control_summary: CachedControlSummary::default(),
             rejections: std::array::from_fn(|_| AtomicU64::new(0)),
         }
@@ -164,6 +176,13 @@ impl Metrics {
         answers.took.observe(took.to_duration().as_secs_f64());
     }
 
+    /// Counts an attempt to send a notification.
+    pub fn count_notification(&self, is_delivered: bool) {
+        if let Some(count) = self.notifications.get(usize::from(is_delivered)) {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Counts a request that this node rejected.
     pub fn count_rejection(&self, code: Code) {
         if let Some(count) = self.rejections.get(code as usize) {
@@ -174,6 +193,9 @@ impl Metrics {
     pub fn list(&self) -> Vec<MetricSample> {
         let whole = |count: &AtomicU64| Value::Whole(count.load(Ordering::Relaxed));
         let mut all = Vec::new();
+        for (outcome, count) in ["failed", "delivered"].into_iter().zip(&self.notifications) {
+            all.push(NodeMetric::NotificationAttempts.sample(&[outcome], whole(count)));
+        }
         for (code, count) in Code::ALL.iter().zip(&self.rejections) {
             all.push(NodeMetric::Refusals.sample(&[code.as_str()], whole(count)));
         }

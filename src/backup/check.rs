@@ -14,7 +14,7 @@ use punctual_state::backup::manifest::{BackupFile, FOLDER, Manifest, NAME};
 use punctual_state::verify::{VerifyReport, verify};
 
 /// Bytes that are read at a time.
-const PIECE: usize = 1 << 20;
+pub(super) const PIECE: usize = 1 << 20;
 /// Size of the block cache, which can be small because the data is read only once.
 pub(super) const CACHE_BYTES: usize = 64 << 20;
 /// Size of the write buffer, which can be small because almost nothing is written.

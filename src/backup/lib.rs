@@ -22,6 +22,7 @@ mod check;
 mod receive;
 mod restore;
 mod scheduled;
+mod source;
 #[cfg(test)]
 mod tests;
 
@@ -30,3 +31,4 @@ pub use check::{check, manifest};
 pub use receive::Incoming;
 pub use restore::{RestoreError, Restored, restore};
 pub use scheduled::on_schedule;
+pub use source::Source;

@@ -45,7 +45,13 @@ struct ArchiveEntryWriter {
 }
 
 fn fault(doing: &str, path: &Path, error: std::io::Error) -> Fault {
-    Fault::storage(format!("{doing} {}", path.display()), error)
+    let advice = match error.kind() {
+        std::io::ErrorKind::ReadOnlyFilesystem => {
+            " (under systemd, add its directory to ReadWritePaths; in a container, mount a volume there)"
+        }
+        _ => "",
+    };
+    Fault::storage(format!("{doing} {}{advice}", path.display()), error)
 }
 
 fn make(path: &Path) -> std::io::Result<()> {
@@ -89,7 +95,9 @@ impl Incoming {
         let mut unpacking = std::mem::take(&mut self.unpacking);
         while let Some(part) = unpacking.next_part(&mut bytes)? {
             match part {
-                ArchivePart::FileStart { name, .. } => self.next_file(&name)?,
+                ArchivePart::FileStart { name, .. } => {
+                    self.next_file(name.trim_start_matches("./"))?
+                }
                 ArchivePart::Content(content) => self.write(content)?,
             }
         }
@@ -221,7 +229,9 @@ fn name_of(manifest: &Manifest) -> String {
     let at = manifest.taken_at.to_rfc3339();
     let (day, time) = at.split_once('T').unwrap_or_default();
     let time = time.split('.').next().unwrap_or_default();
-    format!("{}-{}-{}", manifest.cluster, digits(day), digits(time))
+    // The manifest may come from any file, and must not choose the directory.
+    let cluster = manifest.cluster.replace('/', "_");
+    format!("{cluster}-{}-{}", digits(day), digits(time))
 }
 
 /// Tries `take` on `name`, `name-2` and so on in the directory `shelf`, and returns the first path that works.

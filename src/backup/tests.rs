@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Incoming, RestoreError, check, list, manifest, restore};
+use super::{Incoming, RestoreError, Source, check, list, manifest, restore};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantId;
 use punctual_base::time::{Millis, Timestamp};
@@ -234,4 +234,32 @@ fn restore_fails_for_a_damaged_backup_or_an_earlier_clock() {
     assert!(restore(&path, &config(&data), NOW, 5).is_err());
     let half = DataDir::lock(&data).err().expect("no node starts there");
     assert!(matches!(half, DataDirError::HalfRestored(_)), "{half}");
+}
+
+#[test]
+fn a_tar_file_is_read_like_a_directory_unless_it_is_damaged() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, good) = (dir.path().join("backup.tar"), archive(NOW));
+    // Scheduled backups are uploaded in this form.
+    let mut repacked = tar::Builder::new(Vec::new());
+    repacked.sparse(false);
+    repacked
+        .append_dir_all(".", put(dir.path(), &good).expect("a backup"))
+        .expect("packed");
+    for content in [&good, &repacked.into_inner().expect("an archive")] {
+        fs::write(&file, content).expect("written");
+        let source = Source::open(&file).expect("a backup");
+        let unpacked = source.path.clone();
+        assert!(check(&unpacked).expect("readable").is_sound());
+        drop(source);
+        assert!(!unpacked.exists());
+    }
+    for content in [&good[..good.len() / 2], &good[1..], &[]] {
+        fs::write(&file, content).expect("written");
+        let error = Source::open(&file).expect_err("damage").to_string();
+        assert!(
+            error.contains("backup.tar") && error.contains("another backup"),
+            "{error}"
+        );
+    }
 }

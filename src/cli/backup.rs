@@ -12,12 +12,13 @@ use super::output::Output;
 use super::progress::Progress;
 use super::serve::secrets_of_environment;
 use super::store;
-use punctual_backup::{Found, Incoming, Restored, check, list, restore};
+use punctual_backup::{Found, Incoming, Restored, Source, check, list, restore};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_base::time::Clock;
 use punctual_base::width;
-use punctual_config::{Overrides, ServeConfig};
+use punctual_client::{Backup, Client};
+use punctual_config::{Loaded, Overrides, ServeConfig};
 use punctual_state::backup::manifest::Manifest;
 use punctual_state::backup::restore::InterruptedLease;
 
@@ -32,6 +33,9 @@ pub(super) enum BackupCommand {
         /// Directory in which to create the backup. `-` writes a tar archive to standard output.
         #[arg(value_name = "DIR")]
         to: PathBuf,
+        /// Back up the responding node's state, even without a majority. It may lack the latest writes.
+        #[arg(long)]
+        stale: bool,
     },
     /// List the backups in a directory.
     List {
@@ -41,7 +45,7 @@ pub(super) enum BackupCommand {
     },
     /// Check a backup's checksums and the consistency of its data.
     Verify {
-        /// Directory of one backup.
+        /// A backup's directory or tar file, or a stopped node's data directory.
         #[arg(value_name = "BACKUP")]
         backup: PathBuf,
     },
@@ -52,7 +56,7 @@ pub(super) enum BackupCommand {
 /// What `restore` is given.
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
-    /// Directory of one backup.
+    /// A backup's directory or tar file, or a stopped node's data directory.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
     /// Configuration file of the node that will use the restored data. Not needed with --dev or PUNCTUAL_DATA_DIR.
@@ -72,7 +76,7 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<Code, Failure> {
     match verb {
-        BackupCommand::Create { to } => create(&to, connection, output).await,
+        BackupCommand::Create { to, stale } => create(&to, stale, connection, output).await,
         BackupCommand::List { dir } => {
             let found = list(&dir).map_err(failed)?;
             show_list(&found, output);
@@ -88,13 +92,34 @@ fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::other(error.to_string())
 }
 
-async fn create(to: &Path, connection: &Connection, output: &Output) -> Result<Code, Failure> {
+async fn request(client: &Client, stale: bool, output: &Output) -> Result<Backup, Failure> {
+    let backup = match stale {
+        true => client.stale_backup().await,
+        false => client.backup().await,
+    };
+    match &backup {
+        Ok(_) if stale => output.note("warning: this backup holds one node's state, and may lack the latest acknowledged writes"),
+        Err(error) if error.is_transient() && !output.is_json() => output.note(
+            "if the majority is lost, use --stale; if the surviving node has restarted, stop it and restore from its data \
+             directory. See docs/guides/disaster-recovery.md",
+        ),
+        _ => {}
+    }
+    Ok(backup?)
+}
+
+async fn create(
+    to: &Path,
+    stale: bool,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
     let client = connection.client()?;
     let mut incoming = match to == Path::new("-") {
         true => None,
         false => Some(Incoming::begin(to).map_err(failed)?),
     };
-    let mut backup = client.backup().await?;
+    let mut backup = request(&client, stale, output).await?;
     let (mut progress, mut came) = (Progress::new(output), 0);
     while let Some(piece) = backup.piece().await? {
         match &mut incoming {
@@ -189,7 +214,8 @@ fn show_list(found: &[Found], output: &Output) {
 }
 
 fn verify(backup: &Path, output: &Output) -> Result<Code, Failure> {
-    let report = check(backup).map_err(failed)?;
+    let source = Source::open(backup).map_err(failed)?;
+    let report = check(&source.path).map_err(failed)?;
     // A backup contains no Raft log, so there are no entries to replay.
     store::show(&report, &store::UnappliedEntries::default(), output);
     Ok(match report.is_sound() {
@@ -212,13 +238,19 @@ fn run_restore(args: &RestoreArgs, output: &Output) -> Result<Code, Failure> {
         let what = "specify the node's configuration with --config FILE or PUNCTUAL_DATA_DIR, or use --dev";
         return Err(Failure::usage(what));
     }
-    let config = ServeConfig::load(args.config.as_deref(), &flags)?;
+    let Loaded {
+        config, warnings, ..
+    } = Loaded::read(args.config.as_deref(), &flags)?;
+    for warning in warnings {
+        output.note(&format!("warning: {warning}"));
+    }
+    let source = Source::open(&args.backup).map_err(failed)?;
     let runtime = TokioRuntime::new(
         tokio::runtime::Handle::current(),
         std::sync::Arc::new(SystemClock),
     );
     let (wall, draw) = (SystemClock.wall(), runtime.random_u64());
-    let made = tokio::task::block_in_place(|| restore(&args.backup, &config, wall, draw));
+    let made = tokio::task::block_in_place(|| restore(&source.path, &config, wall, draw));
     show_restored(&made.map_err(failed)?, &config, output);
     Ok(Code::Ok)
 }
@@ -275,4 +307,8 @@ fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
         config.node_id,
         config.cluster_name
     ));
+    output.note(
+        "warning: writes after that time are lost, even acknowledged ones. Jobs that ran since then can run again, and \
+         tokens that were revoked since then are valid again. Never start the old cluster's nodes with their old data",
+    );
 }

@@ -8,7 +8,7 @@ use super::failure::Failure;
 use super::output::Output;
 use super::progress::Progress;
 use punctual_client::Client;
-use punctual_wire::{AddMember, Cluster, TransferLeadership};
+use punctual_wire::{AddMember, Cluster, Member, TransferLeadership};
 
 /// Verbs of `cluster`.
 #[derive(Debug, Subcommand)]
@@ -224,6 +224,16 @@ fn show(cluster: &Cluster, output: &Output) {
         ("leased", totals.leased.to_string()),
     ]);
     show_members(cluster, output);
+    let voters = cluster.members.iter().filter(|m| m.voter);
+    let (all, up) = (
+        voters.clone().count(),
+        voters.filter(|m| is_up(cluster, m)).count(),
+    );
+    if all > 0 && up * 2 <= all {
+        return output.line(&format!(
+            "no majority: this node reaches only {up} of {all} voting nodes. Start the others, or see docs/guides/disaster-recovery.md"
+        ));
+    }
     let leads = cluster.members.iter().find(|m| m.leader);
     if let Some(leader) = leads.filter(|m| m.node != cluster.node) {
         let api = &leader.api;
@@ -261,6 +271,11 @@ fn clock_shown(cluster: &Cluster) -> String {
     }
 }
 
+/// A member's clock is reported only if the member has responded recently.
+const fn is_up(cluster: &Cluster, member: &Member) -> bool {
+    member.node == cluster.node || member.clock_ahead_ms.is_some()
+}
+
 fn show_members(cluster: &Cluster, output: &Output) {
     let number = |n: Option<u64>| n.map(|n| n.to_string()).unwrap_or_default();
     let rows: Vec<_> = cluster
@@ -282,6 +297,11 @@ fn show_members(cluster: &Cluster, output: &Output) {
                     .map(|ms| format!("{ms:+} ms"))
                     .unwrap_or_default(),
                 m.feature_level.map(|n| n.to_string()).unwrap_or_default(),
+                String::from(if is_up(cluster, m) {
+                    "up"
+                } else {
+                    "unreachable"
+                }),
             ]
         })
         .collect();
@@ -294,6 +314,7 @@ fn show_members(cluster: &Cluster, output: &Output) {
             "REPLICATED",
             "CLOCK",
             "LEVEL",
+            "STATUS",
         ],
         &rows,
     );

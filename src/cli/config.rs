@@ -23,11 +23,11 @@ pub(super) enum ConfigCommand {
 pub(super) fn run(verb: &ConfigCommand, output: &Output) -> Result<Code, Failure> {
     match verb {
         ConfigCommand::Check(settings) => {
-            let config = settings.load()?.config;
+            let loaded = settings.load()?;
+            let config = loaded.config;
             let late = node::certificate_warnings(&config, SystemClock.wall());
             let warnings = warnings(&config).into_iter().map(str::to_owned);
-            let misspelled = node::environment().warnings();
-            let warnings: Vec<String> = warnings.chain(late).chain(misspelled).collect();
+            let warnings: Vec<String> = warnings.chain(late).chain(loaded.warnings).collect();
             if output.is_json() {
                 output.json(&json!({"node_id": config.node_id, "warnings": warnings}));
                 return Ok(Code::Ok);

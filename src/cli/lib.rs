@@ -59,6 +59,7 @@ mod logs;
 mod newer_server;
 mod notify;
 mod operation;
+mod orphans;
 mod output;
 mod paging;
 mod preview;

@@ -142,7 +142,12 @@ pub(super) fn run(args: &ServeArgs, output: &Output) -> Result<Code, Failure> {
         output.write_raw(false, reference::render().as_bytes());
         return Ok(Code::Ok);
     }
-    let config = args.settings.load()?.config;
+    let Loaded {
+        config, warnings, ..
+    } = args.settings.load()?;
+    for warning in warnings {
+        output.note(&format!("warning: {warning}"));
+    }
     announce(&config, output);
     if let Some(build) = args.rehearse_upgrade {
         output.note("warning: --rehearse-upgrade is only for tests; never use it with data that you want to keep");
@@ -177,9 +182,6 @@ fn announce(config: &ServeConfig, output: &Output) {
         );
     }
     for warning in warnings(config) {
-        output.note(&format!("warning: {warning}"));
-    }
-    for warning in node::environment().warnings() {
         output.note(&format!("warning: {warning}"));
     }
     if config.clock == ClockMode::Manual {

@@ -51,7 +51,10 @@ pub(super) async fn run(
         .verb
         .unwrap_or_else(|| WorkerCommand::Run(Box::new(words.run)))
     {
-        WorkerCommand::Run(run) => return run_worker::run(*run, connection, output).await,
+        WorkerCommand::Run(run) => {
+            return super::orphans::reaping(Box::pin(run_worker::run(*run, connection, output)))
+                .await;
+        }
         WorkerCommand::Test(test) => return conformance::run(test, output).await,
         WorkerCommand::List(page) => {
             let fetch = |_, cursor: Option<String>| async move {

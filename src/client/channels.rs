@@ -67,7 +67,7 @@ impl Client {
     /// [`Error::Problem`]: 404 `channel_not_found`.
     pub async fn test_channel(&self, name: &str) -> Result<Answer<ChannelTest>, Error> {
         let call = Call::new(Method::Post, format!("{}:test", self.channel_path(name)));
-        self.call(call.waiting(TEST_WAIT)).await
+        self.call(call.slow(TEST_WAIT)).await
     }
 
     /// Sets the channels that are notified about all jobs of a tenant. Passing the default [`Notify`] removes them.

@@ -66,7 +66,7 @@ impl Client {
     /// repeated.
     pub async fn add_member(&self, body: &AddMember) -> Result<Answer<Member>, Error> {
         let call = Self::with_body(Method::Post, "/v1/cluster/members".into(), body)?;
-        self.call(call.waiting(MEMBER_WAIT)).await
+        self.call(call.slow(MEMBER_WAIT)).await
     }
 
     /// Removes a node, whether or not it is running. Its id is never used again.
@@ -76,7 +76,7 @@ impl Client {
     /// `membership_in_progress`.
     pub async fn remove_member(&self, node: u64) -> Result<Answer<serde_json::Value>, Error> {
         let path = format!("/v1/cluster/members/{}:remove", segment(&node.to_string()));
-        self.call(Call::new(Method::Post, path).waiting(MEMBER_WAIT))
+        self.call(Call::new(Method::Post, path).slow(MEMBER_WAIT))
             .await
     }
 
@@ -106,7 +106,7 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub async fn snapshot(&self) -> Result<Answer<serde_json::Value>, Error> {
-        self.call(Call::new(Method::Post, "/v1/cluster:snapshot").waiting(MEMBER_WAIT))
+        self.call(Call::new(Method::Post, "/v1/cluster:snapshot").slow(MEMBER_WAIT))
             .await
     }
 
@@ -116,6 +116,16 @@ impl Client {
     /// As [`Client::call`].
     pub async fn backup(&self) -> Result<Backup, Error> {
         self.download(Call::new(Method::Get, "/v1/cluster/backup"))
+            .await
+    }
+
+    /// Requests a backup of the responding node's state. It needs no majority, and may lack the latest writes.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn stale_backup(&self) -> Result<Backup, Error> {
+        let call = Call::new(Method::Get, "/v1/cluster/backup");
+        self.download(call.query("consistency", Some("stale")))
             .await
     }
 

@@ -36,7 +36,7 @@ impl Client {
         last: Option<u32>,
     ) -> Result<Answer<TestedPlans>, Error> {
         let call = Call::repeatable_post("/v1/policies:test").json(&TestSpec { spec, last })?;
-        self.call(call.waiting(PLANNING_WAIT)).await
+        self.call(call.slow(PLANNING_WAIT)).await
     }
 }
 
@@ -57,7 +57,7 @@ impl V1<'_> {
     ) -> Result<Answer<Plan>, Error> {
         let call = Call::repeatable_post("/v1/drift:fix").json(body)?;
         self.client
-            .call(call.query("reason", reason).waiting(PLANNING_WAIT))
+            .call(call.query("reason", reason).slow(PLANNING_WAIT))
             .await
     }
 }

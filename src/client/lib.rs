@@ -166,7 +166,7 @@ pub struct Client {
     key_limits: Arc<task::KeyLimitCache>,
 }
 
-/// The API methods that use the types in [`forwarder::v1`], which have all current fields. Get it from [`Client::v1`]. All
+/// The API methods that use the types in [`wire::v1`], which have all current fields. Get it from [`Client::v1`]. All
 /// other methods are on [`Client`] itself.
 #[derive(Clone, Copy)]
 pub struct V1<'a> {
@@ -175,7 +175,7 @@ pub struct V1<'a> {
 
 impl Client {
     /// The requests that send or return schedules, executions, leases, operations, plans, tokens and the other objects of
-    /// [`forwarder::v1`]. The methods of `Client` with the same names use older types, which lack the newer fields.
+    /// [`wire::v1`]. The methods of `Client` with the same names use older types, which lack the newer fields.
     #[must_use]
     pub const fn v1(&self) -> V1<'_> {
         V1 { client: self }
@@ -275,6 +275,7 @@ impl Client {
         let call = Arc::new(call.query("force", (self.forces && is_edit).then_some(true)));
         let started = Instant::now();
         let deadline = started + self.options.deadline + call.wait;
+        let mut retry_until = deadline;
         let mut backoff = Backoff::default();
         // Number of servers that have failed since the last backoff. The client backs off once all have failed.
         let mut failed = 0;
@@ -304,7 +305,10 @@ impl Client {
                 backoff.next(retry_after)
             };
             let now = Instant::now();
-            if now + pause >= deadline {
+            if call.is_slow && elsewhere {
+                retry_until = retry_until.min(now + self.options.deadline);
+            }
+            if now + pause >= retry_until {
                 // If the deadline interrupted this attempt, the previous attempt's error is more informative.
                 let said = before.filter(|_| now >= deadline);
                 return Err(said.unwrap_or(error));

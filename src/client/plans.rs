@@ -30,9 +30,7 @@ impl Client {
         body: &(impl Serialize + Sync),
         dry_run: bool,
     ) -> Result<Answer<T>, Error> {
-        let call = Call::repeatable_post(path)
-            .json(body)?
-            .waiting(PLANNING_WAIT);
+        let call = Call::repeatable_post(path).json(body)?.slow(PLANNING_WAIT);
         self.call(call.query("dry_run", dry_run.then_some(true)))
             .await
     }

@@ -56,6 +56,8 @@ pub struct Call {
     pub(super) body: Option<Vec<u8>>,
     /// Whether this is a single submission that may be batched with concurrent ones.
     pub(super) is_batchable: bool,
+    /// Whether `wait` is time for the server to work, rather than a long poll.
+    pub(super) is_slow: bool,
     /// How long the server may hold the request before responding, as in a long poll.
     pub wait: Duration,
     /// Timeout for one attempt, not counting `wait`. It applies only if it is shorter than the client's own timeout.
@@ -77,6 +79,7 @@ impl Call {
             headers,
             body: None,
             is_batchable: false,
+            is_slow: false,
             wait: Duration::ZERO,
             limit: None,
         }
@@ -129,6 +132,12 @@ impl Call {
     pub const fn waiting(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
+    }
+
+    /// Gives the server `work` more time to respond. An unavailable cluster is retried only for the client's usual deadline.
+    pub(super) const fn slow(mut self, work: Duration) -> Self {
+        self.is_slow = true;
+        self.waiting(work)
     }
 
     /// Sets the timeout for one attempt, not counting the server's wait.

@@ -512,3 +512,12 @@ async fn a_released_schedule_is_not_written_if_the_fields_to_keep_cannot_be_read
         .unwrap_err();
     assert_eq!((error.status(), urls(&script).len()), (Some(403), 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_request_waits_for_a_leader_only_until_the_usual_deadline() {
+    let (client, _) = client("a:1", (0..1_000).map(|_| problem(503, "no_leader", None)));
+    let started = Instant::now();
+    let error = client.remove_member(2).await.unwrap_err();
+    assert!(error.is_transient(), "{error}");
+    assert!(started.elapsed() <= Options::default().deadline);
+}

@@ -4,18 +4,22 @@
 
 use std::path::{Path, PathBuf};
 
-use super::environment::KeySources;
+use super::environment::{KeySources, variable_of};
 use super::keys::keys;
 use super::read::{self, KeyPositions, PEERS};
 use super::{ConfigError, Overrides, Problem, ServeConfig};
 
 /// The key whose value is never shown.
 const SECRET: &str = "peer_secret";
+/// With another value for one of these keys, a node can silently start empty or as another node.
+const IDENTITY_KEYS: [&str; 3] = ["data_dir", "node_id", "cluster_name"];
 
 #[derive(Debug)]
 pub struct Loaded {
     /// The effective configuration.
     pub config: ServeConfig,
+    /// Environment variables that look misspelled, or that override the file's data directory or node identity.
+    pub warnings: Vec<String>,
     file: Option<PathBuf>,
     places: KeyPositions,
     /// Sources of the keys that do not come from the file. If a key has several entries, the first applies.
@@ -59,6 +63,7 @@ impl Loaded {
                 read::parse(&text).map_err(|problems| ConfigError::in_file(path, problems))?
             }
         };
+        let in_file = config.clone();
         let environment = &flags.environment;
         let mut given: KeySources = flags
             .given()
@@ -83,14 +88,37 @@ impl Loaded {
         given.extend(derived);
         let mut problems = config.read_secret_file();
         problems.extend(config.check());
-        let loaded = Self {
+        let mut loaded = Self {
             config,
+            warnings: environment.warnings(),
             file: file.map(Path::to_path_buf),
             places,
             given,
         };
         loaded.refuse(problems)?;
+        loaded.warn_of_overrides(&in_file);
         Ok(loaded)
+    }
+
+    fn warn_of_overrides(&mut self, in_file: &ServeConfig) {
+        for key in keys().filter(|key| IDENTITY_KEYS.contains(&key.path)) {
+            let deciding = match key.path {
+                "node_id" if self.config.node_id_from_hostname => "node_id_from_hostname",
+                path => path,
+            };
+            let variable = variable_of(deciding);
+            if let (Some(old), Some(new)) = ((key.get)(in_file), (key.get)(&self.config))
+                && old != new
+                && self.places.contains_key(key.path)
+                && self.source(deciding) == variable
+            {
+                self.warnings.push(format!(
+                    "the environment variable {variable} overrides {} = {old} in the configuration file with {new}; \
+                     unset it if that is not intended",
+                    key.path
+                ));
+            }
+        }
     }
 
     /// Turns `problems` into an error, adding the position of each key in the file.

@@ -79,7 +79,16 @@ pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
         return Err(PageError::Redirect(return_url(visitor).to_owned()));
     }
     let was_lost = visitor.param("kept").is_some() && !visitor.has_token();
-    draw(visitor, return_url(visitor), None, was_lost)
+    let outage = outage(visitor).await;
+    draw(visitor, return_url(visitor), outage.as_deref(), was_lost)
+}
+
+/// Starting a session is a write, so it needs a leader. The text reveals no more than `/readyz`, which is public.
+async fn outage(visitor: &Visitor) -> Option<String> {
+    let why = punctual_api::quorum::leader_problem(visitor.api()).await?;
+    Some(format!(
+        "Signing in is not possible, because {why}. Run \"punctual cluster status\" for details."
+    ))
 }
 
 fn draw(
@@ -124,21 +133,15 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, PageError> {
     };
     // A derived token inherits all permissions except reading payloads, which must be requested explicitly.
     let own = visitor
-        .call_as(
-            credential,
-            "GET",
-            ("/v1/tokens:self", &[]),
-            &[],
-            Bytes::new(),
-        )
+        .call_as(credential, "GET", "/v1/tokens:self", &[], Bytes::new())
         .await;
     let body = format!(
         r#"{{"payloads":{}}}"#,
         read::<Token>(&own).is_ok_and(|own| own.payloads)
     );
-    let mint = ("/v1/tokens:mint", &[("reason", "console")][..]);
+    let reason = [("reason", "console")];
     let reply = visitor
-        .call_as(credential, "POST", mint, &[], body.into())
+        .call_as(credential, "POST", "/v1/tokens:mint", &reason, body.into())
         .await;
     let secret = match read::<NewToken>(&reply) {
         Ok(generated) => generated.secret,
@@ -148,7 +151,7 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, PageError> {
             return draw(
                 visitor,
                 return_url(visitor),
-                Some(&problem(&reply).detail),
+                Some(&outage(visitor).await.unwrap_or(problem(&reply).detail)),
                 false,
             );
         }
@@ -169,7 +172,7 @@ pub(crate) async fn sign_out(visitor: &Visitor) -> Result<Reply, PageError> {
         let path = format!("/v1/tokens/{}", encoded(&token.token));
         let reason = [("reason", "signed out of the console")];
         let _gone = visitor
-            .call("DELETE", (&path, &reason), &[], Bytes::new())
+            .call("DELETE", &path, &reason, &[], Bytes::new())
             .await;
     }
     Ok(redirect_to("/sign-in").with("set-cookie", cookie(visitor.cluster(), "", 0)))

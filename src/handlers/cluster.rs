@@ -7,10 +7,10 @@ use crate::pauses::submit_pause;
 use punctual_api::Api;
 use punctual_api::access::Right;
 use punctual_api::members::change_members;
+use punctual_api::quorum::REPORT_MAX_AGE;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
-use punctual_base::time::Millis;
 use punctual_base::{record, width};
 use punctual_leader::clock::has_begun;
 use punctual_model::command::admin::PauseScope;
@@ -23,8 +23,6 @@ use punctual_wire::{self as wire, limits};
 
 /// How long a joining node may take to catch up with the log.
 const CATCH_UP: Duration = Duration::from_secs(60);
-/// A node's reported clock and feature level are shown only if the report is at most this old.
-const REPORT_MAX_AGE: Millis = Millis::secs(10);
 /// How long the leader may take to start using an accepted clock.
 const ACCEPT_CLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -38,7 +38,7 @@ fn seconds(millis: i64) -> f64 {
 ///
 /// # Errors
 /// Any storage fault.
-pub(crate) fn metrics_text(api: &Api) -> Result<String, Error> {
+pub(crate) fn metrics_text(api: &Api, has_leader: bool) -> Result<String, Error> {
     let mut all = api.metrics.list();
     all.push(NodeMetric::Denied.sample(&[], Value::Whole(api.access.denied())));
     let backup = backup_status(api);
@@ -50,7 +50,7 @@ pub(crate) fn metrics_text(api: &Api) -> Result<String, Error> {
             .map(|ms| NodeMetric::BackupAge.sample(&[], Value::seconds(ms))),
     );
     all.extend(api.leader.metrics());
-    raft_metrics(api, &mut all);
+    raft_metrics(api, has_leader, &mut all);
     clock_metrics(api, &mut all);
     total_metrics(api, &mut all);
     queue_metrics(api, &mut all)?;
@@ -60,14 +60,14 @@ pub(crate) fn metrics_text(api: &Api) -> Result<String, Error> {
     text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
 }
 
-fn raft_metrics(api: &Api, all: &mut Vec<MetricSample>) {
+fn raft_metrics(api: &Api, has_leader: bool, all: &mut Vec<MetricSample>) {
     let status = api.consensus.status();
     let index = |index: Option<u64>| index.unwrap_or(0);
     let is_running = status.running && status.role != Role::Stopped;
     for (metric, value) in [
         (NodeMetric::Term, status.term),
         (NodeMetric::IsLeader, status.is_leader().into()),
-        (NodeMetric::HasLeader, status.leader.is_some().into()),
+        (NodeMetric::HasLeader, has_leader.into()),
         (NodeMetric::Running, is_running.into()),
         (NodeMetric::LastLog, index(status.last_log)),
         (NodeMetric::Committed, index(status.committed)),
@@ -85,6 +85,11 @@ fn raft_metrics(api: &Api, all: &mut Vec<MetricSample>) {
     }
     if let Some(free) = (api.free_bytes)() {
         all.push(NodeMetric::FreeBytes.sample(&[], Value::Whole(free)));
+    }
+    for member in crate::cluster::members(api, &status) {
+        let is_up = member.node == status.id || member.clock_ahead_ms.is_some();
+        let node = member.node.to_string();
+        all.push(NodeMetric::MemberReachable.sample(&[&node], Value::Whole(is_up.into())));
     }
     let last = index(status.last_log);
     for (node, held) in &status.replicated {
@@ -126,8 +131,22 @@ fn total_metrics(api: &Api, all: &mut Vec<MetricSample>) {
             );
         }
     }
+    let mut dropped: BTreeMap<&str, u64> = BTreeMap::new();
+    for (place, row) in memory.queues.values().enumerate() {
+        let name = if place < QUEUES_MAX {
+            row.id.as_str()
+        } else {
+            OTHER
+        };
+        *dropped.entry(name).or_default() += row.dead_letters.map_or(0, |it| it.dropped);
+    }
+    for (queue, count) in dropped {
+        all.push(NodeMetric::DeadLettersDropped.sample(&[queue], Value::Whole(count)));
+    }
+    let failing = memory.channels.values().filter(|row| row.failure.is_some());
     let schedules = memory.usage.values().map(|u| u.schedules);
     for (metric, value) in [
+        (NodeMetric::ChannelsFailing, width::to_u64(failing.count())),
         (NodeMetric::Tenants, width::to_u64(memory.tenants.len())),
         (
             NodeMetric::Schedules,

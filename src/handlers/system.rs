@@ -10,6 +10,7 @@ use punctual_api::access::first_token::has_admin;
 use punctual_api::access::{AuthMode, Right};
 use punctual_api::forward::with_leader_id;
 use punctual_api::http_jobs::http_worker_runs;
+use punctual_api::quorum::leader_problem;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
@@ -105,16 +106,19 @@ async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 }
 
 async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+    let problem = leader_problem(&api).await;
     let status = api.consensus.status();
-    let is_left_out = api.consensus.is_isolated();
-    let leader = match status.leader {
-        Some(id) if is_left_out => {
-            format!(
-                "this node has lost contact with the leader, node {id}; check the network, and that this node is still a member"
-            )
-        }
-        Some(id) => format!("node {id} is the leader in term {}", status.term),
-        None => format!("no leader is known in term {}", status.term),
+    let leader = match (problem, status.leader) {
+        (None, Some(id)) => check(
+            "leader",
+            true,
+            format!("node {id} is the leader in term {}", status.term),
+        ),
+        (problem, _) => check(
+            "leader",
+            false,
+            problem.as_deref().unwrap_or("the leader is changing"),
+        ),
     };
     let mut checks = vec![
         check("raft", status.running, "Raft runs"),
@@ -123,7 +127,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
             status.recovered,
             "the node has applied all log entries that it had before its last restart",
         ),
-        check("leader", status.leader.is_some() && !is_left_out, leader),
+        leader,
         check("accepting", !api.is_stopping(), "the node is not stopping"),
     ];
     if api.replica.store().damage().is_some() {
@@ -255,6 +259,9 @@ fn delays(retry: &RetryPolicy, count: u32) -> Vec<wire::RetryDelay> {
 }
 
 async fn metrics(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    let text = api.long_read(metrics_text).await?;
+    let has_leader = leader_problem(&api).await.is_none();
+    let text = api
+        .long_read(move |api| metrics_text(api, has_leader))
+        .await?;
     Ok(Reply::raw(200, TEXT, text).with("cache-control", "no-store"))
 }

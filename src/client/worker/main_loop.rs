@@ -257,11 +257,10 @@ impl<H: Handler> WorkerLoop<H> {
         set_reporting(&self.table, reports.references(), true);
         self.asked = free;
         let id = self.request_id.get_or_insert_with(random_id).clone();
-        // Keep the long poll well below the lease length, because a lease counts from when its claim was sent. This
-        // also protects the leases whose reports the claim includes.
+        // Keep the long poll well below the lease length, because a lease counts from when its claim was sent.
         let mut wait = self.settings.wait.min(self.settings.lease / 3);
-        if self.has_health_check && !self.table.health.is_connected() {
-            // Skip the long poll, because the health check shows "ready" only after this claim returns.
+        if reports.len() > 0 || (self.has_health_check && !self.table.health.is_connected()) {
+            // Skip the long poll: only the response acknowledges the reports, and makes the health check "ready".
             wait = Duration::ZERO;
         }
         self.confirms_starts |= free + self.running + self.prefetch.len() > self.settings.slots;
@@ -307,7 +306,10 @@ impl<H: Handler> WorkerLoop<H> {
             self.settings.queues.rotate_left(1);
         }
         self.settle(&reports, &answer.reports);
-        self.claim_at = now + Duration::from_millis(answer.poll_after_ms);
+        // A claim with reports did not wait, so a long poll follows at once.
+        if reports.len() == 0 {
+            self.claim_at = now + Duration::from_millis(answer.poll_after_ms);
+        }
         if u32::try_from(answer.leases.len()) == Ok(self.asked) {
             self.prefetch.claim_filled(now - sent);
         }

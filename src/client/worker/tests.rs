@@ -51,6 +51,12 @@ async fn each_execution_costs_one_claim_that_carries_the_report_before_it() {
     let claims = fake.claims();
     let carried: Vec<_> = claims.iter().map(|c| c.reports.len()).collect();
     assert_eq!(carried[..4], [0, 1, 1, 1]);
+    // A node that stops during a long poll would never acknowledge the report.
+    assert!(
+        claims
+            .iter()
+            .all(|c| c.reports.is_empty() == (c.wait_ms > Some(0)))
+    );
     assert_eq!(fake.count(|s| matches!(s, RecordedRequest::Report(_))), 0);
     assert_eq!(fake.last(), Some(RecordedRequest::SignOff));
 }

@@ -155,3 +155,27 @@ fn memory_defaults_follow_the_limit_and_explicit_values_stay() {
     let loaded = within(8_192, "memory_limit = \"1GiB\"");
     assert_eq!(loaded.config.store.cache_bytes, 256 * MIB);
 }
+
+#[test]
+fn overriding_the_files_data_directory_or_identity_gets_a_warning() {
+    let file = "data_dir = \"a\"\nnode_id = 2\ncluster_name = \"c\"\n";
+    for (variable, same, other) in [
+        ("PUNCTUAL_DATA_DIR", "a", "b"),
+        ("PUNCTUAL_NODE_ID", "2", "3"),
+        ("PUNCTUAL_CLUSTER_NAME", "c", "d"),
+        ("PUNCTUAL_NODE_ID_FROM_HOSTNAME", "false", "true"),
+    ] {
+        let warnings = |file: &str, value: &str| {
+            let environment = Environment {
+                host_name: "node-7".to_owned(),
+                ..with(&[(variable, value)])
+            };
+            load(file, environment).unwrap().warnings.concat()
+        };
+        assert!(
+            warnings(file, other).contains(&format!("{variable} overrides")),
+            "{variable}"
+        );
+        assert_eq!([warnings(file, same), warnings("", other)], ["", ""]);
+    }
+}

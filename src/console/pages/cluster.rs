@@ -30,6 +30,10 @@ fn verdict(cluster: &Cluster) -> String {
     let spare = there.saturating_sub(voters / 2 + 1);
     match (voters, there, spare) {
         (0 | 1, ..) => "This cluster has one node. Nothing runs while it is down.".to_owned(),
+        _ if there * 2 <= voters => format!(
+            "This node reaches no majority: only {there} of {voters} voting nodes are up. Without a majority, no schedule \
+             fires. Start the other nodes, or follow docs/guides/disaster-recovery.md."
+        ),
         (_, _, 0) if there < voters => {
             format!(
                 "{there} of {voters} voting nodes are up. One more failure will stop the cluster."
@@ -54,7 +58,7 @@ fn removal(visitor: &Visitor, member: &Member) -> Button {
 pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
     let it: &Cluster = &visitor.get("/v1/cluster", &[]).await?;
     let ready = visitor
-        .call("GET", ("/readyz", &[]), &[], bytes::Bytes::new())
+        .call("GET", "/readyz", &[], &[], bytes::Bytes::new())
         .await;
     let hold = match it.paused {
         Some(_) => "resumeCluster",

@@ -272,18 +272,23 @@ impl LocalPeer {
                 return;
             }
         };
-        let mut others = (self.membership)().members;
-        others.remove(&self.id);
-        let agreeing = {
-            let mut refusals = self.rejections.lock();
-            refusals.retain(|node, _| others.contains(node));
-            if others.contains(&by) {
-                refusals.insert(by, refusal);
-            }
-            refusals.values().filter(|said| **said == refusal).count()
+        // Only nodes that this node has called get an entry, which limits their number.
+        self.rejections.lock().insert(by, refusal);
+        self.stop_if_rejected(&(self.membership)().members, by);
+    }
+
+    /// Stops this node if `by` is one of `members` and rejects it, and most of the other members do so for the same reason.
+    fn stop_if_rejected(&self, members: &BTreeSet<u64>, by: u64) {
+        let rejections = self.rejections.lock().clone();
+        let Some(reason) = rejections.get(&by).filter(|_| members.contains(&by)) else {
+            return;
         };
-        if agreeing * 2 > others.len() {
-            (self.on_rejected)(refusal, by);
+        let others = members.iter().filter(|node| **node != self.id);
+        let agreeing = others
+            .clone()
+            .filter(|node| rejections.get(*node) == Some(reason));
+        if agreeing.count() * 2 > others.count() {
+            (self.on_rejected)(*reason, by);
         }
     }
 
@@ -337,11 +342,16 @@ impl LocalPeer {
                 own.save_cluster_id(tasks.as_ref()).await;
                 let mut members = consensus.status().members;
                 members.voters.append(&mut members.learners);
+                let in_log: BTreeSet<u64> = members.voters.keys().copied().collect();
                 let unmet = |node: &u64, _: &mut _| own.directory_ids.of(*node).is_none();
                 if round % FULL_ROUND_EVERY != 0 && !consensus.is_isolated() {
                     members.voters.retain(unmet);
                 }
                 handshake_with_all(&transport, own.id, &members.voters).await;
+                // After a restart, the applied state can have old members or none, and no leader updates a removed node.
+                for node in &in_log {
+                    own.stop_if_rejected(&in_log, *node);
+                }
             }
         };
         rt.spawn("peer greetings", Box::pin(task))

@@ -1,0 +1,50 @@
+//! Decides whether this node has a leader that a majority follows, for `/readyz`, the metrics and the console.
+//!
+//! Raft cannot say: it names a leader until another one is elected, and without a majority none is.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::Api;
+use punctual_base::time::Millis;
+
+/// Members report their clocks every second. One whose latest report is older than this counts as unreachable.
+pub const REPORT_MAX_AGE: Millis = Millis::secs(10);
+/// A leader's majority is in doubt when it was last confirmed this long ago.
+const ACK_MAX_AGE: Millis = Millis::secs(2);
+/// Shorter than the timeout of the chart's readiness probe.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Says why this node has no working leader, or returns `None` if it has one.
+pub async fn leader_problem(api: &Api) -> Option<String> {
+    let (status, now) = (api.consensus.status(), api.runtime.clock().monotonic());
+    let reports = api.consensus.peer_clocks();
+    let recent = reports.iter().filter(|it| it.age(now) <= REPORT_MAX_AGE);
+    let reachable: BTreeSet<u64> = recent.map(|it| it.node).chain([status.id]).collect();
+    let voters = &status.members.voters;
+    let up = voters.keys().filter(|id| reachable.contains(*id)).count();
+    let reaches_most = voters.is_empty() || up * 2 > voters.len();
+    let is_confirmed = status
+        .quorum_ack_age_ms
+        .is_none_or(|age| age <= ACK_MAX_AGE.0);
+    let problem = match status.leader {
+        None => format!("no leader is known in term {}", status.term),
+        Some(id) if api.consensus.is_isolated() => format!(
+            "this node has lost contact with the leader, node {id}; check the network, and that this node is still a member"
+        ),
+        Some(_) if reaches_most && is_confirmed => return None,
+        // The leader may reach nodes that this node cannot, so ask it.
+        Some(id) => match tokio::time::timeout(CONFIRM_TIMEOUT, api.consensus.read_barrier()).await
+        {
+            Ok(Ok(_)) => return None,
+            _ => format!("node {id} cannot confirm that it is still the leader"),
+        },
+    };
+    Some(match reaches_most {
+        true => problem,
+        false => format!(
+            "this node reaches no majority, only {up} of {} voting nodes, and {problem}",
+            voters.len()
+        ),
+    })
+}

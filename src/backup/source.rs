@@ -1,0 +1,164 @@
+//! Presents a tar archive or a stopped node's data directory as a backup directory, which `check` and `restore` read.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tempfile::TempDir;
+
+use super::check::{CACHE_BYTES, MEMTABLE_BYTES, PIECE};
+use super::{Incoming, RestoreError};
+use punctual_base::fault::Fault;
+use punctual_base::width;
+use punctual_calendar::ZoneData;
+use punctual_node::DataDir;
+use punctual_rocks::log::RocksLog;
+use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_state::backup::archive::ArchiveWriter;
+use punctual_state::backup::manifest::Manifest;
+use punctual_state::memory::MemoryState;
+use punctual_state::replica::{Replica, log_index_of};
+use punctual_state::state_machine::ReplicatedStateMachine;
+use punctual_store::StateStore;
+use punctual_store::log::identity::NodeIdentity;
+use punctual_store::log::{LogStore, divergence_marker};
+
+/// A backup directory. A temporary one is deleted when this value is dropped.
+#[derive(Debug)]
+pub struct Source {
+    pub path: PathBuf,
+    _temporary: Option<TempDir>,
+}
+
+impl Source {
+    /// Opens a backup's directory, its tar archive or a stopped node's data directory. The last two are copied to `TMPDIR`.
+    ///
+    /// # Errors
+    /// If `path` is unreadable or damaged, or a node is using it.
+    pub fn open(path: &Path) -> Result<Self, RestoreError> {
+        let node = match path.is_dir() {
+            true => NodeIdentity::read(path)?,
+            false => None,
+        };
+        if path.is_dir() && node.is_none() {
+            return Ok(Self {
+                path: path.to_owned(),
+                _temporary: None,
+            });
+        }
+        let temporary = temporary_directory()?;
+        let unpacked = match node {
+            Some(node) => back_up_node(&DataDir::lock(path)?, node.cluster, temporary.path())?,
+            None => unpack(path, temporary.path()).map_err(|fault| match fault {
+                Fault::Corrupt(why) => Fault::corrupt(format!(
+                    "{}: {why}. If the file is compressed or encrypted, undo that first; otherwise use another backup",
+                    path.display()
+                )),
+                other => other,
+            })?,
+        };
+        Ok(Self {
+            path: unpacked,
+            _temporary: Some(temporary),
+        })
+    }
+}
+
+/// Only the owner can read it, because it will hold payloads.
+fn temporary_directory() -> Result<TempDir, Fault> {
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let created = tempfile::Builder::new()
+        .prefix("punctual-")
+        .permissions(private)
+        .tempdir();
+    created.map_err(|e| Fault::storage("create a directory in TMPDIR", e))
+}
+
+fn unpack(archive: &Path, to: &Path) -> Result<PathBuf, Fault> {
+    let unreadable = |e| Fault::storage(format!("read {}", archive.display()), e);
+    let mut file = File::open(archive).map_err(unreadable)?;
+    let (mut incoming, mut buffer) = (Incoming::begin(to)?, vec![0; PIECE]);
+    while let count @ 1.. = file.read(&mut buffer).map_err(unreadable)? {
+        incoming.take(buffer.get(..count).unwrap_or_default())?;
+    }
+    Ok(incoming.finish()?.0)
+}
+
+fn back_up_node(data: &DataDir, cluster: String, to: &Path) -> Result<PathBuf, Fault> {
+    divergence_marker::check(data.path())?;
+    // The node's own state must not get uncommitted entries, in case its cluster comes back after all.
+    let copy = temporary_directory()?;
+    let replica = Replica::open(Arc::new(copy_state(data.path(), copy.path())?))?;
+    replay_log(data.path(), &replica)?;
+    let checkpoint = replica.store().checkpoint()?;
+    let state = MemoryState::load(checkpoint.view()?.as_ref())?;
+    if state.applied.position.is_none() {
+        let what = format!(
+            "the node in {} has no data; use another node or a backup",
+            data.path().display()
+        );
+        return Err(Fault::corrupt(what));
+    }
+    let manifest = Manifest {
+        cluster,
+        cluster_id: state.cluster.id,
+        index: log_index_of(&state),
+        log_time: state.cluster.corrections.shown(state.applied.now),
+        taken_at: state.cluster.corrections.shown(state.applied.now),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        level: state.cluster.level(),
+        zones: match &state.calendar_data.zones.active {
+            Some(zones) => zones.release.name.clone(),
+            None => ZoneData::bundled().release().to_owned(),
+        },
+        files: Vec::new(),
+    };
+    let (mut archive, mut incoming) = (
+        ArchiveWriter::new(checkpoint, manifest),
+        Incoming::begin(to)?,
+    );
+    while let Some(chunk) = archive.next_chunk()? {
+        incoming.take(&chunk)?;
+    }
+    Ok(incoming.finish()?.0)
+}
+
+fn copy_state(from: &Path, to: &Path) -> Result<RocksStore, Fault> {
+    let memory = RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES);
+    let (original, copy) = (
+        RocksStore::open(from, &memory)?,
+        RocksStore::open(to, &memory)?,
+    );
+    let (checkpoint, mut staging) = (original.checkpoint()?, copy.stage()?);
+    for file in checkpoint.files() {
+        staging.append(&file.name, &[])?;
+        for offset in (0..file.len).step_by(PIECE) {
+            staging.append(&file.name, &checkpoint.read(&file.name, offset, PIECE)?)?;
+        }
+    }
+    staging.seal()?;
+    copy.install(staging)?;
+    Ok(copy)
+}
+
+/// Applies the whole log. A node alone cannot tell which of its last entries were acknowledged, so none may be left out.
+fn replay_log(data_dir: &Path, replica: &Replica) -> Result<(), Fault> {
+    let log = RocksLog::open(data_dir)?;
+    let end = log.status()?.last.map_or(0, |last| last.index + 1);
+    loop {
+        let next = replica.applied().position.map_or(0, |at| at.index + 1);
+        if next >= end {
+            return Ok(());
+        }
+        let entries = log.read(next, end, width::to_u64(PIECE))?;
+        if entries.first().map(|entry| entry.position.index) != Some(next) {
+            let what = format!(
+                "the log in {} lacks entry {next}; use another node or a backup",
+                data_dir.display()
+            );
+            return Err(Fault::corrupt(what));
+        }
+        replica.apply(entries)?;
+    }
+}
