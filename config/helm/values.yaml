@@ -1,5 +1,7 @@
 # Number of nodes: 1, 3 or 5. You can raise it at any time. Before you lower it, see docs/guides/kubernetes.md.
 replicas: 3
+# Allows one scale-down that the chart has rejected. The error says what to do first, and which number to set.
+confirmScaleDown: 0
 
 image:
   # Required: where you pushed the image of the release.
@@ -18,7 +20,7 @@ config:
 # Set it with Argo CD or `helm template`, which would generate new values each time.
 existingSecret: ""
 
-# Environment variables, volumes and mounts for the nodes, for example for PUNCTUAL_SECRET_NAME or backups.
+# Environment variables, volumes and mounts for the nodes, for example for PUNCTUAL_SECRET_NAME.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
@@ -27,6 +29,26 @@ extraVolumeMounts: []
 persistence:
   size: 20Gi
   storageClass: ""
+
+# Storage for the backups that config.backup.schedule takes. Without a volume, each node uses its own /data/backups.
+backup:
+  # If set, the chart creates a ReadWriteMany volume, which every node mounts at /backups.
+  size: ""
+  storageClass: ""
+  # A claim to mount there instead. With one replica, ReadWriteOnce is enough.
+  existingClaim: ""
+  rclone:
+    # A Secret with the key `rclone.conf`. If set, config.backup.command and restore.from can use rclone.
+    secretName: ""
+    # An image with `cp` and a static /usr/local/bin/rclone. Default: docker.io/rclone/rclone:1.71.2
+    image: ""
+
+# See docs/guides/disaster-recovery.md.
+restore:
+  # A data directory, a backup or an rclone path. While it is set, the nodes are stopped and a job restores it.
+  from: ""
+  # The number of the pod whose volume the job mounts at /data.
+  pod: 0
 
 # The node derives its cache size and connection limit from the memory limit.
 resources:
@@ -70,6 +92,7 @@ tls:
 
 ingress:
   # If set, the chart creates an Ingress. Its controller must allow responses that take 90 seconds.
+  # Links in notifications then lead to https://HOST, unless you set config.console_url.
   host: ""
   className: ""
   tlsSecretName: ""
@@ -84,8 +107,14 @@ serviceMonitor:
 
 worker:
   enabled: false
-  # Required: a Secret whose key `token` holds a token with the role worker.
+  # A Secret whose key `token` holds a token with the role worker.
   tokenSecret: ""
+  # An existing service account. Without tokenSecret, the worker signs in with it; that needs a rule in
+  # config.oidc.machines with this audience.
+  serviceAccountName: ""
+  audience: punctual
+  nodeSelector: {}
+  tolerations: []
   # An image with `punctual` on its PATH and with your program. Default: the nodes' image.
   image: ""
   queue: default

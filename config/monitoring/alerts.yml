@@ -1,22 +1,34 @@
 # Alerts for Prometheus: name this file under `rule_files`, and scrape /metrics of every node.
 # Severity `page` needs action now; `ticket` needs action today. docs/reference/metrics.md says what to do about each metric.
 groups:
-  - name: punctual
+  - name: punctual-availability
+    # With a scrape interval of 15 seconds, a stopped cluster alerts within a minute.
+    interval: 5s
     rules:
       - alert: PunctualIsGone
         expr: absent(punctual_build_info)
-        for: 2m
+        for: 25s
         labels: { severity: page }
         annotations:
           summary: No Punctual node is responding
           description: No schedule fires and workers get no work. Check the nodes and the Prometheus scrape configuration.
       - alert: PunctualHasNoLeader
         expr: max(punctual_raft_has_leader) == 0
-        for: 30s
+        for: 20s
         labels: { severity: page }
         annotations:
           summary: The cluster has no leader
-          description: No schedule fires and writes are rejected. A majority of the nodes must be running and able to reach each other.
+          description: No schedule fires and writes are rejected. A majority of the nodes must be running and able to reach each other. See docs/guides/disaster-recovery.md.
+      - alert: PunctualNodeIsDown
+        # A node that is cut off reports all others as unreachable, so only nodes with a leader count.
+        expr: min by (node) (punctual_raft_member_reachable and ignoring (node) punctual_raft_has_leader == 1) == 0
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "Node {{ $labels.node }} is not responding"
+          description: Start or replace the node. One more failure may stop the cluster. `punctual cluster status` shows its address.
+  - name: punctual
+    rules:
       - alert: PunctualNodeTakesNoPart
         expr: punctual_raft_running == 0
         for: 30s

@@ -33,6 +33,19 @@ tests:
             exp_annotations:
               summary: No Punctual node is responding
               description: No schedule fires and workers get no work. Check the nodes and the Prometheus scrape configuration.
+  - name: only the node that is cut off is reported, and a restart is not
+    interval: 15s
+    input_series:
+      - { series: punctual_build_info, values: "1x40" }
+      - { series: 'punctual_raft_has_leader{instance="a"}', values: "1x40" }
+      - { series: 'punctual_raft_member_reachable{instance="a",node="2"}', values: "1x7 0x4 1x27" }
+      - { series: 'punctual_raft_member_reachable{instance="a",node="3"}', values: "0x40" }
+      - { series: 'punctual_raft_has_leader{instance="c"}', values: "0x40" }
+      - { series: 'punctual_raft_member_reachable{instance="c",node="1"}', values: "0x40" }
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{alertname="PunctualNodeIsDown",node="3"}', value: 1 }]
   - name: jobs fail for good
     interval: 15s
     input_series:

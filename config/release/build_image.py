@@ -1,6 +1,6 @@
 """Builds an OCI image archive without a container engine: build_image.py BINARY VERSION ARCHIVE.
 
-The image holds the binary, /bin/sh, the libraries that they need and CA certificates, all copied from this Debian or Ubuntu
+The image holds the binary, a few programs, their libraries and CA certificates, all copied from this Debian or Ubuntu
 machine. Prints the Debian packages that the files come from, for the software bill of materials.
 """
 
@@ -22,6 +22,8 @@ USER = 7070
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 OCI = "application/vnd.oci.image"
+# A worker's cleanup process uses sh, sleep and grep, and `kubectl cp` uses tar. Operators need ls and rm after a restore.
+PROGRAMS = [f"/bin/{name}" for name in ("sh", "sleep", "grep", "tar", "ls", "rm")]
 TEXT_FILES = {
     "/etc/passwd": f"root:x:0:0:root:/root:/bin/sh\npunctual:x:{USER}:{USER}:punctual:/data:/bin/sh\n",
     "/etc/group": f"root:x:0:\npunctual:x:{USER}:\n",
@@ -55,7 +57,7 @@ def package_of(path: str) -> str:
 
 def root_files(binary: str) -> tuple[Files, list[str]]:
     """The image's files, and the packages that they come from."""
-    system = sorted(libraries(binary) | libraries("/bin/sh") | {"/bin/sh"})
+    system = sorted(set(PROGRAMS).union(*map(libraries, [binary, *PROGRAMS])))
     files = {path: (Path(path).read_bytes(), 0o755) for path in system}
     files["/usr/local/bin/punctual"] = (Path(binary).read_bytes(), 0o755)
     files.update({path: (text.encode(), 0o644) for path, text in TEXT_FILES.items()})

@@ -52,6 +52,13 @@
   {{- $_ := required "tls.peers needs tls.secretName" .Values.tls.secretName -}}
   {{- $_ = set $config "peer_tls" (merge (dict "ca_file" "/etc/punctual/tls/ca.crt") $files) -}}
 {{- end -}}
+{{- /* The console's session cookie needs HTTPS, whether the ingress or a load balancer in front of it provides that. */ -}}
+{{- if and .Values.ingress.host (not (hasPrefix "*" .Values.ingress.host)) -}}
+  {{- $_ := set $config "console_url" (printf "https://%s" .Values.ingress.host) -}}
+{{- end -}}
+{{- if ((.Values.config).backup).schedule -}}
+  {{- $_ := set $config "backup" (dict "directory" (include "punctual.backupClaim" . | empty | ternary "/data/backups" "/backups")) -}}
+{{- end -}}
 {{- $config = mergeOverwrite $config (deepCopy .Values.config) -}}
 {{- $hosts := list $name (printf "%s.%s" $name .Release.Namespace) $host (printf "%s.%s" $host .Values.clusterDomain) .Values.ingress.host -}}
 {{- $_ := set $config "api_hosts" (concat (compact $hosts) ($config.api_hosts | default list)) -}}

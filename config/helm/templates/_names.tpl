@@ -34,3 +34,10 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{- define "punctual.secret" -}}
 {{- .Values.existingSecret | default (include "punctual.name" .) -}}
 {{- end -}}
+
+{{/* Empty if there is no backup volume. */}}
+{{- define "punctual.backupClaim" -}}
+{{- if (.Values.backup).existingClaim }}{{ .Values.backup.existingClaim }}
+{{- else if (.Values.backup).size }}{{ include "punctual.name" . }}-backups
+{{- end -}}
+{{- end -}}

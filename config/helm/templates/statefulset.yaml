@@ -1,6 +1,11 @@
 {{- $name := include "punctual.name" . }}
 {{- $selector := include "punctual.selector" (list . "node") }}
 {{- $scheme := include "punctual.scheme" . | upper }}
+{{- $current := (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec | default dict | dig "replicas" 0 | int }}
+{{- /* The confirmation names a revision, so that --reuse-values cannot carry it over to a later scale-down. */}}
+{{- if and (le (mul .Values.replicas 2) $current) (ne (int .Values.confirmScaleDown) .Release.Revision) (not (.Values.restore).from) }}
+{{- fail (printf "going from %d replicas to %d would lose the majority and stop the cluster. First run `punctual cluster remove-member ID` for each pod that goes away, then add --set confirmScaleDown=%d" $current (int .Values.replicas) .Release.Revision) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,7 +14,7 @@ metadata:
   labels: {{- include "punctual.labels" (list . "node") | nindent 4 }}
 spec:
   serviceName: {{ $name }}-peers
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if (.Values.restore).from }}0{{ else }}{{ .Values.replicas }}{{ end }}
   # No node is ready without the others, so they must start together.
   podManagementPolicy: Parallel
   minReadySeconds: 5
@@ -20,20 +25,7 @@ spec:
       labels: {{- include "punctual.labels" (list . "node") | nindent 8 }}
       annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
     spec:
-      # Kubernetes would add variables such as PUNCTUAL_PORT for each service.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
-      {{- with .Values.serviceAccountName }}
-      serviceAccountName: {{ . | quote }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . | quote }}
-      {{- end }}
-      imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
-      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      {{- include "punctual.pod" . | nindent 6 }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
@@ -52,25 +44,8 @@ spec:
             {{- end }}
       containers:
         - name: punctual
-          image: {{ include "punctual.image" . | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [punctual, serve]
-          env:
-            {{- include "punctual.env" . | trim | nindent 12 }}
-            # For `kubectl exec POD -- punctual ...`, which must also work while no node is ready.
-            - name: POD_NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: PUNCTUAL_SERVER
-              value: {{ lower $scheme }}://$(POD_NAME).{{ $name }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:7070
-            {{- if .Values.tls.secretName }}
-            - name: PUNCTUAL_CA_FILE
-              value: /etc/punctual/tls/ca.crt
-            {{- end }}
-            - name: PUNCTUAL_TOKEN_FILE
-              value: /etc/punctual/secret/admin-token
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          {{- include "punctual.container" . | nindent 10 }}
           ports:
             - { name: api, containerPort: 7070 }
             - { name: peer, containerPort: 7170 }
@@ -88,29 +63,7 @@ spec:
             httpGet: { path: /readyz, port: api, scheme: {{ $scheme }} }
             periodSeconds: 2
             timeoutSeconds: 2
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
-          volumeMounts:
-            - { name: data, mountPath: /data }
-            - { name: tmp, mountPath: /tmp }
-            - { name: secret, mountPath: /etc/punctual/secret, readOnly: true }
-            {{- if .Values.tls.secretName }}
-            - { name: tls, mountPath: /etc/punctual/tls, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        - { name: tmp, emptyDir: {} }
-        - name: secret
-          secret: { secretName: {{ include "punctual.secret" . | quote }}, defaultMode: 288 } # 0440
-        {{- with .Values.tls.secretName }}
-        - name: tls
-          secret: { secretName: {{ . | quote }}, defaultMode: 288 }
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      volumes: {{- include "punctual.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -22,6 +22,11 @@ spec:
       terminationGracePeriodSeconds: {{ $worker.terminationGracePeriodSeconds }}
       imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with $worker.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
+      nodeSelector: {{- $worker.nodeSelector | default dict | toYaml | nindent 8 }}
+      tolerations: {{- $worker.tolerations | default list | toYaml | nindent 8 }}
       containers:
         - name: worker
           image: {{ $worker.image | default (include "punctual.image" .) | quote }}
@@ -35,7 +40,7 @@ spec:
             - name: PUNCTUAL_CA_FILE
               value: /etc/punctual/tls/ca.crt
             {{- end }}
-            - name: PUNCTUAL_TOKEN_FILE
+            - name: {{ empty $worker.tokenSecret | ternary "PUNCTUAL_JWT_FILE" "PUNCTUAL_TOKEN_FILE" }}
               value: /etc/punctual/worker/token
             {{- with $worker.env }}
             {{- toYaml . | nindent 12 }}
@@ -51,9 +56,15 @@ spec:
       volumes:
         - { name: tmp, emptyDir: {} }
         - name: token
-          secret:
-            secretName: {{ required "worker.tokenSecret is required: a worker needs a token with the role worker" $worker.tokenSecret | quote }}
-            defaultMode: 288 # 0440
+          {{- if $worker.tokenSecret }}
+          secret: { secretName: {{ $worker.tokenSecret | quote }}, defaultMode: 288 } # 0440
+          {{- else }}
+          {{- $_ := required "worker.tokenSecret is required, unless the worker signs in as worker.serviceAccountName" $worker.serviceAccountName }}
+          # With its own audience, the token gives jobs no access to the Kubernetes API.
+          projected:
+            sources:
+              - serviceAccountToken: { path: token, audience: {{ $worker.audience | default "punctual" | quote }} }
+          {{- end }}
         {{- with .Values.tls.secretName }}
         # Mount only the CA certificate: jobs must not be able to read the nodes' key.
         - name: tls

@@ -22,10 +22,10 @@ def eventually(condition, what):
     return result
 
 
-def render(chart, values):
+def render(chart, values, *flags):
     """The objects of the release `jobs` in the namespace `prod`."""
     values = yaml.safe_dump({"image": {"repository": "registry.example/punctual"}, **values})
-    text = output("helm", "template", "jobs", chart, "--namespace", "prod", "--values", "-", input=values)
+    text = output("helm", "template", "jobs", chart, "--namespace", "prod", "--values", "-", *flags, input=values)
     return [one for one in yaml.safe_load_all(text) if one]
 
 

@@ -3,15 +3,23 @@
 import json
 import os
 import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
-from commands import output
+from commands import output, render
+from pods import GATEWAY, Cluster, create_network
+
+# Read before the tests clear the environment.
+FOLDER = os.environ.get("PUNCTUAL_RELEASE")
+IS_ISOLATED = "PUNCTUAL_PODS" in os.environ
 
 
 @pytest.fixture(scope="session")
 def release(tmp_path_factory):
     """Finds the one file of the release that matches a pattern."""
-    folder = shutil.copytree(os.environ["PUNCTUAL_RELEASE"], tmp_path_factory.mktemp("release") / "files")
+    folder = shutil.copytree(FOLDER, tmp_path_factory.mktemp("release") / "files")
 
     def find(pattern):
         (found,) = folder.glob(pattern)
@@ -32,8 +40,43 @@ def image(release, tmp_path_factory):
 
 
 @pytest.fixture(autouse=True)
-def outside_the_checkout(release, tmp_path, monkeypatch):
+def outside_the_checkout(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name in list(os.environ):
         if name.startswith("PUNCTUAL_") or name == "PYTHONPATH":
             monkeypatch.delenv(name)
+
+
+@pytest.fixture(scope="session")
+def current():
+    """The cluster that DNS describes."""
+    assert IS_ISOLATED, "these tests change the network; run them with scripts/check-release --pods"
+    clusters = []
+    create_network(lambda name: clusters[-1].resolve(name))
+    return clusters
+
+
+@pytest.fixture
+def cluster(current, image, tmp_path):
+    current.append(cluster := Cluster(tmp_path, image))
+    yield cluster
+    for pod in cluster.pods.values():
+        pod.stop(gracefully=False)
+    for log in sorted(tmp_path.glob("*.log")):
+        print(log.name, *log.read_text().splitlines()[-25:], sep="\n")  # noqa: T201 - shown when the test fails
+
+
+@pytest.fixture
+def install(cluster, release):
+    return lambda **values: cluster.apply(render(release("punctual-chart-*.tgz"), values))
+
+
+@pytest.fixture
+def off_site(cluster: Cluster) -> Iterator[Path]:
+    """A WebDAV server that the pods know as `remote:`."""
+    folder = Path("off-site")
+    folder.mkdir()
+    cluster.secrets["rclone"] = {"rclone.conf": f"[remote]\ntype = webdav\nurl = http://{GATEWAY}:8080\n".encode()}
+    with subprocess.Popen(["rclone", "--config=", "serve", "webdav", f"--addr={GATEWAY}:8080", folder]) as server:
+        yield folder
+        server.kill()

@@ -129,4 +129,6 @@ def typescript_runs_a_job(release: Finder) -> None:
 
 def go_runs_a_job(release: Finder, module: Path) -> None:
     Path("main.go").write_text(blocks(module.resolve() / "README.md", "go")[0])
-    assert "sent to ann@example.com" in with_node(release, "GOPROXY=off CGO_ENABLED=0 go run .")
+    # The library's own tests have compiled the standard library into this cache.
+    cache = os.environ.get("GOCACHE", TOOLS.resolve().parent / "clients-go")
+    assert "sent to ann@example.com" in with_node(release, f'GOCACHE="{cache}" GOPROXY=off CGO_ENABLED=0 go run .')

@@ -25,6 +25,7 @@ from commands import eventually, only, output
 GATEWAY = "10.77.0.1"
 SUFFIX = "prod.svc.cluster.local"
 RESOLVER = f"nameserver {GATEWAY}\nsearch {SUFFIX} svc.cluster.local cluster.local\noptions ndots:5\n"
+SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 NUMBERS = itertools.count(2)
 
 
@@ -67,9 +68,22 @@ class Pod:
         self.cwd, self.is_ready = cluster.image_process["cwd"], False
         self._connect()
         self._mount(cluster)
+        for container in self.spec.get("initContainers", []):
+            self._initialise(container)
         command = self._inside(*self.container["command"], *self.container.get("args", []))
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def _initialise(self, container):
+        """Runs the init container in a stand-in for rclone's image, which holds this machine's rclone and cp."""
+        root = self.folder / "init"
+        programs = ["/bin/cp", *re.findall(r"(/\S+) \(0x", output("ldd", "/bin/cp"))]
+        for path, source in {**{path: path for path in programs}, "/usr/local/bin/rclone": shutil.which("rclone")}.items():
+            output("install", "-D", source, f"{root}{path}")
+        (mount,) = container["volumeMounts"]
+        setup = f'mount --mkdir --bind {self.folder / mount["name"]} {root}{mount["mountPath"]} && exec chroot "$@"'
+        user = "--userspec={runAsUser}:{runAsGroup}".format(**self.spec["securityContext"])
+        output("unshare", "--mount", "sh", "-c", setup, "sh", user, root, *container["command"])
 
     def _value(self, variable):
         if "value" not in variable:
@@ -96,12 +110,19 @@ class Pod:
         for mount in self.container["volumeMounts"]:
             volume = volumes.get(mount["name"])
             source = self.folder / mount["name"] if volume else cluster.volume(self.name)
+            if claim := (volume or {}).get("persistentVolumeClaim"):
+                source = cluster.folder / claim["claimName"]
             self._fill(source, (volume or {}).get("secret"), cluster.secrets)
+            for projected in (volume or {}).get("projected", {}).get("sources", []):
+                token = projected["serviceAccountToken"]
+                (source / token["path"]).write_text(cluster.issuer.token(self.spec["serviceAccountName"], token["audience"]))
             mounts.append((source, mount["mountPath"], "bind,ro" if mount.get("readOnly") else "bind"))
             (self.root / mount["mountPath"][1:]).mkdir(parents=True, exist_ok=True)
+        if self.spec["automountServiceAccountToken"]:
+            shutil.copytree(cluster.issuer.files, f"{self.root}{SERVICE_ACCOUNT}")
         mode = "ro" if self.container["securityContext"]["readOnlyRootFilesystem"] else "rw"
         lines = [f"mount -o {how} {source} {self.root}{path}" for source, path, how in [(self.root, "", f"bind,{mode}"), *mounts]]
-        self.setup = " && ".join([*lines, f"hostname {self.name}", 'exec "$@"'])
+        self.setup = " && ".join([*lines, f"hostname {self.spec.get('hostname', self.name)}", 'exec "$@"'])
 
     def _fill(self, folder, secret, secrets):
         """As the kubelet does, leaves a volume to root and gives the pod's fsGroup access."""
@@ -172,6 +193,8 @@ class Cluster:
         self.objects, self.secrets, self.pods = [], {}, {}
         # Addresses by pod name that DNS returns instead of the current ones, as a cache does.
         self.stale = {}
+        # Signs service account tokens; see kubernetes_api.py.
+        self.issuer = None
 
     def apply(self, objects):
         self.objects = objects
@@ -181,6 +204,8 @@ class Cluster:
 
     def resolve(self, name):
         """Instead of a virtual address, a service resolves to its pods."""
+        if name == "kubernetes.default.svc.cluster.local":
+            return [GATEWAY]
         for service in (one for one in self.objects if one["kind"] == "Service"):
             spec, domain = service["spec"], f"{service['metadata']['name']}.{SUFFIX}"
             pods = [pod for pod in list(self.pods.values()) if spec["selector"].items() <= pod.labels.items()]

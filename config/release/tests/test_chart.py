@@ -6,6 +6,7 @@ import os
 import kubernetes_validate
 import pytest
 from commands import only, output, render
+from kubernetes_api import serving, stateful_set
 
 EVERYTHING = {
     "replicas": 5,
@@ -20,6 +21,13 @@ EVERYTHING = {
     "ingress": {"host": "jobs.example.com", "className": "nginx", "tlsSecretName": "public"},
     "serviceMonitor": {"enabled": True, "tokenSecret": "viewer", "labels": {"release": "prometheus"}},
     "worker": {"enabled": True, "tokenSecret": "worker", "queue": "mail", "keda": {"prometheusUrl": "http://prometheus:9090"}},
+}
+PLACEMENT = {"serviceAccountName": "mail", "nodeSelector": {"pool": "jobs"}, "tolerations": [{"operator": "Exists"}]}
+RESTORE = {
+    "backup": {"size": "1Gi", "storageClass": "nfs", "rclone": {"secretName": "rclone"}},
+    "restore": {"from": "remote:punctual/a.tar"},
+    "config": {"data_dir": "/data/restored"},
+    "worker": {"enabled": True, **PLACEMENT},
 }
 CUSTOM = {"ServiceMonitor": "prometheus-operator", "ScaledObject": "keda"}
 
@@ -44,6 +52,7 @@ def test_helm_lints_the_chart(chart):
     [
         ({"replicas": 1, "existingSecret": "own"}, "1.37", "Service StatefulSet"),
         ({"worker": {"enabled": True, "tokenSecret": "w"}}, "1.25", "Deployment PodDisruptionBudget Secret Service StatefulSet"),
+        (RESTORE, "1.37", "Deployment Job PersistentVolumeClaim PodDisruptionBudget Secret Service StatefulSet"),
         (EVERYTHING, "1.37", "Deployment Ingress PodDisruptionBudget ScaledObject Secret Service ServiceMonitor StatefulSet"),
     ],
 )
@@ -88,9 +97,44 @@ def test_configuration_values_become_variables(chart):
         ({"image": {"repository": ""}}, "image.repository is required"),
         ({"worker": {"enabled": True}}, "worker.tokenSecret is required"),
         ({"serviceMonitor": {"enabled": True}}, "serviceMonitor.tokenSecret is required"),
+        ({**RESTORE, "config": {}}, "set config.data_dir"),
+        ({**RESTORE, "backup": {}}, "restore.from must be an absolute path"),
+        ({**RESTORE, "restore": {"from": "/data/node", "pod": 3}}, "restore.pod must be lower"),
         ({"tls": {"peers": True}}, "tls.peers needs tls.secretName"),
     ],
 )
 def test_invalid_values_are_rejected(chart, values, message):
     with pytest.raises(AssertionError, match=f"Error: (?s:.*){message}"):
         render(chart, values)
+
+
+def test_workers_take_a_service_account_and_a_placement(chart):
+    objects = render(chart, {"worker": {"enabled": True, **PLACEMENT}})
+    nodes, workers = (only(objects, kind)["spec"]["template"]["spec"] for kind in ("StatefulSet", "Deployment"))
+    assert {key: workers[key] for key in PLACEMENT} == PLACEMENT
+    assert not nodes["automountServiceAccountToken"] and not workers["automountServiceAccountToken"]
+
+
+@pytest.mark.parametrize(("config", "url"), [({}, "https://jobs.example.com"), ({"console_url": "http://own"}, "http://own")])
+def test_the_ingress_gives_the_console_url(chart, config, url):
+    nodes = only(render(chart, {"ingress": {"host": "jobs.example.com"}, "config": config}), "StatefulSet")
+    assert {"name": "PUNCTUAL_CONSOLE_URL", "value": url} in nodes["spec"]["template"]["spec"]["containers"][0]["env"]
+
+
+def test_values_that_the_previous_chart_lacked_may_be_absent(chart):
+    worker = {"enabled": True, "tokenSecret": "w", **dict.fromkeys(PLACEMENT)}
+    objects = render(chart, {"backup": None, "restore": None, "confirmScaleDown": None, "worker": worker})
+    assert only(objects, "StatefulSet")["spec"]["replicas"] == 3
+
+
+def test_a_scale_down_must_keep_the_majority(chart):
+    def scale(current, **values):
+        with serving(stateful_set(current), ("127.0.0.1", 0)) as port:
+            flags = ["--dry-run=server", "--kubeconfig=/dev/null", f"--kube-apiserver=http://127.0.0.1:{port}"]
+            flags += ["--disable-openapi-validation", "--take-ownership"]
+            return only(render(chart, values, *flags), "StatefulSet")["spec"]["replicas"]
+
+    assert (scale(5, replicas=3), scale(1, replicas=1), scale(3, replicas=1, confirmScaleDown=1)) == (3, 1, 1)
+    for current, confirmed in [(5, 0), (3, 0), (3, 7)]:
+        with pytest.raises(AssertionError, match=f"from {current} replicas to 1 would lose the majority"):
+            scale(current, replicas=1, confirmScaleDown=confirmed)

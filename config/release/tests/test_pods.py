@@ -1,38 +1,13 @@
 """The chart's pods through the life of a cluster. Run these with `scripts/check-release --pods`."""
 
-import os
 import shutil
 from pathlib import Path
 
 import pytest
-from commands import eventually, output, render
-from pods import SUFFIX, Cluster, create_network
+from commands import eventually, output
+from pods import SUFFIX
 
-assert os.environ.get("PUNCTUAL_PODS"), "these tests change the network; run them with scripts/check-release --pods"
 WORKER = {"enabled": True, "tokenSecret": "worker", "args": ["--", "/bin/sh", "-c", "echo done"]}
-
-
-@pytest.fixture(scope="session")
-def current():
-    """The cluster that DNS describes."""
-    clusters = []
-    create_network(lambda name: clusters[-1].resolve(name))
-    return clusters
-
-
-@pytest.fixture
-def cluster(current, image, tmp_path):
-    current.append(cluster := Cluster(tmp_path, image))
-    yield cluster
-    for pod in cluster.pods.values():
-        pod.stop(gracefully=False)
-    for log in sorted(tmp_path.glob("*.log")):
-        print(log.name, *log.read_text().splitlines()[-25:], sep="\n")  # noqa: T201 - shown when the test fails
-
-
-@pytest.fixture
-def install(cluster, release):
-    return lambda **values: cluster.apply(render(release("punctual-chart-*.tgz"), values))
 
 
 def found(cluster, count):
