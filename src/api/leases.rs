@@ -50,6 +50,8 @@ pub fn claim(
     let lease = number("lease_ms", wire.lease_ms, &limits::LEASE_MS);
     let (place, bound) = ("start_confirmation_ms", &limits::START_CONFIRMATION_MS);
     let start_confirmation = number(place, wire.start_confirmation_ms, bound);
+    let place = "last_attempt_confirmation_ms";
+    let if_last = number(place, wire.last_attempt_confirmation_ms, bound);
     let slots = wire
         .slots
         .map(|n| issues.count(&root.key("slots"), n, &limits::CLAIM_SLOTS));
@@ -84,6 +86,7 @@ pub fn claim(
         kinds,
         labels,
         start_confirmation: start_confirmation.map(Millis),
+        last_attempt_confirmation: if_last.map(Millis),
         reports,
     })
 }
@@ -277,7 +280,8 @@ pub fn failures(
             issues,
             at,
             wire.error,
-            (wire.retryable, wire.retry_in_ms),
+            wire.retryable,
+            wire.retry_in_ms,
             draw(),
         );
         (
@@ -291,7 +295,8 @@ fn fail(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
     error: Option<wire::WorkerError>,
-    (retryable, retry_in_ms): (Option<bool>, Option<u64>),
+    retryable: Option<bool>,
+    retry_in_ms: Option<u64>,
     draw: u32,
 ) -> ReportAction {
     let error_type = error.as_ref().and_then(|e| e.kind.clone());
@@ -388,8 +393,8 @@ pub fn report_items(
         let action = match wire.action {
             Some(wire::ReportAction::Complete) => complete(issues, at, &wire.result),
             Some(wire::ReportAction::Fail) => {
-                let hints = (wire.retryable, wire.retry_in_ms);
-                fail(issues, at, wire.error.clone(), hints, draw())
+                let error = wire.error.clone();
+                fail(issues, at, error, wire.retryable, wire.retry_in_ms, draw())
             }
             Some(wire::ReportAction::Release) => {
                 release(issues, at, wire.delay_ms, wire.reason.clone(), draw())

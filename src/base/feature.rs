@@ -102,3 +102,11 @@ pub const HOST_RUN_GUARANTEES: Feature = Feature(4);
 pub const AUDITED_HOST_EXPIRY: Feature = Feature(4);
 /// A completed schedule is kept for as long as it is managed.
 pub const LASTING_COMPLETION: Feature = Feature(4);
+/// A claim can ask that only last attempts need a start confirmation.
+pub const LAST_ATTEMPT_CONFIRMATION: Feature = Feature(4);
+/// A channel's last message matches the job's state: a notification that changes it is delayed instead of dropped.
+pub const DELAYED_NOTIFICATIONS: Feature = Feature(4);
+/// A tenant's pause does not block deliveries to its channels.
+pub const NOTIFICATIONS_DURING_PAUSE: Feature = Feature(4);
+/// The error in a notification has no escape sequences or progress bars.
+pub const PLAIN_NOTIFICATION_ERRORS: Feature = Feature(4);

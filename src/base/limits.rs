@@ -1,5 +1,5 @@
 //! Defines all of Punctual's limits in one table. Request validation, the OpenAPI document, `GET /v1/limits` and the
-//! state machine read it; clients use it through `forwarder::limits`.
+//! state machine read it; clients use it through `wire::limits`.
 //!
 //! Invariant: every limit that is enforced on requests is a row of [`TABLE`], and its value is repeated nowhere else.
 
@@ -297,6 +297,7 @@ fields! {
         slots: CLAIM_SLOTS,
         kinds: CLAIM_KINDS,
         start_confirmation_ms: START_CONFIRMATION_MS,
+        last_attempt_confirmation_ms: START_CONFIRMATION_MS,
     }
     CompleteLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
     CreateBatch {

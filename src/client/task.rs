@@ -89,8 +89,8 @@ where
 }
 
 impl<A, R> Task<A, R> {
-    /// A task in the queue `default`, with that queue's defaults. Values that JSON would turn into `null`, such as NaN or
-    /// `Some(None)`, are errors. Prefer [`Task::checked`], which catches every change.
+    /// A task in the queue `default`, with that queue's defaults. Prefer [`Task::checked`]: this constructor cannot
+    /// read values back, so it misses skipped fields and ambiguous untagged enums, and only warns of NaN and `Some(None)`.
     #[must_use]
     pub const fn new(kind: &'static str) -> Self {
         Self {

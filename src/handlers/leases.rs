@@ -13,7 +13,10 @@ use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_api::{Api, leases as lease};
+use punctual_base::feature;
 use punctual_base::ids::{QueueId, TenantId, WorkerId};
+use punctual_leader::Claim;
+use punctual_model::cluster_errors::Unavailable;
 use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
 use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
 use punctual_validate::convert::{execution_name, tenant};
@@ -154,6 +157,7 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         let detail = "the token can access only some queues; name them instead of \"*\"";
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
+    check_level(&api, &claim)?;
     claim.owner = call.rights.owner();
     claim.tenants = call.rights.tenants_of(&api.replica.memory());
     let (label, value) = wire::http_call::LABEL;
@@ -204,6 +208,15 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         true => api.long_read(reply).await,
         false => reply(&api),
     }
+}
+
+/// Rejects the claim before its reports are applied, and even if there is no work to grant.
+fn check_level(api: &Api, claim: &Claim) -> Result<(), Error> {
+    let has = |feature| api.replica.memory().cluster.has(feature);
+    if claim.last_attempt_confirmation.is_some() && !has(feature::LAST_ATTEMPT_CONFIRMATION) {
+        return Err(Unavailable::TooNew.into());
+    }
+    Ok(())
 }
 
 async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -339,6 +339,7 @@ mod tests {
                 kinds,
                 labels: BTreeMap::new(),
                 start_confirmation: None,
+                last_attempt_confirmation: None,
                 reports: Vec::new(),
             },
             reports: Vec::new(),

@@ -103,6 +103,8 @@ pub struct Claim {
     pub labels: BTreeMap<String, String>,
     /// Time within which the worker must confirm that a job has started.
     pub start_confirmation: Option<Millis>,
+    /// The same, for last attempts only.
+    pub last_attempt_confirmation: Option<Millis>,
     /// Reports on earlier leases. They are applied first, in the same log entry as the grant if work is available.
     pub reports: Vec<ReportItem>,
 }

@@ -125,6 +125,7 @@ pub fn a_claim(worker: &WorkerId, name: &str, max: u32, wait: Millis) -> Claim {
         kinds: None,
         labels: BTreeMap::new(),
         start_confirmation: None,
+        last_attempt_confirmation: None,
         reports: Vec::new(),
     }
 }

@@ -155,6 +155,10 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
     let now = context.now;
     let timeouts = &execution.template.timeouts;
     let started_at = execution.started_at.unwrap_or(now);
+    let retry = &execution.template.retry;
+    let is_last = execution.attempts_started.saturating_add(1) >= retry.max_attempts
+        || execution.lease_losses_in_row.saturating_add(1) >= retry.max_lease_losses;
+    let if_last = command.last_attempt_confirmation.filter(|_| is_last);
     Lease {
         tenant: execution.tenant,
         execution: execution.id.clone(),
@@ -172,7 +176,7 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
         deadline_at: now.plus(command.duration),
         attempt_deadline_at: timeouts.attempt.map(|d| now.plus(d)),
         total_deadline_at: timeouts.total.map(|d| started_at.plus(d)),
-        confirm_by_at: command.start_confirmation.map(|d| now.plus(d)),
+        confirm_by_at: command.start_confirmation.or(if_last).map(|d| now.plus(d)),
         cancel_requested: false,
         progress: Vec::new(),
         key_slots: execution.template.key_slots,

@@ -258,6 +258,7 @@ impl StateFixture {
                 DueKind::Alarm,
                 DueKind::Batch,
                 DueKind::Join,
+                DueKind::Notification,
             ];
             e.key.at <= now && kinds.contains(&e.kind)
         };
@@ -285,7 +286,8 @@ impl StateFixture {
         history::find_final(
             &mut |family, key| self.store.get(family, key),
             &self.state.cluster,
-            (self.state.applied.now, &[]),
+            self.state.applied.now,
+            &[],
             TENANT,
             id,
         )
@@ -445,6 +447,7 @@ pub(crate) fn grant_command(
         request_id: request_id.map(str::to_owned),
         duration: LEASE,
         start_confirmation: None,
+        last_attempt_confirmation: None,
         items,
     }))
 }

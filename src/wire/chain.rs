@@ -20,12 +20,18 @@ object! {
         pub state: Option<ExecutionState>,
         /// The result that its worker returned.
         pub result: Json,
+        /// The types that the worker's library needs to restore `result`, if JSON alone does not say.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub result_types: Option<Json>,
         /// Whether `result` was left out for its size. Results are limited to 256 KiB in a lease, and 8 MiB in a claim. Read the
         /// execution to get it.
         pub truncated: bool,
         /// Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub expired: bool,
+        /// The parent's job kind, unless it has left the history.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub kind: Option<String>,
     }
 }
 

@@ -183,6 +183,9 @@ object! {
         pub progress: Json,
         /// What the worker returned, at most 64 KiB.
         pub result: Json,
+        /// The types that the worker's library needs to restore `result`, if JSON alone does not say.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub result_types: Option<Json>,
         /// Whether the error, result or progress was truncated to its size limit.
         pub truncated: bool,
         /// Who requested the execution's cancellation, when and why.

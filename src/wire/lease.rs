@@ -65,6 +65,10 @@ object! {
         /// is released without using an attempt. With `null`, no confirmation is needed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub start_confirmation_ms: Option<u64>,
+        /// Like `start_confirmation_ms`, but only for an execution that has one attempt or one lease loss left. Its lease has
+        /// `needs_confirmation`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub last_attempt_confirmation_ms: Option<u64>,
         /// Reports on earlier leases, at most 1,000. Applied first, in the same log entry.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub reports: Vec<ReportItem>,
@@ -140,6 +144,9 @@ object! {
         #[serde(skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<Batch>)]
         pub batch: Option<Box<Batch>>,
+        /// Whether the worker must renew the lease before it starts the job. Until then, the attempt does not count.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub needs_confirmation: bool,
     }
 }
 

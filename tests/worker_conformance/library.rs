@@ -42,7 +42,7 @@ pub(super) async fn main() {
     let timeout = command["timeout_ms"].as_u64().map(Duration::from_millis);
     let client = Client::from_env().expect("a client");
     match command["do"].as_str() {
-        Some("entry_points") => say(&json!({"names": ["drain_on_signals"]})),
+        Some("entry_points") => say(&json!({"names": ["drain_on_signals", "no_shutdown"]})),
         Some("enqueue") => {
             let options = Options {
                 deadline: timeout.unwrap_or_else(|| Options::default().deadline),
@@ -83,7 +83,10 @@ pub(super) async fn main() {
             let tasks = Tasks::new().register(&Task::new("conformance"), run);
             let slots =
                 std::env::var("PUNCTUAL_SLOTS").map_or(1, |text| text.parse().expect("a number"));
-            let drain = worker::drain_on_signals().expect("signal handlers");
+            let drain = match command["entry_point"].as_str() {
+                Some("no_shutdown") => worker::shutdown().1,
+                _ => worker::drain_on_signals().expect("signal handlers"),
+            };
             Worker::new(tasks.settings(slots), client, tasks)
                 .run(drain)
                 .await

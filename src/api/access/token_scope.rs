@@ -134,6 +134,7 @@ impl Rights {
             notify.http = None;
         }
         shown.result = wire::Json::default();
+        shown.result_types = None;
         shown.progress = wire::Json::default();
         for attempt in &mut shown.attempts {
             attempt.error = wire::Json::default();

@@ -70,6 +70,7 @@ fn lease_out(
         queue: queue_name_of(memory, row.queue),
         kind: template.kind.to_string(),
         cause: row.cause,
+        needs_confirmation: lease.confirm_by_at.is_some(),
         payload: Json::from_stored(body.unwrap_or(&template.payload)),
         lease_ms: lease.duration.0,
         expires_in_ms: ends_at.since(now).0,

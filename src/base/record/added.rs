@@ -483,6 +483,7 @@ pub const ADDED: &[Added] = &[
     row("Join", "", 8, 4),
     row("Links", "", 5, 4),
     row("JobBatch", "", 16, 4),
+    row("GrantLeases", "", 5, 4),
     row("BackfillOptions", "", 0, 4),
     row("BackfillRange", "", 4, 4),
     row("BackfillOccurrence", "", 5, 4),
@@ -492,6 +493,9 @@ pub const ADDED: &[Added] = &[
     row("Refusal", "HostOutcomesExpired", 0, 4),
     row("Refusal", "NotAMember", 0, 4),
     row("Refusal", "ChainUnderWay", 0, 4),
+    row("Channel", "", 7, 4),
+    row("DelayedNotification", "", 0, 4),
+    row("DueKind", "Notification", 0, 4),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::Once;
 
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,8 @@ use crate::worker::{RESULT_MAX, left_out};
 use punctual_wire::Json;
 
 mod nulls;
+
+use nulls::Search;
 
 /// Checks that a value can be read back from its JSON.
 pub(super) type RoundTripCheck<T> = fn(&T, &Json) -> Result<(), String>;
@@ -26,15 +29,28 @@ pub(super) fn encode<T: Serialize>(
     let flaw = || {
         json.text()
             .contains("null")
-            .then(|| nulls::find(value))
+            .then(|| nulls::find(value, Search::All))
             .flatten()
     };
     match read_back {
         // A custom deserializer may read `null` as `Some(None)`, so reject the value only if the round trip changes it.
         Some(read_back) => read_back(value, &json).map_err(|why| flaw().unwrap_or(why))?,
-        None => flaw().map_or(Ok(()), Err)?,
+        None => flaw().map_or(Ok(()), |doubt| check_unread(value, &doubt))?,
     }
     Ok(json)
+}
+
+/// Without reading a value back, only a certain loss is an error.
+fn check_unread<T: Serialize>(value: &T, doubt: &str) -> Result<(), String> {
+    static WARNED: Once = Once::new();
+    nulls::find(value, Search::Unreadable).map_or(Ok(()), Err)?;
+    WARNED.call_once(|| {
+        tracing::warn!(
+            doubt,
+            "a task's value may arrive changed; define the task with Task::checked to verify it"
+        );
+    });
+    Ok(())
 }
 
 /// Encodes a result. If JSON would change it, a note is stored instead, because failing a successful job would repeat

@@ -79,6 +79,7 @@ pub mod process;
 mod renew;
 mod report;
 mod shutdown;
+mod sigterm;
 
 use active_leases::ActiveLease;
 pub use active_leases::Stop;
@@ -425,12 +426,16 @@ impl<H: Handler> Worker<H> {
     /// Runs jobs until `shutdown` or an operator drains the worker. It then reports all outcomes, and deregisters.
     /// Needs a tokio runtime. Dropping the future drops the handlers, and their leases then expire.
     ///
+    /// On Linux, if the program has kept no [`Shutdown`] and has no SIGTERM handler yet, that signal drains the worker. The
+    /// process then exits if it still runs five seconds later.
+    ///
     /// # Errors
     /// [`Error::Settings`] for settings out of range, a health check that cannot listen, or when the task that renews
     /// leases dies; [`Error::Problem`] when the server permanently rejects the claims.
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
         check(&self.settings)?;
-        main_loop::run(self, shutdown).await
+        let on_sigterm = shutdown.is_abandoned().then(sigterm::drain).flatten();
+        main_loop::run(self, on_sigterm.unwrap_or(shutdown)).await
     }
 }
 

@@ -59,6 +59,11 @@ pub fn drain_on_signals() -> Result<Drain, Error> {
 }
 
 impl Drain {
+    /// Whether every [`Shutdown`] was dropped unused, so that the program has no way to end the worker.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.0.has_changed().is_err() && !self.is_requested()
+    }
+
     /// Whether the worker's [`Shutdown`] has asked it to end.
     #[must_use]
     pub fn is_requested(&self) -> bool {
@@ -72,6 +77,19 @@ impl Drain {
 }
 
 impl Shutdown {
+    /// The end for one more worker.
+    pub(super) fn subscribe(&self) -> Drain {
+        Drain(self.0.subscribe())
+    }
+
+    pub(super) fn has_workers(&self) -> bool {
+        !self.0.is_closed()
+    }
+
+    pub(super) async fn workers_ended(&self) {
+        self.0.closed().await;
+    }
+
     /// Tells the worker to stop claiming jobs, finish the running ones, and deregister.
     pub fn drain(&self) {
         self.raise(ShutdownLevel::Drain);

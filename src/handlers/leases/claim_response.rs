@@ -7,6 +7,7 @@ use punctual_api::reply::Reply;
 use punctual_model::command::outcome::Granted;
 use punctual_model::execution::Execution;
 use punctual_validate::convert::batch::batch_out;
+use punctual_validate::convert::result::result_out;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Json, limits, v1};
 
@@ -59,10 +60,10 @@ fn add_links(
         // Workers that do not know `expired` must not take the missing result for `null`.
         let expired = parent.state.is_none();
         let truncated = expired || parent.truncated || parent.result.len() > *bytes_left;
-        let mut result = Json::null();
+        let (mut result, mut result_types) = (Json::null(), None);
         if !truncated {
             *bytes_left -= parent.result.len();
-            result = Json::from_stored(&parent.result);
+            (result, result_types) = result_out(&parent.result);
         }
         let shown = wire::Fields::<wire::ParentResult> {
             schedule_id: parent.schedule.map(|id| id.to_string()),
@@ -71,6 +72,8 @@ fn add_links(
             result,
             truncated,
             expired,
+            result_types,
+            kind: parent.kind.map(|kind| kind.to_string()),
         };
         lease.parents.push(shown.into());
     }

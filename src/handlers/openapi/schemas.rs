@@ -36,11 +36,15 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "host",
             "each",
             "follow_up_of",
+            "result_types",
         ],
     ),
-    ("Lease", &["parents", "batch_id", "host", "batch"]),
+    (
+        "Lease",
+        &["parents", "batch_id", "host", "batch", "needs_confirmation"],
+    ),
     ("OccurrenceRecord", &["parent_reason", "parent"]),
-    ("ParentResult", &["expired"]),
+    ("ParentResult", &["expired", "kind", "result_types"]),
     ("Plan", &["outcome"]),
     ("Token", &["collections", "providers"]),
     (

@@ -33,6 +33,59 @@ fn ids(leases: &[Value]) -> Vec<&str> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_last_attempts_need_confirmation_and_do_not_count_without_it() {
+    let nodes = TwoNodes::two(400).await;
+    let cases = [
+        ("confirmed", json!({"max_attempts": 1}), "leased"),
+        ("last", json!({"max_attempts": 1}), "ready"),
+        ("last-loss", json!({"max_lease_losses": 1}), "ready"),
+        ("ordinary", json!({"max_attempts": 2}), "leased"),
+    ];
+    for (id, retry, _) in &cases {
+        submit(&nodes, id, json!({"retry": retry})).await;
+    }
+    let leases = claim(&nodes, json!({"last_attempt_confirmation_ms": 500})).await;
+    let needs: Vec<_> = leases
+        .iter()
+        .map(|it| it["needs_confirmation"] == true)
+        .collect();
+    assert_eq!(needs, [true, true, true, false]);
+    let renewal = json!({"worker_id": "w", "leases": [reference(&leases[0])]});
+    nodes.good("POST /v1/leases:renew", &renewal).await;
+    nodes.cluster.pass(1_600).await;
+    for (id, _, state) in cases {
+        assert_eq!(nodes.execution(id).await["state"], state, "{id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_is_shown_apart_from_its_types() {
+    let nodes = TwoNodes::two(400).await;
+    let envelope = json!({"$punctual.types": "tuple", "value": [1], "result_left_out": true});
+    let similar = json!({"$punctual.types": "tuple", "value": [1]});
+    for (id, reported, result, types) in [
+        ("typed", &envelope, &json!([1]), json!("tuple")),
+        ("plain", &similar, &similar, Value::Null),
+    ] {
+        submit(&nodes, id, json!({})).await;
+        submit(
+            &nodes,
+            &format!("{id}-child"),
+            json!({"kind": "b", "after": [id]}),
+        )
+        .await;
+        let mut report = reference(&claim(&nodes, json!({})).await[0]);
+        report["action"] = json!("complete");
+        report["result"] = reported.clone();
+        let child = claim(&nodes, json!({"reports": [report], "wait_ms": 5_000})).await;
+        for shown in [&nodes.execution(id).await, &child[0]["parents"][0]] {
+            assert_eq!((&shown["result"], &shown["result_types"]), (result, &types));
+            assert_eq!(shown["kind"], "a");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn every_field_of_a_claim_takes_effect() {
     let nodes = TwoNodes::two(400).await;
     submit(&nodes, "gpu", json!({"requires": {"gpu": "yes"}})).await;

@@ -37,6 +37,8 @@ pub struct GrantLeases {
     pub start_confirmation: Option<Millis>,
     /// The executions to lease.
     pub items: Vec<GrantItem>,
+    /// Like `start_confirmation`, for the executions that losing this lease would dead-letter.
+    pub last_attempt_confirmation: Option<Millis>,
 }
 
 /// One execution to grant.

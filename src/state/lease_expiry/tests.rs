@@ -17,6 +17,7 @@ fn granted_with(world: &mut StateFixture, id: &ExecutionId, confirm: Option<Mill
         request_id: Some("r1".into()),
         duration: LEASE,
         start_confirmation: confirm,
+        last_attempt_confirmation: None,
         items,
     })));
     world.lease(id).expect("it was granted")

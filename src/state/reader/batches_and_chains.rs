@@ -5,7 +5,7 @@ use crate::history::{first_row, first_rows};
 use crate::memory::read;
 use crate::{batches, hosts};
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_base::ids::{ExecutionId, Kind, ScheduleId, TenantNo};
 use punctual_base::limits::{CHAIN_REACH, PARENT_RESULTS_BYTES};
 use punctual_model::batch::{BatchId, FollowUp, FollowUps, JobBatch};
 use punctual_model::chain::{ChainRun, Join};
@@ -25,6 +25,7 @@ pub struct ParentResult {
     pub execution: ExecutionId,
     /// The parent's state, or `None` if it has expired from the history.
     pub state: Option<ExecutionState>,
+    pub kind: Option<Kind>,
     /// The parent's JSON result, or empty if there is none.
     pub result: Vec<u8>,
     /// The result is left out, because it does not fit into [`PARENT_RESULTS_BYTES`].
@@ -177,6 +178,9 @@ impl StateReader<'_> {
             schedule: None,
             execution: id,
             state: found.as_ref().map(StoredExecution::state),
+            kind: found
+                .as_ref()
+                .map(|it| it.execution().template.kind.clone()),
             result: match found {
                 Some(StoredExecution::Final(done)) => done.result,
                 _ => Vec::new(),

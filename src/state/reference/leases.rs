@@ -117,6 +117,12 @@ impl Model {
         }
         let now = self.now;
         let timeouts = row.template.timeouts;
+        let survives_loss = row.attempts_started + 1 < row.template.retry.max_attempts
+            && row.lease_losses_in_row + 1 < row.template.retry.max_lease_losses;
+        let confirmation = match command.start_confirmation {
+            None if !survives_loss => command.last_attempt_confirmation,
+            all => all,
+        };
         let lease = Lease {
             tenant: row.tenant,
             execution: row.id.clone(),
@@ -133,7 +139,7 @@ impl Model {
             total_deadline_at: timeouts
                 .total
                 .map(|d| row.started_at.unwrap_or(now).plus(d)),
-            confirm_by_at: command.start_confirmation.map(|d| now.plus(d)),
+            confirm_by_at: confirmation.map(|d| now.plus(d)),
             cancel_requested: false,
             progress: Vec::new(),
             key_slots: row.template.key_slots,
@@ -165,7 +171,10 @@ impl Model {
         let pauses = [
             of_key.as_ref(),
             self.cluster.paused.as_ref(),
-            tenant.paused.as_ref(),
+            tenant
+                .paused
+                .as_ref()
+                .filter(|_| !self.ignores_tenant_pause(row)),
             queue.paused.as_ref(),
             self.cluster.paused_kinds.get(&row.template.kind),
         ];
@@ -531,8 +540,7 @@ impl Model {
         let followed = match next {
             NextState::Final(state, reason) => {
                 self.open.get_mut(name).expect("open").row = row;
-                let result = (ending.result, ending.truncated);
-                self.finish_with(name, state, reason, result);
+                self.finish_with(name, state, reason, ending.result, ending.truncated);
                 (state, None, Some(reason))
             }
             NextState::Again(_, Millis::ZERO) => {

@@ -414,6 +414,7 @@ fn the_first_renewal_confirms_the_start() {
         request_id: None,
         duration: LEASE,
         start_confirmation: Some(Millis::secs(2)),
+        last_attempt_confirmation: None,
         items,
     })));
     let lease = world.lease(&id).unwrap();

@@ -2,6 +2,7 @@
 
 use crate::convert::filters::group_name;
 use crate::convert::queue::preference_out;
+use crate::convert::result::result_out;
 use crate::convert::schedule::{JobTemplateInput, template};
 use crate::convert::{execution_name, key, notify, policy, queue_name};
 use crate::field_errors::{FieldPath, ValidationErrors};
@@ -15,15 +16,24 @@ use punctual_model::lease::Lease;
 use punctual_state::reader::StoredExecution;
 use punctual_wire::{self as wire, Json, limits, v1};
 
+/// The details of an HTTP request that are stored with its submission.
+#[derive(Debug)]
+pub struct RequestMetadata {
+    /// The hash of the body as sent.
+    pub fingerprint: u64,
+    /// The `traceparent` header.
+    pub traceparent: Option<String>,
+}
+
 /// Validates a submission and converts it to a command; `None` if there are validation errors. `now` is the cluster's
-/// time, and `fingerprint` is the hash of the body as sent.
+/// time.
 pub fn submission(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
     wire: wire::SubmitExecution,
     tenant: &TenantId,
     now: Timestamp,
-    (fingerprint, traceparent): (u64, Option<String>),
+    metadata: RequestMetadata,
 ) -> Option<SubmitExecution> {
     let id = wire
         .execution_id
@@ -81,8 +91,8 @@ pub fn submission(
         due_at,
         due_offset: None,
         unique,
-        traceparent,
-        fingerprint,
+        traceparent: metadata.traceparent,
+        fingerprint: metadata.fingerprint,
         replay_of: None,
         after,
         batch: None,
@@ -222,7 +232,7 @@ pub fn execution_out(found: &StoredExecution, shown: &ExecutionDetails<'_>) -> v
         StoredExecution::Final(done) => {
             out.finished_at = Some(done.finished_at.into());
             out.final_reason = Some(done.reason.as_str().to_owned());
-            out.result = Json::from_stored(&done.result);
+            (out.result, out.result_types) = result_out(&done.result);
             out.truncated |= done.truncated;
             out.replayed_as = done.replayed_as.as_ref().map(ToString::to_string);
             out.error_group = done.error_group.map(group_name);
@@ -278,6 +288,7 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         run_if: after.map(|after| after.run_if),
         otherwise: after.map(|after| after.otherwise),
         progress: Json::from_stored(&row.progress),
+        result_types: None,
         cancel: row.cancel.as_ref().map(|c| wire::CancelRequested {
             at: c.at.into(),
             by: c.by.clone(),

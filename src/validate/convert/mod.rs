@@ -2,7 +2,7 @@
 //! a JSON pointer for each invalid field. Responses show concrete values for all defaults.
 //!
 //! Invariants:
-//! 1. All limits come from `forwarder::limits`.
+//! 1. All limits come from `wire::limits`.
 //! 2. Responses round-trip: a `PUT` of the result of a `GET` stores the same definition.
 
 pub mod audit;
@@ -20,6 +20,7 @@ pub mod notify;
 pub mod operation;
 pub mod policy;
 pub mod queue;
+pub mod result;
 pub mod rule;
 pub mod schedule;
 
@@ -81,6 +82,16 @@ pub fn execution_name(
 
 pub fn kind(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> Option<Kind> {
     name(issues, at, text, Kind::new)
+}
+
+/// Validates the kind of a job that a request defines.
+fn job_kind(issues: &mut ValidationErrors, at: &FieldPath<'_>, text: &str) -> Option<Kind> {
+    if text == punctual_model::channel::KIND {
+        let detail =
+            format!("{text:?} is reserved for the server's notifications; choose another kind");
+        issues.add(at, "invalid", detail);
+    }
+    kind(issues, at, text)
 }
 
 /// Validates a worker id.

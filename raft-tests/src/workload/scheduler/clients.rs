@@ -434,6 +434,7 @@ impl Client {
                 kinds: None,
                 labels: BTreeMap::new(),
                 start_confirmation: None,
+                last_attempt_confirmation: None,
                 reports: reports.clone(),
             };
             // Some callers hang up early.

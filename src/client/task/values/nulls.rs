@@ -7,9 +7,17 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::describe_path;
 
-/// Describes the first part of `value` that JSON would wrongly turn into `null`, if any.
-pub(super) fn find<T: Serialize>(value: &T) -> Option<String> {
-    let LossyValue { path, what } = value.serialize(NullFinder::default()).err()?;
+/// Which of these values to look for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Search {
+    All,
+    /// Only `Some` of NaN or an infinity. A type may have its own way to read the others back from `null`.
+    Unreadable,
+}
+
+/// Describes the first such value.
+pub(super) fn find<T: Serialize>(value: &T, search: Search) -> Option<String> {
+    let LossyValue { path, what } = value.serialize(NullFinder::new(search)).err()?;
     Some(format!(
         "{} {}",
         describe_path(path.trim_start_matches('.')),
@@ -49,27 +57,36 @@ impl ser::Error for LossyValue {
 /// Whether the value is written as `null`.
 type NullCheckResult = Result<bool, LossyValue>;
 
-#[derive(Default)]
 struct NullFinder {
+    search: Search,
+    is_in_some: bool,
     items: usize,
 }
 
 impl NullFinder {
+    const fn new(search: Search) -> Self {
+        Self {
+            search,
+            is_in_some: false,
+            items: 0,
+        }
+    }
+
     fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), LossyValue> {
         let index = self.items;
         self.items += 1;
-        let found = value.serialize(Self::default());
+        let found = value.serialize(Self::new(self.search));
         found
             .map(drop)
             .map_err(|flaw| flaw.inside(format_args!("[{index}]")))
     }
-}
 
-fn field<T: Serialize + ?Sized>(name: &str, value: &T) -> Result<(), LossyValue> {
-    let found = value.serialize(NullFinder::default());
-    found
-        .map(drop)
-        .map_err(|flaw| flaw.inside(format_args!(".{name}")))
+    fn field<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Result<(), LossyValue> {
+        let found = value.serialize(Self::new(self.search));
+        found
+            .map(drop)
+            .map_err(|flaw| flaw.inside(format_args!(".{name}")))
+    }
 }
 
 /// Defines serializer methods that ignore their arguments and return `$value`.
@@ -118,15 +135,18 @@ impl Serializer for NullFinder {
 
     fn serialize_f64(self, number: f64) -> NullCheckResult {
         const WHAT: &str = "is NaN or infinite, which JSON cannot hold; use an Option or a string";
-        number
-            .is_finite()
+        (number.is_finite() || (self.search == Search::Unreadable && !self.is_in_some))
             .then_some(false)
             .ok_or(LossyValue::new(Some(WHAT)))
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> NullCheckResult {
-        const WHAT: &str = "is Some of a null value, and would arrive as None; use an enum, or Task::checked if the type can read it back";
-        match value.serialize(self)? {
+        const WHAT: &str = "is Some of a null value, and would arrive as None; use an enum";
+        let inner = Self {
+            is_in_some: true,
+            ..self
+        };
+        match value.serialize(inner)? && self.search == Search::All {
             true => Err(LossyValue::new(Some(WHAT))),
             false => Ok(false),
         }
@@ -147,7 +167,7 @@ impl Serializer for NullFinder {
         variant: &'static str,
         value: &T,
     ) -> NullCheckResult {
-        field(variant, value).map(|()| false)
+        self.field(variant, value).map(|()| false)
     }
 }
 
@@ -175,7 +195,7 @@ macro_rules! structs {
             always!(false => end());
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), LossyValue> {
-                field(name, value)
+                self.field(name, value)
             }
         })*
     };
@@ -210,7 +230,7 @@ impl ser::SerializeMap for NullFinder {
         value: &T,
     ) -> Result<(), LossyValue> {
         let name = || serde_json::to_string(key).unwrap_or_default();
-        let found = value.serialize(Self::default());
+        let found = value.serialize(Self::new(self.search));
         found
             .map(drop)
             .map_err(|flaw| flaw.inside(format_args!("[{}]", name())))

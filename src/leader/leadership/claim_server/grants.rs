@@ -82,6 +82,7 @@ impl ClaimServer {
             request_id: claim.request_id.clone(),
             duration: claim.lease,
             start_confirmation: claim.start_confirmation,
+            last_attempt_confirmation: claim.last_attempt_confirmation,
             items: items
                 .iter()
                 .map(|item| GrantItem {

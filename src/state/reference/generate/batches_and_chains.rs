@@ -135,6 +135,7 @@ fn grants(model: &Model, dice: &mut TestRng) -> Command {
         request_id: None,
         duration: Millis::days(40),
         start_confirmation: None,
+        last_attempt_confirmation: None,
         items: items.collect(),
     }
     .into()

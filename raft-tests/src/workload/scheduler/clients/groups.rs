@@ -77,6 +77,7 @@ fn claim(worker: &WorkerId, wait: Millis, reports: Vec<ReportItem>) -> Claim {
         kinds: is_host.then(|| vec![name(Kind::new(ON_HOSTS))]),
         labels: label.into_iter().collect(),
         start_confirmation: None,
+        last_attempt_confirmation: None,
         reports,
     }
 }
