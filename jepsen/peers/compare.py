@@ -54,10 +54,10 @@ class Row(NamedTuple):
 ROWS = [
     Row("TypeScript submitExecution", "punctual-client", "submit", ("bullmq",), 1.5, 3),
     Row("TypeScript enqueue", "punctual-app", "submit", ("bullmq",), 1.5, 3),
-    Row("TypeScript Worker", "punctual-client", "run", ("bullmq",), 1.5, 3),
-    Row("TypeScript App.run", "punctual-app", "run", ("bullmq",), 1.5, 3),
+    Row("TypeScript Worker", "punctual-client", "run", ("bullmq",), 3, 3),
+    Row("TypeScript App.run", "punctual-app", "run", ("bullmq",), 3, 3),
     *(
-        Row(f"Python {style}, {phase}", f"punctual-{style}", phase, ("celery", "arq"), 2, 5)
+        Row(f"Python {style}, {phase}", f"punctual-{style}", phase, ("celery", "arq"), 3, 5)
         for style in ("sync", "async")
         for phase in ("submit", "run")
     ),

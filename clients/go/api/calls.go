@@ -743,6 +743,10 @@ type Claim struct {
 	// `*` matches any.
 	Labels map[string]string `json:"labels,omitempty"`
 
+	// Like `start_confirmation_ms`, but only for an execution that has one attempt or one lease loss left. Its lease
+	// has `needs_confirmation`.
+	LastAttemptConfirmationMS *int64 `json:"last_attempt_confirmation_ms,omitempty"`
+
 	// Length of each lease: 1 s to 24 h.
 	LeaseMS *int64 `json:"lease_ms,omitempty"`
 
@@ -1415,6 +1419,9 @@ type Execution struct {
 	// What the worker returned, at most 64 KiB.
 	Result json.RawMessage `json:"result"`
 
+	// The types that the worker's library needs to restore `result`, if JSON alone does not say.
+	ResultTypes json.RawMessage `json:"result_types,omitempty"`
+
 	// How often and when a failed attempt is tried again.
 	Retry RetryPolicy `json:"retry"`
 
@@ -1983,6 +1990,9 @@ type Lease struct {
 
 	// Total number of attempts that the retry policy allows.
 	MaxAttempts int64 `json:"max_attempts"`
+
+	// Whether the worker must renew the lease before it starts the job. Until then, the attempt does not count.
+	NeedsConfirmation *bool `json:"needs_confirmation,omitempty"`
 
 	// The scheduled time of this run, the same in every attempt. `null` if it was submitted directly or triggered
 	// manually.
@@ -2715,8 +2725,14 @@ type ParentResult struct {
 	// Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true.
 	Expired *bool `json:"expired,omitempty"`
 
+	// The parent's job kind, unless it has left the history.
+	Kind *string `json:"kind,omitempty"`
+
 	// The result that its worker returned.
 	Result json.RawMessage `json:"result"`
+
+	// The types that the worker's library needs to restore `result`, if JSON alone does not say.
+	ResultTypes json.RawMessage `json:"result_types,omitempty"`
 
 	// The parent schedule; `null` for an execution in `after`.
 	ScheduleID *string `json:"schedule_id"`
@@ -6914,6 +6930,8 @@ type GetExecutionLogsOptions struct {
 	TailBytes int64 `query:"tail_bytes"`
 
 	WaitMS int64 `query:"wait_ms"`
+
+	CarriageReturns bool `query:"carriage_returns"`
 }
 
 // GetExecutionLogs sends GET /v1/tenants/{tenant}/executions/{execution}/logs. Reads a page of an execution's log,

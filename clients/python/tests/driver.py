@@ -55,7 +55,7 @@ def result():
 
 
 def in_a_thread():
-    thread = threading.Thread(target=app.worker("conformance", slots=1).run)
+    thread = threading.Thread(target=app.run, args=["conformance"], kwargs={"slots": 1})
     thread.start()
     thread.join()
 

@@ -148,7 +148,8 @@ class Receipt:
     total: object
 
 
-def test_a_job_gets_the_results_of_its_parents_without_type_notes(app, working):
+def test_a_job_gets_the_results_of_its_parents_without_type_notes(app, working, monkeypatch):
+    monkeypatch.setattr(app.client, "get_execution", None)  # it would need the viewer role
     pair = app.task(name="pair")(lambda: (1, 2))
     stats = app.task(name="stats")(lambda: {"day": date(2030, 1, 2)})
     bill = app.task(name="bill")(lambda: Receipt((1, 2)))
@@ -179,7 +180,7 @@ def test_a_job_gets_the_results_of_its_parents_without_type_notes(app, working):
         assert today.parent_result() == date(2030, 1, 2)
 
 
-def test_a_token_that_cannot_read_executions_gets_only_a_single_parents_result(mock):
+def test_a_token_that_cannot_read_executions_tells_parents_apart_unless_the_server_is_old(mock):
     app = punctual.App(client=punctual.Client(mock(lambda _: (403, problem(403, "forbidden"))).url))
     first = app.task(name="first")(lambda: 7)
     parent = {"execution_id": "a", "schedule_id": None, "state": "succeeded", "result": 7, "truncated": False}
@@ -188,6 +189,8 @@ def test_a_token_that_cannot_read_executions_gets_only_a_single_parents_result(m
     job = testing.make_job(parents=[parent, {**parent, "execution_id": "b"}])
     with testing.running(job), pytest.raises(punctual.ResultUnavailable, match="viewer role"):
         first.parent_result()
+    with testing.running(testing.make_job(parents=[{**parent, "kind": "other", "result": 8}, {**parent, "kind": "first"}])):
+        assert first.parent_result() == 7
 
 
 def test_the_client_keeps_nothing_for_a_batch_after_its_submissions(app):

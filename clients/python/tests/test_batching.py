@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -219,3 +220,20 @@ def test_traced_submissions_share_a_batch_and_keep_their_own_context(node, queue
     executions = asyncio.run(submit())
     assert [one["traceparent"] for one in executions] == traces
     assert len({one["revision"].split(".")[0] for one in executions}) == 1
+
+
+@pytest.mark.parametrize("slow_wake_seconds", [-1, PATIENCE])
+def test_a_caller_that_has_timed_out_does_not_keep_the_others_asleep(monkeypatch, slow_wake_seconds):
+    monkeypatch.setattr(punctual.client, "_SLOW_WAKE_SECONDS", slow_wake_seconds)
+    queue = punctual.client._Queue()
+    queue._senders = _batching.IN_FLIGHT_MAX
+    gone, *others = (_batching.Item({}, None, True, limit) for limit in [0, *[time.monotonic() + 2 * PATIENCE] * 3])
+    with pytest.raises(punctual.Unavailable):
+        queue.enter(gone)
+    with ThreadPoolExecutor(3) as pool:
+        calls = [pool.submit(queue.enter, item) for item in others]
+        until(lambda: len(queue._waiting) == 3)
+        first, *rest = _batching.take(queue._waiting)
+        queue.leave([first, gone, *rest], ["done"] * 4)
+        assert [call.result(PATIENCE) for call in calls] == [None] * 3
+    assert queue._senders == _batching.IN_FLIGHT_MAX - 1

@@ -29,6 +29,12 @@ def fork(job):
         codes.add(child.exitcode)
     return codes
 
+def in_thread():
+    # As if the thread had created the worker, which then cannot call `signal.signal`.
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    threading.Thread(target=worker.run).start()
+    time.sleep(600)
+
 async def in_background():
     task = asyncio.ensure_future(worker.run_async())
     await asyncio.Event().wait()
@@ -52,9 +58,10 @@ def start(spawn, node, queue):
     [
         ("asyncio.run(in_background())", -signal.SIGTERM),
         ("threading.Thread(target=worker.run).start()\nwhile True: time.sleep(0.1)", -signal.SIGTERM),
+        ("in_thread()", -signal.SIGTERM),
         ("asyncio.run(with_own_handler())", 41),
     ],
-    ids=["background task", "background thread", "own handler"],
+    ids=["background task", "background thread", "created in a thread", "own handler"],
 )
 def test_a_job_finishes_and_then_the_signal_has_its_usual_effect(start, client, queue, last_line, exit_code):
     execution_id = submit(client, queue)
@@ -66,7 +73,7 @@ def test_a_worker_that_does_not_run_leaves_sigterm_fatal(start):
     assert start("os.kill(os.getpid(), signal.SIGTERM)\ntime.sleep(60)").wait(PATIENCE) == -signal.SIGTERM
 
 
-@pytest.mark.parametrize("last_line", ["worker.run()", "asyncio.run(with_own_handler())"])
+@pytest.mark.parametrize("last_line", ["worker.run()", "in_thread()", "asyncio.run(with_own_handler())"])
 def test_a_forked_child_ends_on_an_immediate_sigterm(start, client, queue, last_line):
     program = start(last_line)
     assert ended(client, submit(client, queue, kind="fork"))["result"] == [-signal.SIGTERM]

@@ -507,19 +507,46 @@ def test_mistakes_with_values_json_are_named():
         punctual.App(values="json").task(name="echo")(lambda given: None).prepare(Money(1))
 
 
-def test_a_result_that_other_libraries_cannot_read_names_the_option_that_keeps_it_plain():
-    app, task, _ = echo_task(None)
+@generated
+@given(TYPED_VALUES)
+def test_other_readers_get_the_json_that_0_2_0_stored(released, typed):
+    hint, value = typed
+    app, task, _ = echo_task(hint)
     with testing.capture(app) as queue:
-        task.enqueue((1, 2)).result()
-    assert 'App(values="json")' in queue.enqueued[0].result["reason"]
+        task.enqueue(value).result()
+    try:
+        expected = released._values.to_json(value)
+    except (TypeError, ValueError):
+        assert queue.enqueued[0].result["result_left_out"]
+    else:
+        # Sets are now sorted.
+        assert sorted(json.dumps(queue.enqueued[0].result)) == sorted(json.dumps(expected))
 
 
-def test_results_of_typescript_lose_their_header():
-    header = {"$punctual.ts": {"types": {"note": "undefined"}}}
-    for hint, stored, plain, typed in [
-        (Created, {"id": 1, **header}, {"id": 1}, Created(1)),
-        (list[Created], [{"id": 1, **header}, {"id": 2}], [{"id": 1}, {"id": 2}], [Created(1), Created(2)]),
-    ]:
-        task = echo_task(hint)[1]
+@pytest.mark.parametrize(
+    ("hint", "value", "earlier"),
+    [
+        (list[Patch], [Patch(id=UUID(int=1))], [Patch(**Patch(id=UUID(int=1)).model_dump())]),
+        (dict[str, int], collections.Counter("aab"), {"a": 2, "b": 1}),
+        (datetime, datetime(2030, 1, 2, 1, tzinfo=ZoneInfo("Europe/Berlin")), datetime(2030, 1, 2, tzinfo=timezone.utc)),
+        (Any, (1, DAY), [1, DAY.isoformat()]),
+    ],
+)
+def test_producers_of_both_versions_read_a_result_with_types(released, app, node, queue, hint, value, earlier):
+    def produce():
+        return value
+
+    produce.__annotations__ = {"return": hint}
+    task = app.task(produce)
+    handle = released.App(client=released.Client(node, timeout=PATIENCE), queue=queue).task(produce).enqueue()
+    with serving(app.worker()):
+        assert handle.result(PATIENCE) == earlier
+    assert described(task.handle(handle.id).result()) == described(value)
+
+
+def test_a_result_is_read_from_the_envelope_that_an_older_server_shows():
+    task = echo_task(None)[1]
+    of_typescript = {"$punctual.types": {"typescript": {"shape": "Date"}}, "value": "2030", "result_left_out": True}
+    for stored, value in [(task._definition.encode_result((1, DAY)), (1, DAY)), (of_typescript, "2030")]:
         with testing.running(testing.make_job(parents=[testing.make_parent(task, stored)])) as job:
-            assert (job.parents[0]["result"], task.parent_result()) == (plain, typed)
+            assert job.parents[0]["result"] == task.parent_result() == value

@@ -309,6 +309,7 @@ def test_an_unconfirmed_last_attempt_is_kept_only_for_a_free_slot(monkeypatch):
     held = Held(monkeypatch, slots=2)
     leases = [testing.make_job(execution_id=name, max_attempts=1).lease for name in "abc"]
     held.leases.add([punctual.Job(lease, held.now, None, 5, must_confirm=True) for lease in leases], held.now)
+    assert [job.execution_id for job in held.leases.jobs.values() if job._wants_renewal(held.now)] == ["a", "b"]
     assert [job.execution_id for job, _ in held.leases.take_reports()] == ["c"]
     assert held.started == []
 

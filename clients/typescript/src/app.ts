@@ -318,6 +318,7 @@ export class App {
     const { log = console, syncSchedules = true, slots = 10 } = options;
     extensions.set(handler, {
       invoke,
+      isBulk: bulk !== undefined,
       pack: packers.get(this)!,
       prepare: syncSchedules ? (signal) => this.#keys.syncPatiently(log, signal) : undefined,
       onDrain: () => {
@@ -379,7 +380,7 @@ function restored<Job extends RunningJob<unknown>>(job: Job): Job {
   delete labels[TYPES_LABEL];
   const parents = job.parents?.map((parent) => {
     try {
-      const copy = { ...parent, result: unpackResult(parent.result) };
+      const copy = { ...parent, result: unpackResult(parent.result, parent.result_types) };
       storedResults.set(copy, parent.result);
       return copy;
     } catch {

@@ -594,6 +594,11 @@ export interface Claim {
    * `*` matches any.
    */
   labels?: Record<string, string> | null;
+  /**
+   * Like `start_confirmation_ms`, but only for an execution that has one attempt or one lease loss left. Its lease has
+   * `needs_confirmation`.
+   */
+  last_attempt_confirmation_ms?: number | null;
   /** Length of each lease: 1 s to 24 h. */
   lease_ms?: number | null;
   /**
@@ -1110,6 +1115,8 @@ export interface Execution {
   requires: Record<string, string>;
   /** What the worker returned, at most 64 KiB. */
   result: Json;
+  /** The types that the worker's library needs to restore `result`, if JSON alone does not say. */
+  result_types?: Json;
   /** How often and when a failed attempt is tried again. */
   retry: RetryPolicy;
   /** The execution's ETag, an opaque value that changes when a user modifies the execution. */
@@ -1592,6 +1599,8 @@ export interface Lease {
   lease_ms: number;
   /** Total number of attempts that the retry policy allows. */
   max_attempts: number;
+  /** Whether the worker must renew the lease before it starts the job. Until then, the attempt does not count. */
+  needs_confirmation?: boolean;
   /**
    * The scheduled time of this run, the same in every attempt. `null` if it was submitted directly or triggered
    * manually.
@@ -2166,8 +2175,12 @@ export interface ParentResult {
   execution_id: string;
   /** Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true. */
   expired?: boolean;
+  /** The parent's job kind, unless it has left the history. */
+  kind?: string | null;
   /** The result that its worker returned. */
   result: Json;
+  /** The types that the worker's library needs to restore `result`, if JSON alone does not say. */
+  result_types?: Json;
   /** The parent schedule; `null` for an execution in `after`. */
   schedule_id: string | null;
   /** How the execution ended; `null` if it is no longer in history. */
@@ -5607,6 +5620,7 @@ export abstract class Calls {
       cursor?: string | null;
       tail_bytes?: number | null;
       wait_ms?: number | null;
+      carriage_returns?: boolean | null;
     } = {},
   ): Promise<LogPage> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/executions/${part(execution)}/logs`, { query: options });

@@ -71,7 +71,7 @@ export class JobHandle<Result = unknown> {
         const wait_ms = Math.ceil(Math.min(Math.max(deadline - performance.now(), 0), POLL_MS));
         const execution = await this.#client.call<Execution>("GET", path, { query: { wait_ms }, signal });
         if (execution.state === "succeeded")
-          return resultOf(`${execution.kind} ${this.id}`, execution.result) as Result;
+          return resultOf(`${execution.kind} ${this.id}`, execution.result, execution.result_types) as Result;
         // Unlike a list of final states, this also holds for a state that a later server adds.
         if (execution.finished_at) throw new JobFailed(execution);
         if (performance.now() >= deadline)
@@ -120,9 +120,9 @@ export async function waitFor<T>(
   }
 }
 
-export function resultOf(job: string, result: Execution["result"]): unknown {
+export function resultOf(job: string, result: unknown, types: unknown): unknown {
   try {
-    return unpackResult(result);
+    return unpackResult(result, types);
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new ResultUnavailable(`${job} succeeded, but its result was not stored or cannot be restored: ${reason}`, {

@@ -16,8 +16,12 @@ export class Held {
   state: "waiting" | "running" | "reporting" = "waiting";
   /** No slot was free for it when it arrived. */
   isPrefetched = false;
-  /** False while the start of the lease is unknown because its claim waited long. A renewal confirms it. */
+  /** False while the job needs a renewal before it starts: the server asks for one, or its claim waited long. */
   isConfirmed: boolean;
+  /** The server counts the attempt only from its first renewal. */
+  readonly confirmsStart: boolean;
+  /** The lease must not be renewed, because it is not yet the job's turn. */
+  awaitsTurn: boolean;
   isLost = false;
   /** Progress that the server does not have yet. */
   progress: unknown = undefined;
@@ -56,7 +60,8 @@ export class Held {
     this.#grace = grace;
     this.#timeLimitGrace = limit / 10;
     this.#timeLimitAt = receivedAt + limit;
-    this.isConfirmed = receivedAt - sentAt <= left / 3;
+    this.awaitsTurn = this.confirmsStart = lease.needs_confirmation === true;
+    this.isConfirmed = !this.confirmsStart && receivedAt - sentAt <= left / 3;
     this.renewAt = this.isConfirmed ? sentAt + this.length / 3 : receivedAt;
     this.deadline = this.isConfirmed ? sentAt + 0.9 * this.length : receivedAt + left;
   }

@@ -4,7 +4,7 @@ import { inspect, types } from "node:util";
 import type { Lease, WorkerError } from "./calls.js";
 import { decode, encodeStored } from "./json.js";
 
-const RESULT_BYTES_MAX = 65_536;
+export const RESULT_BYTES_MAX = 65_536;
 const PROGRESS_BYTES_MAX = 16_384;
 /** The server drops `details` from an error above 16 KiB. The margin covers the fields that it adds. */
 const ERROR_BYTES_MAX = 16_000;

@@ -33,10 +33,6 @@ export class Outbox {
     return this.#queue.length > REPORTS_MAX;
   }
 
-  get isFailing(): boolean {
-    return this.#backoff.failures > 0;
-  }
-
   add(held: Held, report: ReportItem, bytes = 0): void {
     held.state = "reporting";
     held.report = report;
@@ -112,6 +108,11 @@ export class Outbox {
           `the outcome of job ${held.reference.execution_id} was not recorded because its lease had already ended (${result?.reason})`,
         );
     });
+  }
+
+  /** Queues reports that the server did not look at. */
+  putBack(reported: Held[]): void {
+    this.#queue = reported.concat(this.#queue);
   }
 
   /** Queues the reports of a failed request again. */

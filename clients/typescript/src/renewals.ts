@@ -35,7 +35,12 @@ export class Renewals {
   saveProgress(held: Held, then: () => void): void {
     held.state = "reporting";
     held.afterProgress = then;
+    this.renewNow(held);
+  }
+
+  renewNow(held: Held): void {
     held.renewAt = 0;
+    held.awaitsTurn = false;
     if (this.#isCheckScheduled) return;
     this.#isCheckScheduled = true;
     process.nextTick(() => {
@@ -93,7 +98,7 @@ export class Renewals {
       if (held.isLost || (now >= held.deadline && !held.afterProgress)) continue;
       // The worker drops a waiting lease at its deadline.
       if (held.state === "waiting") next = Math.min(next, held.deadline);
-      if (this.#renewing) continue;
+      if (this.#renewing || held.awaitsTurn) continue;
       if (held.renewAt <= now) isDue = true;
       else next = Math.min(next, held.renewAt);
       if (held.renewAt <= now + held.length / 10) soon.push(held);
@@ -112,10 +117,12 @@ export class Renewals {
       const { results } = await this.#session.post("/v1/leases:renew", { worker_id: this.#session.id, leases }, within);
       this.#backoff.failures = 0;
       this.#session.contact.succeeded();
+      const hasStarts = due.some((held) => !held.isConfirmed);
       due.forEach((held, i) => {
         if (held.progress === leases[i]?.progress) held.progress = undefined;
         this.#apply(held, results[i], sentAt);
       });
+      if (hasStarts) this.#watchdog.publish();
     } catch (error) {
       if (!(error instanceof PunctualError)) throw error;
       this.#session.contact.failed(error);

@@ -264,7 +264,8 @@ export class PeriodicTask<Result = unknown> extends Task<void, Result> {
       throw new ResultUnavailable(
         `the results of the parents are too large together; get ${name} with handle(id).result()`,
       );
-    return resultOf(name, storedResults.get(parent) ?? parent.result) as Result;
+    const stored = storedResults.has(parent) ? storedResults.get(parent) : parent.result;
+    return resultOf(name, stored, parent.result_types) as Result;
   }
 }
 

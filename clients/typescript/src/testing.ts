@@ -20,7 +20,7 @@ import { decode, encode } from "./json.js";
 import { checkSubmission } from "./limits.js";
 import { lineOf } from "./output.js";
 import type { PeriodicTask, Task, TaskJob } from "./task.js";
-import { argumentsOf, packResult, unpackResult } from "./values.js";
+import { argumentsOf, packResult, shownResult, unpackResult } from "./values.js";
 import { optionNames, reportUnknown, warnOnce } from "./warnings.js";
 
 const ROUTE = /^\/v1\/tenants\/([^/]+)\/executions(?:\/([^/:]+)(:cancel)?)?$/;
@@ -262,7 +262,8 @@ export class FakeClient extends Client {
         schedule_id: null,
         execution_id: parent.id,
         state: parent.state,
-        result: storedResultOf(parent),
+        kind: parent.task,
+        ...shownResult(storedResultOf(parent)),
         truncated: false,
         expired: false,
       }));
@@ -308,7 +309,7 @@ function restoredOrStored(stored: unknown): unknown {
   try {
     return unpackResult(stored);
   } catch {
-    return stored;
+    return shownResult(stored).result;
   }
 }
 
@@ -331,7 +332,14 @@ function cancelled(job: RecordedJob): CancelResult {
 function executionOf(job: RecordedJob): Partial<Omit<Execution, "attempts">> & { attempts: unknown[] } {
   const { id, tenant, task, state, submission } = job;
   return {
-    ...{ execution_id: id, tenant, kind: task, payload: submission.payload, state, result: storedResultOf(job) },
+    ...{
+      execution_id: id,
+      tenant,
+      kind: task,
+      payload: submission.payload,
+      state,
+      ...shownResult(storedResultOf(job)),
+    },
     ...{ queue: submission.queue ?? "default", labels: submission.labels ?? {} },
     finished_at: isOpen(job) ? null : new Date().toISOString(),
     attempts: state === "dead_lettered" ? [{ attempt: 1, error: storedError(job.error) }] : [],

@@ -8,6 +8,7 @@ import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
 import type { SubmitExecution } from "./calls.js";
+import { RESULT_BYTES_MAX } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { LABELS_MAX } from "./limits.js";
 import { validate, type StandardSchema } from "./schema.js";
@@ -18,11 +19,16 @@ export const WORKER_LABELS = { "punctual.values": "typescript" };
 const LABEL_BYTES_MAX = 255;
 const HEADER = "$punctual.ts";
 const CONTENT = "$value";
+const RESULT_TYPES = "$punctual.types";
 
 interface Header {
   types?: Shape;
-  /** Why the JSON differs from the result. */
-  problem?: string;
+}
+
+/** An execution's `result_types`. Other libraries write other keys. */
+interface ResultTypes {
+  /** `json` is left out if it is the execution's `result`. */
+  typescript?: { shape?: Shape; json?: unknown; problem?: string };
 }
 
 /** What is known about the workers of a task. */
@@ -161,42 +167,44 @@ export function packResult(result: unknown): unknown {
     // Objects of an ORM often refer to each other, but have a `toJSON` without cycles.
     parts = { ...asJson(result), problem: error instanceof Error ? error.message : String(error) };
   }
-  const { shape, loss, problem } = parts;
-  const json = problem ? asJson(result).json : parts.json;
-  const header: Header = problem ? { problem } : { types: shape };
-  const first = firstRecordOf(json);
-  const isAmbiguous = first && (Object.hasOwn(first, HEADER) || first["result_left_out"] === true);
-  if (!shape && !problem && !isAmbiguous) return json;
-  // Every other reader gets the usual JSON, with one more key.
-  if (first && !isAmbiguous && !Object.hasOwn(first, CONTENT) && (problem || loss < Loss.meaning))
-    return withFirstRecord(json, { ...first, [HEADER]: header });
-  // The first two fields make other libraries, and release 0.2.0 of this one, throw instead of returning the envelope.
-  const reason =
-    "it is not plain JSON; read it with the TypeScript library, version 0.3 or later, " +
-    'or give the task the option values: "json" in its worker';
-  return { result_left_out: true, reason, [HEADER]: header, [CONTENT]: json };
+  const { json, shape, loss, problem } = parts;
+  if (problem) return withTypes(asJson(result).json, { problem });
+  if (!shape && !isLeftOut(json)) return json;
+  if (loss === Loss.meaning) {
+    const reason =
+      "it is not plain JSON; read it with the TypeScript library, version 0.3 or later, " +
+      'or give the task the option values: "json" in its worker';
+    return withTypes({ result_left_out: true, reason }, { shape, json });
+  }
+  const packed = withTypes(json, { shape });
+  if (Buffer.byteLength(encode(packed)) <= RESULT_BYTES_MAX) return packed;
+  return withTypes(json, { problem: `with its types, it exceeds the limit of ${RESULT_BYTES_MAX} bytes` });
+}
+
+/** The server shows `value` as the result, so other readers get plain JSON. With an older server, they throw. */
+function withTypes(value: unknown, typescript: ResultTypes["typescript"]): unknown {
+  const reason = "it has types; upgrade the server or this library to version 0.3";
+  return { [RESULT_TYPES]: { typescript }, value: value ?? null, result_left_out: true, reason };
+}
+
+/** A stored result as a current server shows it. */
+export function shownResult(stored: unknown): { result: unknown; result_types?: unknown } {
+  if (!isLeftOut(stored) || !stored[RESULT_TYPES]) return { result: stored };
+  return { result: stored["value"], result_types: stored[RESULT_TYPES] };
 }
 
 /** Restores a stored result. Throws an error whose message is the reason if that is not possible. */
-export function unpackResult(stored: unknown): unknown {
-  const first = firstRecordOf(stored);
-  if (hasHeader(first)) {
-    const { [HEADER]: header, ...rest } = first;
-    if (header.problem) throw new TypeError(header.problem);
-    return join(Object.hasOwn(rest, CONTENT) ? rest[CONTENT] : withFirstRecord(stored, rest), header.types);
-  }
-  if (!isObject(stored) || stored["result_left_out"] !== true) return stored;
+export function unpackResult(stored: unknown, types?: unknown): unknown {
+  if (!types && isLeftOut(stored) && stored[RESULT_TYPES]) return unpackResult(stored["value"], stored[RESULT_TYPES]);
+  const own = (types as ResultTypes | null | undefined)?.typescript;
+  if (own?.problem) throw new TypeError(own.problem);
+  if (own) return join("json" in own ? own.json : stored, own.shape);
+  if (!isLeftOut(stored)) return stored;
   throw new RangeError(
     String(stored["reason"] ?? `it has ${stored["bytes"]} bytes, and the limit is ${stored["max"]}`),
   );
 }
 
-/** The object that carries a result's header: the result itself, or the first item of an array. */
-function firstRecordOf(json: unknown): Record<string, unknown> | undefined {
-  const first: unknown = Array.isArray(json) ? json[0] : json;
-  return isObject(first) && !Array.isArray(first) ? first : undefined;
-}
-
-function withFirstRecord(json: unknown, first: object): unknown {
-  return Array.isArray(json) ? [first, ...json.slice(1)] : first;
+function isLeftOut(json: unknown): json is Record<string, unknown> {
+  return isObject(json) && json["result_left_out"] === true;
 }

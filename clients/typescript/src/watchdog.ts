@@ -72,7 +72,9 @@ export class Watchdog {
     if (!this.#started) return;
     const { state, text } = this.#started;
     const leases: LeaseRef[] = [];
-    if (endpoint) for (const one of held) if (!one.isLost && leases.length < LEASES_MAX) leases.push(one.reference);
+    if (endpoint)
+      for (const one of held)
+        if (!one.isLost && !one.awaitsTurn && leases.length < LEASES_MAX) leases.push(one.reference);
     const order = { ...endpoint, limit: (jobs - 1) * this.#lease, body: { worker_id: id, leases } };
     Atomics.add(state, 0, 1);
     state[1] = leases.length > 0 ? text.write(JSON.stringify(order)) : 0;

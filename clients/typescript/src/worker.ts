@@ -1,8 +1,7 @@
 /**
  * The worker: claims leases, runs a handler for each, renews them, reports the outcomes, and drains.
  *
- * Invariant: no job starts while the worker may hold a lease that cannot wait for a slot, so a job that crashes the process
- * costs no prefetched job its last attempt. The worker prefetches only when no job waits, and returns such leases first.
+ * Invariant: a last attempt is not renewed before its turn, so a crash until then does not count; see `confirmation.ts`.
  */
 import { randomBytes, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
@@ -12,6 +11,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 
 import type { Claim, ClaimResult, ReportItem } from "./calls.js";
 import { Client, connections } from "./client.js";
+import { Confirmation, type ConfirmationFields } from "./confirmation.js";
 import type { Endpoint } from "./connection.js";
 import { Contact } from "./contact.js";
 import { Refused, Unavailable } from "./errors.js";
@@ -92,13 +92,15 @@ interface Extension {
   /** Awaited before the first claim. The signal is aborted when the worker drains. */
   prepare?: ((signal: AbortSignal) => Promise<void>) | undefined;
   onDrain?(): void;
+  /** The jobs in the slots share one call of a handler, so none can block the start of another. */
+  isBulk?: boolean;
 }
 
 /** The key is the `Handler` that stands for the extension. */
 export const extensions = new WeakMap<RunningHandler, Extension>();
 
 /** A claim without a response is repeated with the same id and queues, which returns the leases that it was granted. */
-type ClaimIdentity = Pick<Claim, "request_id" | "queues">;
+type ClaimIdentity = Pick<Claim, "request_id" | "queues"> & ConfirmationFields;
 
 /** Runs a handler for the jobs of some queues. */
 export class Worker {
@@ -112,6 +114,7 @@ export class Worker {
   readonly #lease: number;
   readonly #held = new Set<Held>();
   readonly #prefetch: Prefetch;
+  readonly #confirmation: Confirmation;
   readonly #outbox: Outbox;
   readonly #renewals: Renewals;
   readonly #watchdog: Watchdog;
@@ -121,14 +124,15 @@ export class Worker {
   readonly #onError = (error: unknown): void => this.#crash(error);
   readonly #over = new AbortController();
   readonly #draining = new AbortController();
-  #unanswered: ClaimIdentity | undefined;
+  readonly #unanswered: ClaimIdentity[] = [];
   #queues: string[];
   /** Leases whose jobs have not started, oldest first. */
   #waiting: Held[] = [];
-  /** Leases that could not wait for a slot, and whose release is on its way. */
-  #returning: Held[] = [];
   #running = 0;
-  #isClaiming = false;
+  /** Claims in flight, and the leases that they ask for. */
+  #claims = 0;
+  #asked = 0;
+  #hasReleases = false;
   /** When the event loop is last known to have had a turn. */
   #turnAt = 0;
   /** Jobs are being started, or wait for the next turn of the event loop. */
@@ -159,6 +163,7 @@ export class Worker {
     this.#queues = typeof options.queues === "string" ? [options.queues] : options.queues;
     this.#log = options.log ?? console;
     this.#prefetch = new Prefetch(this.#slots, options.prefetch);
+    this.#confirmation = new Confirmation(this.#lease);
     const connection = connections.get(this.#client);
     this.#contact = new Contact(connection?.canRenewToken ?? false);
     const session: Session = {
@@ -274,39 +279,52 @@ export class Worker {
     if (this.#isDraining && this.#lastClaimUntil === Infinity) {
       this.#lastClaimUntil = now + LAST_CLAIM_MS;
       // Ends a waiting claim, so that nothing is granted to a worker that is gone.
-      if (this.#isClaiming) this.#tell("POST", ":drain").catch((error: unknown) => this.#crash(error));
+      if (this.#claims > 0) this.#tell("POST", ":drain").catch((error: unknown) => this.#crash(error));
     }
-    if (this.#waiting.length > 0) this.#waiting = this.#waiting.filter((held) => !this.#discard(held, now));
+    const first = this.#waiting[0];
+    if (first) this.#waiting = this.#waiting.filter((held) => !this.#discard(held, now));
+    // The jobs behind a lease that could not be confirmed may start now.
+    if (this.#waiting[0] !== first) this.#changed();
     const oldest = this.#waiting.find((held) => held.isPrefetched);
     if (oldest) this.#alarm.set(oldest.receivedAt + HOLD_MS);
     if (now < this.#outbox.retryAt) {
       this.#alarm.set(this.#outbox.retryAt);
     } else {
-      if (!this.#isDraining) this.#startClaim(now);
+      while (!this.#isDraining && this.#startClaim(now));
       // The reports wait only for a claim that is sure to come soon.
-      const isUrgent = this.#isDraining || this.#outbox.isFull || this.#returning.length > 0;
-      const isClaimNear = !isUrgent && !this.#isPolling && (this.#isClaiming || oldest);
+      const isUrgent = this.#isDraining || this.#outbox.isFull || this.#hasReleases;
+      const isClaimNear = !isUrgent && !this.#isPolling && (this.#claims > 0 || oldest);
       if (!isClaimNear) this.#outbox.send();
+      this.#hasReleases = false;
     }
     if (!this.#isDraining || this.#held.size > 0) return;
-    if (this.#isClaiming && now < this.#lastClaimUntil) return this.#alarm.set(this.#lastClaimUntil);
+    if (this.#claims > 0 && now < this.#lastClaimUntil) return this.#alarm.set(this.#lastClaimUntil);
     this.#end();
     this.#run?.resolve();
   }
 
   /** Starts a claim if there is room for more jobs. */
-  #startClaim(now: number): void {
-    if (this.#isClaiming || this.#outbox.isFull || this.#waiting.length > 0) return;
+  #startClaim(now: number): boolean {
     const prefetch = this.#hasBacklog ? this.#prefetch.count : 0;
-    const room = this.#slots + prefetch - this.#running;
-    if (room < 1 && !this.#unanswered) return;
-    if (now < this.#pollAt) return this.#alarm.set(this.#pollAt);
+    // With two claims in flight, the server fills one while the worker runs the jobs of the other.
+    const claimsMax = prefetch >= this.#slots && !this.#isPolling ? 2 : 1;
+    if (this.#claims >= claimsMax || this.#outbox.isFull) return false;
+    const share = Math.ceil((this.#slots + prefetch) / claimsMax);
+    const room = this.#slots + prefetch - this.#running - this.#waiting.length - this.#asked;
+    // While the slots have work in reserve, a few large claims cost less than many small ones.
+    const hasReserve = this.#claims > 0 || (prefetch > 0 && this.#waiting.length > 0);
+    if (room < (hasReserve ? share / 2 : 1) && this.#unanswered.length === 0) return false;
+    if (now < this.#pollAt) {
+      this.#alarm.set(this.#pollAt);
+      return false;
+    }
     const reports = this.#outbox.takeForClaim();
     // A claim waits only for free slots, because the jobs that arrive later may be slow. It also delays its reports' results,
     // and the news that the server is reachable.
     const waits = prefetch === 0 && reports.length === 0 && room > 0 && !this.#contact.problem;
-    const max = Math.max(Math.min(room, CLAIM_LEASES_MAX), 1);
-    this.#claim(max, waits, reports).catch((error: unknown) => this.#crash(error));
+    const max = Math.max(Math.min(room, share, CLAIM_LEASES_MAX), 1);
+    this.#claim(max, waits, reports).catch(this.#onError);
+    return true;
   }
 
   #nextIdentity(): ClaimIdentity {
@@ -317,8 +335,11 @@ export class Worker {
 
   async #claim(max: number, waits: boolean, reported: Held[]): Promise<void> {
     const { kinds, labels } = this.#options;
-    const identity = this.#unanswered ?? this.#nextIdentity();
-    this.#unanswered = undefined;
+    const prefetches = this.#running + this.#waiting.length + this.#asked + max > this.#slots;
+    const identity = {
+      ...(this.#unanswered.pop() ?? this.#nextIdentity()),
+      ...this.#confirmation.fieldsOf(prefetches),
+    };
     const wait_ms = waits ? Math.floor(Math.min(20_000, this.#lease / 3)) : 0;
     const reports = reported.length > 0 ? reported.map((held) => held.report!) : undefined;
     const body: Claim = {
@@ -332,8 +353,9 @@ export class Worker {
       reports,
       logs: logsOf(reported),
     };
-    this.#isClaiming = true;
-    this.#isPolling = waits;
+    this.#claims += 1;
+    this.#asked += max;
+    this.#isPolling ||= waits;
     const sentAt = performance.now();
     try {
       const response = await this.#client.call<ClaimResult>(
@@ -348,10 +370,11 @@ export class Worker {
       this.#hasBacklog = response.leases.length >= Math.min(max, this.#slots);
       if (waits) this.#pollAt = performance.now() + response.poll_after_ms;
       if (response.drain) this.drain();
-      this.#receive(response, sentAt);
+      this.#receive(response, sentAt, identity.start_confirmation_ms !== undefined);
     } catch (error) {
       if (!(error instanceof Unavailable || error instanceof Refused)) throw error;
-      this.#unanswered = identity;
+      this.#unanswered.push({ ...identity, last_attempt_confirmation_ms: undefined });
+      if (this.#confirmation.fallBack(identity, error)) return this.#outbox.putBack(reported);
       this.#contact.failed(error);
       if (error instanceof Unavailable || reports || this.#contact.isTemporary(error))
         return this.#outbox.failed("claim", reported, error);
@@ -359,41 +382,39 @@ export class Worker {
       this.#refusal = error;
       this.drain();
     } finally {
-      this.#isClaiming = false;
-      this.#isPolling = false;
+      this.#claims -= 1;
+      this.#asked -= max;
+      if (waits) this.#isPolling = false;
       this.#changed();
     }
   }
 
-  #receive({ leases, server_time, accepts_logs }: ClaimResult, sentAt: number): void {
+  #receive({ leases, server_time, accepts_logs }: ClaimResult, sentAt: number, confirmsAll: boolean): void {
     const now = performance.now();
     const serverTime = Date.parse(server_time ?? "");
     for (const lease of leases) {
+      if (confirmsAll) lease.needs_confirmation = true;
       const held = new Held(lease, sentAt, now, serverTime, this.#options.stopGrace ?? 5_000);
       held.isPrefetched = this.#running + this.#waiting.length >= this.#slots;
       held.acceptsOutput = accepts_logs === true;
       this.#held.add(held);
       this.#renewals.watch(held);
       if (held.isPrefetched && !mayWait(held)) {
-        this.#returning.push(held);
         this.#release(held, "the job was prefetched, but it cannot wait for a worker slot");
       } else {
         this.#waiting.push(held);
+        if (confirmsAll && mayWait(held)) this.#renewals.renewNow(held);
       }
     }
-    // These all have a free slot, but the first to start could block or crash the process.
-    if (this.#waiting.some((held) => held.isLastAttempt))
-      this.#waiting.sort((a, b) => Number(b.isLastAttempt) - Number(a.isLastAttempt));
+    // An older server already counts these attempts, and an earlier job could block or crash the process.
+    const isAtRisk = (held: Held): number => Number(held.isLastAttempt && !held.awaitsTurn);
+    if (this.#waiting.some(isAtRisk)) this.#waiting.sort((a, b) => isAtRisk(b) - isAtRisk(a));
     this.#watchdog.publish();
   }
 
   /** Starts waiting jobs in the free slots. */
   #startJobs(): void {
     if (this.#isStarting) return;
-    if (this.#returning.length > 0) {
-      this.#returning = this.#returning.filter((held) => this.#held.has(held));
-      if (this.#returning.length > 0 && !this.#outbox.isFailing) return;
-    }
     this.#isStarting = true;
     while (this.#running < this.#slots && this.#waiting[0]?.isConfirmed && !this.#over.signal.aborted) {
       const now = performance.now();
@@ -402,6 +423,17 @@ export class Worker {
       if (!this.#discard(held, now)) this.#runJob(held, now).catch(this.#onError);
     }
     this.#isStarting = false;
+    // On the next turn, because a job that has just started may block after its first `await`.
+    if (this.#waiting[0]?.awaitsTurn && this.#running < this.#slots) setImmediate(() => this.#confirmNext());
+  }
+
+  /** Confirms the start of the first waiting job if it has a slot, and of the jobs that can follow it at once. */
+  #confirmNext(): void {
+    if (!this.#waiting[0]?.awaitsTurn || this.#isDraining || this.#over.signal.aborted) return;
+    for (const held of this.#waiting.slice(0, this.#slots - this.#running)) {
+      if (held.awaitsTurn && !held.stopped) this.#renewals.renewNow(held);
+      if (!this.#extension.isBulk && !this.#confirmation.startsQuickly(held.lease.kind)) break;
+    }
   }
 
   /** Jobs that block would otherwise add up to one long block, without renewals, reports or signals. */
@@ -418,14 +450,17 @@ export class Worker {
 
   /** Drops or releases a waiting lease if its job must not start. */
   #discard(held: Held, now: number): boolean {
-    if (held.isLost || now >= held.deadline) return this.#held.delete(held);
+    if (held.isLost || (now >= held.deadline && (held.awaitsTurn || !held.confirmsStart)))
+      return this.#held.delete(held);
     let reason: string;
-    if (this.#isDraining) reason = "the worker is stopping";
+    // The server may have got a confirmation whose response was lost, and would then count the attempt.
+    if (now >= held.deadline) reason = "the lease ended before the job began";
+    else if (this.#isDraining) reason = "the worker is stopping";
     else if (held.isPrefetched && now >= held.receivedAt + HOLD_MS)
       reason = "the job was prefetched, but no worker slot became free";
     else if (now - held.receivedAt > Math.max(held.timeLimit / 10, HOLD_MS))
       reason = "other jobs blocked the worker for a part of this job's time limit";
-    else if (held.stopped && held.isPrefetched) reason = held.stopped.message;
+    else if (held.stopped && (held.isPrefetched || held.confirmsStart)) reason = held.stopped.message;
     else return false;
     this.#release(held, reason);
     return true;
@@ -433,12 +468,15 @@ export class Worker {
 
   #release(held: Held, reason: string): void {
     this.#prefetch.reset();
+    this.#hasReleases = true;
+    held.awaitsTurn ||= held.confirmsStart && !held.isConfirmed;
     this.#outbox.add(held, { ...held.reference, action: "release", reason });
   }
 
   async #runJob(held: Held, startedAt: number): Promise<void> {
     this.#running += 1;
     held.state = "running";
+    if (held.confirmsStart && !mayWait(held)) this.#confirmation.starting(held.lease.kind, startedAt);
     const job = held.lease as RunningJob;
     job.log = (...values) => this.#logs.write(held, values);
     job.setProgress = (progress) => this.#setProgress(held, progress);

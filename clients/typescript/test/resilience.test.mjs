@@ -11,30 +11,6 @@ import { accept, gate, mockServer, problem } from "./support/mock.mjs";
 import { freePorts, PATIENCE_MS, temporaryDirectory, until } from "./support/processes.mjs";
 import { freezeClock, mockQueue, run, runApp } from "./support/workers.mjs";
 
-test("no job starts while a prefetched last attempt is held or on its way", async (t) => {
-  freezeClock(t);
-  const isLast = (n) => n % 50 >= 45;
-  const queue = await mockQueue(300, { lease: (n) => ({ max_attempts: isLast(n) ? 1 : 5, payload: n }) });
-  const [started, atRisk] = [new Set(), []];
-  let claims = 0;
-  const call = queue.client.call.bind(queue.client);
-  queue.client.call = (method, path, ...rest) => {
-    const step = Number(path.endsWith(":claim"));
-    claims += step;
-    return call(method, path, ...rest).finally(() => (claims -= step));
-  };
-  run(t, { client: queue.client }, ({ payload }) => {
-    started.add(payload);
-    if (claims > 0) atRisk.push("a claim is in flight");
-    for (let n = 0; n < 300 - queue.left; n++)
-      if (isLast(n) && !started.has(n) && !queue.reports.some((report) => report.execution_id === `job-${n}`))
-        atRisk.push(n);
-  });
-  await until("all are reported", () => queue.reports.length === 300);
-  assert.deepEqual(atRisk, []);
-  assert.ok(queue.reports.some((report) => report.action === "release"));
-});
-
 test("leases are renewed between jobs that block", async (t) => {
   const clock = freezeClock(t);
   const queue = await mockQueue(10, { lease: { lease_ms: 30_000, expires_in_ms: 30_000 } });

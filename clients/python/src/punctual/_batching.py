@@ -12,6 +12,7 @@ import secrets
 from collections import deque
 from collections.abc import Mapping, Sequence
 from enum import Enum
+from functools import lru_cache
 from time import monotonic
 from typing import Any
 
@@ -22,7 +23,7 @@ IN_FLIGHT_MAX = 2
 _ITEMS_MAX = 1_000
 _BYTES_MAX = 1 << 20
 _OLD_SERVER_SECONDS = 60.0
-_is_submit_path = re.compile(r"/v1/tenants/[^/?]+/executions(\?batch=.*)?").fullmatch
+_is_submit_path = lru_cache(64)(re.compile(r"/v1/tenants/[^/?]+/executions(\?batch=.*)?").fullmatch)
 # Other keys might be read differently in a header and in a body.
 _is_plain_key = re.compile(r"[!#-~]{1,256}").fullmatch
 

@@ -20,14 +20,6 @@ NOTES = "$punctual"
 #: Stands for the note of a value that its annotation rebuilds.
 BY_ANNOTATION = object()
 _NOT_PLAIN = object()
-# Earlier libraries raise when they read this, instead of returning the wrong type.
-_FOR_EARLIER_READERS = {
-    "result_left_out": True,
-    "reason": "it is in `value`, with types that need punctual 0.3 for Python; "
-    'for other readers, run the task in an App(values="json")',
-}
-_TYPESCRIPT_HEADER = "$punctual.ts"
-_NO_CLASSES = Scope([], {})
 
 
 class AnnotationMismatch(TypeError):
@@ -70,9 +62,9 @@ def decode(plain: Any, hint: Any, note: Note, scope: Scope) -> Any:
 
 
 def encode_whole(value: Any, hint: Any, scope: Scope) -> Any:
-    """The JSON of a value that is stored on its own, such as a result. It includes the note."""
+    """The JSON of a value that is stored on its own, such as the item of a bulk task. It includes the note."""
     plain, note = encode(value, hint, scope, 0)
-    is_reserved = isinstance(plain, dict) and (NOTES in plain or "result_left_out" in plain)
+    is_reserved = isinstance(plain, dict) and NOTES in plain
     if note is BY_ANNOTATION and not is_reserved:
         return plain
     if is_reserved and note is BY_ANNOTATION:
@@ -80,12 +72,12 @@ def encode_whole(value: Any, hint: Any, scope: Scope) -> Any:
     if isinstance(plain, dict) and not is_reserved:
         # Readers in other languages still find the fields.
         return {**plain, NOTES: {"self": note}}
-    return {"value": plain, NOTES: {"value": note}, **_FOR_EARLIER_READERS}
+    return {"value": plain, NOTES: {"value": note}}
 
 
 def decode_whole(stored: Any, hint: Any, scope: Scope) -> Any:
     if not _has_whole_note(stored):
-        return from_json(_without_typescript_header(stored), hint)
+        return from_json(stored, hint)
     plain = dict(stored)
     notes = plain.pop(NOTES)
     if "value" in notes:
@@ -93,26 +85,9 @@ def decode_whole(stored: Any, hint: Any, scope: Scope) -> Any:
     return _type_notes.read(plain, notes["self"], scope)
 
 
-def decode_foreign(stored: Any) -> Any:
-    """The result of an unknown task. One that contains the task's own classes stays JSON, as it does without a note."""
-    try:
-        return decode_whole(stored, Any, _NO_CLASSES)
-    except Exception:  # registered functions can raise anything
-        return stored["value"] if "value" in stored[NOTES] else {key: stored[key] for key in stored if key != NOTES}
-
-
 def _has_whole_note(stored: Any) -> bool:
     """With `values="json"` and in Django tasks, the key can also be the user's own."""
     return has_notes(stored) and isinstance(stored[NOTES], dict) and list(stored[NOTES]) in (["self"], ["value"])
-
-
-def _without_typescript_header(stored: Any) -> Any:
-    """TypeScript adds its types to an object, or to a list's first one. A dataclass would reject the extra key."""
-    first = stored[0] if type(stored) is list and stored else stored
-    if type(first) is not dict or _TYPESCRIPT_HEADER not in first:
-        return stored
-    rest = {key: one for key, one in first.items() if key != _TYPESCRIPT_HEADER}
-    return rest if first is stored else [rest, *stored[1:]]
 
 
 def has_notes(stored: Any) -> bool:

@@ -12,9 +12,9 @@ import typing
 from collections.abc import Mapping
 from typing import Any, Callable
 
-from . import _values
+from . import _results, _values
 from ._bulk import BulkLimits, Group
-from ._codec import BY_ANNOTATION, NOTES, AnnotationMismatch, decode, decode_whole, encode, encode_whole
+from ._codec import BY_ANNOTATION, NOTES, decode, decode_whole, encode, encode_whole
 from ._type_notes import Scope
 from ._values import hints, signature, to_json, unaliased
 from .job import Job
@@ -82,6 +82,9 @@ class Definition:
             kwargs = self._bound(args, kwargs)
         payload, notes = {}, {}
         for name, value in kwargs.items():
+            if name in self._names and _is_simple(value, self.types.get(name, Any)):
+                payload[name] = value
+                continue
             try:
                 payload[name], note = self._encode(name, value)
             except (TypeError, ValueError) as error:
@@ -115,11 +118,7 @@ class Definition:
         return call_async if inspect.iscoroutinefunction(self.function) else self._call
 
     def encode_result(self, value: Any) -> Any:
-        try:
-            return to_json(value) if self.is_json else encode_whole(value, *self.result)
-        except AnnotationMismatch:
-            # It is plain JSON, and so of use to readers of the HTTP API. `Handle.result` raises.
-            return to_json(value)
+        return to_json(value) if self.is_json else _results.encode(value, *self.result)
 
     def _call(self, job: Job) -> Any:
         job._encode_result = self.encode_result
@@ -199,6 +198,12 @@ class BulkDefinition(Definition):
 
     def _canonical(self, payload: Any) -> Any:
         return payload
+
+
+def _is_simple(value: Any, hint: Any) -> bool:
+    """Whether the value is one of the most common ones, which need no conversion and no check."""
+    kind = type(value)
+    return (kind is hint or hint is Any) and (value.isascii() if kind is str else kind is int and value.bit_length() <= 64)
 
 
 def _item_type(hint: Any) -> Any:

@@ -288,6 +288,7 @@ class Leases:
 
     def _release(self, waiting: list[Job], reason: str) -> None:
         for job in waiting:
+            job._is_withdrawn = job in self._unconfirmed
             self._unconfirmed.pop(job, None)
             self._queue_report(job, _reports.release(reason))
         released = set(waiting)

@@ -8,13 +8,13 @@ from typing import Any
 
 from ._bulk import Group
 from ._protocol import json_text
+from ._results import RESULT_MAX
 from ._values import to_json
 from .job import _WORKER_STOPPED, GiveBack, Job, NotRetryable, RetryIn
 
 log = logging.getLogger("punctual")
 Report = dict[str, Any]
 
-RESULT_MAX = 65_536
 # Together below the server's limit of 16 KiB for an error.
 _MESSAGE_BYTES_MAX = 4_000
 _STACK_BYTES_MAX = 11_000

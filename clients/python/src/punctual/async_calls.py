@@ -1952,6 +1952,7 @@ class AsyncCalls:
         cursor: str | None = None,
         tail_bytes: int | None = None,
         wait_ms: int | None = None,
+        carriage_returns: bool | None = None,
     ) -> LogPage:
         """Reads a page of an execution's log, or waits for more. The token must be able to see payloads."""
         return await self.call(
@@ -1964,6 +1965,7 @@ class AsyncCalls:
                 "cursor": cursor,
                 "tail_bytes": tail_bytes,
                 "wait_ms": wait_ms,
+                "carriage_returns": carriage_returns,
             },
         )
 

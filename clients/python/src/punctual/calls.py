@@ -562,6 +562,10 @@ class Claim(TypedDict):
     """The worker's labels, matched against each execution's `requires`; at most 32. `ann,bob` matches either value, and
     `*` matches any.
     """
+    last_attempt_confirmation_ms: NotRequired[int | None]
+    """Like `start_confirmation_ms`, but only for an execution that has one attempt or one lease loss left. Its lease
+    has `needs_confirmation`.
+    """
     lease_ms: NotRequired[int | None]
     """Length of each lease: 1 s to 24 h."""
     logs: NotRequired[list[LogItem]]
@@ -1081,6 +1085,8 @@ class Execution(TypedDict):
     """Labels that a worker must have to claim the execution."""
     result: Json
     """What the worker returned, at most 64 KiB."""
+    result_types: NotRequired[Json]
+    """The types that the worker's library needs to restore `result`, if JSON alone does not say."""
     retry: RetryPolicy
     """How often and when a failed attempt is tried again."""
     revision: str
@@ -1577,6 +1583,8 @@ class Lease(TypedDict):
     """Duration of the lease. Each renewal restarts this duration."""
     max_attempts: int
     """Total number of attempts that the retry policy allows."""
+    needs_confirmation: NotRequired[bool]
+    """Whether the worker must renew the lease before it starts the job. Until then, the attempt does not count."""
     nominal_at: Instant | None
     """The scheduled time of this run, the same in every attempt. `null` if it was submitted directly or triggered
     manually.
@@ -2131,8 +2139,12 @@ class ParentResult(TypedDict):
     """The parent's execution."""
     expired: NotRequired[bool]
     """Whether the execution has left the history, so that its result is no longer known. `truncated` is then also true."""
+    kind: NotRequired[str | None]
+    """The parent's job kind, unless it has left the history."""
     result: Json
     """The result that its worker returned."""
+    result_types: NotRequired[Json]
+    """The types that the worker's library needs to restore `result`, if JSON alone does not say."""
     schedule_id: str | None
     """The parent schedule; `null` for an execution in `after`."""
     state: ExecutionState | None
@@ -6079,6 +6091,7 @@ class Calls:
         cursor: str | None = None,
         tail_bytes: int | None = None,
         wait_ms: int | None = None,
+        carriage_returns: bool | None = None,
     ) -> LogPage:
         """Reads a page of an execution's log, or waits for more. The token must be able to see payloads."""
         return self.call(
@@ -6091,6 +6104,7 @@ class Calls:
                 "cursor": cursor,
                 "tail_bytes": tail_bytes,
                 "wait_ms": wait_ms,
+                "carriage_returns": carriage_returns,
             },
         )
 

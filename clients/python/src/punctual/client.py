@@ -20,55 +20,86 @@ from .errors import Error, Refused, Unavailable
 
 __all__ = ["Backoff", "Calls", "Client", "Error", "Problem", "Refused", "Unavailable", "json_text", "pages"]
 
+# If a woken thread takes this long to run, other work holds the GIL or the CPU, and would delay each further thread as much.
+_SLOW_WAKE_SECONDS = 0.002
+
 _clients: weakref.WeakValueDictionary[int, Client] = weakref.WeakValueDictionary()
 
 
 class _Queue:
-    """The submissions to one path that wait for a request in flight. The callers' threads take turns to send."""
+    """The submissions to one path that wait for a request in flight. The callers' threads take turns to send.
+
+    Threads are woken one by one, each by the one before. Woken together, they would all go back to sleep on the GIL.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._waiting: deque[Item] = deque()
+        # Items that have an outcome. None ends a batch: its turn to send passes on when its callers could submit again.
+        self._to_wake: deque[Item | None] = deque()
+        # The item whose thread wakes the next one, and when it was woken.
+        self._woken: Item | None = None
+        self._woken_at = 0.0
         self._senders = 0
 
     def enter(self, item: Item) -> list[Item] | None:
         """Waits until the item has an outcome, or returns a batch that the caller must send and pass to `leave`."""
-        with self._lock:
-            if self._senders < _batching.IN_FLIGHT_MAX:
-                self._senders += 1
-                return [item]
-            item.outcome = None
-            item.waiter = waiter = threading.Lock()
-            waiter.acquire()
-            self._waiting.append(item)
         try:
-            if not waiter.acquire(timeout=min(max(item.until - time.monotonic(), 0), threading.TIMEOUT_MAX)):
-                raise Unavailable("the submission timed out because the server did not respond")
+            with self._lock:
+                if self._senders < _batching.IN_FLIGHT_MAX:
+                    self._senders += 1
+                    return [item]
+                item.outcome = None
+                item.waiter = waiter = threading.Lock()
+                waiter.acquire()
+                self._waiting.append(item)
+            waiter.acquire(True, min(max(item.until - time.monotonic(), 0), threading.TIMEOUT_MAX))
+            with self._lock:
+                if item.outcome is None:
+                    raise Unavailable("the submission timed out because the server did not respond")
+                self._stop_waiting(item)
+                if item.outcome is not Next.SEND_BATCH:
+                    return None
+                self._waiting.appendleft(item)
+                return _batching.take(self._waiting)
         except BaseException:
             with self._lock:
+                if item in self._waiting:
+                    self._waiting.remove(item)
+                self._stop_waiting(item)
                 if item.outcome is Next.SEND_BATCH:
                     self.leave([], [])
-                elif item in self._waiting:
-                    self._waiting.remove(item)
             raise
-        if item.outcome is not Next.SEND_BATCH:
-            return None
-        with self._lock:
-            self._waiting.appendleft(item)
-            return _batching.take(self._waiting)
 
     def leave(self, others: Sequence[Item], outcomes: Sequence[Any]) -> None:
         """Wakes the callers of a finished batch, and passes the turn to send to a waiting caller."""
         with self._lock:
             for item, outcome in zip(others, outcomes):
                 item.outcome = outcome
-                item.waiter.release()
-            if self._waiting:
-                successor = self._waiting.popleft()
-                successor.outcome = Next.SEND_BATCH
-                successor.waiter.release()
-            else:
-                self._senders -= 1
+            self._to_wake.extend([*others, None])
+            if self._woken is None:
+                self._wake(everyone=False)
+
+    def _stop_waiting(self, item: Item) -> None:
+        item.waiter = None
+        if item is self._woken:
+            self._wake(everyone=time.monotonic() > self._woken_at + _SLOW_WAKE_SECONDS)
+
+    def _wake(self, everyone: bool) -> None:
+        self._woken, self._woken_at = None, time.monotonic()
+        while self._to_wake and (everyone or self._woken is None):
+            item = self._to_wake.popleft() or self._pass_turn()
+            # Otherwise the caller has stopped waiting, or has queued the item again.
+            if item and item.waiter and item.outcome is not None:
+                self._woken, waiter, item.waiter = item, item.waiter, None
+                waiter.release()
+
+    def _pass_turn(self) -> Item | None:
+        if not self._waiting:
+            self._senders -= 1
+            return None
+        self._waiting[0].outcome = Next.SEND_BATCH
+        return self._waiting.popleft()
 
 
 class Client(Settings, Calls):

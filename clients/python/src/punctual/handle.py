@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ._codec import decode_whole, has_notes
+from . import _results
 from ._deadline import Deadline
 from ._type_notes import Scope
 from .calls import CancelResult, Execution, _part
@@ -63,15 +64,14 @@ class _Reference(Generic[R]):
     def _result(self, execution: Execution) -> R:
         if execution["state"] != "succeeded":
             raise TaskFailed(execution)
-        result: R = _restored(f"{execution['kind']} {self.id}", execution["result"], self._result_type, self._scope)
+        result: R = _restored(f"{execution['kind']} {self.id}", execution, self._result_type, self._scope)
         return result
 
 
-def _restored(job: str, stored: Any, result_type: Any, scope: Scope | None = None) -> Any:
-    if isinstance(stored, dict) and stored.get("result_left_out") is True and not has_notes(stored):
-        reason = stored.get("reason") or f"it has {stored.get('bytes')} bytes, and the limit is {stored.get('max')}"
+def _restored(job: str, holder: Mapping[str, Any], result_type: Any, scope: Scope | None = None) -> Any:
+    if reason := _results.problem_of(holder):
         raise ResultUnavailable(f"{job} succeeded, but its result was not stored: {reason}")
-    return decode_whole(stored, result_type, scope or Scope([result_type], {}))
+    return _results.decode(holder, result_type, scope or Scope([result_type], {}))
 
 
 class Handle(_Reference[R]):

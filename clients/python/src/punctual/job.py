@@ -9,9 +9,9 @@ from datetime import datetime
 from time import monotonic
 from typing import Any, Callable
 
-from ._codec import decode_foreign
 from ._output import Output
 from ._protocol import json_text
+from ._results import decode_foreign
 from ._values import to_json
 from .calls import Batch, Lease, ParentResult
 
@@ -63,6 +63,8 @@ class Job:
     # Since when a proxy rejects the job's report, although other requests get through.
     _rejected_since: float | None = None
     # Converts the handler's return value, if `to_json` is not to.
+    # Released before its start was confirmed. A renewal would make the server count the attempt.
+    _is_withdrawn = False
     _encode_result: Callable[[Any], Any] | None = None
 
     def __init__(self, lease: Lease, sent: float, server_time: str | None, grace: float, must_confirm: bool = False) -> None:
@@ -99,8 +101,7 @@ class Job:
         A result that needs its task's annotation or classes is in its JSON form. `Task.parent_result` restores those too.
         """
         return [
-            {**one, "result": decode_foreign(one["result"])} if one.get("result") else one
-            for one in self.lease.get("parents") or ()
+            {**one, "result": decode_foreign(one)} if "result" in one else one for one in self.lease.get("parents") or ()
         ]
 
     @property
@@ -187,7 +188,7 @@ class Job:
         return min(self._renew_at, self._progress_at) if self._has_unsent_progress() else self._renew_at
 
     def _wants_renewal(self, now: float) -> bool:
-        return not (self._is_lost or self._is_reporting) and now < self._deadline
+        return not (self._is_lost or self._is_reporting or self._is_withdrawn) and now < self._deadline
 
     def _reference(self) -> dict[str, Any]:
         return {"execution_id": self.execution_id, "attempt": self.attempt, "fencing_token": self.fencing_token}

@@ -108,11 +108,7 @@ class Enqueuer(Generic[P, R]):
         return AsyncHandle(self._app, self._tenant(), execution_id, *self._definition.result)
 
     def parent_result(self) -> R:
-        """In a job that runs `after` a job of this task: that job's result. For periodic tasks, that of the same run.
-
-        With `options(after=...)`, it asks the server for each parent's task. To tell several parents apart, the worker's
-        token needs the viewer role.
-        """
+        """In a job that runs `after` a job of this task: that job's result. For periodic tasks, that of the same run."""
         parent = self._parent_of(current_job())
         name = f"{self.name} {parent['execution_id']}"
         if parent["state"] != "succeeded":
@@ -121,7 +117,7 @@ class Enqueuer(Generic[P, R]):
             raise ResultUnavailable(
                 f"the results of the parents are too large together; get {name} with handle(id).result()"
             )
-        return cast(R, _restored(name, parent["result"], *self._definition.result))
+        return cast(R, _restored(name, parent, *self._definition.result))
 
     def _parent_of(self, job: Job) -> ParentResult:
         parents = job.lease.get("parents") or []
@@ -135,8 +131,10 @@ class Enqueuer(Generic[P, R]):
                 return parents[0]
             raise ResultUnavailable(
                 f"cannot tell which parent of job {job.execution_id} is a job of {self.name} ({error}); "
-                "give the worker's token the viewer role for the parents' queues, or use job.parents"
+                "upgrade the server, give the worker's token the viewer role for the parents' queues, or use job.parents"
             ) from error
+        # The task of a parent that has left the history is unknown.
+        found = found or [one for one in parents if one["schedule_id"] is None and one["state"] is None][:1]
         if not found:
             raise ResultUnavailable(f"job {job.execution_id} did not run after the task {self.name}")
         if len(found) > 1:
@@ -146,18 +144,19 @@ class Enqueuer(Generic[P, R]):
         return found[0]
 
     def _kind_of(self, job: Job, parent: Mapping[str, Any]) -> Any:
-        """A lease does not name its parents' tasks. Only `testing.make_parent` does."""
-        if "kind" in parent:
-            return parent["kind"]
+        """A server before version 0.3 does not name the tasks of a lease's parents."""
+        if "kind" in parent or parent["state"] is None:
+            return parent.get("kind")
         return self._app.client.get_execution(job.lease["tenant"], parent["execution_id"], view="basic")["kind"]
 
     def _body(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         body = {**self._fields, "payload": self._definition.payload(args, kwargs)}
         # A 0.2.0 worker would spend the attempts of a job with type notes, so it must not claim one. Workers in other
         # languages lack the label too, so a stub's job gets it only if a 0.2.0 worker would misread it or end it at once.
-        is_fragile = self._definition.extra or body.get("retry", {}).get("max_attempts") == 1
-        if has_notes(body["payload"]) and not self._definition.is_json and (is_fragile or not self._definition.is_stub):
-            body["requires"] = {**body.get("requires", {}), **READS_NOTES}
+        if has_notes(body["payload"]) and not self._definition.is_json:
+            is_fragile = self._definition.extra or body.get("retry", {}).get("max_attempts") == 1
+            if is_fragile or not self._definition.is_stub:
+                body["requires"] = {**body.get("requires", {}), **READS_NOTES}
         return body
 
     async def _send_async(self, one: Submission | Exception) -> AsyncHandle[R]:

@@ -26,7 +26,7 @@ from time import monotonic
 from typing import Any, Callable, Optional, cast
 from urllib.parse import parse_qsl, unquote
 
-from . import _reports
+from . import _reports, _results
 from ._bulk import Group, members_of
 from ._codec import NOTES, has_notes
 from ._fake_batches import FakeBatch
@@ -105,6 +105,14 @@ class Enqueued(Submission):
     log: str = ""
     #: The batch that the job is a member of.
     batch_id: str | None = None
+
+    def __post_init__(self) -> None:
+        self._shown: dict[str, Any] = {}
+
+    def _outcome(self) -> dict[str, Any]:
+        """The fields that an execution and a parent share. A test may have assigned `result`."""
+        result = self._shown if self._shown and self._shown["result"] is self.result else {"result": self.result}
+        return {"execution_id": self.execution_id, "kind": self.kind, "state": self.state, **result}
 
 
 class FakeClient(Client):
@@ -298,7 +306,8 @@ class FakeClient(Client):
     def _end(self, taken: list[Enqueued], job: Job, report: _reports.Report) -> None:
         for one, member, outcome in zip(taken, members_of(job), report.get("members") or [report]):
             one.state = "succeeded" if outcome["action"] == "complete" else "dead_lettered"
-            one.result, one.error, one.log = outcome.get("result"), outcome.get("error"), logged(member)
+            one._shown = _results.shown({"result": outcome.get("result")})
+            one.result, one.error, one.log = one._shown["result"], outcome.get("error"), logged(member)
         for one in taken:
             if one.batch_id:
                 self._batches[one.batch_id].submit_follow_ups()
@@ -307,7 +316,7 @@ class FakeClient(Client):
         """The fields of a lease about the job's batch and parents."""
         followed = [batch.view() for batch in self._batches.values() if one in batch.follow_ups.values()]
         parents = [
-            {"schedule_id": None, "execution_id": name, "state": other.state, "result": other.result, "truncated": False}
+            {"schedule_id": None, "truncated": False, **other._outcome()}
             for name in one.body.get("after") or ()
             for other in self.enqueued
             if other.execution_id == name
@@ -360,8 +369,7 @@ def _refused(status: int, code: str, detail: str) -> Refused:
 
 def _execution(one: Enqueued) -> dict[str, Any]:
     attempts = [{"attempt": 1, "error": one.error}] if one.state in ("succeeded", "dead_lettered") else []
-    state = {"execution_id": one.execution_id, "state": one.state, "result": one.result, "attempts": attempts}
-    return {**one.body, "tenant": one.tenant, **state}
+    return {**one.body, "tenant": one.tenant, "attempts": attempts, **one._outcome()}
 
 
 def _wait_for(result: Any) -> Any:

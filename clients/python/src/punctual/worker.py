@@ -27,7 +27,7 @@ from . import _bulk, _health, _reports, _signals, logs
 from ._leases import Finished, Leases
 from ._protocol import BAD_CONTENT, is_foreign
 from ._renewals import Renewals
-from ._reports import RESULT_MAX
+from ._results import RESULT_MAX
 from ._runner import Finish, Function, Handlers, LocalRunner, Runner, Sharing
 from .calls import ClaimResult, Lease, ReportItem, ReportResult, ReportResults
 from .client import Backoff, Client, Refused, Unavailable, json_text
@@ -174,8 +174,7 @@ class Worker:
 
         A second signal also stops the jobs. Raises `Refused` if the server rejects the claims.
 
-        In another thread than the main one, it treats signals as `run_async` does, provided that the main thread created
-        the worker.
+        In another thread than the main one, it treats signals as `run_async` does.
         """
         if _signals.is_main_thread():
             return self._run(_signals.listening(self._on_signal, is_main_loop=True))
@@ -228,8 +227,6 @@ class Worker:
         """Handles SIGTERM for a worker that is only a part of a program."""
         try:
             with _signals.listening(self._on_signal, is_main_loop=False):
-                if _signals.is_fatal():
-                    log.warning("SIGTERM will kill this worker's jobs; create the worker in the main thread to drain them")
                 yield
         finally:
             if _signals.take_termination():

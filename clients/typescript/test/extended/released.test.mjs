@@ -69,7 +69,7 @@ test(
       assert.deepEqual(received[i], ["new", CASES[i][1]]);
     }
     // An old producer reads a result as it did before, or throws.
-    assert.equal((await oldTasks[3].handle(jobs[3].id).result()).at, at.toISOString());
+    assert.deepEqual(await oldTasks[3].handle(jobs[3].id).result(), { at: at.toISOString() });
     await assert.rejects(oldTasks[5].handle(jobs[5].id).result(), old.ResultUnavailable);
   },
 );

@@ -1,0 +1,93 @@
+"""Stores a task's result so that this library restores its types, and every other reader gets plain JSON.
+
+A result that its annotation cannot rebuild is reported in an envelope. The server shows the envelope's `value` as the
+execution's `result`, and the rest as `result_types`. A server before version 0.3 shows the envelope itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from . import _codec, _type_notes
+from ._protocol import json_text
+from ._type_notes import Scope
+from ._values import from_json, to_json
+
+RESULT_MAX = 65_536
+_TYPES = "$punctual.types"
+_NO_CLASSES = Scope([], {})
+
+
+def encode(value: Any, hint: Any, scope: Scope) -> Any:
+    """Raises `TypeError` or `ValueError` if no reader could use the result."""
+    try:
+        noted, note = _codec.encode(value, hint, scope, 0)
+    except _codec.AnnotationMismatch:
+        # It is plain JSON, and so of use to readers of the HTTP API. `Handle.result` raises.
+        return to_json(value)
+    except (TypeError, ValueError) as error:
+        try:
+            return _envelope(to_json(value, 1), {"problem": str(error)[:1_000]})
+        except (TypeError, ValueError):
+            raise error from None
+    if note is _codec.BY_ANNOTATION:
+        return _envelope(noted, {}) if _is_left_out(noted) else noted
+    try:
+        plain = to_json(value, 1)
+    except (TypeError, ValueError):
+        plain = {"result_left_out": True, "reason": "it is not JSON; read it with the Python library, version 0.3 or later"}
+    whole = _envelope(plain, {"note": note} if json_text(plain) == json_text(noted) else {"note": note, "json": noted})
+    if len(json_text(whole)) <= RESULT_MAX:
+        return whole
+    problem = f'with its types, it exceeds the limit of {RESULT_MAX} bytes; return less, or use App(values="json")'
+    return _envelope(plain, {"problem": problem})
+
+
+def shown(holder: Mapping[str, Any]) -> dict[str, Any]:
+    """The `result` and any `result_types` of an execution or a parent, as a current server shows them."""
+    result, types = holder["result"], holder.get("result_types")
+    if not types and _is_left_out(result) and _TYPES in result:
+        result, types = result.get("value"), result[_TYPES]
+    return {"result": result, "result_types": types} if types else {"result": result}
+
+
+def problem_of(holder: Mapping[str, Any]) -> str | None:
+    """Why the result cannot be restored."""
+    result, own = _parts(holder)
+    if own is not None:
+        return own.get("problem")
+    if not _is_left_out(result):
+        return None
+    return result.get("reason") or f"it has {result.get('bytes')} bytes, and the limit is {result.get('max')}"
+
+
+def decode(holder: Mapping[str, Any], hint: Any, scope: Scope) -> Any:
+    result, own = _parts(holder)
+    if own and "note" in own:
+        return _type_notes.read(own.get("json", result), own["note"], scope)
+    return from_json(result, hint)
+
+
+def decode_foreign(holder: Mapping[str, Any]) -> Any:
+    """The result of an unknown task. One that contains the task's own classes stays JSON, as it does without a note."""
+    try:
+        return decode(holder, Any, _NO_CLASSES)
+    except Exception:  # registered functions can raise anything
+        return shown(holder)["result"]
+
+
+def _parts(holder: Mapping[str, Any]) -> tuple[Any, dict[str, Any] | None]:
+    fields = shown(holder)
+    types = fields.get("result_types")
+    return fields["result"], types.get("python") if isinstance(types, dict) else None
+
+
+def _envelope(plain: Any, types: dict[str, Any]) -> dict[str, Any]:
+    # With an older server, the last two fields make earlier libraries raise instead of returning the envelope.
+    reason = "it has types; upgrade the server or this library to version 0.3"
+    return {_TYPES: {"python": types}, "value": plain, "result_left_out": True, "reason": reason}
+
+
+def _is_left_out(result: Any) -> bool:
+    return isinstance(result, dict) and result.get("result_left_out") is True

@@ -1,0 +1,84 @@
+// A crash of the worker must not cost a job its last attempt before the job has started.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { problem, range } from "./support/mock.mjs";
+import { start, startNode, until } from "./support/processes.mjs";
+import { freezeClock, mockQueue, run } from "./support/workers.mjs";
+
+const FIELD = "last_attempt_confirmation_ms";
+const REJECTIONS = {
+  "a current server": undefined,
+  "a server of 0.2.0": problem(422, "validation_failed", { errors: [{ pointer: `/${FIELD}` }] }),
+  "a cluster that is being upgraded": problem(409, "upgrade_unfinished"),
+};
+
+for (const [server, rejection] of Object.entries(REJECTIONS)) {
+  test(`with ${server}, no other last attempt counts when a job starts`, async (t) => {
+    freezeClock(t);
+    const isLast = (n) => n % 50 >= 45;
+    const [counted, started, atRisk] = [new Set(), new Set(), []];
+    let claim;
+    const queue = await mockQueue(300, {
+      intercept({ path, body }) {
+        if (path.endsWith(":renew")) for (const lease of body.leases) counted.add(lease.execution_id);
+        claim = body;
+        return body[FIELD] && rejection;
+      },
+      lease(n) {
+        const needs_confirmation = isLast(n) && FIELD in claim;
+        if (!needs_confirmation && !claim.start_confirmation_ms) counted.add(`job-${n}`);
+        return { max_attempts: isLast(n) ? 1 : 5, needs_confirmation };
+      },
+    });
+    run(t, { client: queue.client }, ({ execution_id }) => {
+      started.add(execution_id);
+      assert.ok(counted.has(execution_id), "a job that crashes its worker must spend an attempt");
+      atRisk.push(...range(300).filter((n) => isLast(n) && counted.has(`job-${n}`) && !started.has(`job-${n}`)));
+    });
+    await until("all are reported", () => queue.reports.length === 300);
+    assert.deepEqual(atRisk, []);
+    assert.deepEqual(new Set(queue.reports.map((report) => report.action)), new Set(["complete", "release"]));
+  });
+}
+
+test("last attempts share confirmations once they have started without blocking", async (t) => {
+  for (const [blockMs, most] of [
+    [0, 4],
+    [150, 1],
+  ]) {
+    const clock = freezeClock(t);
+    const queue = await mockQueue(60, { lease: { max_attempts: 1, needs_confirmation: true } });
+    run(t, { client: queue.client, slots: 4 }, () => void (clock.now += blockMs));
+    await until("all are reported", () => queue.reports.length === 60);
+    const sizes = queue.requests.filter(({ path }) => path.endsWith(":renew")).map(({ body }) => body.leases.length);
+    assert.ok(sizes[0] === 1 && Math.max(...sizes) <= most && Math.max(...sizes) >= most / 2, String(sizes));
+  }
+});
+
+const CRASHING = `
+import { Client, Worker } from "punctual";
+const die = () => process.kill(process.pid, "SIGKILL");
+const [client, queues] = [new Client(), process.env.MOMENT];
+const call = client.call.bind(client);
+if (queues === "claim")
+  client.call = (...request) => call(...request).then((response) => (response.leases?.length ? die() : response));
+await new Worker({ client, queues, slots: 5, lease: 4000 }, die).run();
+`;
+
+test("a process that dies during a claim or in a job spends only that job's attempt", async (t) => {
+  const { url, client } = await startNode(t);
+  const deadLettersAfter = async (queue) => {
+    const submit = () => client.submitExecution("default", { kind: "a", queue, retry: { max_attempts: 1 } });
+    const jobs = await Promise.all(range(5).map(submit));
+    const env = { PUNCTUAL_SERVER: url, MOMENT: queue };
+    const worker = start(t, process.execPath, ["--input-type=module", "-e", CRASHING], env);
+    assert.equal(await worker.exited, null, worker.output);
+    const ended = await until("the leases have ended", async () => {
+      const all = await Promise.all(jobs.map((job) => client.getExecution("default", job.execution_id)));
+      return all.every(({ state }) => state !== "leased") && all;
+    });
+    return ended.filter(({ state }) => state === "dead_lettered").length;
+  };
+  assert.deepEqual(await Promise.all(["claim", "job"].map(deadLettersAfter)), [0, 1]);
+});
