@@ -99,7 +99,9 @@ pub async fn claim(
     api: &Api,
     queue: &str,
     worker: &str,
-    (max, wait_ms, lease_ms): (u32, u64, u64),
+    max: u32,
+    wait_ms: u64,
+    lease_ms: u64,
 ) -> Result<Vec<Value>, String> {
     let path = format!("/v1/queues/{queue}/leases:claim");
     let body = json!({

@@ -173,13 +173,14 @@ impl Api {
         headers: &[(&str, &str)],
         timeout: Duration,
     ) -> reqwest::Result<HttpResponse> {
-        let sent = self.send_unparsed((method, url), body, headers, timeout);
+        let sent = self.send_unparsed(method, url, body, headers, timeout);
         sent.await.map(HttpResponse::parsed)
     }
 
     async fn send_unparsed(
         &self,
-        (method, url): (Method, String),
+        method: Method,
+        url: String,
         body: Option<&impl Serialize>,
         headers: &[(&str, &str)],
         timeout: Duration,
@@ -249,8 +250,9 @@ impl Api {
     ) -> Result<HttpResponse<Vec<u8>>, String> {
         let end = tokio::time::Instant::now() + deadline;
         for base in self.urls.iter().cycle() {
-            let target = (method.clone(), format!("{base}{path}"));
-            let last = match self.send_unparsed(target, body, &[], self.timeout).await {
+            let url = format!("{base}{path}");
+            let sent = self.send_unparsed(method.clone(), url, body, &[], self.timeout);
+            let last = match sent.await {
                 Ok(answer) if !matches!(answer.status.as_u16(), 429 | 503) => return Ok(answer),
                 Ok(answer) => answer.describe(),
                 Err(error) => format!("{base}{path}: {error}"),

@@ -150,7 +150,7 @@ async fn a_cluster_that_was_destroyed_goes_on_from_its_backup() {
     put_schedule(&api, "tick", &tick).await.expect("a schedule");
     let body = json!({"execution_id": "running", "kind": "k", "queue": "q", "retry": {"initial_backoff": "1s"}});
     submit(&api, &body).await.expect("a submission");
-    let old = claim(&api, "q", "w", (1, 5_000, 600_000))
+    let old = claim(&api, "q", "w", 1, 5_000, 600_000)
         .await
         .expect("a lease")
         .remove(0);
@@ -179,7 +179,7 @@ async fn a_cluster_that_was_destroyed_goes_on_from_its_backup() {
     let word = complete(&api, "w", &old).await.expect("an answer");
     let expired = (&json!("lease_lost"), &json!("lease_expired"));
     assert_eq!((&word["status"], &word["reason"]), expired, "{word}");
-    let new = claim(&api, "q", "v", (1, 15_000, 60_000))
+    let new = claim(&api, "q", "v", 1, 15_000, 60_000)
         .await
         .expect("a lease")
         .remove(0);

@@ -71,9 +71,7 @@ async fn what_is_written_on_one_node_is_read_on_every_node() {
         }
     }
     // Claims and completions work through any node.
-    let leases = claim(&api, "q", "w", (20, 0, 60_000))
-        .await
-        .expect("leases");
+    let leases = claim(&api, "q", "w", 20, 0, 60_000).await.expect("leases");
     assert_eq!(leases.len(), 20);
     for (n, lease) in leases.iter().enumerate() {
         let done = complete(&api, "w", lease).await.expect("an answer");

@@ -148,10 +148,10 @@ async fn set_up(api: &Api) -> (Value, Vec<Value>, Vec<Value>) {
         "rule": {"every": "1s"}, "queue": "ticks", "kind": "tick", "overlap": {"policy": "skip"},
     });
     put_schedule(api, "tick", &tick).await.expect("a schedule");
-    let long = (10, 5_000, 600_000);
-    let running = claim(api, "ticks", "runner", long).await.expect("a lease");
-    let tight = claim(api, "keyed", "runner", long).await.expect("leases");
-    let narrow = claim(api, "narrow", "runner", long).await.expect("leases");
+    let claim_long = |queue| claim(api, queue, "runner", 10, 5_000, 600_000);
+    let running = claim_long("ticks").await.expect("a lease");
+    let tight = claim_long("keyed").await.expect("leases");
+    let narrow = claim_long("narrow").await.expect("leases");
     assert_eq!((running.len(), tight.len(), narrow.len()), (1, 2, 3));
     (running[0].clone(), tight, narrow)
 }
@@ -167,7 +167,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
 
     // The limits and the pause still prevent further leases.
     for queue in ["keyed", "narrow", "halted"] {
-        let more = claim(&api, queue, "greedy", (10, 1_000, 10_000)).await;
+        let more = claim(&api, queue, "greedy", 10, 1_000, 10_000).await;
         let more = more.expect("an answer");
         assert!(more.is_empty(), "{queue}: {more:?}");
     }
@@ -191,8 +191,8 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
         assert_eq!(done["status"], "ok", "{done}");
     }
     // Exactly the configured number of slots is free again.
-    let tight = claim(&api, "keyed", "next", (10, 2_000, 60_000)).await;
-    let narrow = claim(&api, "narrow", "next", (10, 2_000, 60_000)).await;
+    let tight = claim(&api, "keyed", "next", 10, 2_000, 60_000).await;
+    let narrow = claim(&api, "narrow", "next", 10, 2_000, 60_000).await;
     assert_eq!(tight.expect("an answer").len(), 2);
     assert_eq!(narrow.expect("an answer").len(), 3);
     let left = backlog(&api, "keyed").await;
@@ -210,7 +210,7 @@ async fn limits_leases_pauses_and_overlap_hold_after_the_death_of_all_nodes() {
         .retry(Method::POST, "/v1/queues/halted:resume", None, TIMEOUT)
         .await;
     resumed.expect("an answer").success().expect("resumed");
-    let halted = claim(&api, "halted", "next", (1, 5_000, 10_000)).await;
+    let halted = claim(&api, "halted", "next", 1, 5_000, 10_000).await;
     assert_eq!(halted.expect("an answer").len(), 1);
 }
 

@@ -108,7 +108,9 @@ async fn prepare(api: &Api) -> String {
 
 /// Repeats one request until `stop`. Returns its path and the statuses of the responses.
 async fn repeat(
-    (client, url, token): (Client, String, String),
+    client: Client,
+    url: String,
+    token: String,
     request: Arc<Request>,
     stop: Arc<AtomicBool>,
 ) -> (String, Vec<u16>) {
@@ -144,8 +146,13 @@ async fn expensive_requests_of_one_tenant_do_not_delay_another() {
     let (stop, mut noise) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
     for request in requests.into_iter().map(Arc::new) {
         for _ in 0..CONNECTIONS {
-            let target = (client.clone(), cluster.url(0), token.clone());
-            noise.spawn(repeat(target, Arc::clone(&request), Arc::clone(&stop)));
+            noise.spawn(repeat(
+                client.clone(),
+                cluster.url(0),
+                token.clone(),
+                Arc::clone(&request),
+                Arc::clone(&stop),
+            ));
         }
     }
 

@@ -79,7 +79,8 @@ async fn calls(api: &Api, round: u64) -> [(String, Value); 5] {
 async fn keyed(
     api: &Api,
     node: usize,
-    (path, body): &(String, Value),
+    path: &str,
+    body: &Value,
     key: &str,
 ) -> Option<(Value, bool)> {
     let key = [("idempotency-key", key)];
@@ -105,16 +106,19 @@ async fn requests_retried_after_a_leader_crash_take_effect_once() {
         let (calls, key) = (calls(&api, round).await, round.to_string());
         let leader = cluster.leader(TIMEOUT).await.expect("a leader");
         // Vary the delay, so that the leader dies before, during or after the commit.
-        let sent = join_all(calls.iter().map(|call| keyed(&api, leader, call, &key)));
+        let sent = join_all(
+            calls
+                .iter()
+                .map(|(path, body)| keyed(&api, leader, path, body, &key)),
+        );
         let cut = Duration::from_millis(round % 5);
         let _never_read = timeout(cut, sent).await;
         cluster.kill(leader);
         let mut answers = Vec::new();
-        for call in &calls {
-            let repeat = || keyed(&api, leader + 1, call, &key);
-            let ((answer, is_replayed), _) = wait::until("an answer", TIMEOUT, repeat)
-                .await
-                .expect(&call.0);
+        for (path, body) in &calls {
+            let repeat = || keyed(&api, leader + 1, path, body, &key);
+            let ((answer, is_replayed), _) =
+                wait::until("an answer", TIMEOUT, repeat).await.expect(path);
             carried_out += u64::from(is_replayed);
             answers.push(answer);
         }

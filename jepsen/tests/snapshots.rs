@@ -42,7 +42,7 @@ async fn some_state(api: &Api, queue: &str) {
     }
     let later = json!({"execution_id": format!("{queue}-later"), "kind": "k", "queue": queue, "delay": "3h"});
     submit(api, &later).await.expect("a submission");
-    let leases = claim(api, queue, "w", (10, 0, 600_000))
+    let leases = claim(api, queue, "w", 10, 0, 600_000)
         .await
         .expect("leases");
     for lease in leases.iter().take(5) {

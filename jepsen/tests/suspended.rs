@@ -31,7 +31,7 @@ async fn two_leases(api: &Api) -> (Value, Value) {
         let retry = json!({"initial_backoff": "0s", "max_attempts": 5});
         let body = json!({"execution_id": id, "kind": "k", "queue": id, "retry": retry});
         submit(api, &body).await.expect("a submission");
-        let lease = claim(api, id, "first", (1, 5_000, lease_ms)).await;
+        let lease = claim(api, id, "first", 1, 5_000, lease_ms).await;
         leases.push(lease.expect("a lease")[0].clone());
     }
     (leases[0].clone(), leases[1].clone())
@@ -109,7 +109,7 @@ async fn a_suspended_leader_resumes_as_a_follower_and_changes_nothing() {
     eprintln!("firing, granting and completing again {gap:?} after SIGSTOP of the leader");
     let new = cluster.leader_of(&others, TIMEOUT).await.expect("a leader");
     assert_ne!(new, old);
-    let second = claim(&awake, "short", "second", (1, 20_000, 600_000)).await;
+    let second = claim(&awake, "short", "second", 1, 20_000, 600_000).await;
     let second = second.expect("the lost lease is given to another")[0].clone();
     assert_eq!(second["execution_id"], "short");
     sleep(Duration::from_secs(5).saturating_sub(stopped.elapsed())).await;

@@ -38,7 +38,8 @@ pub(crate) fn check_parents(
     reader: &StateReader<'_>,
     rights: &Rights,
     tenant: TenantNo,
-    (rule, former): (&RuleSpec, Option<&RuleSpec>),
+    rule: &RuleSpec,
+    former: Option<&RuleSpec>,
     is_coming: impl Fn(&ScheduleId) -> bool,
 ) -> Result<(), Error> {
     let mut issues = ValidationErrors::default();

@@ -160,7 +160,8 @@ impl<'a> Explainer<'a> {
     /// Builds the response. `otherwise` is the summary if all conditions are met.
     fn finish(
         self,
-        (state, since): (&str, Option<Timestamp>),
+        state: &str,
+        since: Option<Timestamp>,
         conditions: Vec<wire::ExplainedGate>,
         otherwise: &str,
     ) -> wire::Explanation {

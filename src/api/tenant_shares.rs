@@ -161,7 +161,7 @@ impl PerCallerLimit {
     /// Acquires `amount` units, capped at the limit.
     ///
     /// # Errors
-    /// `too_many_requests` after waiting for `tenant_wait_ms`.
+    /// `too_many_requests` after waiting for [`limits::TENANT_WAIT_MS`].
     pub async fn take(&self, caller: &str, amount: usize) -> Result<OwnedSemaphorePermit, Error> {
         let patience = Millis(limits::TENANT_WAIT_MS.max).to_duration();
         let taken = tokio::time::timeout(patience, self.wait_for(caller, amount)).await;

@@ -31,9 +31,13 @@ impl CalendarDays {
     pub fn new(spec: &CalendarSpec) -> Result<Self, RuleError> {
         let excluding = YearlyRule::all(&spec.exclude_rules, "exclude_rules")?;
         let including = YearlyRule::all(&spec.include_rules, "include_rules")?;
-        let any = |rules: &[YearlyRule], at| rules.iter().fold(0, |days, r| days | r.days_of(at));
+        let any = |rules: &[YearlyRule], year, month| {
+            rules
+                .iter()
+                .fold(0, |days, r| days | r.days_of(year, month))
+        };
         let mut months: Box<[u64]> = all_months()
-            .map(|at| any(&excluding, at) & !any(&including, at))
+            .map(|(year, month)| any(&excluding, year, month) & !any(&including, year, month))
             .collect();
         for (dates, bit) in [(&spec.exclude_dates, 1), (&spec.include_dates, 0)] {
             for date in dates {
@@ -105,7 +109,7 @@ impl YearlyRule {
         labels.next(0, &NONE).map(|_| Self::Fields(labels))
     }
 
-    fn days_of(&self, (year, month): (i64, u8)) -> u64 {
+    fn days_of(&self, year: i64, month: u8) -> u64 {
         match self {
             Self::Fields(labels) => labels.days_of(year, month),
             Self::Easter(after) => {

@@ -29,7 +29,8 @@ pub(super) enum CronLibrary {
 
 /// Compares the run times of one cron expression in one time zone.
 pub(super) fn rule(
-    (cron, time_zone): (&str, &str),
+    cron: &str,
+    time_zone: &str,
     after: Option<&str>,
     count: u32,
     output: &Output,

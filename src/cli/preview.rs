@@ -36,10 +36,10 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<Code, Failure> {
     if let Some(CronLibrary::RustCron) = args.compare {
-        let Some(rule) = args.rule.cron() else {
+        let Some((cron, time_zone)) = args.rule.cron() else {
             return Err(Failure::usage("--compare works only with --cron"));
         };
-        return compare::rule(rule, args.after.as_deref(), args.count, output);
+        return compare::rule(cron, time_zone, args.after.as_deref(), args.count, output);
     }
     let mut body = Body::from_file(args.file.as_deref())?;
     args.rule.apply_to(&mut body);

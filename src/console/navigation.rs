@@ -77,7 +77,7 @@ impl Tenants {
             return Self::default();
         }
         let query = [("page_size", TENANTS), ("consistency", "stale")];
-        let reply = visitor.call("GET", ("/v1/tenants", &query), &[], Bytes::new());
+        let reply = visitor.call("GET", "/v1/tenants", &query, &[], Bytes::new());
         let page: Page<Tenant> = read(&reply.await).unwrap_or_default();
         Self {
             has_more: page.next_cursor.is_some(),

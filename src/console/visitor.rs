@@ -266,7 +266,8 @@ impl Visitor {
         let is_content = is_read && self.allows_stale_reads.load(Ordering::Relaxed);
         let reply = self.call(
             "GET",
-            (path, if is_content { &stale } else { query }),
+            path,
+            if is_content { &stale } else { query },
             &[],
             Bytes::new(),
         );
@@ -275,7 +276,7 @@ impl Visitor {
                 self.has_no_leader.store(true, Ordering::Relaxed);
                 self.allows_stale_reads.store(true, Ordering::Relaxed);
                 match is_read && !is_content {
-                    true => read(&self.call("GET", (path, &stale), &[], Bytes::new()).await),
+                    true => read(&self.call("GET", path, &stale, &[], Bytes::new()).await),
                     false => Err(PageError::Problem(problem)),
                 }
             }
@@ -302,12 +303,13 @@ impl Visitor {
     pub(crate) async fn call(
         &self,
         method: &str,
-        (path, query): (&str, &[(&str, &str)]),
+        path: &str,
+        query: &[(&str, &str)],
         headers: &[(&str, String)],
         body: Bytes,
     ) -> Reply {
-        self.call_as(self.credential, method, (path, query), headers, body)
-            .await
+        let request = self.api_request(method, path, query, headers, body);
+        self.api.respond(request, RequestOrigin::Client).await
     }
 
     /// Makes an API request with another credential.
@@ -315,11 +317,26 @@ impl Visitor {
         &self,
         credential: Credential,
         method: &str,
-        (path, query): (&str, &[(&str, &str)]),
-        headers: &[(&str, String)],
+        path: &str,
+        query: &[(&str, &str)],
         body: Bytes,
     ) -> Reply {
         let request = Request {
+            credential,
+            ..self.api_request(method, path, query, &[], body)
+        };
+        self.api.respond(request, RequestOrigin::Client).await
+    }
+
+    fn api_request(
+        &self,
+        method: &str,
+        path: &str,
+        query: &[(&str, &str)],
+        headers: &[(&str, String)],
+        body: Bytes,
+    ) -> Request {
+        Request {
             method: method.to_owned(),
             path: path.to_owned(),
             query: query_text(query),
@@ -327,11 +344,10 @@ impl Visitor {
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), value.clone()))
                 .collect(),
-            credential,
+            credential: self.credential,
             body,
             ..self.visit.request.clone()
-        };
-        self.api.respond(request, RequestOrigin::Client).await
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::written_reply;
 use punctual_api::Api;
+use punctual_api::actions::admin::PauseEnd;
 use punctual_api::actions::{self, WriteResult};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -45,11 +46,7 @@ pub(super) async fn submit_pause(
 }
 
 /// Validates and returns the end time of a pause, and the length of the ramp-up after it.
-fn pause_end(
-    api: &Api,
-    is_paused: bool,
-    body: &wire::Pause,
-) -> Result<(Option<Timestamp>, Option<Millis>), Error> {
+fn pause_end(api: &Api, is_paused: bool, body: &wire::Pause) -> Result<PauseEnd, Error> {
     let mut issues = ValidationErrors::default();
     let until = body.until.map(|i| i.0);
     let now = api.leader.now().shown();
@@ -76,8 +73,8 @@ fn pause_end(
         .ramp
         .map(|ramp| issues.span(&root.key("ramp"), ramp, &wire::limits::RAMP_MS));
     issues.finish()?;
-    Ok((
-        until.map(Timestamp::logged),
-        ramp.filter(|ramp| *ramp > Millis::ZERO),
-    ))
+    Ok(PauseEnd {
+        until: until.map(Timestamp::logged),
+        ramp: ramp.filter(|ramp| *ramp > Millis::ZERO),
+    })
 }

@@ -355,7 +355,7 @@ pub struct PolicyScope {
     pub operations: Vec<StepPurpose>,
 }
 
-/// The stored rules of a policy; `forwarder::PolicyRules` documents the fields. An empty list disables its rule.
+/// The stored rules of a policy; `wire::PolicyRules` documents the fields. An empty list disables its rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyRules {
     pub require: Vec<String>,

@@ -108,8 +108,8 @@ pub(super) async fn serve(
     let _tasks = start_tasks(&config, &api, first, background);
     announce(&config, raft.node.status().members.voters.is_empty());
     let told = calls.as_ref().map(BuiltInHttpWorker::shutdown);
-    let parts = (Arc::clone(&raft.node), Arc::clone(&api), Arc::clone(&rt));
-    let stop = shut_down_on_signal(signals, told, parts);
+    let node = Arc::clone(&raft.node);
+    let stop = shut_down_on_signal(signals, told, node, Arc::clone(&api), Arc::clone(&rt));
     punctual_http::serve(api, listener, tls.clients, server_config(&config), stop).await;
     if let Some(calls) = calls {
         calls.ended().await;
@@ -167,7 +167,9 @@ fn start_maintenance(
 async fn shut_down_on_signal(
     mut signals: ShutdownSignals,
     calls: Option<Shutdown>,
-    (node, api, rt): (Arc<TokioNode>, Arc<Api>, Arc<dyn Runtime>),
+    node: Arc<TokioNode>,
+    api: Arc<Api>,
+    rt: Arc<dyn Runtime>,
 ) {
     let signal = signals.next().await;
     tracing::info!(

@@ -78,7 +78,8 @@ impl Context<'_> {
     pub(crate) fn audit_note(
         &mut self,
         tenant: TenantNo,
-        (action, target): (&str, String),
+        action: &str,
+        target: String,
         reason: String,
         detail: Option<String>,
     ) -> Result<(), Fault> {

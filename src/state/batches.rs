@@ -60,8 +60,8 @@ fn store(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
         batch.blocked_since = is_blocked.then_some(context.now);
     }
     let at = batch.next_step();
-    let owner = (batch.tenant, DueKind::Batch, batch.id.as_str());
-    context.rearm(owner, &mut batch.due_key, at);
+    let id = batch.id.as_str();
+    context.rearm(batch.tenant, DueKind::Batch, id, &mut batch.due_key, at);
     context.put(Family::Live, keys::batch(batch.tenant, &batch.id), &batch)
 }
 

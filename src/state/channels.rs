@@ -44,7 +44,7 @@ impl Apply for PutChannel {
         let (is_new, revision) = (present.is_none(), context.revision());
         let name = format!("{}/{}", self.tenant, self.id);
         let Some(definition) = self.definition.clone() else {
-            context.remove_channel(&key);
+            remove(context, &key);
             context.audit(tenant, "channel.delete", name)?;
             return Ok(written(Written::Deleted, revision));
         };
@@ -58,6 +58,8 @@ impl Apply for PutChannel {
                 sources: BTreeMap::new(),
                 delivered_at: None,
                 failure: None,
+                latest: BTreeMap::new(),
+                delayed: BTreeMap::new(),
             };
             context.state.channels.insert(key.clone(), row);
         }
@@ -79,7 +81,7 @@ fn check_channel_quota(state: &MemoryState, tenant: TenantNo) -> Result<(), Refu
         return quotas::within(Quota::Channels, CHANNELS.max, count);
     }
     let owners = state.channels.keys().map(|(owner, _)| Some(owner));
-    quotas::within_share_of((Quota::Channels, CHANNELS.max), Some(&tenant), owners)
+    quotas::within_share_of(Quota::Channels, CHANNELS.max, Some(&tenant), owners)
 }
 
 impl Apply for PutSubscription {
@@ -151,11 +153,21 @@ pub(crate) fn note_failure(context: &mut Context<'_>, key: &ChannelKey, error: S
     }
 }
 
+/// Removes a channel and the timers of its delayed notifications.
+fn remove(context: &mut Context<'_>, key: &ChannelKey) {
+    let row = context.state.channels.get(key);
+    let timers: Vec<_> = row.into_iter().flat_map(Channel::timers).collect();
+    for timer in timers {
+        context.disarm(timer.tenant, timer.kind, &timer.id, timer.key);
+    }
+    context.remove_channel(key);
+}
+
 /// Removes the channels of a deleted tenant.
 pub(crate) fn remove_all(context: &mut Context<'_>, tenant: TenantNo) {
     let own = context.state.channels.keys().filter(|key| key.0 == tenant);
     for key in own.cloned().collect::<Vec<_>>() {
-        context.remove_channel(&key);
+        remove(context, &key);
     }
 }
 

@@ -58,7 +58,7 @@ impl Apply for PutBrake {
         if quotas::has_shares(context.state) && present.is_none() {
             let tenants = context.state.breakers.keys().map(tenant_of);
             let quota_check =
-                quotas::within_share_of((Quota::Brakes, BRAKES.max), tenant_of(scope), tenants);
+                quotas::within_share_of(Quota::Brakes, BRAKES.max, tenant_of(scope), tenants);
             quota_check?;
         }
         let was_slowed = present.is_some_and(|row| row.slowed.is_some());

@@ -310,7 +310,7 @@ pub(super) fn record_occurrence(
     let key = match is_by_rule {
         true => keys::occurrence(class, bucket, tenant, id, at, incarnation),
         false => {
-            let made = (at, incarnation);
+            let made = keys::OccurrenceTime { at, incarnation };
             keys::manual_occurrence(class, bucket, tenant, id, made, &execution.id)
         }
     };

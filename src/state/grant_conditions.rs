@@ -10,8 +10,10 @@ use crate::limits;
 use crate::memory::MemoryState;
 use crate::throttles;
 use punctual_base::canary::planted;
+use punctual_base::feature;
 use punctual_base::ids::{Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
+use punctual_model::channel;
 use punctual_model::circuit_breaker::{Brake, BrakeScope};
 use punctual_model::command::admin::PauseScope;
 use punctual_model::execution::Execution;
@@ -271,7 +273,8 @@ impl GrantCondition {
         self,
         state: &MemoryState,
         subject: GrantSubject<'_>,
-        (limit, until): (u64, Option<Timestamp>),
+        limit: u64,
+        until: Option<Timestamp>,
         under_way: u64,
     ) -> Option<BlockReason<'a>> {
         let mut wanted = under_way.saturating_add(1);
@@ -308,10 +311,10 @@ impl GrantCondition {
         // Avoid copying the key's name in the common case that no key has a limit.
         let limited = subject.key.filter(|_| !state.keys.is_empty());
         let key = || state.keys.get(&(subject.tenant?, limited?.to_owned()));
-        let full = |limit| self.full(state, subject, (limit, None), under_way);
+        let full = |limit| self.full(state, subject, limit, None, under_way);
         match self {
             Self::ClusterPause => paused(state.cluster.paused.as_ref(), now),
-            Self::TenantPause => paused(tenant()?.paused.as_ref(), now),
+            Self::TenantPause => tenant_paused(state, subject, now),
             Self::QueuePause => paused(queue()?.paused.as_ref(), now),
             Self::KindPause => paused(state.cluster.paused_kinds.get(subject.kind?), now),
             Self::KeyPause => paused(key()?.paused.as_deref(), now),
@@ -338,7 +341,8 @@ impl GrantCondition {
                 let limit = row
                     .spec_at(now)
                     .and_then(|spec| Some((spec.max_leased?, spec.until)));
-                let full = limit.and_then(|limit| self.full(state, subject, limit, under_way));
+                let full = limit
+                    .and_then(|(limit, until)| self.full(state, subject, limit, until, under_way));
                 full.or_else(|| {
                     throttles::blocked_until(row, under_way, now).map(BlockReason::Until)
                 })
@@ -377,6 +381,22 @@ pub fn first_blocking<'a>(
         Some((*condition, condition.check(state, now, subject, under_way)?))
     };
     conditions.iter().find_map(look)
+}
+
+/// Deliveries to channels are exempt, so that an alarm can report a forgotten pause. A deletion's pause stops them too.
+fn tenant_paused<'a>(
+    state: &'a MemoryState,
+    subject: GrantSubject<'_>,
+    now: Timestamp,
+) -> Option<BlockReason<'a>> {
+    let tenant = state.tenants.get(&subject.tenant?)?;
+    let reason = paused(tenant.paused.as_ref(), now)?;
+    let is_exempt = subject
+        .kind
+        .is_some_and(|kind| kind.as_str() == channel::KIND)
+        && tenant.deletion.is_none()
+        && state.cluster.has(feature::NOTIFICATIONS_DURING_PAUSE);
+    (!is_exempt).then_some(reason)
 }
 
 fn paused(pause: Option<&PauseInfo>, now: Timestamp) -> Option<BlockReason<'_>> {

@@ -158,7 +158,8 @@ fn buckets_to_search(cluster: &ClusterState, now: Timestamp) -> Vec<HistoryBucke
 pub fn find_final(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,
-    (now, near): (Timestamp, &[HistoryBucket]),
+    now: Timestamp,
+    near: &[HistoryBucket],
     tenant: TenantNo,
     id: &ExecutionId,
 ) -> Result<Option<(RetentionClass, u32, FinalExecution)>, Fault> {

@@ -154,7 +154,7 @@ fn audit_forgotten(context: &mut Context<'_>, host: &Host) -> Result<(), Fault> 
     let seen_at = context.state.cluster.corrections.shown(host.last_seen_at());
     let reason = format!("no worker has been seen since {seen_at}");
     let tenant = host.tenant.unwrap_or(NO_TENANT);
-    context.audit_note(tenant, ("host.forget", target), reason, None)
+    context.audit_note(tenant, "host.forget", target, reason, None)
 }
 
 impl Apply for RetireHost {

@@ -47,7 +47,7 @@ pub(crate) fn entries(
     let index = row.and_then(|row| row.label_index.as_ref());
     let listed = index.into_iter().flat_map(|index| &index.labels);
     let key = |name: &String| {
-        let mut key = keys::label_prefix(place, execution.tenant, (name, labels.get(name)?));
+        let mut key = keys::label_prefix(place, execution.tenant, name, labels.get(name)?);
         key.extend_from_slice(execution.id.as_str().as_bytes());
         Some(key)
     };

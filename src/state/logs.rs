@@ -39,7 +39,7 @@ pub fn max_bytes(memory: &MemoryState, queue: QueueNo) -> u64 {
 }
 
 /// The key range of an execution's log chunks for the fencing tokens from `first` to `last`.
-fn chunks_of(tenant: TenantNo, id: &ExecutionId, (first, last): (u64, u64)) -> KeyRange {
+fn chunks_of(tenant: TenantNo, id: &ExecutionId, first: u64, last: u64) -> KeyRange {
     KeyRange::new(
         keys::log_chunk(tenant, id, first, 0),
         keys::log_chunk(tenant, id, last.saturating_add(1), 0),
@@ -100,7 +100,7 @@ fn trim(
 ) -> Result<bool, Fault> {
     let tail = KeyRange {
         from: keys::log_chunk(*tenant, id, token, log.tail_from.saturating_add(1)),
-        ..chunks_of(*tenant, id, (token, token))
+        ..chunks_of(*tenant, id, token, token)
     };
     let Some((key, bytes)) = first_row(&context.txn, Family::Body, &tail)? else {
         return Ok(false);
@@ -179,7 +179,7 @@ impl Apply for DeleteLogs {
                 continue;
             }
             let mut chunks = Vec::new();
-            let range = chunks_of(row.tenant, &row.execution, row.tokens);
+            let range = chunks_of(row.tenant, &row.execution, row.tokens.0, row.tokens.1);
             let mut collect = |key: &[u8], bytes: &[u8]| {
                 chunks.push(key.to_vec());
                 budget = budget.saturating_sub(bytes.len().max(DELETE_ROW_MIN));

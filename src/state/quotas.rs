@@ -79,7 +79,8 @@ pub(super) fn within_share(quota: Quota, limit: u64, own: u64, others: u64) -> R
 
 /// [`within_share`] for a new row, given the tenants of the existing rows. A row without a tenant has no share.
 pub(super) fn within_share_of<'a, T: PartialEq + ?Sized + 'a>(
-    (quota, limit): (Quota, u64),
+    quota: Quota,
+    limit: u64,
     tenant: Option<&T>,
     rows: impl Iterator<Item = Option<&'a T>>,
 ) -> Result<(), Refusal> {

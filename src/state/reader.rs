@@ -177,7 +177,8 @@ impl<'a> StateReader<'a> {
         let found = history::find_final(
             &mut |family, key| self.store.get(family, key),
             &self.memory.cluster,
-            (self.now(), &[]),
+            self.now(),
+            &[],
             tenant,
             id,
         )?;

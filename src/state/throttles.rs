@@ -77,7 +77,8 @@ pub(super) fn replace(context: &mut Context<'_>, row: Throttle) -> Result<(), Re
         let staying = all.values().filter(|other| !other.is_over(context.now));
         let tenants = staying.map(|other| tenant_of(&other.scope));
         quotas::within_share_of(
-            (Quota::Throttles, THROTTLES.max),
+            Quota::Throttles,
+            THROTTLES.max,
             tenant_of(&row.scope),
             tenants,
         )?;

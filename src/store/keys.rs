@@ -405,7 +405,16 @@ pub fn occurrence(
     key
 }
 
-/// Occurrence history key of a run that was started manually at `created_at`, or that replays that scheduled time. It
+/// A position in a schedule's occurrence history.
+#[derive(Clone, Copy, Debug)]
+pub struct OccurrenceTime {
+    /// The scheduled time, or the creation time of a manual run.
+    pub at: Timestamp,
+    /// Distinguishes the schedule from deleted ones with the same id.
+    pub incarnation: u64,
+}
+
+/// Occurrence history key of a run that was started manually at the given time, or that replays that scheduled time. It
 /// sorts after the rule's own occurrence at the same time.
 #[must_use]
 pub fn manual_occurrence(
@@ -413,16 +422,16 @@ pub fn manual_occurrence(
     bucket: u32,
     tenant: TenantNo,
     id: &ScheduleId,
-    (created_at, incarnation): (Timestamp, u64),
+    OccurrenceTime { at, incarnation }: OccurrenceTime,
     execution: &ExecutionId,
 ) -> Vec<u8> {
-    let mut key = occurrence(class, bucket, tenant, id, created_at, incarnation);
+    let mut key = occurrence(class, bucket, tenant, id, at, incarnation);
     key.push(MANUAL);
     key.extend_from_slice(execution.as_str().as_bytes());
     key
 }
 
-/// Occurrence history key of consecutive skips that begin at `nominal_at`. It sorts by reason, after an execution with
+/// Occurrence history key of consecutive skips that begin at the given time. It sorts by reason, after an execution with
 /// the same time, which is possible in a daylight saving gap.
 #[must_use]
 pub fn skipped_occurrence(
@@ -430,10 +439,10 @@ pub fn skipped_occurrence(
     bucket: u32,
     tenant: TenantNo,
     id: &ScheduleId,
-    (nominal_at, incarnation): (Timestamp, u64),
+    OccurrenceTime { at, incarnation }: OccurrenceTime,
     reason: SkipReason,
 ) -> Vec<u8> {
-    let mut key = occurrence(class, bucket, tenant, id, nominal_at, incarnation);
+    let mut key = occurrence(class, bucket, tenant, id, at, incarnation);
     key.push(reason as u8);
     key
 }

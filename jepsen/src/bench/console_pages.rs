@@ -23,7 +23,7 @@ const ROUNDS: u32 = 4;
 /// Turns every ready execution in the queue `dead` into a dead letter.
 async fn fail_all(api: Api, worker: String) -> Result<(), String> {
     loop {
-        let leases = claim(&api, "dead", &worker, (100, 1_000, 60_000)).await?;
+        let leases = claim(&api, "dead", &worker, 100, 1_000, 60_000).await?;
         if leases.is_empty() {
             return Ok(());
         }

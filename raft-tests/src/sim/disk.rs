@@ -4,6 +4,7 @@
 //! Invariants: those of `punctual_store::log::mem` apply. A sync that is in progress when the node crashes never
 //! completes.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use super::runtime::{TaskScope, spawn_in};
 struct DiskState {
     rng: SmallRng,
     /// Shortest and longest sync, in microseconds.
-    sync_us: (u64, u64),
-    usual_us: (u64, u64),
+    sync_us: RangeInclusive<u64>,
+    usual_us: RangeInclusive<u64>,
     fail_next: bool,
     syncs: u64,
 }
@@ -36,12 +37,12 @@ pub struct SimDisk {
 impl SimDisk {
     /// Creates an empty disk. `sync_us` is the minimum and maximum duration of a sync, in microseconds.
     #[must_use]
-    pub fn new(rng: SmallRng, sync_us: (u64, u64)) -> Self {
+    pub fn new(rng: SmallRng, sync_us: RangeInclusive<u64>) -> Self {
         Self {
             log: MemDisk::new(),
             inner: Arc::new(Mutex::new(DiskState {
                 rng,
-                sync_us,
+                sync_us: sync_us.clone(),
                 usual_us: sync_us,
                 fail_next: false,
                 syncs: 0,
@@ -51,13 +52,13 @@ impl SimDisk {
 
     /// From now on syncs take about `ms` milliseconds.
     pub fn slow(&self, ms: u64) {
-        self.inner.lock().sync_us = (ms * 1_000, ms * 1_500 + 1);
+        self.inner.lock().sync_us = ms * 1_000..=ms * 1_500 + 1;
     }
 
     /// Restores the normal sync speed, and cancels a pending sync failure.
     pub fn heal(&self) {
         let mut inner = self.inner.lock();
-        inner.sync_us = inner.usual_us;
+        inner.sync_us = inner.usual_us.clone();
         inner.fail_next = false;
     }
 
@@ -104,8 +105,8 @@ impl SyncDevice for SimSyncDevice {
         let (wait, fails) = {
             let mut inner = self.disk.inner.lock();
             inner.syncs += 1;
-            let (min, max) = inner.sync_us;
-            let wait = inner.rng.random_range(min..=max);
+            let range = inner.sync_us.clone();
+            let wait = inner.rng.random_range(range);
             (wait, std::mem::take(&mut inner.fail_next))
         };
         drop(spawn_in(self.scope, async move {

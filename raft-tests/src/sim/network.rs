@@ -232,11 +232,18 @@ enum DeliveryOutcome {
     Response(Bytes),
 }
 
+struct Recipient {
+    /// The node that receives the message.
+    to: u64,
+    /// The node that the sender asked for, or [`ANY_NODE`].
+    meant: u64,
+}
+
 /// Delivers one request and its response. If either is lost, the caller gets no reply.
 async fn deliver(
     network: SimNetwork,
     caller: Arc<HandshakeEndpoint>,
-    (to, meant): (u64, u64),
+    Recipient { to, meant }: Recipient,
     priority: ConnectionKind,
     request: Bytes,
     mut reply: oneshot::Sender<DeliveryOutcome>,
@@ -314,7 +321,14 @@ impl PeerTransport for SimTransport {
             // Deliver in the harness's scope, so that a sent message still arrives if its sender crashes.
             drop(spawn_in(
                 TaskScope::HARNESS,
-                deliver(network, caller, (to, meant), priority, request, tx),
+                deliver(
+                    network,
+                    caller,
+                    Recipient { to, meant },
+                    priority,
+                    request,
+                    tx,
+                ),
             ));
             match tokio::time::timeout(deadline, rx).await {
                 Ok(Ok(DeliveryOutcome::Response(answer))) => Ok(answer),

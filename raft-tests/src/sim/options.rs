@@ -26,7 +26,7 @@ pub struct Options {
     /// Whether the network reports a process's exit to its peers.
     pub ends: ExitReporting,
     /// Usual sync time, in microseconds.
-    pub sync_us: (u64, u64),
+    pub sync_us: std::ops::RangeInclusive<u64>,
     /// How many clients a workload should run.
     pub clients: u64,
     /// Minimum number of acknowledged writes before the clients stop.
@@ -127,7 +127,7 @@ impl Options {
                 loss_permille: loss,
             },
             ends,
-            sync_us: (200, rng.random_range(1_000..8_000)),
+            sync_us: 200..=rng.random_range(1_000..8_000),
             clients: rng.random_range(2..6),
             acked_min: 220,
             short: over.short,

@@ -316,7 +316,7 @@ impl World {
     pub(super) fn add_node(&self, id: u64) {
         let stream = self.inner.seed.stream("disk", id);
         let slot = SimNode {
-            disk: SimDisk::new(stream, self.inner.options.sync_us),
+            disk: SimDisk::new(stream, self.inner.options.sync_us.clone()),
             clock: SimClock::new(self.inner.start),
             start_count: 0,
             directory_ids: Arc::new(DirectoryIds::in_memory(id)),

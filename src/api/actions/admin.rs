@@ -35,13 +35,22 @@ pub(crate) fn defaults_of(api: &Api, queue: Option<&str>) -> Option<wire::QueueD
         .map(defaults_out)
 }
 
+/// How a pause ends.
+#[derive(Clone, Copy, Debug)]
+pub struct PauseEnd {
+    /// When the pause ends automatically.
+    pub until: Option<Timestamp>,
+    /// The length of the ramp-up after the pause.
+    pub ramp: Option<Millis>,
+}
+
 /// Pauses or resumes the object that `scope` names.
 pub async fn set_pause(
     api: &Arc<Api>,
     call: &Call,
     scope: PauseScope,
     is_paused: bool,
-    (until, ramp): (Option<Timestamp>, Option<Millis>),
+    PauseEnd { until, ramp }: PauseEnd,
     purpose: &WriteContext,
 ) -> Result<WriteResult, Error> {
     let object = format!("pause {scope:?}");

@@ -62,13 +62,21 @@ pub(super) fn target(
     }
 }
 
+/// The tenant, and optionally the batch, that receives a submission.
+#[derive(Clone, Copy)]
+pub(super) struct Destination<'a> {
+    pub(super) tenant: &'a TenantId,
+    pub(super) target: Option<&'a TargetBatch>,
+}
+
 /// Like `submission`. With a `target`, the execution becomes a member of that batch.
 pub(super) fn submission_to(
     api: &Api,
     call: &Call,
     at: &FieldPath<'_>,
     mut body: wire::SubmitExecution,
-    (tenant, now, target): (&TenantId, Timestamp, Option<&TargetBatch>),
+    Destination { tenant, target }: Destination<'_>,
+    now: Timestamp,
 ) -> Result<SubmitExecution, Error> {
     if let Some(target) = target {
         body.queue.get_or_insert_with(|| target.queue.to_string());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::token_scope::{allows_execution, allows_key_holders};
 use crate::actions::admin::defaults_of;
-use crate::actions::batches::{self, submission_to};
+use crate::actions::batches::{self, Destination, submission_to};
 use crate::actions::{WriteContext, WriteResult};
 use crate::idempotency::fingerprint;
 use crate::request::{Call, is_traceparent};
@@ -52,8 +52,11 @@ pub fn submission(
     }
     let mut issues = ValidationErrors::default();
     let due_offset = body.due_at.and_then(|_| due_offset(api));
-    let told = (content, call.traceparent());
-    let command = convert::execution::submission(&mut issues, at, body, tenant, now, told);
+    let metadata = convert::execution::RequestMetadata {
+        fingerprint: content,
+        traceparent: call.traceparent(),
+    };
+    let command = convert::execution::submission(&mut issues, at, body, tenant, now, metadata);
     let mut command = issues.finish_with(command)?;
     command.due_offset = due_offset;
     if let Some(unique) = &mut command.unique {
@@ -99,7 +102,11 @@ pub async fn submit_execution(
         call,
         &FieldPath::Root,
         body,
-        (tenant, now, target.as_ref()),
+        Destination {
+            tenant,
+            target: target.as_ref(),
+        },
+        now,
     )?;
     let command = Command::Execution(ExecutionCommand::Submit(Box::new(command)));
     api.submit_or_fail(call, &purpose, command).await
@@ -129,7 +136,11 @@ pub async fn submit_executions(
             call,
             &place.index(i),
             item,
-            (tenant, now, target.as_ref()),
+            Destination {
+                tenant,
+                target: target.as_ref(),
+            },
+            now,
         ) {
             Ok(mut command) => {
                 if let Some(Some(own)) = traceparents.get(i)
@@ -219,7 +230,8 @@ pub async fn reschedule_execution(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ExecutionId),
-    (due_at, due_offset): (Option<Timestamp>, Option<i64>),
+    due_at: Option<Timestamp>,
+    due_offset: Option<i64>,
     purpose: &WriteContext,
 ) -> Result<WriteResult, Error> {
     let expect = call.expect(None)?;

@@ -155,8 +155,11 @@ pub(super) fn plan_over(
     let calendars = Arc::clone(&api.state(call).calendar_data);
     let definition = define(
         api,
-        (&put.tenant, &put.id),
-        (&calendars, no),
+        put,
+        TenantCalendars {
+            calendars: &calendars,
+            no,
+        },
         body,
         present.as_ref(),
         now,
@@ -175,7 +178,7 @@ pub(super) fn plan_over(
         present.as_ref().map(|(row, _)| row),
     )?;
     let Some((row, status)) = &present else {
-        return build_command(api, call, put, (definition, basis), None, now).map(Some);
+        return build_command(api, call, put, Draft { definition, basis }, None, now).map(Some);
     };
     let queue = api
         .state(call)
@@ -187,7 +190,7 @@ pub(super) fn plan_over(
         return Ok(None);
     }
     let present = Some((row, status, is_same));
-    build_command(api, call, put, (definition, basis), present, now).map(Some)
+    build_command(api, call, put, Draft { definition, basis }, present, now).map(Some)
 }
 
 /// Checks the queues and parents that a definition names.
@@ -206,7 +209,7 @@ fn check_references(
     if definition.spec.rule.parents().is_none() {
         return Ok(());
     }
-    let rules = (&definition.spec.rule, former.map(|row| &row.spec.rule));
+    let (rule, former) = (&definition.spec.rule, former.map(|row| &row.spec.rule));
     // A schedule that names itself is rejected later, as a cycle.
     let is_coming = |id: &ScheduleId| {
         *id == put.id
@@ -215,13 +218,20 @@ fn check_references(
                 .as_ref()
                 .is_none_or(|names| names.contains(id.as_str()))
     };
-    check_parents(&api.state(call), &call.rights, no, rules, is_coming)
+    check_parents(&api.state(call), &call.rights, no, rule, former, is_coming)
+}
+
+/// The calendar data, and the tenant whose calendars a rule may name.
+#[derive(Clone, Copy)]
+struct TenantCalendars<'a> {
+    calendars: &'a CalendarData,
+    no: TenantNo,
 }
 
 fn define(
     api: &Api,
-    (tenant, id): (&TenantId, &ScheduleId),
-    (calendars, no): (&CalendarData, TenantNo),
+    PutRequest { tenant, id, .. }: &PutRequest,
+    TenantCalendars { calendars, no }: TenantCalendars<'_>,
     mut body: v1::Schedule,
     present: Option<&(Schedule, ScheduleStatus)>,
     now: Timestamp,
@@ -246,11 +256,20 @@ fn define(
     issues.finish_with(found.map(|found| outdated.put_back(found)))
 }
 
+/// A new definition, and the revision on which it is based.
+struct Draft {
+    definition: ValidatedSchedule,
+    basis: Revision,
+}
+
 fn build_command(
     api: &Api,
     call: &Call,
     put: &PutRequest,
-    (definition, mut basis): (ValidatedSchedule, Revision),
+    Draft {
+        definition,
+        mut basis,
+    }: Draft,
     present: Option<(&Schedule, &ScheduleStatus, bool)>,
     now: Timestamp,
 ) -> Result<PutSchedule, Error> {

@@ -91,10 +91,10 @@ pub(super) fn chain_notes(
     if row.spec.rule.parents().is_none() {
         return Ok(Vec::new());
     }
-    let own = ((row.tenant, &row.id), (row.incarnation, &[][..]));
     let latest = ListReader::of(&api.replica).occurrence_history(
-        own.0,
-        own.1,
+        (row.tenant, &row.id),
+        row.incarnation,
+        &[],
         None,
         PageLimits::of(OUTCOMES_READ),
     )?;

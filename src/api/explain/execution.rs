@@ -262,13 +262,13 @@ pub fn explain_execution(
                 .map(|detail| format!(": {detail}"))
                 .unwrap_or_default();
             let sentence = format!("it ended as {state} at {ended} ({why}){unmet}");
-            return Ok(sight.finish((state, Some(ended)), Vec::new(), &sentence));
+            return Ok(sight.finish(state, Some(ended), Vec::new(), &sentence));
         }
         StoredExecution::Open(_, Some(lease)) => {
             let (worker, since, attempt) = (&lease.worker, lease.granted_at.shown(), lease.attempt);
             let sentence =
                 format!("worker {worker} has been running it since {since}, as attempt {attempt}");
-            return Ok(sight.finish((state, Some(since)), Vec::new(), &sentence));
+            return Ok(sight.finish(state, Some(since), Vec::new(), &sentence));
         }
         StoredExecution::Open(execution, None) => execution,
     };
@@ -282,7 +282,7 @@ pub fn explain_execution(
     let note = sight.priority_note(execution)?;
     sight.notes.extend(note);
     let otherwise = "nothing blocks it: the next worker gets it";
-    Ok(sight.finish((state, since), conditions, otherwise))
+    Ok(sight.finish(state, since, conditions, otherwise))
 }
 
 /// A short reason why an execution waits, for lists. Returns `None` if it is running or finished. Any node can compute

@@ -34,7 +34,7 @@ pub fn explain_queue(
     conditions.push(crew.queue_condition());
     let pause = sight.reader.queues.get(&no);
     let pause = pause.and_then(|row| row.paused.as_ref());
-    let state = match pause.filter(|pause| pause.is_active_at(sight.now)) {
+    let (state, since) = match pause.filter(|pause| pause.is_active_at(sight.now)) {
         Some(pause) => ("paused", Some(pause.since)),
         None => ("active", None),
     };
@@ -64,7 +64,7 @@ pub fn explain_queue(
         .queues
         .get(&no)
         .and_then(|row| row.dead_letters);
-    let mut explanation = sight.finish(state, conditions, &otherwise);
+    let mut explanation = sight.finish(state, since, conditions, &otherwise);
     explanation.waiting = waiting;
     explanation.notes.extend(removed.and_then(removed_note));
     Ok(explanation)

@@ -160,7 +160,7 @@ pub fn explain_schedule(
     let chain_notes = chain_notes(api, rights, tenant, &row)?;
     let mut sight = Explainer::of(api, rights);
     let (schedule, status) = schedule_rows(&sight.reader, tenant, id)?;
-    let state = match &status.state {
+    let (state, since) = match &status.state {
         ScheduleState::Active => ("active", None),
         ScheduleState::Paused(pause) => ("paused", Some(pause.since)),
         ScheduleState::Completed { at } => ("completed", Some(*at)),
@@ -177,6 +177,11 @@ pub fn explain_schedule(
     sight.notes.extend(chain_notes);
     Ok(wire::Explanation {
         waiting,
-        ..sight.finish(state, conditions, "its next occurrence is firing now")
+        ..sight.finish(
+            state,
+            since,
+            conditions,
+            "its next occurrence is firing now",
+        )
     })
 }

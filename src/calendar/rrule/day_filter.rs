@@ -52,7 +52,7 @@ impl DayFilter {
             && from_either_end(&self.month_days, dom.into(), length)
             && from_either_end(&self.year_days, year_day, year_length)
             && self.has_week(day)
-            && self.has_weekday(day, (dom.into(), length), (year_day, year_length))
+            && self.has_weekday(day, dom.into(), length, year_day, year_length)
     }
 
     /// First day of the week that a day is in.
@@ -60,10 +60,17 @@ impl DayFilter {
         day - i64::from((weekday(day) + 7 - self.week_starts_on) % 7)
     }
 
-    fn has_weekday(&self, day: i64, in_month: (i64, i64), in_year: (i64, i64)) -> bool {
+    fn has_weekday(
+        &self,
+        day: i64,
+        month_day: i64,
+        month_length: i64,
+        year_day: i64,
+        year_length: i64,
+    ) -> bool {
         let (position, length) = match self.scope {
-            WeekdayScope::Month => in_month,
-            WeekdayScope::Year => in_year,
+            WeekdayScope::Month => (month_day, month_length),
+            WeekdayScope::Year => (year_day, year_length),
         };
         let from_start = (position - 1) / 7 + 1;
         let from_end = -((length - position) / 7 + 1);

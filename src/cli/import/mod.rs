@@ -31,7 +31,7 @@ mod server;
 pub(super) use args::ImportCommand;
 use args::{CrontabArgs, ImportFileArgs, SourceHostArgs};
 use files::InputFile;
-use report::ImportReport;
+use report::{ImportInputs, ImportReport};
 
 /// Maximum number of jobs in one import.
 const JOBS_MAX: usize = 10_000;
@@ -116,13 +116,12 @@ pub(super) async fn run(
         }
         prune(&mut gone, args.apply, &client).await?;
     }
-    let parts = (files.as_slice(), found.skipped.as_slice(), gone.as_slice());
-    let shown = ImportReport::new(parts, &outcomes, now, &zones, args.apply);
-    if output.is_json() {
-        output.json(&shown.json());
-    } else {
-        shown.table(output);
-    }
+    let inputs = ImportInputs {
+        files: &files,
+        skipped: &found.skipped,
+        gone: &gone,
+    };
+    ImportReport::new(inputs, &outcomes, now, &zones, args.apply).print(output);
     Ok(if refused {
         Code::Unsuccessful
     } else {

@@ -33,6 +33,14 @@ struct JobRow<'a> {
     warnings: Vec<Warning>,
 }
 
+/// The files that an import read or skipped, and the schedules whose source is gone.
+#[derive(Clone, Copy)]
+pub(super) struct ImportInputs<'a> {
+    pub(super) files: &'a [ParsedFile],
+    pub(super) skipped: &'a [SkippedFile],
+    pub(super) gone: &'a [OrphanedSchedule],
+}
+
 /// The complete result of an import, ready for printing.
 pub(super) struct ImportReport<'a> {
     files: &'a [ParsedFile],
@@ -45,7 +53,11 @@ pub(super) struct ImportReport<'a> {
 impl<'a> ImportReport<'a> {
     /// `outcomes` are in the order of the jobs.
     pub(super) fn new(
-        (files, skipped, gone): (&'a [ParsedFile], &'a [SkippedFile], &'a [OrphanedSchedule]),
+        ImportInputs {
+            files,
+            skipped,
+            gone,
+        }: ImportInputs<'a>,
         outcomes: &'a [ScheduleResult],
         now: Timestamp,
         zones: &ZoneData,
@@ -153,6 +165,14 @@ impl<'a> ImportReport<'a> {
             output.line(
                 "these schedules keep running; to delete them, fix any rejected lines and import again with --prune",
             );
+        }
+    }
+
+    pub(super) fn print(&self, output: &Output) {
+        if output.is_json() {
+            output.json(&self.json());
+        } else {
+            self.table(output);
         }
     }
 

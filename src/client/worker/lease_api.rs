@@ -80,9 +80,9 @@ impl LeaseCalls for Client {
         logs: Vec<LogItem>,
     ) -> BoxFuture<'_, Result<ClaimResponse, Error>> {
         Box::pin(async move {
-            let body = (claim.worker_id.as_str(), &claim);
+            let call = Self::claim_call(claim.wait_ms);
             let answer: Answer<ClaimResult> =
-                post_with_logs(self, Self::claim_call(claim.wait_ms), body, logs).await?;
+                post_with_logs(self, call, &claim.worker_id, &claim, logs).await?;
             let is_whole = answer.value.server_time.is_some()
                 && answer.value.reports.len() == claim.reports.len();
             let answer = answer.require(is_whole, "the result of the claim")?;
@@ -98,7 +98,7 @@ impl LeaseCalls for Client {
     ) -> BoxFuture<'_, Result<ReportResults, Error>> {
         Box::pin(async move {
             let call = Call::repeatable_post("/v1/leases:report");
-            let answer = post_with_logs(self, call, (&body.worker_id, &body), logs).await?;
+            let answer = post_with_logs(self, call, &body.worker_id, &body, logs).await?;
             require_all_results(answer, body.leases.len())
         })
     }

@@ -194,10 +194,10 @@ impl ActionContext<'_> {
             .collect();
         let mut pauses = [50, 200, 1_000].into_iter();
         loop {
-            let to = (self.target.path.as_str(), query.as_slice());
+            let (method, path) = (self.target.method, &self.target.path);
             let reply = self
                 .visitor
-                .call(self.target.method, to, &headers, body.clone().into())
+                .call(method, path, &query, &headers, body.clone().into())
                 .await;
             if reply.status < 300 {
                 return Ok(reply);

@@ -79,7 +79,8 @@ impl SelectionRow {
         &self,
         visitor: &Visitor,
         call: &str,
-        (key, body): (Option<&str>, Bytes),
+        key: Option<&str>,
+        body: Bytes,
     ) -> Result<Bytes, String> {
         let part = |name: &str| {
             Some(
@@ -95,7 +96,7 @@ impl SelectionRow {
         // An idempotency key is scoped to its path, so all executions can use the same key.
         let key = key.filter(|_| target.is_keyed);
         let headers = Vec::from_iter(key.map(|key| ("idempotency-key", key.to_owned())));
-        let reply = visitor.call(target.method, (&target.path, &[]), &headers, body);
+        let reply = visitor.call(target.method, &target.path, &[], &headers, body);
         match reply.await {
             reply if reply.status < 300 => Ok(reply.body),
             reply => Err(problem(&reply).detail),
@@ -186,7 +187,7 @@ fn choose(execution: &Execution, is_cancel: bool) -> Result<SelectionStep, &'sta
 
 async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> SelectionRow {
     let mut row = SelectionRow::of(item);
-    let read = row.request(visitor, "getExecution", (None, Bytes::new()));
+    let read = row.request(visitor, "getExecution", None, Bytes::new());
     let read = read.await.and_then(|body| {
         serde_json::from_slice::<Execution>(&body).map_err(|error| error.to_string())
     });
@@ -221,8 +222,8 @@ async fn run_step(visitor: &Visitor, item: &str, sent: &FormValues) -> Selection
         true => json!({"reason": reason, "force": true}),
         false => json!({"reason": reason}),
     };
-    let request = (sent.get(KEY), Bytes::from(body.to_string()));
-    let response = row.request(visitor, step.call, request).await;
+    let body = Bytes::from(body.to_string());
+    let response = row.request(visitor, step.call, sent.get(KEY), body).await;
     match response.map(|body| serde_json::from_slice::<Value>(&body).unwrap_or_default()) {
         Ok(body) if body["outcome"] == "already_final" => {
             row.text = "The execution had already finished.".to_owned();

@@ -91,7 +91,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageEr
         .into_iter()
         .filter(|(_, value)| !value.is_empty())
         .collect();
-    let (list, invalid) = cross_tenant::list(visitor, (tenant, "batches"), &query).await?;
+    let (list, invalid) = cross_tenant::list(visitor, tenant, "batches", &query).await?;
     let [state, schedule, label] = filters.map(|(_, value)| value);
     render(&BatchListPage {
         f: &Layout::new(visitor, "Batches", "Batches").await.for_list(),

@@ -122,14 +122,20 @@ fn run_of(record: &OccurrenceRecord) -> Option<(String, String)> {
     })
 }
 
+#[derive(Clone, Copy)]
+struct Point {
+    x: usize,
+    y: usize,
+}
+
 fn arrows(columns: &[Vec<ChainedSchedule>]) -> String {
     let (mut places, mut path) = (BTreeMap::new(), String::new());
     for (column, schedules) in columns.iter().enumerate() {
         for (row, it) in schedules.iter().enumerate() {
-            let place = (
-                column * (WIDTH + COLUMN_GAP),
-                row * (HEIGHT + ROW_GAP) + HEIGHT / 2,
-            );
+            let place = Point {
+                x: column * (WIDTH + COLUMN_GAP),
+                y: row * (HEIGHT + ROW_GAP) + HEIGHT / 2,
+            };
             for parent in it
                 .after_schedules
                 .iter()
@@ -144,8 +150,8 @@ fn arrows(columns: &[Vec<ChainedSchedule>]) -> String {
 }
 
 /// An arrow between two boxes, each given by the middle of its left edge.
-fn arrow((left, top): (usize, usize), (to_x, to_y): (usize, usize)) -> String {
-    let curve = |(x, y): (usize, usize), end_y: usize| {
+fn arrow(Point { x: left, y: top }: Point, Point { x: to_x, y: to_y }: Point) -> String {
+    let curve = |x: usize, y: usize, end_y: usize| {
         let (middle, end_x) = (x + COLUMN_GAP / 2, x + COLUMN_GAP);
         format!("C{middle} {y} {middle} {end_y} {end_x} {end_y}")
     };
@@ -155,9 +161,9 @@ fn arrow((left, top): (usize, usize), (to_x, to_y): (usize, usize)) -> String {
     if start < last_gap {
         // An arrow that crosses columns runs between the rows, so that it does not seem to end at another box.
         y += HEIGHT / 2 + ROW_GAP / 2;
-        path += &format!("{}H{last_gap}", curve((start, top), y));
+        path += &format!("{}H{last_gap}", curve(start, top, y));
     }
-    format!("{path}{}m-7 -4l7 4l-7 4", curve((last_gap, y), to_y))
+    format!("{path}{}m-7 -4l7 4l-7 4", curve(last_gap, y, to_y))
 }
 
 /// The line under a schedule's state: what it waits for, why it did not succeed, or else its parents.
@@ -190,12 +196,12 @@ mod tests {
 
     #[test]
     fn an_arrow_that_crosses_a_column_runs_between_the_rows() {
-        let next = arrow((0, 48), (264, 160));
+        let next = arrow(Point { x: 0, y: 48 }, Point { x: 264, y: 160 });
         assert!(
             next.starts_with("M216 48C240 48 240 160 264 160m"),
             "{next}"
         );
-        let far = arrow((0, 48), (528, 48));
+        let far = arrow(Point { x: 0, y: 48 }, Point { x: 528, y: 48 });
         assert!(far.contains("264 104H480C504 104 504 48 528 48m"), "{far}");
     }
 }

@@ -49,7 +49,7 @@ fn row(visitor: &Visitor, tenant: &str, channel: Channel) -> ChannelRow {
 }
 
 pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
-    let (list, _) = cross_tenant::list::<Channel>(visitor, (tenant, "channels"), &[]).await?;
+    let (list, _) = cross_tenant::list::<Channel>(visitor, tenant, "channels", &[]).await?;
     let rows = |part: TenantRows<Channel>| TenantRows {
         items: part
             .items

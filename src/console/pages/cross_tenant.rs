@@ -68,7 +68,8 @@ fn next_page(visitor: &Visitor, cursor: &str) -> String {
 /// Reads `list` with `filters`. An invalid filter gives an empty list and the reason, so that the page keeps its form.
 pub(super) async fn list<T: DeserializeOwned>(
     visitor: &Visitor,
-    (tenant, list): (&str, &str),
+    tenant: &str,
+    list: &str,
     filters: &[(&str, &str)],
 ) -> Result<(PagedList<TenantRows<T>>, Option<String>), PageError> {
     let cursor = visitor.param("cursor");

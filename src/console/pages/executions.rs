@@ -74,7 +74,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageEr
         .iter()
         .map(|(name, text)| (*name, text.as_str()))
         .collect();
-    let (list, invalid) = cross_tenant::list(visitor, (tenant, "executions"), &query).await?;
+    let (list, invalid) = cross_tenant::list(visitor, tenant, "executions", &query).await?;
     let (state, mut states) = (param("state"), Vec::from(STATES));
     if !state.is_empty() && states.iter().all(|(value, _)| *value != state) {
         states.push((state, state));

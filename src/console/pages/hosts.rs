@@ -24,7 +24,7 @@ struct HostListPage<'a> {
 }
 
 pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
-    let (list, _) = cross_tenant::list::<Host>(visitor, (tenant, "hosts"), &[]).await?;
+    let (list, _) = cross_tenant::list::<Host>(visitor, tenant, "hosts", &[]).await?;
     let own: Option<Token> = match visitor.has_token() {
         true => visitor.try_get("/v1/tokens:self", &[]).await,
         false => None,

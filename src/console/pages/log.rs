@@ -23,6 +23,8 @@ pub(super) struct LogFragment {
     next: Option<String>,
     /// The next part already has output.
     has_more: bool,
+    /// This part replaces the unfinished last line of the parts before it.
+    redraws: bool,
     /// Earlier output of this attempt is not shown.
     pub(super) is_tail: bool,
     /// The address of the raw log.
@@ -49,12 +51,14 @@ impl LogFragment {
     ) -> Result<Self, PageError> {
         let attempt = visitor.param("attempt");
         let mut query = query.to_vec();
+        query.push(("carriage_returns", "true"));
         query.extend(attempt.map(|attempt| ("attempt", attempt)));
         let page: LogPage = visitor.get(&api_path(tenant, id), &query).await?;
 
         // The address of the next part carries the attempt and the colours that this part ends with.
         let mut shown = visitor.param("shown").and_then(|text| text.parse().ok());
         let mut terminal = TerminalRenderer::resume(visitor.param("style").unwrap_or_default());
+        terminal.after_return = visitor.param("redraw") == Some("true");
         for entry in &page.entries {
             let is_only = shown.is_none() && entry.attempt == 1;
             if shown.replace(entry.attempt) != Some(entry.attempt) && !is_only {
@@ -72,13 +76,15 @@ impl LogFragment {
         let address = format!("/t/{}/executions/{}/log", encoded(tenant), encoded(id));
         let attempt = encoded(attempt.unwrap_or_default());
         let next = format!(
-            "{address}?attempt={attempt}&cursor={}&shown={}&style={}",
+            "{address}?attempt={attempt}&cursor={}&redraw={}&shown={}&style={}",
             encoded(&page.next_cursor),
+            terminal.after_return,
             shown.map(|number| number.to_string()).unwrap_or_default(),
             encoded(&terminal.codes())
         );
         let first = page.entries.first();
         Ok(Self {
+            redraws: terminal.redraws_first_line,
             html: terminal.into_html(),
             next: (!page.finished).then_some(next),
             has_more: page.more,
@@ -101,7 +107,7 @@ pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Re
     }
     let path = api_path(tenant, id) + ":download";
     let query = Vec::from_iter(visitor.param("attempt").map(|it| ("attempt", it)));
-    let reply = visitor.call("GET", (&path, &query), &[], Bytes::new());
+    let reply = visitor.call("GET", &path, &query, &[], Bytes::new());
     match reply.await {
         reply if reply.status < 300 => Ok(reply),
         reply => Err(PageError::Problem(Box::new(problem(&reply)))),

@@ -54,7 +54,7 @@ async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
     );
     visitor.may("approvePlan")
         && visitor
-            .call("POST", (&path, &[("dry_run", "true")]), &[], body.into())
+            .call("POST", &path, &[("dry_run", "true")], &[], body.into())
             .await
             .status
             < 300

@@ -91,7 +91,7 @@ const FILTERS: [&str; 6] = [
 pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
     let asked = FILTERS.map(|name| Some((name, visitor.param(name)?.trim())));
     let query: Vec<_> = asked.into_iter().flatten().collect();
-    let (found, invalid) = cross_tenant::list(visitor, (tenant, "schedules"), &query).await?;
+    let (found, invalid) = cross_tenant::list(visitor, tenant, "schedules", &query).await?;
     let param = |name| visitor.param(name).unwrap_or_default();
     let filters = [
         ("contains", "Name contains"),
@@ -311,12 +311,7 @@ async fn coming(
     };
     let body = serde_json::to_vec(&preview).unwrap_or_default();
     let reply = visitor
-        .call(
-            "POST",
-            ("/v1/schedules:preview", &[]),
-            &[],
-            Bytes::from(body),
-        )
+        .call("POST", "/v1/schedules:preview", &[], &[], Bytes::from(body))
         .await;
     let seen: PreviewResult = read(&reply).unwrap_or_default();
     let note = |at| {

@@ -64,8 +64,8 @@ struct SearchResultsPage<'a> {
 /// The schedules and executions of all tenants whose names contain `part`.
 async fn results(visitor: &Visitor, part: &str) -> Result<Reply, PageError> {
     let filter = [("contains", part)];
-    let (schedules, _) = cross_tenant::list(visitor, ("", "schedules"), &filter).await?;
-    let (executions, _) = cross_tenant::list(visitor, ("", "executions"), &filter).await?;
+    let (schedules, _) = cross_tenant::list(visitor, "", "schedules", &filter).await?;
+    let (executions, _) = cross_tenant::list(visitor, "", "executions", &filter).await?;
     render(&SearchResultsPage {
         f: &Layout::new(visitor, "", "Search").await.every(0),
         part,

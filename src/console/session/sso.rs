@@ -28,13 +28,7 @@ fn cookie_name(visitor: &Visitor, state: &str) -> String {
 /// Sends the browser to the provider.
 pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, PageError> {
     let reply = visitor
-        .call_as(
-            Credential::None,
-            "GET",
-            ("/v1/sso", &[]),
-            &[],
-            Default::default(),
-        )
+        .call_as(Credential::None, "GET", "/v1/sso", &[], Default::default())
         .await;
     let Ok(provider) = read::<SsoProvider>(&reply) else {
         return failed(visitor, return_url(visitor), &problem(&reply).detail);
@@ -105,13 +99,7 @@ async fn finish(visitor: &Visitor, attempt: &SignInAttempt, to: &str) -> Result<
     };
     let body = serde_json::to_vec(&RedeemCode::new(code, attempt.verifier())).unwrap_or_default();
     let reply = visitor
-        .call_as(
-            Credential::None,
-            "POST",
-            ("/v1/sso:redeem", &[]),
-            &[],
-            body.into(),
-        )
+        .call_as(Credential::None, "POST", "/v1/sso:redeem", &[], body.into())
         .await;
     let Ok(new) = read::<NewToken>(&reply) else {
         return failed(visitor, to, &problem(&reply).detail);

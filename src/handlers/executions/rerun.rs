@@ -88,7 +88,7 @@ async fn replay(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn retry_now(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::RetryNow = call.body_or_default()?;
-    move_to(&api, &call, (None, None), body.reason).await
+    move_to(&api, &call, None, None, body.reason).await
 }
 
 async fn reschedule(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -114,19 +114,22 @@ async fn reschedule(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let offset = body
         .due_at
         .and_then(|_| actions::executions::due_offset(&api));
-    move_to(&api, &call, (Some(due_at), offset), body.reason).await
+    move_to(&api, &call, Some(due_at), offset, body.reason).await
 }
 
 async fn move_to(
     api: &Arc<Api>,
     call: &Call,
-    due: (Option<Timestamp>, Option<i64>),
+    due_at: Option<Timestamp>,
+    due_offset: Option<i64>,
     reason: Option<String>,
 ) -> Result<Reply, Error> {
     let purpose = api.write_context(call, reason)?;
     let (tenant, id) = (call.tenant()?, call.execution()?);
     let target = (tenant.clone(), id.clone());
-    let done = actions::executions::reschedule_execution(api, call, target, due, &purpose).await?;
+    let done =
+        actions::executions::reschedule_execution(api, call, target, due_at, due_offset, &purpose)
+            .await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };

@@ -1,6 +1,6 @@
 //! Adds the limits and defaults of request fields to the OpenAPI schemas.
 //!
-//! Limits come from `forwarder::limits` and defaults from `validate::defaults`. The types of `wire` declare neither, so each
+//! Limits come from `wire::limits` and defaults from `validate::defaults`. The types of `wire` declare neither, so each
 //! number is defined once.
 
 use serde_json::{Map, Value};

@@ -245,8 +245,8 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
         }
         let size = PageLimits::of(query.page_size - items.len());
         let start = place.filter(|_| !is_open);
-        let lapsed = (row.incarnation, lapsed.as_slice());
-        let found = listing.occurrence_history((tenant, &id), lapsed, start, size)?;
+        let found =
+            listing.occurrence_history((tenant, &id), row.incarnation, &lapsed, start, size)?;
         items.extend(found.items.iter().map(occurrence_row_out));
         let next = found.next.map(|next| [&[ENDED], next.as_slice()].concat());
         Ok(wire::Page {

@@ -251,7 +251,7 @@ impl<'a> TreeBuilder<'a> {
             children,
         };
         if anchor != 0 {
-            self.charge(node.size(), line, depth)?;
+            self.charge(&node, line, depth)?;
             self.anchors.insert(anchor, node.clone());
         }
         Ok(Some(node))
@@ -272,15 +272,11 @@ impl<'a> TreeBuilder<'a> {
             return Err((line, reason.to_owned()));
         };
         copy.move_to(line);
-        self.charge(copy.size(), line, depth).map(|()| copy)
+        self.charge(&copy, line, depth).map(|()| copy)
     }
 
-    fn charge(
-        &mut self,
-        (bytes, levels): (usize, usize),
-        line: usize,
-        depth: usize,
-    ) -> Result<(), LineError> {
+    fn charge(&mut self, node: &YamlNode, line: usize, depth: usize) -> Result<(), LineError> {
+        let (bytes, levels) = node.size();
         self.copied += bytes;
         if self.copied <= self.allowed && depth + levels <= DEPTH_MAX {
             return Ok(());

@@ -1,6 +1,6 @@
 //! Serves claims: holds a worker's request until there is work for it, and responds with the leases.
 //!
-//! `grants` picks the work, `ready_queues` keeps the heads of the ready queues in memory, and `parked` finds work for free
+//! `grants` picks the work, `ready_queues` keeps the heads of the ready queues in memory, and `parked_jobs` finds work for free
 //! slots of concurrency keys.
 
 mod grants;

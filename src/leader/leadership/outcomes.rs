@@ -107,7 +107,7 @@ impl Leadership {
     }
 
     fn on_part_outcome(&mut self, group: u64, position: usize, token: u64, outcome: Outcome) {
-        if let Some(whole) = self.term.add_outcome(group, position, (token, outcome)) {
+        if let Some(whole) = self.term.add_outcome(group, position, token, outcome) {
             self.respond_to_group(whole);
         }
     }

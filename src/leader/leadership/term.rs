@@ -189,11 +189,12 @@ impl TermContext {
         &mut self,
         group: u64,
         position: usize,
-        outcome: (u64, Outcome),
+        token: u64,
+        outcome: Outcome,
     ) -> Option<CommandGroup> {
         let waiting = self.groups.get_mut(&group)?;
         if let Some(slot) = waiting.outcomes.get_mut(position)
-            && slot.replace(outcome).is_none()
+            && slot.replace((token, outcome)).is_none()
         {
             waiting.left = waiting.left.saturating_sub(1);
         }

@@ -63,7 +63,7 @@ pub struct Seen {
     pub basis: Revision,
 }
 
-/// Creates or replaces a schedule. Identical content returns `unchanged`. Unless the request has `drop_pending`, an
+/// Creates or replaces a schedule. Identical content returns `unchanged`. Unless the request has `pending=drop`, an
 /// earlier command in the same batch fires the occurrences that were already due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSchedule {

@@ -97,8 +97,12 @@ fn check_token(
                     .get(row.spec.parent.as_ref().unwrap_or(&row.id))?;
                 root.spec.tenants.as_ref()
             };
-            let limit = (Quota::Tokens, TOKENS_MAX as u64);
-            within_share_of(limit, parent.and_then(tenants_of), live().map(tenants_of))?;
+            within_share_of(
+                Quota::Tokens,
+                TOKENS_MAX as u64,
+                parent.and_then(tenants_of),
+                live().map(tenants_of),
+            )?;
         }
     }
     within(Quota::Tokens, TOKENS_MAX as u64, live().count() as u64)

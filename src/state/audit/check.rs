@@ -58,7 +58,8 @@ struct AuditScan<'a> {
 #[must_use]
 pub fn check(
     view: &dyn View,
-    (cluster, token): (&ClusterState, u64),
+    cluster: &ClusterState,
+    token: u64,
     position: Option<&[u8]>,
     size: PageLimits,
 ) -> Option<PageOf<AuditCheckItem>> {

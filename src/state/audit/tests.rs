@@ -28,10 +28,10 @@ fn fill_audit_log(world: &mut StateFixture) {
 
 /// Verifies the whole audit log, in pages of two items.
 fn check_all_pages(world: &StateFixture, view: &dyn View) -> Vec<AuditCheckItem> {
-    let state = (&world.state.cluster, log_index_of(&world.state));
+    let (cluster, index) = (&world.state.cluster, log_index_of(&world.state));
     let (mut all, mut position) = (Vec::new(), None::<Vec<u8>>);
     loop {
-        let page = check(view, state, position.as_deref(), PageLimits::of(2)).unwrap();
+        let page = check(view, cluster, index, position.as_deref(), PageLimits::of(2)).unwrap();
         all.extend(page.items);
         position = page.next;
         if position.is_none() {

@@ -57,7 +57,9 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     };
     // The leader has consumed this due entry, so a further step needs a new one.
     context.rearm(
-        (entry.tenant, DueKind::Batch, &entry.id),
+        entry.tenant,
+        DueKind::Batch,
+        &entry.id,
         &mut batch.due_key,
         None,
     );
@@ -316,7 +318,9 @@ pub(crate) fn remove(
         return store(context, batch);
     }
     context.rearm(
-        (tenant, DueKind::Batch, id.as_str()),
+        tenant,
+        DueKind::Batch,
+        id.as_str(),
         &mut batch.due_key,
         None,
     );

@@ -37,7 +37,9 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         return Ok(false);
     };
     context.rearm(
-        (entry.tenant, DueKind::Join, &entry.id),
+        entry.tenant,
+        DueKind::Join,
+        &entry.id,
         &mut join.due_key,
         None,
     );

@@ -76,7 +76,9 @@ pub(crate) fn store(
 ) -> Result<(), Fault> {
     let name = join.run.join_name(&join.schedule);
     context.rearm(
-        (join.tenant, DueKind::Join, &name),
+        join.tenant,
+        DueKind::Join,
+        &name,
         &mut join.due_key,
         Some(due_at),
     );
@@ -86,6 +88,6 @@ pub(crate) fn store(
 /// Deletes a join and its entry in the due index.
 pub(crate) fn remove(context: &mut Context<'_>, mut join: Join) {
     let name = join.run.join_name(&join.schedule);
-    context.rearm((join.tenant, DueKind::Join, &name), &mut join.due_key, None);
+    context.rearm(join.tenant, DueKind::Join, &name, &mut join.due_key, None);
     context.delete(Family::Live, keys::join(join.tenant, &name));
 }

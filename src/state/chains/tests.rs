@@ -55,7 +55,8 @@ fn run_all(world: &mut StateFixture, schedules: &[&str]) {
 fn occurrences(world: &StateFixture, id: &str) -> Vec<String> {
     let page = ListReader::of_world(world).occurrence_history(
         (TENANT, &name(id)),
-        (0, &[]),
+        0,
+        &[],
         None,
         PageLimits::of(100),
     );

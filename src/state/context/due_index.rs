@@ -31,7 +31,9 @@ impl Context<'_> {
     /// due.
     pub fn rearm(
         &mut self,
-        (tenant, kind, id): (TenantNo, DueKind, &str),
+        tenant: TenantNo,
+        kind: DueKind,
+        id: &str,
         key: &mut Option<DueKey>,
         at: Option<Timestamp>,
     ) {

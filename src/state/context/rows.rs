@@ -33,7 +33,8 @@ impl Context<'_> {
         let found = history::find_final(
             &mut |family, key| View::get(&self.txn, family, key),
             &self.state.cluster,
-            (self.now, &near),
+            self.now,
+            &near,
             tenant,
             id,
         )?;

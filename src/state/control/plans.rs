@@ -84,9 +84,9 @@ fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str 
 fn audit_verdict(context: &mut Context<'_>, plan: &ChangePlan) -> Result<(), Fault> {
     let text = evaluation_summary::describe(&plan.evaluation)
         .filter(|_| context.has(feature::POLICY_EVIDENCE));
-    let record = ("plan.verdict", plan.frozen.hash.clone());
+    let hash = plan.frozen.hash.clone();
     text.map_or(Ok(()), |text| {
-        context.audit_note(NO_TENANT, record, text, None)
+        context.audit_note(NO_TENANT, "plan.verdict", hash, text, None)
     })
 }
 

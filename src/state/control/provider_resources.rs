@@ -200,12 +200,7 @@ pub(super) fn store(context: &mut Context<'_>, machine: Reconciler<'_>) -> Resul
     let Reconciler { row, evidence, .. } = machine;
     let tenant = owner_of(context, &row.name);
     for (action, note) in evidence {
-        context.audit_note(
-            tenant,
-            (action, row.name.to_string()),
-            note.text,
-            note.detail,
-        )?;
+        context.audit_note(tenant, action, row.name.to_string(), note.text, note.detail)?;
     }
     let former = ResourceRegistry(&context.txn)
         .reconciliation(&row.name)?

@@ -53,7 +53,7 @@ pub(super) fn rename(
     let tenant = provider_resources::owner_of(context, to);
     for name in [from, to] {
         let text = format!("{from} is now {to}");
-        context.audit_note(tenant, ("resource.rename", name.to_string()), text, None)?;
+        context.audit_note(tenant, "resource.rename", name.to_string(), text, None)?;
     }
     Ok(())
 }

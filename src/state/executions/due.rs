@@ -6,7 +6,7 @@ use crate::batches::host_deadlines;
 use crate::context::{Context, CountedState};
 use crate::finishing::{self, ExecutionEnd};
 use crate::memory::MemoryState;
-use crate::notifications::alarm;
+use crate::notifications::{alarm, delayed};
 use crate::prefetch::PrefetchKeys;
 use crate::{batches, chains, dependencies};
 use punctual_base::canary::planted;
@@ -62,6 +62,7 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     let is_early = entry.key.at > context.now && !planted("ready_before_its_time");
     match entry.kind {
         DueKind::Alarm => return Ok(!is_early && alarm::on_timer(context, entry)?),
+        DueKind::Notification => return Ok(!is_early && delayed::on_timer(context, entry)?),
         DueKind::Batch => return Ok(!is_early && batches::step(context, entry)?),
         DueKind::Join => return Ok(!is_early && chains::step(context, entry)?),
         _ => {}
@@ -106,8 +107,8 @@ fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), F
     let look_at = host_deadlines::next_check_at(context, &mut execution)?;
     if is_strict_host && look_at > Some(context.now) {
         let (tenant, id) = (execution.tenant, &execution.id);
-        let owner = (tenant, DueKind::StartDeadline, id.as_str());
-        context.rearm(owner, &mut execution.due_key, look_at);
+        let kind = DueKind::StartDeadline;
+        context.rearm(tenant, kind, id.as_str(), &mut execution.due_key, look_at);
         return context.put(Family::Live, keys::execution(tenant, id), &execution);
     }
     let has_time = execution

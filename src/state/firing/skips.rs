@@ -58,7 +58,10 @@ pub(crate) fn key_of(now: Timestamp, schedule: &Schedule, record: &SkipRecord) -
         class.bucket(now),
         schedule.tenant,
         &schedule.id,
-        (record.from, schedule.incarnation),
+        keys::OccurrenceTime {
+            at: record.from,
+            incarnation: schedule.incarnation,
+        },
         record.reason,
     )
 }

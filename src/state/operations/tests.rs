@@ -109,7 +109,7 @@ fn a_dead_letter_is_found_in_few_reads_and_its_neighbour_in_one() {
             punctual_store::View::get(&world.store, family, key)
         };
         let found =
-            crate::history::find_final(get, &world.state.cluster, (now, near), TENANT, &letter);
+            crate::history::find_final(get, &world.state.cluster, now, near, TENANT, &letter);
         let (class, bucket, _) = found.expect("reads").expect("it is there");
         (reads, (class, bucket))
     };

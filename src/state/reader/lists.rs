@@ -27,6 +27,7 @@ pub use selector::{JobSelector, has_label};
 
 use std::sync::Arc;
 
+use self::prefix_scan::ScanFrom;
 use crate::history::HistoryBucket;
 use crate::memory::read;
 use crate::reader::StoredExecution;
@@ -43,7 +44,7 @@ use punctual_model::lease::Lease;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{Schedule, ScheduleStatus, SkipRecord};
 use punctual_store::value::{self, StoredRow};
-use punctual_store::{Direction, Family, View, keys};
+use punctual_store::{Family, View, keys};
 
 /// Rows fetched at a time while filtering.
 const CHUNK: usize = 256;
@@ -108,7 +109,7 @@ impl ListReader {
         let range = |tag| [&named_prefix(tag, tenant), beginning.as_bytes()].concat();
         let (prefix, statuses) = (range(keys::SCHEDULE), range(keys::STATUS));
         let page = PageBuilder::new(size);
-        self.filtered(&prefix, (after, Direction::Forward), page, |rows| {
+        self.filtered(&prefix, ScanFrom::after(after), page, |rows| {
             let values = self.related_rows(&statuses, rows)?;
             let mut out = Vec::with_capacity(rows.len());
             for ((_, bytes), status) in rows.iter().zip(values) {
@@ -156,7 +157,7 @@ impl ListReader {
             page.try_push(present);
         }
         let start = Some(before.unwrap_or(&newest));
-        let page = self.filtered(&prefix, (start, Direction::Backward), page, |rows| {
+        let page = self.filtered(&prefix, ScanFrom::before(start), page, |rows| {
             rows.iter()
                 .map(|(_, bytes)| convert(bytes).map(Some))
                 .collect()
@@ -180,7 +181,8 @@ impl ListReader {
 
     fn walk_open(
         &self,
-        (tenant, beginning): (TenantNo, &str),
+        tenant: TenantNo,
+        beginning: &str,
         before: Option<&[u8]>,
         page: PageBuilder<StoredExecution>,
         mut keep: impl FnMut(&StoredExecution) -> bool,
@@ -188,7 +190,7 @@ impl ListReader {
         let range = |tag| [&named_prefix(tag, tenant), beginning.as_bytes()].concat();
         let (prefix, leases) = (range(keys::EXECUTION), range(keys::LEASE));
         let size = page.size;
-        self.filtered(&prefix, (before, Direction::Backward), page, |rows| {
+        self.filtered(&prefix, ScanFrom::before(before), page, |rows| {
             let values = self.related_rows(&leases, rows)?;
             let mut out = Vec::with_capacity(rows.len());
             for ((_, bytes), lease) in rows.iter().zip(values) {
@@ -242,7 +244,7 @@ impl ListReader {
         }
         let older = older.as_str().as_bytes();
         let start = before.map_or(older, |before| before.min(older));
-        self.walk_open((tenant, ""), Some(start), page, |found| {
+        self.walk_open(tenant, "", Some(start), page, |found| {
             let occurrence = found.execution().occurrence.as_ref();
             occurrence.is_some_and(|o| o.schedule == *schedule) && keep(found)
         })
@@ -257,7 +259,8 @@ impl ListReader {
     pub fn occurrence_history(
         &self,
         (tenant, schedule): (TenantNo, &ScheduleId),
-        (incarnation, lapsed): (u64, &[SkipRecord]),
+        incarnation: u64,
+        lapsed: &[SkipRecord],
         before: Option<&[u8]>,
         size: PageLimits,
     ) -> Result<PageOf<LedgerRow>, Fault> {
@@ -270,8 +273,11 @@ impl ListReader {
         );
         unwritten.is_done = true;
         for record in lapsed {
-            let (at, reason) = ((record.from, incarnation), record.reason);
-            let key = keys::skipped_occurrence(class, 0, tenant, schedule, at, reason);
+            let at = keys::OccurrenceTime {
+                at: record.from,
+                incarnation,
+            };
+            let key = keys::skipped_occurrence(class, 0, tenant, schedule, at, record.reason);
             let end = key.get(unwritten.prefix.len()..).unwrap_or_default();
             if before.is_none_or(|before| end < before) {
                 let record = record.clone();

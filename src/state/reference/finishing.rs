@@ -57,7 +57,7 @@ impl Model {
             row.state == ExecutionState::Ready && !row.parked
         };
         let key = self.open[name].row.template.concurrency_key.clone();
-        self.finish_with(name, state, reason, (Vec::new(), false));
+        self.finish_with(name, state, reason, Vec::new(), false);
         if let Some(key) = key.filter(|_| was_offered) {
             self.fill_slot(name.0, &key, 1);
         }
@@ -73,11 +73,12 @@ impl Model {
         name: &TenantAndId,
         state: ExecutionState,
         reason: FinalReason,
-        result: (Vec<u8>, bool),
+        result: Vec<u8>,
+        truncated: bool,
     ) {
-        let (done, place) = self.move_to_history(name, state, reason, result);
+        let (done, (class, bucket)) = self.move_to_history(name, state, reason, result, truncated);
         if done.execution.host().is_none() {
-            self.update_schedule_status(&done, place);
+            self.update_schedule_status(&done, class, bucket);
         }
     }
 
@@ -87,7 +88,8 @@ impl Model {
         name: &TenantAndId,
         state: ExecutionState,
         reason: FinalReason,
-        result: (Vec<u8>, bool),
+        result: Vec<u8>,
+        truncated: bool,
     ) -> (FinalExecution, (u8, u32)) {
         let OpenExecution { mut row, body, .. } = self.open.remove(name).expect("open");
         let was_tried = row.attempts_started > 0;
@@ -129,8 +131,8 @@ impl Model {
             execution: row,
             reason,
             finished_at: self.now,
-            result: result.0,
-            truncated: result.1,
+            result,
+            truncated,
             replayed_as: None,
             error_group: None,
         };
@@ -146,7 +148,7 @@ impl Model {
         (done, (class, bucket))
     }
 
-    pub(super) fn record_occurrence(&mut self, done: &FinalExecution, place: (u8, u32)) {
+    pub(super) fn record_occurrence(&mut self, done: &FinalExecution, class: u8, bucket: u32) {
         let row = &done.execution;
         let Some(occurrence) = &row.occurrence else {
             return;
@@ -165,8 +167,14 @@ impl Model {
             reason: done.reason,
             finished_at: done.finished_at,
         };
-        let at = (place.0, place.1, nominal_at);
-        let mut key = occurrence_key_of(name.0, &name.1, occurrence.incarnation, at);
+        let mut key = occurrence_key_of(
+            name.0,
+            &name.1,
+            occurrence.incarnation,
+            class,
+            bucket,
+            nominal_at,
+        );
         if is_manual {
             key.push(0xff);
             key.extend(row.id.as_str().as_bytes());
@@ -174,8 +182,8 @@ impl Model {
         self.history.insert(key, HistoryRow::Occurrence(ran));
     }
 
-    fn update_schedule_status(&mut self, done: &FinalExecution, place: (u8, u32)) {
-        self.record_occurrence(done, place);
+    fn update_schedule_status(&mut self, done: &FinalExecution, class: u8, bucket: u32) {
+        self.record_occurrence(done, class, bucket);
         let row = &done.execution;
         let schedule = row.occurrence.as_ref().map(|o| o.schedule.to_string());
         let name = (row.tenant.0, schedule.unwrap_or_default());

@@ -273,7 +273,9 @@ pub(super) fn occurrence_key(
         row.tenant.0,
         row.id.as_str(),
         row.incarnation,
-        (class, bucket, at),
+        class,
+        bucket,
+        at,
     )
 }
 
@@ -282,9 +284,10 @@ pub(super) fn occurrence_key_of(
     tenant: u32,
     id: &str,
     incarnation: u64,
-    place: (u8, u32, Timestamp),
+    class: u8,
+    bucket: u32,
+    at: Timestamp,
 ) -> Vec<u8> {
-    let (class, bucket, at) = place;
     let mut key = history_key(class, bucket, tenant, b'O');
     key.extend(id.as_bytes());
     key.push(0);

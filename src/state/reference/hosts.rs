@@ -243,7 +243,7 @@ impl Model {
             missed.len(),
             ended(ExecutionState::Cancelled).len(),
         );
-        self.finish_with(name, state, reason, (result.into_bytes(), false));
+        self.finish_with(name, state, reason, result.into_bytes(), false);
     }
 
     /// Replays the run of a batch that has not succeeded.

@@ -93,12 +93,8 @@ impl Model {
         row.cancel.get_or_insert(request);
         let row = row.clone();
         let reason = FinalReason::CancelRequested;
-        let (done, place) = self.move_to_history(
-            &name,
-            ExecutionState::Cancelled,
-            reason,
-            (Vec::new(), false),
-        );
+        let (done, (class, bucket)) =
+            self.move_to_history(&name, ExecutionState::Cancelled, reason, Vec::new(), false);
         planned.forget(id);
         let nominal_at = row.occurrence.as_ref().and_then(|o| o.nominal_at);
         let by_rule = [Cause::Due, Cause::CatchUp].contains(&row.cause);
@@ -120,7 +116,7 @@ impl Model {
             self.skip(planned, &record);
             planned.status.last_skip = None;
         } else {
-            self.record_occurrence(&done, place);
+            self.record_occurrence(&done, class, bucket);
             planned.count(&done, self.cluster.level());
         }
         let was_offered = row.state == ExecutionState::Ready && !row.parked;

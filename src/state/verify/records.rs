@@ -162,11 +162,12 @@ impl StateVerifier<'_> {
     }
 
     pub(super) fn audit_chain(&mut self) {
-        let state = (&self.memory.cluster, log_index_of(self.memory));
+        let log_index = log_index_of(self.memory);
         let mut position = None::<Vec<u8>>;
         while let Some(page) = audit::check(
             self.view,
-            state,
+            &self.memory.cluster,
+            log_index,
             position.as_deref(),
             PageLimits::of(super::PAGE_ROWS),
         ) {

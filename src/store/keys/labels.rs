@@ -13,11 +13,7 @@ type HistoryLocation = Option<(RetentionClass, u32)>;
 /// The start of the keys of all executions in `place` that have this label. The value is hashed to keep keys short, so a
 /// reader must compare it with the execution's own.
 #[must_use]
-pub fn label_prefix(
-    place: HistoryLocation,
-    tenant: TenantNo,
-    (name, value): (&str, &str),
-) -> Vec<u8> {
+pub fn label_prefix(place: HistoryLocation, tenant: TenantNo, name: &str, value: &str) -> Vec<u8> {
     let mut key = match place {
         None => with_u32(LABEL, tenant.0),
         Some((class, bucket)) => history(class, bucket, tenant, LABEL),

@@ -53,7 +53,8 @@ pub(super) fn seal(format: u8, version: u8, put: impl FnOnce(&mut Writer)) -> Ve
 /// Verifies a record made by [`seal`], and returns a reader for its fields. `what` names the record in errors.
 pub(super) fn unseal(
     bytes: &[u8],
-    expected: (u8, u8),
+    format: u8,
+    version: u8,
     what: &'static str,
 ) -> Result<Reader, Fault> {
     let Some((body, sum)) = bytes.split_last_chunk::<8>() else {
@@ -64,7 +65,7 @@ pub(super) fn unseal(
     }
     let mut r = Reader::new(Bytes::copy_from_slice(body), what);
     let found = (r.u8()?, r.u8()?);
-    if found != expected {
+    if found != (format, version) {
         return Err(Fault::UnknownFormat(format!("{what}, version {}", found.1)));
     }
     Ok(r)

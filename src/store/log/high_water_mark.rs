@@ -124,7 +124,7 @@ fn encode(record: &Witnessed) -> Vec<u8> {
 
 fn decode(bytes: &[u8]) -> Result<Witnessed, Fault> {
     let what = "the file that records the Raft log's last position";
-    let mut r = atomic_file::unseal(bytes, (FORMAT, VERSION), what)?;
+    let mut r = atomic_file::unseal(bytes, FORMAT, VERSION, what)?;
     let record = Witnessed::take(&mut r)?;
     r.end()?;
     Ok(record)

@@ -67,7 +67,7 @@ fn encode(mark: u64, logs: &BTreeMap<u64, Witnessed>) -> Vec<u8> {
 
 fn decode(bytes: &[u8]) -> Result<(u64, BTreeMap<u64, Witnessed>), Fault> {
     let what = "the file `remembered` (the other nodes' last known log positions)";
-    let mut r = atomic_file::unseal(bytes, (FORMAT, VERSION), what)?;
+    let mut r = atomic_file::unseal(bytes, FORMAT, VERSION, what)?;
     let (mark, mut logs) = (r.u64()?, BTreeMap::new());
     for _ in 0..r.count(10)? {
         logs.insert(r.u64()?, Witnessed::take(&mut r)?);

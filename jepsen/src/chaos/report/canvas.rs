@@ -22,6 +22,13 @@ pub(super) const ROW: i64 = 16;
 /// A position in pixels: x from the start of the run, and y down from the top of the plot.
 type Point = (i64, i64);
 
+/// The top position and height of a row or bar, in pixels.
+#[derive(Clone, Copy)]
+pub(super) struct Band {
+    pub(super) y: i64,
+    pub(super) height: i64,
+}
+
 pub(super) struct Canvas {
     pub(super) span: i64,
     height: i64,
@@ -63,7 +70,10 @@ impl Canvas {
             canvas.bar(
                 fault.start,
                 fault.end,
-                (top, height - top),
+                Band {
+                    y: top,
+                    height: height - top,
+                },
                 &format!("{colour}1c"),
                 &tip,
             );
@@ -95,16 +105,19 @@ impl Canvas {
     }
 
     /// Labels row `n`, and returns its top position and height.
-    pub(super) fn row(&mut self, n: usize, name: &str) -> (i64, i64) {
+    pub(super) fn row(&mut self, n: usize, name: &str) -> Band {
         self.level(signed(n) * ROW + ROW / 2, name);
-        (signed(n) * ROW + 2, ROW - 4)
+        Band {
+            y: signed(n) * ROW + 2,
+            height: ROW - 4,
+        }
     }
 
     pub(super) fn bar(
         &mut self,
         from: i64,
         to: i64,
-        (y, height): (i64, i64),
+        Band { y, height }: Band,
         colour: &str,
         tip: &str,
     ) {

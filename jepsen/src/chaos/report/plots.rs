@@ -1,6 +1,6 @@
 //! Draws the plots of the HTML report, such as leadership, latency and request rate.
 
-use super::canvas::{Canvas, ROW};
+use super::canvas::{Band, Canvas, ROW};
 use super::escaped;
 use crate::chaos::check::{HistoryView, grouped, runs_of_moved, targets};
 use crate::chaos::history::{HistoryOp, MS, Outcome};
@@ -48,7 +48,7 @@ fn leaders(facts: &HistoryView) -> String {
                 &format!("term {}", same[0].value["term"]),
             );
             if colour == GREEN && canvas.x(to) - canvas.x(from) > 14 {
-                canvas.label(canvas.x(from) + 2, row.0 + 2, "#ffffff", &term.to_string());
+                canvas.label(canvas.x(from) + 2, row.y + 2, "#ffffff", &term.to_string());
             }
         }
     }
@@ -263,7 +263,7 @@ fn runs(calls: &[HistoryOp], whole: &HistoryView) -> Option<String> {
             (run.text("schedule_id"), run.int("nominal_at"))
         });
         for (schedule, targets) in targets(&facts) {
-            let (y, _) = canvas.row(n, &format!("{workload} {schedule}"));
+            let Band { y, .. } = canvas.row(n, &format!("{workload} {schedule}"));
             n += 1;
             for target in targets {
                 let start = runs
@@ -278,9 +278,24 @@ fn runs(calls: &[HistoryOp], whole: &HistoryView) -> Option<String> {
                     ),
                     None => (RED, format!("{target} did not run")),
                 };
-                canvas.bar(due, due + SECOND * 3 / 4, (y, 8), colour, &tip);
+                canvas.bar(
+                    due,
+                    due + SECOND * 3 / 4,
+                    Band { y, height: 8 },
+                    colour,
+                    &tip,
+                );
                 if let Some(start) = start {
-                    canvas.bar(start, start, (y + 6, 6), BLACK, &tip);
+                    canvas.bar(
+                        start,
+                        start,
+                        Band {
+                            y: y + 6,
+                            height: 6,
+                        },
+                        BLACK,
+                        &tip,
+                    );
                 }
             }
         }
@@ -304,7 +319,10 @@ fn moves(facts: &HistoryView) -> Option<String> {
             canvas.bar(
                 moved.value.int("start"),
                 moved.end,
-                (row.0 + 3, 6),
+                Band {
+                    y: row.y + 3,
+                    height: 6,
+                },
                 GREY,
                 &tip,
             );

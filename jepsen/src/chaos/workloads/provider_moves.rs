@@ -118,7 +118,7 @@ impl WorkloadRunner<'_> {
         ))
     }
 
-    fn manifest(&self, (id, period): (&str, i64), provider: &str) -> Value {
+    fn manifest(&self, id: &str, period: i64, provider: &str) -> Value {
         let (name, cron) = (
             format!("{}/{id}", self.queue),
             format!("*/{period} * * * * *"),
@@ -143,7 +143,7 @@ impl WorkloadRunner<'_> {
         for (round, to) in [NATIVE, OUTSIDE].into_iter().cycle().skip(n).enumerate() {
             let mut value =
                 json!({"id": id, "period": period * 1000, "to": to, "start": run.history.now()});
-            let request = plan(id, &self.manifest(CRONS[n], to));
+            let request = plan(id, &self.manifest(id, period, to));
             loop {
                 let health = client
                     .repeat("health", value.clone(), &self.health(id))

@@ -23,7 +23,8 @@ pub(in crate::worker) fn size_of(items: &[LogItem]) -> usize {
 pub(in crate::worker) async fn post_with_logs<B: Serialize + Sync, T: DeserializeOwned>(
     client: &Client,
     call: Call,
-    (worker_id, body): (&str, &B),
+    worker_id: &str,
+    body: &B,
     logs: Vec<LogItem>,
 ) -> Result<Answer<T>, Error> {
     if !logs.is_empty() {

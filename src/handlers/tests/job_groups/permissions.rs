@@ -7,8 +7,8 @@ use crate::testing::each;
 use crate::tests::access::created;
 use crate::tests::plans::TestUser;
 
-async fn limited(admin: &TestUser, name: &str, scope: (&str, &str)) -> TestUser {
-    let token = json!({"token": name, "roles": ["operator", "worker"], scope.0: [scope.1]});
+async fn limited(admin: &TestUser, name: &str, field: &str, allowed: &str) -> TestUser {
+    let token = json!({"token": name, "roles": ["operator", "worker"], field: [allowed]});
     TestUser(
         admin.0.clone(),
         created(&admin.0, &admin.1, &token.to_string()).await,
@@ -18,7 +18,7 @@ async fn limited(admin: &TestUser, name: &str, scope: (&str, &str)) -> TestUser 
 #[tokio::test]
 async fn batches_and_parents_in_other_queues_do_not_exist() {
     let admin = TestUser::admin().await;
-    let team = limited(&admin, "team", ("queues", "mine")).await;
+    let team = limited(&admin, "team", "queues", "mine").await;
     let batches = format!("{TENANT}/batches");
     let theirs = admin
         .ask("POST", &batches, json!({"queue": "theirs"}))
@@ -76,7 +76,7 @@ async fn batches_and_parents_in_other_queues_do_not_exist() {
 #[tokio::test]
 async fn include_upstream_needs_access_to_every_ancestor() {
     let admin = TestUser::admin().await;
-    let team = limited(&admin, "team", ("queues", "mine")).await;
+    let team = limited(&admin, "team", "queues", "mine").await;
     let path = |name: &str| format!("{TENANT}/schedules/{name}");
     let root = json!({"queue": "theirs", "rule": {"every": "1h"}});
     admin.ask("PUT", &path("root"), root).await.must(201);
@@ -91,8 +91,8 @@ async fn include_upstream_needs_access_to_every_ancestor() {
 async fn a_tenant_retires_only_its_own_hosts() {
     let admin = TestUser::admin().await;
     let (a, b) = (
-        limited(&admin, "a", ("tenants", "a-1")).await,
-        limited(&admin, "b", ("tenants", "b-1")).await,
+        limited(&admin, "a", "tenants", "a-1").await,
+        limited(&admin, "b", "tenants", "b-1").await,
     );
     for (who, host) in [(&a, "own"), (&b, "other"), (&admin, "shared")] {
         let claim = json!({"worker_id": host, "queues": ["default"], "wait_ms": 0, "labels": {"host": host}});

@@ -6,6 +6,7 @@
 //! 2. Seeking to one tenant's records in one bucket counts as an examined row. This limits a page's cost even with ten
 //!    thousand tenants, but the page may be short.
 
+use super::prefix_scan::ScanFrom;
 use super::{BucketCursor, EXAMINED_MAX, ListReader, PageLimits, PageOf};
 use crate::audit::{self, AuditCheckItem};
 use crate::history::kept_buckets;
@@ -13,7 +14,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_model::history::{AuditRecord, DeletedTenant};
-use punctual_store::{Direction, Family, keys, value};
+use punctual_store::{Family, keys, value};
 
 /// Length in bytes of the bucket number that starts a page position.
 const BUCKET_LEN: usize = 4;
@@ -47,7 +48,8 @@ impl ListReader {
     ) -> Option<PageOf<AuditCheckItem>> {
         audit::check(
             self.view.as_ref(),
-            (&self.cluster, self.log_index),
+            &self.cluster,
+            self.log_index,
             position,
             size,
         )
@@ -62,7 +64,7 @@ impl ListReader {
         for bucket in kept_buckets(&self.cluster, audit::class(), self.now) {
             let prefix = keys::deleted_tenants(audit::class(), bucket);
             let (all, want) = (
-                (None, Direction::Backward),
+                ScanFrom::before(None),
                 EXAMINED_MAX.saturating_sub(found.len()),
             );
             for (_, row) in self

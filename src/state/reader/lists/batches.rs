@@ -1,6 +1,7 @@
 //! Lists batches and their members, and looks up the outcome of one scheduled time.
 
 use super::page::PageBuilder;
+use super::prefix_scan::ScanFrom;
 use super::{ListReader, PageLimits, PageOf};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
@@ -8,8 +9,8 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::batch::{BatchId, BatchTask, JobBatch, Member};
 use punctual_model::execution::Cause;
 use punctual_model::history::LedgerRow;
+use punctual_store::keys;
 use punctual_store::value::{self, StoredRow};
-use punctual_store::{Direction, keys};
 
 /// Maximum number of occurrence history rows searched for the outcome of one scheduled time.
 const OCCURRENCE_ROWS: usize = 50;
@@ -29,7 +30,7 @@ impl ListReader {
         let keep = |batch: &JobBatch| !batch.has_task(BatchTask::Remove) && keep(batch);
         self.page_of(
             &keys::of_tenant(keys::BATCH, tenant),
-            (before, Direction::Backward),
+            ScanFrom::before(before),
             size,
             keep,
         )
@@ -49,7 +50,7 @@ impl ListReader {
     ) -> Result<PageOf<Member>, Fault> {
         self.page_of(
             &keys::member(tenant, batch, ""),
-            (after, Direction::Forward),
+            ScanFrom::after(after),
             size,
             keep,
         )
@@ -58,7 +59,7 @@ impl ListReader {
     fn page_of<T: StoredRow>(
         &self,
         prefix: &[u8],
-        from: (Option<&[u8]>, Direction),
+        from: ScanFrom<'_>,
         size: PageLimits,
         mut keep: impl FnMut(&T) -> bool,
     ) -> Result<PageOf<T>, Fault> {
@@ -85,7 +86,8 @@ impl ListReader {
         let before = at.plus(Millis(1)).since(Timestamp::MIN).0.to_be_bytes();
         let page = self.occurrence_history(
             (tenant, schedule),
-            (0, &[]),
+            0,
+            &[],
             Some(&before),
             PageLimits::of(OCCURRENCE_ROWS),
         )?;

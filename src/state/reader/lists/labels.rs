@@ -1,29 +1,39 @@
 //! Reads executions through a tenant's label index. Pages have the same order and positions as those of a scan.
 
 use super::page::{PageBuilder, with_size};
+use super::prefix_scan::ScanFrom;
 use super::{ListReader, PageLimits, PageOf, named_prefix, open};
 use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
-use punctual_store::{Direction, Family, keys};
+use punctual_store::{Family, keys};
+
+/// Selects the executions that have a label, and whose ids start with `prefix`.
+#[derive(Clone, Copy)]
+pub(super) struct LabelSearch<'a> {
+    pub(super) name: &'a str,
+    pub(super) value: &'a str,
+    pub(super) prefix: &'a str,
+}
 
 impl ListReader {
-    /// Open executions that have `label` and whose ids start with `start`.
+    /// Open executions that match `search`.
     pub(super) fn labelled_open(
         &self,
-        (tenant, start): (TenantNo, &str),
-        label: (&str, &str),
+        tenant: TenantNo,
+        search: LabelSearch<'_>,
         before: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&StoredExecution) -> bool,
     ) -> Result<PageOf<StoredExecution>, Fault> {
-        let start = start.as_bytes();
-        let entries = [&keys::label_prefix(None, tenant, label), start].concat();
+        let start = search.prefix.as_bytes();
+        let label = keys::label_prefix(None, tenant, search.name, search.value);
+        let entries = [&label, start].concat();
         let row = |tag, rest: &[u8]| {
             let key = [&named_prefix(tag, tenant), start, rest].concat();
             self.view.get(Family::Live, &key)
         };
-        let from = (before, Direction::Backward);
+        let from = ScanFrom::before(before);
         self.filtered(&entries, from, PageBuilder::new(size), |entries| {
             let (mut items, mut count, mut bytes) = (Vec::new(), 0, 0);
             // Stop reading once the page will be full. The remaining entries are never reached.

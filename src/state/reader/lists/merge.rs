@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 
+use super::prefix_scan::ScanFrom;
 use crate::history::kept_buckets;
 use crate::reader::lists::page::{PageBuilder, SizedItem};
 use crate::reader::lists::{HistoryBucket, ListReader, PageLimits, PageOf};
 use punctual_base::fault::Fault;
 use punctual_model::retention::RetentionClass;
-use punctual_store::{Direction, Family};
+use punctual_store::Family;
 
 /// Rows fetched at a time from one bucket.
 const BUCKET_CHUNK: usize = 32;
@@ -83,7 +84,7 @@ impl ListReader {
         before: Option<&[u8]>,
         want: usize,
     ) -> Result<(), Fault> {
-        let from = (before, Direction::Backward);
+        let from = ScanFrom::before(before);
         let short = |bytes: &[u8]| (bytes.len() <= BUFFERED_ROW_BYTES).then(|| bytes.to_vec());
         let (rows, is_last) = self.chunk(Family::History, &bucket.prefix, from, want, short)?;
         bucket.is_done = is_last;

@@ -7,12 +7,36 @@ use super::{CHUNK, CHUNK_BYTES, ListReader, PageOf, Row, Rows};
 use punctual_base::fault::Fault;
 use punctual_store::{Direction, Family, KeyRange};
 
+/// Where a scan starts, and its direction.
+#[derive(Clone, Copy)]
+pub(super) struct ScanFrom<'a> {
+    /// The previous page's last key, without the prefix. `None` for the first page.
+    start: Option<&'a [u8]>,
+    direction: Direction,
+}
+
+impl<'a> ScanFrom<'a> {
+    pub(super) fn after(start: Option<&'a [u8]>) -> Self {
+        Self {
+            start,
+            direction: Direction::Forward,
+        }
+    }
+
+    pub(super) fn before(start: Option<&'a [u8]>) -> Self {
+        Self {
+            start,
+            direction: Direction::Backward,
+        }
+    }
+}
+
 impl ListReader {
     /// Scans a prefix of the `live` column family until the page is full or the limit on examined rows is reached.
     pub(super) fn filtered<T>(
         &self,
         prefix: &[u8],
-        (start, direction): (Option<&[u8]>, Direction),
+        ScanFrom { start, direction }: ScanFrom<'_>,
         mut page: PageBuilder<T>,
         mut convert: impl FnMut(&[Row]) -> Result<Vec<Option<SizedItem<T>>>, Fault>,
     ) -> Result<PageOf<T>, Fault> {
@@ -21,7 +45,10 @@ impl ListReader {
         let mut examined = 0;
         loop {
             let want = CHUNK.min(most.saturating_sub(examined)).max(1);
-            let from = (at.as_deref(), direction);
+            let from = ScanFrom {
+                start: at.as_deref(),
+                direction,
+            };
             let (rows, is_last) = self.chunk(Family::Live, prefix, from, want, <[u8]>::to_vec)?;
             for (row, item) in rows.iter().zip(convert(&rows)?) {
                 if page.is_full() || item.is_some_and(|item| !page.try_push(item)) {
@@ -45,7 +72,7 @@ impl ListReader {
         &self,
         family: Family,
         prefix: &[u8],
-        (start, direction): (Option<&[u8]>, Direction),
+        ScanFrom { start, direction }: ScanFrom<'_>,
         want: usize,
         take: impl Fn(&[u8]) -> V,
     ) -> Result<(Rows<V>, bool), Fault> {

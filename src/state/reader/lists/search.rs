@@ -1,6 +1,7 @@
 //! Searches executions with filters that narrow the scan. An id prefix selects a key range, a finish time or dead
 //! letter group selects buckets, and a label can use its index.
 
+use super::labels::LabelSearch;
 use super::page::{PageBuilder, with_size};
 use super::{ListReader, PageLimits, PageOf};
 use crate::reader::StoredExecution;
@@ -69,10 +70,20 @@ impl ListReader {
         size: PageLimits,
         keep: impl FnMut(&StoredExecution) -> bool,
     ) -> Result<PageOf<StoredExecution>, Fault> {
-        let range = (tenant, search.prefix.as_str());
+        let prefix = search.prefix.as_str();
         let mut page = match &search.indexed_label {
-            Some((name, value)) => self.labelled_open(range, (name, value), before, size, keep)?,
-            None => self.walk_open(range, before, PageBuilder::new(size), keep)?,
+            Some((name, value)) => self.labelled_open(
+                tenant,
+                LabelSearch {
+                    name,
+                    value,
+                    prefix,
+                },
+                before,
+                size,
+                keep,
+            )?,
+            None => self.walk_open(tenant, prefix, before, PageBuilder::new(size), keep)?,
         };
         // An empty position means that the id equals the prefix. That id comes last, so there is no next page.
         page.next.take_if(|rest| rest.is_empty());
@@ -95,7 +106,7 @@ impl ListReader {
         let rows = |(class, bucket)| [&keys::final_prefix(class, bucket, tenant), start].concat();
         let mut buckets = self.buckets(|class, bucket| match &search.indexed_label {
             Some((name, value)) => [
-                &keys::label_prefix(Some((class, bucket)), tenant, (name, value)),
+                &keys::label_prefix(Some((class, bucket)), tenant, name, value),
                 start,
             ]
             .concat(),

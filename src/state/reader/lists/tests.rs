@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 use crate::testkit::{StateFixture, TENANT, a_put, by_anyone, complete, create, minute, plan};
 use punctual_model::command::{Actor, Envelope};
+use punctual_store::Direction;
 use punctual_store::{KeyRange, MemStore, ScanVisitor, StateStore, WriteBatch};
 
 const ROWS: usize = 5_000;
@@ -134,7 +135,7 @@ fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
     );
     bounded(
         "ledger",
-        all.occurrence_history((TENANT, &s), (1, &[]), None, size)
+        all.occurrence_history((TENANT, &s), 1, &[], None, size)
             .unwrap()
             .next,
     );
