@@ -45,6 +45,29 @@ impl Claims {
         }
     }
 
+    /// The groups that a claim names. Zitadel sends them as the keys of an object.
+    pub(crate) fn groups(&self, path: &str) -> Vec<String> {
+        let names = |value: &Value| -> Vec<String> {
+            // Other values, as in `{"admin": false}` or `{"name": "sre"}`, do not make their key a group.
+            let is_held = |value: &Value| {
+                value.is_object()
+                    || value.as_bool() == Some(true)
+                    || value.as_array().is_some_and(|items| !items.is_empty())
+            };
+            let entries = value.as_object().into_iter().flatten();
+            entries
+                .filter(|(_, value)| is_held(value))
+                .map(|(name, _)| name.clone())
+                .collect()
+        };
+        let mut groups = self.values(path);
+        match find(&self.0, path) {
+            Some(Value::Array(items)) => groups.extend(items.iter().flat_map(names)),
+            other => groups.extend(other.into_iter().flat_map(names)),
+        }
+        groups
+    }
+
     /// Whether a value of the claim equals `wanted`, or starts with it if `wanted` ends in `*`.
     pub(crate) fn matches(&self, path: &str, wanted: &str) -> bool {
         self.values(path)

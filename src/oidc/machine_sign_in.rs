@@ -75,8 +75,16 @@ impl MachineSignIn {
             ))
         })?;
         if !accepts(rule, &claims) {
+            let has_ids = subject.starts_with("repo:") && subject.contains('@');
+            let expects_names = rule.claims.get("sub").is_some_and(|it| !it.contains('@'));
+            let advice = match has_ids && expects_names {
+                true => {
+                    "; GitHub puts ids in the subject of a new or renamed repository, so match repository_id instead of sub"
+                }
+                false => "",
+            };
             let detail = format!(
-                "the JWT of {subject:?} is valid, but its claims match no entry of oidc.machines"
+                "the JWT of {subject:?} is valid, but its claims match no entry of oidc.machines{advice}"
             );
             return Err(Error::NoAccess { name, detail });
         }

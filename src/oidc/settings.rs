@@ -140,7 +140,7 @@ impl MachineRule {
             wanted != "*" && !matches!(claim.as_str(), "iss" | "aud")
         };
         if !self.claims.iter().any(restricts) {
-            return Err("claims would accept every JWT of this issuer; add a condition such as claims = { sub = \"repo:acme/app:*\" }".into());
+            return Err("claims would accept every JWT of this issuer; add a condition on sub, or for GitHub one such as claims = { repository_id = \"456\" }".into());
         }
         self.grant().check()
     }

@@ -64,6 +64,43 @@ fn a_person_without_a_mapped_group_has_no_access() {
 }
 
 #[test]
+fn the_keys_of_an_object_are_groups_if_they_are_held() {
+    for (groups, has_access) in [
+        (json!({"staff": {"17": "example.com"}}), true),
+        (json!([{"staff": {"17": "example.com"}}]), true),
+        (json!({"staff": true}), true),
+        (json!({"staff": false, "shop": null, "billing": []}), false),
+        (json!({"other": {"staff": "staff"}}), false),
+    ] {
+        let claims = Claims(json!({"email": "a@example.com", "groups": groups}));
+        assert_eq!(
+            identify(&settings(), &claims).is_ok(),
+            has_access,
+            "{groups}"
+        );
+        assert!(!accepts(&machine(&json!({"groups": "staff"})), &claims));
+    }
+}
+
+#[test]
+fn a_denial_names_its_cause() {
+    for (mut claims, cause) in [
+        (json!({"_claim_names": {"groups": "src1"}}), "app roles"),
+        (json!({"hasgroups": true}), "too many groups"),
+        (json!({"iss": "https://accounts.google.com"}), "\"hd\""),
+        (json!({"groups": ["/staff"]}), "sent [\"/staff\"]"),
+        (json!({"_claim_names": {"address": "src1"}}), "oidc.scopes"),
+    ] {
+        claims["email"] = json!("a@example.com");
+        let error = identify(&settings(), &Claims(claims))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(cause), "{error}");
+        assert_eq!(error.contains("scopes"), cause == "oidc.scopes", "{error}");
+    }
+}
+
+#[test]
 fn a_person_cannot_take_the_name_of_a_token_or_a_machine() {
     let name = |email: &str, verified: Value| {
         let claims =

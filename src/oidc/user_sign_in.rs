@@ -11,6 +11,7 @@ use punctual_base::time::Timestamp;
 
 /// How much of a provider's error is shown.
 const ERROR_CHARACTERS: usize = 200;
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// Signs users in at the configured identity provider.
 pub struct UserSignIn {
@@ -187,6 +188,30 @@ impl UserSignIn {
     }
 }
 
+/// Explains why no entry of `oidc.groups` matched. The text follows the person's name.
+fn why_no_access(claim: &str, claims: &Claims) -> String {
+    if claims.has(claim) {
+        let sent = format!("{:?}", claims.groups(claim));
+        let sent: String = sent.chars().take(ERROR_CHARACTERS).collect();
+        return format!(
+            "is in no group that has access; ask an administrator to add one of your groups to oidc.groups. The provider sent {sent}"
+        );
+    }
+    // Entra ID replaces over 200 groups with a link (OpenID Connect Core, section 5.6.2), or with `hasgroups`.
+    let is_overage = claims.has(&format!("_claim_names.{claim}"))
+        || claim == "groups" && claims.matches("hasgroups", "true");
+    let advice = if is_overage {
+        "the account has too many groups to fit in a token (group overage). Use app roles with oidc.groups_claim = \"roles\", or send only the groups that are assigned to the application"
+    } else if claim == "hd" {
+        "sign in with a Google Workspace account"
+    } else if claims.text("iss") == Some(GOOGLE) {
+        "Google never sends groups, so set oidc.groups_claim to \"hd\" (the domain) or \"email\""
+    } else {
+        "check that the account has a group or role there, then check oidc.groups_claim and oidc.scopes"
+    };
+    format!("has no access, because the provider sent no claim {claim:?}; {advice}")
+}
+
 /// The name and permissions of the person with these verified claims.
 pub(crate) fn identify(settings: &Settings, claims: &Claims) -> Result<Identity, Error> {
     let claim = &settings.name_claim;
@@ -210,7 +235,7 @@ pub(crate) fn identify(settings: &Settings, claims: &Claims) -> Result<Identity,
             "the claim {claim:?} cannot be used as a name: it {why}; check oidc.name_claim"
         ))
     })?;
-    let groups = claims.values(&settings.groups_claim);
+    let groups = claims.groups(&settings.groups_claim);
     let rules = settings
         .groups
         .iter()
@@ -219,15 +244,7 @@ pub(crate) fn identify(settings: &Settings, claims: &Claims) -> Result<Identity,
         .map(GroupRule::grant)
         .reduce(|all, next| all.merge(&next))
     else {
-        let detail = match claims.has(&settings.groups_claim) {
-            true => format!(
-                "{name} is in no group that has access; ask an administrator to add one of your groups to oidc.groups"
-            ),
-            false => format!(
-                "{name} has no access, because the provider sent no claim {:?}; check oidc.scopes and oidc.groups_claim",
-                settings.groups_claim
-            ),
-        };
+        let detail = format!("{name} {}", why_no_access(&settings.groups_claim, claims));
         return Err(Error::NoAccess { name, detail });
     };
     Ok(Identity {
