@@ -57,7 +57,7 @@ pub use instant::parse_at;
 pub use local_time::WallTime;
 pub use preview::{COUNT_MAX, Occurrence, Preview, ZoneChange, preview};
 pub use query::{ExcludedOccurrences, FireTime, LostLocalTimes, OccurrenceCount};
-pub use rrule::parse::stored_rrule;
+pub use rrule::parse::{rrule_days, stored_rrule};
 pub use warnings::{WARNINGS, Warning};
 pub use zone::Zone;
 pub use zone_data::{ReleaseError, ZoneData};

@@ -29,6 +29,8 @@ pub(super) enum CalendarCommand {
         file: Option<PathBuf>,
         #[command(flatten)]
         days: CalendarDaysArgs,
+        #[command(flatten)]
+        filters: EventFilterArgs,
     },
     /// Add days to a calendar and keep the existing ones.
     Add(CalendarDaysArgs),
@@ -47,6 +49,19 @@ pub(super) enum CalendarCommand {
     },
     /// Delete a calendar that no schedule uses.
     Delete(CalendarNameArg),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct EventFilterArgs {
+    /// Take only the file's events that contain this text, ignoring case. FIELD is name, category or description. Repeatable.
+    #[arg(long, value_name = "[FIELD=]TEXT", requires = "file")]
+    only: Vec<String>,
+    /// Leave out the matching events. Same format as --only.
+    #[arg(long, value_name = "[FIELD=]TEXT", requires = "file")]
+    skip: Vec<String>,
+    /// Take the matching events as working days. Same format as --only.
+    #[arg(long, value_name = "[FIELD=]TEXT", requires = "file")]
+    workdays: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -95,8 +110,12 @@ pub(super) async fn run(
             .collect()
     };
     match verb {
-        CalendarCommand::Put { file, days } => {
-            let body = file.map(|path| read(&path, output)).transpose()?;
+        CalendarCommand::Put {
+            file,
+            days,
+            filters,
+        } => {
+            let body = file.map(|path| read(&path, filters, output)).transpose()?;
             let body = body.unwrap_or_default();
             let base = serde_json::to_string(&body).and_then(|text| serde_json::from_str(&text));
             let base = base
@@ -132,18 +151,8 @@ pub(super) async fn run(
                     .calendar_schedules(name, Some(size), cursor.as_deref())
                     .await
             };
-            let row = |it: &Schedule| {
-                let next = it
-                    .status
-                    .as_ref()
-                    .and_then(|status| Some(status.next.as_ref()?.due_at));
-                vec![
-                    it.schedule_id.clone().unwrap_or_default(),
-                    it.rule.in_short(),
-                    format_time(next),
-                ]
-            };
-            paging::list(&page, output, &["SCHEDULE", "RULE", "NEXT"], fetch, row).await?;
+            let headings = ["SCHEDULE", "RULE", "NEXT"];
+            paging::list(&page, output, &headings, fetch, schedule_row).await?;
         }
         CalendarCommand::Delete(which) => {
             let answer = client.delete_calendar(&which.calendar).await?;
@@ -155,19 +164,42 @@ pub(super) async fn run(
     Ok(Code::Ok)
 }
 
+fn schedule_row(it: &Schedule) -> Vec<String> {
+    let next = it
+        .status
+        .as_ref()
+        .and_then(|status| Some(status.next.as_ref()?.due_at));
+    vec![
+        it.schedule_id.clone().unwrap_or_default(),
+        it.rule.in_short(),
+        format_time(next),
+    ]
+}
+
 /// Reads a calendar in JSON, an iCalendar file or a list of dates.
-fn read(path: &Path, output: &Output) -> Result<Body, Failure> {
+fn read(path: &Path, filters: EventFilterArgs, output: &Output) -> Result<Body, Failure> {
+    let filters = holidays::Filters {
+        only: filters.only,
+        skip: filters.skip,
+        workdays: filters.workdays,
+    };
     let wrong = |why: String| Failure::usage(format!("{}: {why}", path.display()));
     let bytes = request_body::read_bytes(path)?;
     let bytes = text::to_utf8(&bytes).map_err(|why| wrong(why.to_string()))?;
-    // Only the dates of a holiday file matter, so its names may be in any encoding.
-    let lossy = String::from_utf8_lossy(&bytes);
-    let lossy = lossy.trim_start_matches(text::MARK).replace("\r\n", "\n");
-    if lossy.trim_start().starts_with('{') {
+    let lossy = holidays::decode(&bytes);
+    if holidays::is_json_calendar(&lossy) {
+        if filters != holidays::Filters::default() {
+            return Err(wrong(
+                "a JSON calendar has no events; omit --only, --skip and --workdays".into(),
+            ));
+        }
         let json = text::decode(&bytes).map_err(|why| wrong(why.to_string()))?;
         return Body::from_json(path, &json);
     }
-    let found = holidays::read(&lossy, SystemClock.wall()).map_err(wrong)?;
+    let found = holidays::read(&lossy, filters, SystemClock.wall()).map_err(wrong)?;
+    for event in &found.events {
+        output.note(event);
+    }
     for note in &found.notes {
         output.note(&format!("{}: {note}", path.display()));
     }

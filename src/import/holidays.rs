@@ -1,10 +1,15 @@
 //! Converts holiday files to the days of a Punctual calendar. It accepts iCalendar files and lists with one date per
 //! line, and does no I/O.
 //!
-//! Invariant: every day in the file becomes an excluded day, unless a note or an error explains why not.
+//! Invariant: every day in the file becomes an excluded day, unless a filter, a note or an error explains why not.
 
 mod date_list;
 mod ical_events;
+mod ical_file;
+mod ical_past;
+mod ical_rules;
+mod ical_time;
+mod selection;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +17,9 @@ use punctual_base::limits;
 use punctual_base::time::Timestamp;
 use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil};
 use punctual_crontab::{MONTHS, WEEKDAYS};
+use selection::{Action, Labels, Selection};
+
+pub use selection::Filters;
 
 /// A set of dates, as days since 1970-01-01.
 type DaySet = BTreeSet<i64>;
@@ -29,8 +37,10 @@ pub struct Holidays {
     pub exclude_rules: Vec<String>,
     /// The holidays that no yearly rule covers.
     pub exclude_dates: Vec<String>,
-    /// Exceptions: days that match a yearly rule but are not holidays in the file, such as those in `EXDATE`.
+    /// Working days, and days that match a yearly rule but are not holidays, such as those in `EXDATE`.
     pub include_dates: Vec<String>,
+    /// Lines for the user that show which events were taken.
+    pub events: Vec<String>,
     /// Notes for the user about omitted data.
     pub notes: Vec<String>,
 }
@@ -38,26 +48,115 @@ pub struct Holidays {
 /// The days and yearly patterns found in a holiday file.
 #[derive(Default)]
 struct ParsedHolidays {
+    today: i64,
+    selection: Selection,
     days: DaySet,
+    workdays: DaySet,
     patterns: BTreeSet<YearlyPattern>,
+    /// The upcoming days of the events, by their action and labels.
+    events: BTreeMap<(Action, String), DaySet>,
     notes: Vec<String>,
+}
+
+/// Converts a holiday file to text. Names in another encoding than UTF-8 do not stop the import.
+#[must_use]
+pub fn decode(bytes: &[u8]) -> String {
+    let mut joined = Vec::with_capacity(bytes.len());
+    for &byte in bytes {
+        // An iCalendar line may be folded inside a character (RFC 5545, section 3.1).
+        let fold = match (byte, joined.as_slice()) {
+            (0x80..=0xBF, [.., 0x80..=0xFF, b'\r', b'\n', b' ' | b'\t']) => 3,
+            (0x80..=0xBF, [.., 0x80..=0xFF, b'\n', b' ' | b'\t']) => 2,
+            _ => 0,
+        };
+        joined.truncate(joined.len() - fold);
+        joined.push(byte);
+    }
+    let text = String::from_utf8_lossy(&joined);
+    let text = text.trim_start_matches(punctual_base::text::MARK);
+    text.replace("\r\r\n", "\n")
+        .replace("\r\n", "\n")
+        .replace('\r', "\n")
+}
+
+/// Whether `text` is meant as a calendar in the API's JSON form, and not as a holiday file.
+#[must_use]
+pub fn is_json_calendar(text: &str) -> bool {
+    text.trim_start().starts_with('{') && date_list::names_by_date(text).is_none()
 }
 
 /// Reads an iCalendar file or a list of dates.
 ///
 /// # Errors
-/// The file cannot be read, names no day, or has more dates than a calendar may have.
-pub fn read(text: &str, now: Timestamp) -> Result<Holidays, String> {
-    let start = text.trim_start().get(..6);
-    let found = match start.is_some_and(|start| start.eq_ignore_ascii_case("BEGIN:")) {
-        true => ical_events::read(text)?,
-        false => date_list::read(text)?,
+/// The file cannot be read, names no day, or has more dates than a calendar may have. Or a filter matches no event.
+pub fn read(text: &str, filters: Filters, now: Timestamp) -> Result<Holidays, String> {
+    let mut found = ParsedHolidays {
+        today: now.millis().div_euclid(DAY_MS),
+        selection: Selection::new(filters),
+        ..ParsedHolidays::default()
     };
-    found.into_calendar(civil_from_days(now.millis().div_euclid(DAY_MS)).0)
+    let start = text.trim_start().get(..6);
+    match start.is_some_and(|start| start.eq_ignore_ascii_case("BEGIN:")) {
+        true => ical_events::read(text, &mut found)?,
+        false => date_list::read(text, &mut found)?,
+    }
+    found.selection.check()?;
+    if found.days.is_empty() && found.workdays.is_empty() {
+        return Err(
+            "no day is left to import; check the file's dates, and --only and --skip".into(),
+        );
+    }
+    found.into_calendar()
 }
 
 impl ParsedHolidays {
-    fn into_calendar(mut self, year: i64) -> Result<Holidays, String> {
+    fn add(&mut self, action: Action, labels: &Labels, days: &DaySet) {
+        let upcoming = self.events.entry((action, labels.summary())).or_default();
+        upcoming.extend(days.range(self.today..));
+        match action {
+            Action::Exclude => self.days.extend(days),
+            Action::Include => self.workdays.extend(days),
+            Action::Skip => {}
+        }
+    }
+
+    /// Records a skipped event without reading its days, which may be malformed.
+    fn skip(&mut self, labels: &Labels, is_upcoming: bool) {
+        let days = DaySet::from_iter(is_upcoming.then_some(self.today));
+        self.add(Action::Skip, labels, &days);
+    }
+
+    /// Lists the upcoming events with their next day, and counts the others.
+    fn report(&self) -> Vec<String> {
+        let upcoming = self
+            .events
+            .iter()
+            .filter_map(|((action, labels), days)| Some((*action, *days.first()?, labels)));
+        let line = |(action, day, labels): (Action, i64, &String)| {
+            let day = if action == Action::Skip {
+                String::new()
+            } else {
+                date(day)
+            };
+            format!("{}  {day:10}  {labels}", action.as_str())
+        };
+        let mut lines: Vec<_> = BTreeSet::from_iter(upcoming)
+            .into_iter()
+            .map(line)
+            .collect();
+        match self.events.len() - lines.len() {
+            0 => {}
+            _ if lines.is_empty() => {
+                lines.push("all events are in the past; check for a newer file".into())
+            }
+            past => lines.push(format!("past events that are not listed: {past}")),
+        }
+        lines
+    }
+
+    fn into_calendar(mut self) -> Result<Holidays, String> {
+        let (events, year) = (self.report(), civil_from_days(self.today).0);
+        self.days.retain(|day| !self.workdays.contains(day));
         let this_year = days_from_civil(year, 1, 1);
         let listed = self.days.len();
         self.days.retain(|day| (0..END).contains(day));
@@ -72,7 +171,9 @@ impl ParsedHolidays {
         // Calendar rules have no start year or exceptions, so list the days that they wrongly match. Past years do not
         // matter.
         let included = (this_year..END).filter(|day| !self.days.contains(day) && ruled(day));
-        let included: Vec<i64> = included.collect();
+        let included: DaySet = included
+            .chain(self.workdays.range(0..END).copied())
+            .collect();
         let max = limits::CALENDAR_DATES.longest();
         let limit = format!("a calendar holds at most {max} dates");
         if excluded.len() > max && excluded.first().is_some_and(|day| *day < this_year) {
@@ -98,9 +199,15 @@ impl ParsedHolidays {
             exclude_rules: patterns.iter().map(|pattern| pattern.rule()).collect(),
             exclude_dates: excluded.into_iter().map(date).collect(),
             include_dates: included.into_iter().map(date).collect(),
+            events,
             notes: self.notes,
         })
     }
+}
+
+/// The start of a text's first line, for messages.
+fn shorten(text: &str) -> String {
+    text.chars().take_while(|c| *c != '\n').take(60).collect()
 }
 
 fn date(day: i64) -> String {

@@ -7,8 +7,9 @@ mod rule_parts;
 
 use std::sync::Arc;
 
-use super::{FIRST_START, Freq, Rrule};
+use super::{FIRST_START, Freq, Rrule, successors};
 use crate::error::{Code, RuleError};
+use crate::excluded_days::NONE;
 use crate::local_time::{DAY, END_LOCAL_TIME};
 use crate::rrule::parse::rule_parts::RruleParts;
 use crate::unsupported_syntax::Notation;
@@ -93,6 +94,23 @@ pub(crate) fn parse(text: &str, given: ParseContext<'_>) -> Result<ParsedRrule, 
     rule.removed = dates(&lines, "EXDATE", |s| (!s.is_date).then(|| local(s)))?;
     rule.removed_days = dates(&lines, "EXDATE", |s| s.is_date.then_some(s.label / DAY))?;
     Ok(ParsedRrule { rule, zone })
+}
+
+/// The days on which the value of an `RRULE` recurs, from its start at `first` to `last` or the end of 2199. Days are
+/// counted from 1970. Unlike a schedule's rule, this one may start earlier.
+///
+/// # Errors
+/// The rule is not valid.
+pub fn rrule_days(
+    text: &str,
+    first: i64,
+    last: i64,
+) -> Result<impl Iterator<Item = i64> + use<>, RuleError> {
+    let mut rule = RruleParts::read(text)?.build(first * DAY, None)?;
+    rule.check_reachable()?;
+    rule.last = rule.last.min((last + 1) * DAY - 1);
+    let after = move |day: i64| Some(rule.next((day + 1) * DAY, &NONE)?.div_euclid(DAY));
+    Ok(successors(after(first - 1), after))
 }
 
 /// Joins folded lines: a line that begins with a space or tab continues the previous one.

@@ -1,36 +1,109 @@
 //! Parses a list with one date per line, typed by hand or saved from a spreadsheet. A line may contain other text too,
-//! such as the holiday's name.
+//! such as the holiday's name. Also parses a JSON array of dates, and a JSON object from dates to names.
 //!
 //! Invariant: only dates that start with the year are accepted, because 01/02/2032 means different days in different
 //! countries.
 
-use super::{ParsedHolidays, compact_date, day_of};
+use serde_json::{Map, Value};
+
+use super::selection::Labels;
+use super::{DaySet, ParsedHolidays, compact_date, day_of, shorten};
 
 const HOW: &str = "write one date on each line, with the year first: 2032-12-24";
 
-pub(super) fn read(text: &str) -> Result<ParsedHolidays, String> {
-    let mut found = ParsedHolidays::default();
-    // Also accept a JSON array of dates.
-    let lines = serde_json::from_str::<Vec<String>>(text)
-        .unwrap_or_else(|_| text.split(['\n', '\r']).map(str::to_owned).collect());
+const SEPARATORS: [char; 4] = [',', ';', '|', '\t'];
+
+/// Parses `text` if it is a JSON object with dates as keys.
+pub(super) fn names_by_date(text: &str) -> Option<Map<String, Value>> {
+    let object: Map<String, Value> = serde_json::from_str(text).ok()?;
+    object
+        .keys()
+        .any(|key| looks_like_date(key))
+        .then_some(object)
+}
+
+pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
+    let Some(object) = names_by_date(text) else {
+        return read_rows(text, found);
+    };
+    for (date, name) in &object {
+        // Another kind of value could mean that the day is not a holiday.
+        let (Some(day), Some(name)) = (day(date), name.as_str()) else {
+            return Err(format!(
+                "key {:?}: expected a date and a name, such as \"2032-01-01\": \"New Year\"",
+                shorten(date)
+            ));
+        };
+        add(day, name, found);
+    }
+    Ok(())
+}
+
+fn add(day: i64, name: &str, found: &mut ParsedHolidays) {
+    let is_padding = |c: char| c.is_whitespace() || c == '"' || SEPARATORS.contains(&c);
+    let labels = Labels {
+        name: name.trim_matches(is_padding).replace('\n', " "),
+        ..Labels::default()
+    };
+    let action = found.selection.action(&labels);
+    found.add(action, &labels, &DaySet::from([day]));
+}
+
+/// Splits the text into rows, each with the number of its first line. A quoted field may contain line breaks.
+fn rows(text: &str) -> Vec<(usize, String)> {
+    let mut rows: Vec<(usize, String)> = Vec::new();
+    let mut is_quoted = false;
+    for (number, line) in (1..).zip(text.lines()) {
+        // A line that starts with a date starts a row, so that a stray quote cannot hide it.
+        is_quoted &= !line
+            .split([',', ';', '|', '\t', ' '])
+            .next()
+            .is_some_and(looks_like_date);
+        match rows.last_mut().filter(|_| is_quoted) {
+            Some((_, row)) => *row += &format!("\n{line}"),
+            None => rows.push((number, line.to_owned())),
+        }
+        let mut may_open = true;
+        for c in line.chars() {
+            match c {
+                '#' if !is_quoted => break,
+                '"' if is_quoted || may_open => (is_quoted, may_open) = (!is_quoted, true),
+                ' ' => {}
+                _ => may_open = SEPARATORS.contains(&c),
+            }
+        }
+    }
+    rows
+}
+
+fn read_rows(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
+    let rows = match serde_json::from_str::<Vec<String>>(text) {
+        Ok(dates) => (1..).zip(dates).collect(),
+        Err(_) => rows(text),
+    };
     let mut headings = Vec::new();
-    for (number, line) in (1_usize..).zip(&lines) {
-        let line = line.split('#').next().unwrap_or_default();
+    for (number, row) in rows {
+        let mut is_quoted = false;
+        let starts_comment = |c: char| {
+            is_quoted ^= c == '"';
+            c == '#' && !is_quoted
+        };
+        let line = row.split(starts_comment).next().unwrap_or_default();
         let words = line.split(|c: char| c.is_whitespace() || ",;|\"'=[]".contains(c));
         let dates: Vec<&str> = words.filter(|word| looks_like_date(word)).collect();
         let wrong = |why: String| Err(format!("line {number}: {why}; {HOW}"));
         match dates[..] {
             [] if !line.contains(char::is_alphanumeric) => {}
-            [] if found.days.is_empty() => headings.push(number.to_string()),
+            [] if found.events.is_empty() => headings.push(number.to_string()),
             [] => return wrong("has no date".into()),
             [date] => match day(date) {
-                Some(day) => drop(found.days.insert(day)),
+                Some(day) => add(day, &line.replacen(date, "", 1), found),
                 None => return wrong(format!("{date:?} is not a valid date in this format")),
             },
             _ => return wrong("has several dates, which may be a list or a range".into()),
         }
     }
-    if found.days.is_empty() {
+    if found.events.is_empty() {
         return Err(format!(
             "is not a JSON object, an iCalendar file or a list of dates; {HOW}"
         ));
@@ -40,7 +113,7 @@ pub(super) fn read(text: &str) -> Result<ParsedHolidays, String> {
         let note = format!("skipped as a heading: line {}", headings.join(", "));
         found.notes.push(note);
     }
-    Ok(found)
+    Ok(())
 }
 
 fn looks_like_date(word: &str) -> bool {

@@ -1,61 +1,55 @@
 //! Extracts the days of all-day events from an iCalendar file (RFC 5545).
 //!
+//! An *override* is an event with a `RECURRENCE-ID`. It replaces instances of the *series* that has the same `UID`.
+//!
 //! Invariant: the processing time is limited, however long an event lasts or repeats.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use icalendar::parser::{Component, read_calendar_simple, unfold};
+use super::ical_file::{self, Component};
+use super::ical_past::is_over;
+use super::ical_rules::{Budget, until};
+use super::ical_time::{DAY, Time, Zones, duration};
+use super::selection::{Action, Labels};
+use super::{DaySet, END, ParsedHolidays, YearlyPattern, shorten};
 
-use super::{DAY_MS, DaySet, END, ParsedHolidays, YearlyPattern, compact_date, date};
-use punctual_base::rule::{RuleSpec, When};
-use punctual_base::time::Timestamp;
-use punctual_base::time::date::{civil_from_days, days_from_civil};
-use punctual_calendar::{CompiledRule, ZoneData};
+/// The number of days in each instance of an event, by its first day.
+type Instances = BTreeMap<i64, i64>;
 
-/// The properties that decide an event's days or name it. Real files often have malformed text in the others.
-const PROPERTIES: [&str; 10] = [
-    "DTSTART",
-    "DTEND",
-    "DURATION",
-    "RRULE",
-    "RDATE",
-    "EXDATE",
-    "RECURRENCE-ID",
-    "STATUS",
-    "UID",
-    "SUMMARY",
-];
-/// Maximum nesting depth of components, because the parser recurses for each level.
-const DEPTH_MAX: usize = 16;
-/// Maximum total number of days in all events, including their repetitions up to 2199.
-const DAYS_MAX: usize = 1_000_000;
-/// Maximum number of repeating events, because each is compared with every day up to 2199.
-const RULES_MAX: usize = 500;
-
-pub(super) fn read(text: &str) -> Result<ParsedHolidays, String> {
-    // Wrap the file in one component, because the parser reads only one, and a file may hold several calendars.
-    let text = format!("BEGIN:FILE\n{}END:FILE\n", relevant_lines(text)?);
-    let file = read_calendar_simple(&text).map_err(|error| {
-        let line = error.input.lines().next().unwrap_or_default();
-        format!("is not a valid iCalendar file near {:?}", shorten(line))
-    })?;
-    let roots = file.first().map_or(&[][..], |file| &file.components);
-    let components = roots
-        .iter()
-        .chain(roots.iter().flat_map(|it| &it.components));
-    let events: Vec<_> = components.filter(|it| it.name == "VEVENT").collect();
-    let mut reader = EventParser {
-        found: ParsedHolidays::default(),
-        zones: ZoneData::bundled(),
-        moved: events.iter().filter_map(|it| moved_from(it)).collect(),
-        days_left: DAYS_MAX,
-        rules_left: RULES_MAX,
+pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
+    let file = ical_file::components(text)?;
+    let events = || file.iter().filter(|it| it.name == "VEVENT");
+    let mut reader = EventReader {
+        zones: Zones::new(&file),
+        budget: Budget::default(),
+        series: BTreeMap::new(),
+        overrides: BTreeMap::new(),
         timed: Vec::new(),
+        found,
     };
-    for event in events {
-        let name = shorten(value(event, "SUMMARY").unwrap_or("without a name"));
-        let read = reader.event(event, &name);
-        read.map_err(|why| format!("event {name:?}: {why}"))?;
+    for event in events() {
+        match (event.value("UID"), event.get("RECURRENCE-ID")) {
+            (Some(uid), Some(_)) => reader.overrides.entry(uid).or_default().push(event),
+            (Some(uid), None) => _ = reader.series.insert(uid, event),
+            (None, _) => {}
+        }
+    }
+    for event in events() {
+        let Err(why) = reader.event(event) else {
+            continue;
+        };
+        let name = reader.labels(event).title();
+        let start = shorten(event.value("DTSTART").unwrap_or("missing"));
+        let problem = format!("event {name:?}: {why} (DTSTART is {start})");
+        if !reader.is_over(event) {
+            return Err(format!(
+                "{problem}; correct the event, or leave it out with --skip"
+            ));
+        }
+        reader
+            .found
+            .notes
+            .push(format!("left out the past {problem}"));
     }
     if let [first, ..] = &reader.timed[..] {
         reader.found.notes.push(format!(
@@ -63,172 +57,262 @@ pub(super) fn read(text: &str) -> Result<ParsedHolidays, String> {
             reader.timed.len()
         ));
     }
-    match reader.found.days.is_empty() {
-        true => Err("the iCalendar file has no all-day event".into()),
-        false => Ok(reader.found),
+    match reader.found.events.is_empty() {
+        true => Err("the iCalendar file has no all-day event that is valid".into()),
+        false => Ok(()),
     }
 }
 
-/// Joins continuation lines, keeps only the relevant properties, and converts their names to upper case.
-fn relevant_lines(text: &str) -> Result<String, String> {
-    let (mut kept, mut depth) = (String::new(), 0_usize);
-    for line in unfold(text).lines().map(punctual_base::text::trim) {
-        let (name, rest) = line.split_at(line.find([':', ';']).unwrap_or(0));
-        let name = name.to_ascii_uppercase();
-        match name.as_str() {
-            "BEGIN" => depth += 1,
-            "END" => depth = depth.saturating_sub(1),
-            name if depth > 0 && PROPERTIES.contains(&name) => {}
-            _ => continue,
-        }
-        if depth > DEPTH_MAX {
-            return Err(format!("is nested deeper than {DEPTH_MAX} levels"));
-        }
-        kept += &match name.as_str() {
-            "SUMMARY" | "UID" => format!("{name}{rest}\n"),
-            _ => line.to_ascii_uppercase() + "\n",
-        };
-    }
-    match depth {
-        0 => Ok(kept),
-        _ => Err("the iCalendar file is incomplete: a BEGIN has no END; download it again".into()),
-    }
+fn start_of(event: &Component) -> Result<Time<'_>, String> {
+    Time::of(event.get("DTSTART").ok_or("has no DTSTART")?)
 }
 
-fn shorten(text: &str) -> String {
-    text.chars().take(60).collect()
+/// The number of days in an event of this many seconds. `None`: it does not run from midnight to midnight.
+fn whole_days(start: Time<'_>, seconds: i64) -> Option<i64> {
+    let days = (seconds + DAY / 2) / DAY;
+    // A date makes an all-day event, even if its end equals the start or has a time of day.
+    let ends_at_midnight = days > 0 && (0..=60).contains(&(days * DAY - seconds));
+    (start.is_date || start.second == 0 && ends_at_midnight).then_some(days.max(1))
 }
 
-fn values<'a>(event: &'a Component<'_>, name: &str) -> impl Iterator<Item = &'a str> {
-    let named = event.properties.iter().filter(move |it| it.name == name);
-    named.map(|it| it.val.as_str().trim())
-}
-
-fn value<'a>(event: &'a Component<'_>, name: &str) -> Option<&'a str> {
-    values(event, name).next()
-}
-
-/// The day of a date or date-time, and its time of day (`000000` for a date).
-fn parse_date_time(text: &str) -> Result<(i64, &str), String> {
-    let (day, time) = text.split_once('T').unwrap_or((text, "000000"));
-    let day = compact_date(&day.replace('-', ""));
-    let day = day.ok_or_else(|| format!("{:?} is not a date such as 20321224", shorten(text)))?;
-    Ok((day, time.trim_end_matches('Z')))
-}
-
-/// If `event` overrides one repetition of another event, returns that event's UID and the replaced day.
-fn moved_from<'a>(event: &'a Component<'_>) -> Option<(&'a str, i64)> {
-    let (day, _) = parse_date_time(value(event, "RECURRENCE-ID")?).ok()?;
-    Some((value(event, "UID")?, day))
-}
-
-/// The first day and the number of days. `None`: the event does not run from midnight to midnight.
-fn span(event: &Component<'_>) -> Result<Option<(i64, i64)>, String> {
-    let start = value(event, "DTSTART").ok_or("has no DTSTART")?;
-    let (first, time) = parse_date_time(start)?;
-    let length = match (value(event, "DTEND"), value(event, "DURATION")) {
-        (Some(end), _) => match parse_date_time(end)? {
-            (day, _) if day < first => return Err("DTEND is before DTSTART".into()),
-            (day, "000000") => day - first,
-            (day, "235900" | "235959") => day - first + 1,
-            _ => return Ok(None),
-        },
-        (None, Some(duration)) => {
-            let length = punctual_base::time::duration::parse(duration.trim_start_matches('+'));
-            let ms = length.ok().and_then(|it| i64::try_from(it.0).ok());
-            match ms.ok_or("DURATION is not a duration such as P1D")? {
-                ms if ms % DAY_MS == 0 => ms / DAY_MS,
-                _ => return Ok(None),
-            }
-        }
-        (None, None) => 0,
-    };
-    // Some programs write a one-day event with DTEND equal to DTSTART.
-    let is_all_day = time == "000000" && (length > 0 || !start.contains('T'));
-    Ok(is_all_day.then_some((first, length.max(1))))
-}
-
-struct EventParser<'a> {
-    found: ParsedHolidays,
-    zones: ZoneData,
-    /// UID and day of the repetitions that another event replaces.
-    moved: BTreeSet<(&'a str, i64)>,
-    days_left: usize,
-    rules_left: usize,
+struct EventReader<'a> {
+    zones: Zones<'a>,
+    budget: Budget,
+    series: BTreeMap<&'a str, &'a Component>,
+    overrides: BTreeMap<&'a str, Vec<&'a Component>>,
     /// The names of events that are not all-day events.
     timed: Vec<String>,
+    found: &'a mut ParsedHolidays,
 }
 
-impl EventParser<'_> {
-    fn event(&mut self, event: &Component<'_>, name: &str) -> Result<(), String> {
-        if value(event, "STATUS") == Some("CANCELLED") {
+impl<'a> EventReader<'a> {
+    fn event(&mut self, event: &'a Component) -> Result<(), String> {
+        if event.value("STATUS") == Some("CANCELLED") {
             return Ok(());
         }
-        let Some((first, length)) = span(event)? else {
-            self.timed.push(name.to_owned());
+        let labels = self.labels(event);
+        let action = self.found.selection.action(&labels);
+        if action == Action::Skip {
+            let is_upcoming = !self.is_over(event);
+            self.found.skip(&labels, is_upcoming);
+            return Ok(());
+        }
+        let Some((start, length)) = self.span(event)? else {
+            self.timed.push(labels.title());
             return Ok(());
         };
-        let mut starts = DaySet::from([first]);
-        for rule in values(event, "RRULE") {
-            let repeated = self.repetitions(first, rule.trim_end_matches(';'))?;
-            if !rule.contains("COUNT=") && !rule.contains("UNTIL=") {
-                let mut days = self.days(&repeated, length)?;
-                days.retain(|day| *day < END);
-                self.found.patterns.extend(YearlyPattern::all_of(&days));
-            }
-            // Drop a first day before 1970 without a note, because the rule's later repetitions are still imported.
-            starts.retain(|day| *day >= 0);
-            starts.extend(repeated);
+        let (mut instances, patterns) = self.instances(event, start, length)?;
+        if event.get("RECURRENCE-ID").is_some() {
+            let later = self.later_instances(event)?;
+            instances.extend(later.iter().map(|distance| (start.day + distance, length)));
+        } else if let Some(moved) = self.remove_overridden(event, &mut instances)?.first() {
+            instances.retain(|day, _| day < moved);
+        } else if action == Action::Exclude {
+            self.found.patterns.extend(patterns);
         }
-        let listed = |name| values(event, name).flat_map(|list| list.split(','));
-        for extra in listed("RDATE") {
-            starts.insert(parse_date_time(extra)?.0);
-        }
-        for removed in listed("EXDATE") {
-            starts.remove(&parse_date_time(removed)?.0);
-        }
-        if let (Some(uid), None) = (value(event, "UID"), moved_from(event)) {
-            starts.retain(|day| !self.moved.contains(&(uid, *day)));
-        }
-        let mut days = self.days(&starts, length)?;
-        days.retain(|day| *day < END || first >= END);
-        self.found.days.extend(days);
+        let mut days = self.days(&instances)?;
+        // Repetitions outside the supported years are dropped without a note.
+        days.retain(|day| (0..END).contains(day) || instances.len() == 1);
+        self.found.add(action, &labels, &days);
         Ok(())
     }
 
-    fn days(&mut self, starts: &DaySet, length: i64) -> Result<DaySet, String> {
-        let count = usize::try_from(length).unwrap_or(usize::MAX);
-        let left = self
-            .days_left
-            .checked_sub(count.saturating_mul(starts.len()));
-        self.days_left = left.ok_or(format!("the events cover more than {DAYS_MAX} days"))?;
-        Ok(starts.iter().flat_map(|day| *day..day + length).collect())
+    fn is_over(&self, event: &Component) -> bool {
+        is_over(event, self.found.today, &self.budget)
     }
 
-    /// Returns the start days of a repeating event, from 1970 to 2199.
-    fn repetitions(&mut self, mut first: i64, rule: &str) -> Result<DaySet, String> {
-        let left = self.rules_left.checked_sub(1);
-        self.rules_left = left.ok_or(format!("more than {RULES_MAX} events repeat"))?;
-        let is_plain = |part: &str| {
-            !part.starts_with("COUNT=") && (!part.starts_with("INTERVAL=") || part == "INTERVAL=1")
+    /// The series of an override.
+    fn series_of(&self, event: &Component) -> Option<&'a Component> {
+        event.get("RECURRENCE-ID")?;
+        self.series.get(event.value("UID")?).copied()
+    }
+
+    /// An override inherits the labels that it lacks, so that it is selected with its series.
+    fn labels(&self, event: &'a Component) -> Labels {
+        let text = |name| {
+            let series = self.series_of(event).filter(|_| event.get(name).is_none());
+            series
+                .unwrap_or(event)
+                .values(name)
+                .collect::<Vec<_>>()
+                .join(",")
         };
-        // Rules begin in 1970 at the earliest. A plain yearly rule is the same from any year, and 1972 has a 29 February.
-        if first < 0 && rule.contains("FREQ=YEARLY") && rule.split(';').all(is_plain) {
-            let (_, month, day) = civil_from_days(first);
-            first = days_from_civil(1972, month, day);
+        Labels {
+            name: text("SUMMARY"),
+            category: text("CATEGORIES"),
+            description: text("DESCRIPTION"),
         }
-        let start = date(first).replace('-', "");
-        let spec = RuleSpec::new(When::Rrule(format!(
-            "DTSTART:{start}T000000Z\nRRULE:{rule}"
-        )));
-        let rule = CompiledRule::stored(&spec, &self.zones, "", &|_| None).map_err(|errors| {
-            let details: Vec<_> = errors.into_iter().map(|error| error.detail).collect();
-            format!("RRULE: {}", details.join("; "))
-        })?;
-        let after = |day: &i64| {
-            let next = rule.next(Timestamp::from_millis((day + 1) * DAY_MS - 1))?;
-            Some(next.nominal.millis().div_euclid(DAY_MS))
+    }
+
+    /// The start and the number of days. `None`: it is not an all-day event.
+    fn span(&self, event: &'a Component) -> Result<Option<(Time<'a>, i64)>, String> {
+        let mut start = start_of(event)?;
+        if let Some(Ok(series)) = self
+            .series_of(event)
+            .filter(|_| start.second != 0)
+            .map(start_of)
+        {
+            start = self.zones.localize(start, series)?;
+        }
+        if start.second != 0 {
+            return Ok(None);
+        }
+        let seconds = match (event.get("DTEND"), event.value("DURATION")) {
+            (Some(end), _) => self.zones.localize(Time::of(end)?, start)?.local() - start.local(),
+            (None, Some(text)) => duration(text)?,
+            (None, None) => 0,
         };
-        Ok(std::iter::successors(after(&(first - 1)), after).collect())
+        if seconds < 0 {
+            return Err("DTEND is before DTSTART".into());
+        }
+        Ok(whole_days(start, seconds).map(|length| (start, length)))
+    }
+
+    /// The event's own instances, and yearly patterns for its endless rules.
+    fn instances(
+        &mut self,
+        event: &'a Component,
+        start: Time<'a>,
+        length: i64,
+    ) -> Result<(Instances, Vec<YearlyPattern>), String> {
+        let (mut instances, mut patterns) = (Instances::from([(start.day, length)]), Vec::new());
+        for rule in event.values("RRULE") {
+            let last = self.last_day(rule, start)?;
+            let starts = self.budget.expand(rule, start.day, last)?;
+            let repeated: Instances = starts.into_iter().map(|day| (day, length)).collect();
+            if last >= END && !rule.contains("COUNT=") && event.get("EXRULE").is_none() {
+                let mut days = self.days(&repeated)?;
+                days.retain(|day| (0..END).contains(day));
+                patterns.extend(YearlyPattern::all_of(&days));
+            }
+            instances.extend(repeated);
+        }
+        for (property, item) in event.items("RDATE") {
+            self.budget.spend(1_usize)?;
+            let time = |text| {
+                self.zones
+                    .localize(Time::parse(text, property.parameter("TZID"))?, start)
+            };
+            let (first, end) = item.split_once('/').unwrap_or((item, ""));
+            let first = time(first)?;
+            let length = match end {
+                "" => (first.second == 0 || start.is_date).then_some(length),
+                _ if end.contains('P') => whole_days(first, duration(end)?),
+                _ => whole_days(first, time(end)?.local() - first.local()),
+            };
+            match length {
+                Some(length) => _ = instances.insert(first.day, length),
+                None => self.timed.push(self.labels(event).title()),
+            }
+        }
+        for rule in event.values("EXRULE") {
+            let removed = self
+                .budget
+                .expand(rule, start.day, self.last_day(rule, start)?)?;
+            instances.retain(|day, _| !removed.contains(day));
+        }
+        for (property, item) in event.items("EXDATE") {
+            self.budget.spend(1_usize)?;
+            let time = self
+                .zones
+                .localize(Time::parse(item, property.parameter("TZID"))?, start)?;
+            if time.second == 0 || time.second == start.second || start.is_date {
+                instances.remove(&time.day);
+            } else {
+                let name = self.labels(event).title();
+                let note = format!(
+                    "event {name:?}: ignored EXDATE {item}, which is not midnight in the event's time zone"
+                );
+                self.found.notes.push(note);
+            }
+        }
+        Ok((instances, patterns))
+    }
+
+    /// The last day on which `UNTIL` lets an instance start.
+    fn last_day(&self, rule: &str, start: Time<'a>) -> Result<i64, String> {
+        let Some(text) = until(rule) else {
+            return Ok(END);
+        };
+        let last = self.zones.localize(Time::parse(text, None)?, start)?;
+        Ok(last.day - i64::from(!last.is_date && last.second < start.second))
+    }
+
+    /// The day that an override replaces, and whether it replaces the later instances too.
+    fn overridden(
+        &self,
+        event: &'a Component,
+        series: &'a Component,
+    ) -> Result<(i64, bool), String> {
+        let id = event.get("RECURRENCE-ID").ok_or("has no RECURRENCE-ID")?;
+        let start = start_of(series)?;
+        let time = Time::of(id).map_err(|why| format!("RECURRENCE-ID {why}"))?;
+        let time = self.zones.localize(time, start)?;
+        if time.second != 0 && start.second == 0 && !start.is_date {
+            return Err(format!(
+                "RECURRENCE-ID {} is not midnight in the event's time zone",
+                id.value
+            ));
+        }
+        match id.parameter("RANGE") {
+            None => Ok((time.day, false)),
+            Some("THISANDFUTURE") => Ok((time.day, true)),
+            Some(other) => Err(format!("RANGE={} is not supported", shorten(other))),
+        }
+    }
+
+    /// Removes the instances that overrides name. Returns the days from which an override replaces all later ones.
+    fn remove_overridden(
+        &self,
+        series: &'a Component,
+        instances: &mut Instances,
+    ) -> Result<DaySet, String> {
+        let overrides = series.value("UID").and_then(|uid| self.overrides.get(uid));
+        let mut ranges = DaySet::new();
+        for &event in overrides.into_iter().flatten() {
+            self.budget.spend(1_usize)?;
+            let (day, is_range) = match self.overridden(event, series) {
+                Err(_) if self.is_over(event) => continue,
+                other => other?,
+            };
+            instances.remove(&day);
+            ranges.extend(is_range.then_some(day));
+        }
+        Ok(ranges)
+    }
+
+    /// The later instances that an override moves (section 3.8.4.4), as days since the instance that it names.
+    fn later_instances(&mut self, event: &'a Component) -> Result<Vec<i64>, String> {
+        let Some(series) = self
+            .series_of(event)
+            .filter(|_| event.get("RRULE").is_none())
+        else {
+            return Ok(Vec::new());
+        };
+        let (first, true) = self.overridden(event, series)? else {
+            return Ok(Vec::new());
+        };
+        let (mut instances, _) = self.instances(series, start_of(series)?, 1)?;
+        let ranges = self.remove_overridden(series, &mut instances)?;
+        let end = ranges
+            .range(first + 1..)
+            .next()
+            .copied()
+            .unwrap_or(i64::MAX);
+        Ok(instances
+            .range(first..end)
+            .map(|(day, _)| day - first)
+            .collect())
+    }
+
+    fn days(&self, instances: &Instances) -> Result<DaySet, String> {
+        // Each instance's first day was counted when the instance was found.
+        instances
+            .values()
+            .try_for_each(|length| self.budget.spend(length - 1))?;
+        Ok(instances
+            .iter()
+            .flat_map(|(day, length)| *day..day + length)
+            .collect())
     }
 }

@@ -1,15 +1,23 @@
 //! Tests converting iCalendar files and date lists to the days of a calendar.
 
 use super::NOW;
-use crate::holidays::{Holidays, read};
+use crate::holidays::{self, Filters, Holidays};
 
-/// Builds and parses an iCalendar file. Each event is given as its lines, separated by `|`.
+fn read(text: &str) -> Result<Holidays, String> {
+    holidays::read(text, Filters::default(), NOW)
+}
+
 fn calendar(events: &[&str]) -> Result<Holidays, String> {
+    read(&file(events))
+}
+
+/// Builds an iCalendar file. Each event is given as its lines, separated by `|`.
+fn file(events: &[&str]) -> String {
     let mut text = "BEGIN:VCALENDAR\nVERSION:2.0\n".to_owned();
     for event in events {
         text += &format!("BEGIN:VEVENT\n{}\nEND:VEVENT\n", event.replace('|', "\n"));
     }
-    read(&(text + "END:VCALENDAR\n\n"), NOW)
+    text + "END:VCALENDAR\n\n"
 }
 
 #[test]
@@ -62,7 +70,7 @@ fn a_list_may_have_a_heading_names_and_comments() {
     let text =
         "Date;Name\n# days off\n\"2032-01-01\";New Year\n;;\n2032/5/1 May Day\nEve,20321224\n\n";
     for text in [text, r#"["2032-01-01", "2032-05-01", "2032-12-24"]"#] {
-        let found = read(text, NOW).unwrap();
+        let found = read(text).unwrap();
         assert_eq!(
             found.exclude_dates,
             ["2032-01-01", "2032-05-01", "2032-12-24"]
@@ -73,16 +81,13 @@ fn a_list_may_have_a_heading_names_and_comments() {
 #[test]
 fn errors_name_the_place_and_the_cause() {
     for (found, expected) in [
-        (
-            read("2032-01-01\n01/02/2032", NOW),
-            "line 2: \"01/02/2032\"",
-        ),
-        (read("2032-02-30", NOW), "not a valid date"),
-        (read("2032-01-01\nMay Day", NOW), "line 2: has no date"),
-        (read("2032-12-24,2032-12-26", NOW), "several dates"),
-        (read("", NOW), "iCalendar file or a list"),
-        (read("BEGIN:VCALENDAR\nBEGIN:VEVENT", NOW), "incomplete"),
-        (read(&"BEGIN:A\n".repeat(10_000), NOW), "nested"),
+        (read("2032-01-01\n01/02/2032"), "line 2: \"01/02/2032\""),
+        (read("2032-02-30"), "not a valid date"),
+        (read("2032-01-01\nMay Day"), "line 2: has no date"),
+        (read("2032-12-24,2032-12-26"), "several dates"),
+        (read(""), "iCalendar file or a list"),
+        (read("BEGIN:VCALENDAR\nBEGIN:VEVENT"), "incomplete"),
+        (read(&"BEGIN:A\n".repeat(10_000)), "nested"),
         (calendar(&[]), "no all-day event"),
         (
             calendar(&["SUMMARY:A|DTSTART:20320102|DTEND:20320101"]),
@@ -100,4 +105,180 @@ fn errors_name_the_place_and_the_cause() {
         let error = found.unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+/// `tests/holidays` compares many more recurrences with python-dateutil.
+#[test]
+fn recurrences_follow_their_zone_and_their_overrides() {
+    let berlin =
+        "UID:a|DTSTART;TZID=Europe/Berlin:20310101T000000|DTEND:20310101T230000Z|RRULE:FREQ=DAILY";
+    let next = "END:VEVENT|BEGIN:VEVENT|UID:a|RECURRENCE-ID";
+    for (event, days) in [
+        (format!("{berlin};UNTIL=20310102T230000Z"), "01 02 03"),
+        (format!("{berlin};UNTIL=20310102T225959Z"), "01 02"),
+        (format!("{berlin};COUNT=3|EXDATE:20310101T230000Z"), "01 03"),
+        (format!("{berlin};COUNT=2|EXDATE:20310101T120000Z"), "01 02"),
+        (
+            format!("{berlin};COUNT=4|EXRULE:FREQ=DAILY;INTERVAL=2;COUNT=2"),
+            "02 04",
+        ),
+        (
+            format!("{berlin};COUNT=1|RDATE;VALUE=PERIOD:20310104T230000Z/P2D"),
+            "01 05 06",
+        ),
+        (
+            format!(
+                "{berlin};COUNT=3|{next};RANGE=THISANDFUTURE:20310101T230000Z|DTSTART:20310110"
+            ),
+            "01 10 11",
+        ),
+        (
+            format!("{berlin}|{next};RANGE=THISANDFUTURE:20310102T230000Z|STATUS:CANCELLED"),
+            "01 02",
+        ),
+        (
+            format!("{berlin};COUNT=2|{next}:2015919|DTSTART:20150920"),
+            "01 02",
+        ),
+        (
+            "DTSTART:20310101|RRULE:FREQ=DAILY;UNTIL=20310101T230000Z|X-WR-TIMEZONE:Europe/Berlin"
+                .into(),
+            "01 02",
+        ),
+        (
+            "DTSTART:19310105|RRULE:FREQ=YEARLY;INTERVAL=100;COUNT=2".into(),
+            "05",
+        ),
+        (
+            "DTSTART;VALUE=DATE:20310104|DTEND:20310104T040001Z".into(),
+            "04",
+        ),
+        (
+            "DTSTART;VALUE=DATE:20310104|DTEND:20310106T050000Z".into(),
+            "04 05",
+        ),
+    ] {
+        let found = calendar(&[&event]).unwrap();
+        assert_eq!(
+            found.exclude_dates.join(" ").replace("2031-01-", ""),
+            days,
+            "{event}"
+        );
+        assert!(found.exclude_rules.is_empty(), "{event}");
+    }
+}
+
+#[test]
+fn a_broken_event_rejects_the_file_only_if_it_could_affect_the_future() {
+    for (event, is_past) in [
+        ("DTSTART:20150918|DTEND:2015919", true),
+        ("DTSTART:20150231", true),
+        ("DTSTART;VALUE=DATE20150918", true),
+        ("DTSTART:20260202|DTEND:20260201", true),
+        (
+            "DTSTART:20150918|DURATION:long|RRULE:FREQ=YEARLY;COUNT=3",
+            true,
+        ),
+        ("DTSTART:20150918|RRULE:FREQ=OFTEN;UNTIL=20200101", true),
+        (
+            "DTSTART:20150918|DURATION:long|RRULE:FREQ=YEARLY;COUNT=30",
+            false,
+        ),
+        ("DTSTART:20150918|RRULE:FREQ=OFTEN", false),
+        ("DTSTART:20150918|DTEND:2035919", false),
+        ("DTSTART:20150918|DTEND:2015919|RDATE:20320101", false),
+        (
+            "DTSTART:2015919|RECURRENCE-ID;RANGE=THISANDFUTURE:20150918",
+            false,
+        ),
+        ("DTSTART:20122032", false),
+        ("DTSTART:2026111", false),
+        (
+            "DTSTART;TZID=Nowhere:20320101T000000|DTEND:20320101T230000Z",
+            false,
+        ),
+        ("UID:a", false),
+    ] {
+        let text = file(&[&format!("SUMMARY:Fair|{event}"), "DTSTART:20321011"]);
+        let found = read(&text);
+        assert_eq!(found.is_ok(), is_past, "{event}: {found:?}");
+        let message = found.map_or_else(|error| error, |it| it.notes.concat());
+        assert!(message.contains("\"Fair\""), "{event}: {message}");
+        let skipped = holidays::read(&text, filters("", "fair", ""), NOW).unwrap();
+        assert_eq!(skipped.exclude_dates, ["2032-10-11"]);
+    }
+}
+
+#[test]
+fn an_event_may_lack_its_end_line() {
+    let text = file(&["UID:a|DTSTART:20150918", "DTSTART:20321011"]).replace("END:VEVENT\n", "");
+    assert_eq!(
+        read(&text).unwrap().exclude_dates,
+        ["2015-09-18", "2032-10-11"]
+    );
+}
+
+fn filters(only: &str, skip: &str, workdays: &str) -> Filters {
+    let [only, skip, workdays] =
+        [only, skip, workdays].map(|list| list.split_terminator('|').map(str::to_owned).collect());
+    Filters {
+        only,
+        skip,
+        workdays,
+    }
+}
+
+#[test]
+fn filters_choose_events_and_the_report_lists_them() {
+    let text = file(&[
+        "UID:a|SUMMARY:Harvest\\, late|CATEGORIES:Bank|DTSTART:20321011|RRULE:FREQ=YEARLY;COUNT=2",
+        "UID:a|RECURRENCE-ID:20331011|DTSTART:20331012",
+        "SUMMARY:Bank Fair|DESCRIPTION:Observance\\nMore|DTSTART:20320210|RRULE:FREQ=YEARLY",
+        "SUMMARY:Make-up day|CATEGORIES:Bank|DTSTART:20321016",
+    ]);
+    for filters in [
+        filters("category=bank", "", "name=make-up"),
+        filters("bank", "description=OBSERVANCE", "make-up"),
+    ] {
+        let found = holidays::read(&text, filters, NOW).unwrap();
+        assert_eq!(found.exclude_dates, ["2032-10-11", "2033-10-12"]);
+        assert_eq!(found.include_dates, ["2032-10-16"]);
+        assert!(found.exclude_rules.is_empty());
+        assert_eq!(
+            found.events,
+            [
+                "holiday  2032-10-11  Harvest, late  category=Bank",
+                "workday  2032-10-16  Make-up day  category=Bank",
+                "skipped              Bank Fair  description=Observance",
+            ]
+        );
+    }
+    for (skip, expected) in [
+        ("fair|name=observance", "no event matches"),
+        ("bank", "no day is left"),
+    ] {
+        let error = holidays::read(&text, filters("", skip, ""), NOW).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(holidays::decode(b"F\xC3\r\n \xAAte\r\n"), "F\u{ea}te\n");
+}
+
+#[test]
+fn names_may_be_json_values_or_quoted_fields() {
+    for text in [
+        r#"{"2032-01-01": "New Year", "2032-02-10": "Fair", "2032-12-24": "For 2032-12-25"}"#,
+        "date,name\n2032-01-01,\"New \"\"Year\"\"\n(closed)\"\n2032-02-10,\"A\nFair\"\n2032-12-24,Eve",
+        "\"Day #1\nof the year\";2032-01-01\nFair;2032-02-10 # a,\"b\nEve;2032-12-24",
+        "2032-01-01,\"New Year\n2032-02-10,Fair\n2032-12-24,Eve",
+    ] {
+        assert!(!holidays::is_json_calendar(text));
+        let found = holidays::read(text, filters("", "fair", ""), NOW).unwrap();
+        assert_eq!(found.exclude_dates, ["2032-01-01", "2032-12-24"], "{text}");
+    }
+    assert!(holidays::is_json_calendar(r#"{"exclude_dates": []}"#));
+    assert!(
+        read(r#"{"2032-01-01": false}"#)
+            .unwrap_err()
+            .contains("2032-01-01")
+    );
 }
