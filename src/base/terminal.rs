@@ -1,7 +1,7 @@
 //! Makes a job's output safe to show in a terminal or a web page.
 //!
 //! The result is valid UTF-8 without control characters, except newline, tab and complete colour codes. So it cannot
-//! move the cursor, set the title or write to the clipboard.
+//! move the cursor, set the title or write to the clipboard. [`clean_with`] can also keep carriage returns.
 
 const ESC: u8 = 0x1b;
 const BEL: u8 = 0x07;
@@ -20,25 +20,71 @@ pub enum Colours {
 /// Cleans complete output. Invalid UTF-8 and control characters become U+FFFD, and a carriage return becomes a newline.
 #[must_use]
 pub fn clean(bytes: &[u8], colours: Colours) -> String {
-    convert(bytes, colours, false).0
+    let options = CleanOptions {
+        colours,
+        keeps_returns: false,
+        may_continue: false,
+    };
+    clean_with(bytes, options).0
 }
 
 /// Cleans output that may continue, and returns how many bytes it used. It stops before an unfinished character or escape
 /// sequence, so the result does not depend on where the output is split.
 #[must_use]
 pub fn clean_prefix(bytes: &[u8]) -> (String, usize) {
-    convert(bytes, Colours::Keep, true)
+    let options = CleanOptions {
+        colours: Colours::Keep,
+        keeps_returns: false,
+        may_continue: true,
+    };
+    clean_with(bytes, options)
 }
 
-fn convert(bytes: &[u8], colours: Colours, may_continue: bool) -> (String, usize) {
+/// Converts complete output to plain text. Of a line that carriage returns redraw, only the last version with any text
+/// remains. The state machine stores the result, so a change needs a feature level.
+#[must_use]
+pub fn plain(bytes: &[u8]) -> String {
+    let options = CleanOptions {
+        colours: Colours::Remove,
+        keeps_returns: true,
+        may_continue: false,
+    };
+    let (text, _) = clean_with(bytes, options);
+    let lines = text.split('\n').map(|line| {
+        line.rsplit('\r')
+            .find(|part| !part.trim().is_empty())
+            .unwrap_or_default()
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// The options of [`clean_with`].
+#[derive(Clone, Copy, Debug)]
+pub struct CleanOptions {
+    pub colours: Colours,
+    /// Whether a carriage return stays, instead of becoming a newline.
+    pub keeps_returns: bool,
+    /// Whether to stop before an unfinished character or escape sequence.
+    pub may_continue: bool,
+}
+
+impl CleanOptions {
+    const fn carriage_return(self) -> char {
+        if self.keeps_returns { '\r' } else { '\n' }
+    }
+}
+
+/// Cleans output, and returns how many bytes it used.
+#[must_use]
+pub fn clean_with(bytes: &[u8], options: CleanOptions) -> (String, usize) {
     let mut text = String::with_capacity(bytes.len());
     let mut rest = bytes;
     while !rest.is_empty() {
-        let used = match step(rest, colours, &mut text) {
+        let used = match step(rest, options, &mut text) {
             Some(used) => used,
-            None if may_continue => break,
+            None if options.may_continue => break,
             None if rest == b"\r" => {
-                text.push('\n');
+                text.push(options.carriage_return());
                 1
             }
             None => {
@@ -52,17 +98,17 @@ fn convert(bytes: &[u8], colours: Colours, may_continue: bool) -> (String, usize
 }
 
 /// Converts the first character or sequence and returns its length; `None` if that depends on bytes yet to come.
-fn step(bytes: &[u8], colours: Colours, text: &mut String) -> Option<usize> {
+fn step(bytes: &[u8], options: CleanOptions, text: &mut String) -> Option<usize> {
     let (shown, used) = match bytes {
         [byte @ (b' '..=b'~' | b'\n' | b'\t'), ..] => (char::from(*byte), 1),
         [b'\r'] => return None,
         [b'\r', b'\r' | b'\n', ..] => return Some(1),
-        [b'\r', ..] => ('\n', 1),
+        [b'\r', ..] => (options.carriage_return(), 1),
         [ESC, ..] => match sequence_len(bytes)? {
             0 => (char::REPLACEMENT_CHARACTER, 1),
             len => {
                 let sequence = bytes.get(..len)?;
-                if colours == Colours::Keep && is_colour(sequence) {
+                if options.colours == Colours::Keep && is_colour(sequence) {
                     text.extend(sequence.iter().copied().map(char::from));
                 }
                 return Some(len);

@@ -4,15 +4,18 @@
 //! 1. The server's address passes the same checks as for HTTP jobs, and its certificate must match the host name.
 //! 2. With STARTTLS, nothing is sent unless the upgrade succeeds.
 //! 3. A password is never sent unencrypted.
+//! 4. Recipients that the server accepts get the email, even if it rejects others.
 
 use std::net::SocketAddr;
 
+use lettre::Address;
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, TlsParameters};
-use lettre::transport::smtp::extension::ClientId;
+use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
+use lettre::transport::smtp::extension::{ClientId, MailBodyParameter, MailParameter};
 use serde_json::json;
 
 use super::message::NotificationMessage;
@@ -54,10 +57,8 @@ pub(super) async fn send(
             format!("the mail server did not respond within {limit:?}"),
         )
     };
-    let response = tokio::time::timeout(limit, sending).await.map_err(late)??;
-    Ok(Outcome::success_with(
-        &json!({"output": delivery.hide(&response)}),
-    ))
+    let receipt = tokio::time::timeout(limit, sending).await.map_err(late)??;
+    Ok(receipt.outcome(delivery))
 }
 
 fn compose(
@@ -91,19 +92,61 @@ fn compose(
         .map_err(|why| format!("the email cannot be composed: {why}"))
 }
 
-/// Returns the server's last response.
+/// The mail server's responses to one email.
+#[derive(Default)]
+struct Receipt {
+    /// The response to the content; `None` if every recipient was rejected.
+    response: Option<String>,
+    rejected: Vec<(Address, Error)>,
+}
+
+impl Receipt {
+    /// A rejected recipient fails the attempt, so that the channel's status names the address.
+    fn outcome(&self, delivery: &Delivery<'_>) -> Outcome {
+        let Some((_, cause)) = self.rejected.first() else {
+            let output = delivery.hide(self.response.as_deref().unwrap_or_default());
+            return Outcome::success_with(&json!({"output": output}));
+        };
+        let names: Vec<_> = self.rejected.iter().map(|(to, _)| to.to_string()).collect();
+        let others = match self.response {
+            Some(_) => ", but accepted the email for the other recipients",
+            None => "",
+        };
+        let text = format!(
+            "the mail server rejected {}{others}: {cause}",
+            names.join(", ")
+        );
+        match self.rejected.iter().all(|(_, error)| error.is_permanent()) {
+            true => Outcome::fail_for_good("Smtp", text),
+            false => Outcome::fail("Smtp", text),
+        }
+    }
+}
+
+/// The name in `EHLO` is the sender's domain. Some relays reject `[127.0.0.1]`, and a container has no public host name.
+fn greeting(email: &lettre::Message) -> ClientId {
+    let domain = email
+        .envelope()
+        .from()
+        .map(Address::domain)
+        .filter(|domain| domain.is_ascii());
+    domain.map_or_else(ClientId::default, |domain| {
+        ClientId::Domain(domain.to_owned())
+    })
+}
+
 async fn transmit(
     server: &MailServer,
     addresses: &[SocketAddr],
     credentials: Option<&Credentials>,
     email: &lettre::Message,
-) -> Result<String, Error> {
+) -> Result<Receipt, Error> {
     let tls = || TlsParameters::new(server.host.trim_matches(['[', ']']).to_owned());
     let from_start = (server.encryption == Encryption::Tls)
         .then(tls)
         .transpose()?;
     // Give each address a third of the timeout, so that there is time to try the next one.
-    let (hello, patience) = (ClientId::default(), Some(TIMEOUT.to_duration() / 3));
+    let (hello, patience) = (greeting(email), Some(TIMEOUT.to_duration() / 3));
     let mut connection =
         AsyncSmtpConnection::connect_tokio1(addresses, patience, &hello, from_start, None).await?;
     if server.encryption == Encryption::StartTls {
@@ -112,13 +155,48 @@ async fn transmit(
     if let Some(credentials) = credentials {
         connection.auth(DEFAULT_MECHANISMS, credentials).await?;
     }
-    let response = connection
-        .send(email.envelope(), &email.formatted())
-        .await?;
-    // The server has accepted the message, so a failed `QUIT` must not cause a retry.
+    let receipt = submit(&mut connection, email).await?;
+    // The transaction is over, so a failed `QUIT` must not cause a retry.
     let _delivered_anyway =
         tokio::time::timeout(TIMEOUT.to_duration() / 15, connection.quit()).await;
-    Ok(response.first_line().unwrap_or_default().to_owned())
+    Ok(receipt)
+}
+
+/// Runs the mail transaction. lettre's own `send` would abort it at the first rejected recipient.
+async fn submit(
+    connection: &mut AsyncSmtpConnection,
+    email: &lettre::Message,
+) -> Result<Receipt, Error> {
+    let (envelope, content) = (email.envelope(), email.formatted());
+    let mut options = Vec::new();
+    if envelope
+        .to()
+        .iter()
+        .chain(envelope.from())
+        .any(|address| !address.to_string().is_ascii())
+    {
+        options.push(MailParameter::SmtpUtfEight);
+    }
+    if !content.is_ascii() {
+        options.push(MailParameter::Body(MailBodyParameter::EightBitMime));
+    }
+    connection
+        .command(Mail::new(envelope.from().cloned(), options))
+        .await?;
+    let mut receipt = Receipt::default();
+    for to in envelope.to() {
+        match connection.command(Rcpt::new(to.clone(), Vec::new())).await {
+            Ok(_) => {}
+            Err(error) if error.status().is_some() => receipt.rejected.push((to.clone(), error)),
+            Err(error) => return Err(error),
+        }
+    }
+    if receipt.rejected.len() < envelope.to().len() {
+        connection.command(Data).await?;
+        let response = connection.message(&content).await?;
+        receipt.response = Some(response.first_line().unwrap_or_default().to_owned());
+    }
+    Ok(receipt)
 }
 
 fn failure(error: &Error) -> Outcome {

@@ -5,6 +5,7 @@
 //! 1. Each attempt reads the channel and the job's log from a state that is at least as new as the lease.
 //! 2. Connections use the same address checks and the same secrets as HTTP jobs.
 //! 3. Errors never contain a secret, key, password or URL path, because viewers can read them in `status`.
+//! 4. Only notifications that the server created are sent, apart from the fixed text of a test.
 
 mod email;
 mod message;
@@ -18,12 +19,12 @@ use serde_json::{Value, json};
 
 use message::{MessageSeverity, Notification, NotificationMessage};
 use punctual_api::Api;
-use punctual_base::ids::{ChannelId, ExecutionId, TenantId};
+use punctual_base::ids::{ChannelId, ExecutionId, TenantId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_client::worker::http::{Delivery, HttpHandler};
 use punctual_client::worker::{Outcome, Work};
-use punctual_model::notification::{NoticeEvent, NotificationHistory, has_problem};
+use punctual_model::notification::{NoticeEvent, NotificationHistory, changes_state};
 use punctual_validate::convert::channel::{self, MailServer, whole_secret};
 use punctual_wire::{Cause, Channel, ChannelType, HttpCall, Lease, Span, Warning};
 
@@ -33,6 +34,10 @@ const TIMEOUT: Millis = Millis::secs(15);
 const LOG_LINES: u32 = 10;
 /// Number of checks, and the pause between them, while a delivery waits for this node to apply its lease's log entry.
 const CATCH_UP: (u32, Duration) = (250, Duration::from_millis(20));
+/// Pause between checks of whether the previous message is still being sent.
+const ORDER_POLL: Duration = Duration::from_millis(20);
+/// Maximum number of replays that are followed back to their original.
+const REPLAYS_MAX: usize = 32;
 /// Minimum length of a string that is redacted from errors. Shorter strings would match ordinary words.
 const CONCEALED_MIN: usize = 6;
 
@@ -57,7 +62,20 @@ impl NotificationSender {
     pub async fn deliver(&self, handler: &HttpHandler, work: &Work) -> Outcome {
         let mut delivery = handler.delivery(&work.lease().tenant);
         let outcome = self.attempt(&mut delivery, work).await;
+        // An early success is a skipped message.
+        if let Ok(outcome) | Err(outcome @ Outcome::Failure { .. }) = &outcome {
+            self.count(outcome);
+        }
         explained(outcome.unwrap_or_else(|early| early), &delivery)
+    }
+
+    /// Counts an attempt to send a notification in the node's metrics.
+    pub fn count(&self, outcome: &Outcome) {
+        match (self.api.upgrade(), outcome) {
+            (Some(api), Outcome::Success { .. }) => api.metrics.count_notification(true),
+            (Some(api), Outcome::Failure { .. }) => api.metrics.count_notification(false),
+            _ => {}
+        }
     }
 
     async fn attempt(&self, delivery: &mut Delivery<'_>, work: &Work) -> Result<Outcome, Outcome> {
@@ -73,23 +91,26 @@ impl NotificationSender {
             .upgrade()
             .ok_or_else(|| release_lease("the node is stopping"))?;
         Self::catch_up(&api, lease.fencing_token).await?;
+        wait_for_previous(&api, lease, &notification).await;
         let stored = Self::read(&api, lease, &notification)?;
         let kind = ChannelType::of(&stored.channel);
         let kind = kind.ok_or_else(|| {
             Outcome::fail("Channel", "this node does not know the channel's type")
         })?;
         let channel = with_secrets(delivery, stored.channel).map_err(no_secret)?;
-        let place = (lease.tenant.as_str(), self.console_url.as_str());
-        let message = NotificationMessage::new(&notification, place, stored.log);
+        let message =
+            NotificationMessage::new(&notification, &lease.tenant, &self.console_url, stored.log);
+        let is_late = lease.attempt > 1 || lease.cause == Cause::Replay;
+        if (is_late || kind == ChannelType::PagerDuty)
+            && is_superseded(&message, stored.memory.as_ref())
+        {
+            let result = json!({"skipped": "a newer event replaced this one"});
+            return Err(Outcome::success_with(&result));
+        }
         let call = match kind {
             ChannelType::Email => {
                 let id = format!("{:016x}-{}", stored.cluster_id, lease.execution_id);
                 return email::send(delivery, &channel, &message, &id).await;
-            }
-            ChannelType::PagerDuty if is_superseded(&message, stored.memory.as_ref()) => {
-                return Ok(Outcome::success_with(
-                    &json!({"skipped": "a newer event replaced this one"}),
-                ));
             }
             ChannelType::PagerDuty => {
                 let incident = service_formats::dedup_key(
@@ -148,6 +169,10 @@ impl NotificationSender {
         lease: &Lease,
         notification: &Notification,
     ) -> Result<DeliveryContext, Outcome> {
+        let origin = origin(api, lease);
+        if origin.is_some_and(|cause| cause != Cause::Notification) && !notification.is_test() {
+            return Err(invalid("only the server can create notifications; delete the schedule or job that uses this kind".to_owned()));
+        }
         let reader = api.replica.read();
         let name = &notification.channel;
         let ids = TenantId::new(&lease.tenant)
@@ -161,8 +186,7 @@ impl NotificationSender {
         let job = job.and_then(|id| ExecutionId::new(id).ok());
         // Include a log only in notifications that Punctual created. Otherwise, anybody who may submit jobs could leak
         // any of the tenant's logs.
-        let job =
-            job.filter(|_| lines > 0 && matches!(lease.cause, Cause::Notification | Cause::Replay));
+        let job = job.filter(|_| lines > 0 && origin == Some(Cause::Notification));
         let log = job.map(|id| reader.log_tail(row.tenant, &id, None, lines));
         Ok(DeliveryContext {
             channel,
@@ -177,12 +201,51 @@ impl NotificationSender {
 /// Whether the job has recovered, or failed again, since this message was created. Delivered late, the message would leave the
 /// incident in the wrong state.
 fn is_superseded(message: &NotificationMessage, memory: Option<&NotificationHistory>) -> bool {
-    let Some(memory) = memory else { return false };
-    let recovery = memory.get(&NoticeEvent::Recovered).and_then(|told| told.at);
-    match message.tone {
-        MessageSeverity::Bad => recovery.is_some() && !has_problem(memory),
-        _ => message.event == NoticeEvent::Recovered.as_str() && has_problem(memory),
+    let known = memory.zip(NoticeEvent::from_word(&message.event));
+    known.is_some_and(|(memory, event)| changes_state(memory, event))
+}
+
+fn tenant_of(api: &Api, lease: &Lease) -> Option<TenantNo> {
+    let id = TenantId::new(&lease.tenant).ok()?;
+    api.replica.memory().tenant_numbers.get(&id).copied()
+}
+
+/// Returns the cause of the execution or, for a replay, of its original. `None` if the original cannot be found.
+///
+/// Release 0.2.0 let users submit the reserved kind, so the store may have such jobs and schedules.
+fn origin(api: &Api, lease: &Lease) -> Option<Cause> {
+    if lease.cause != Cause::Replay {
+        return Some(lease.cause);
     }
+    let tenant = tenant_of(api, lease)?;
+    let mut id = ExecutionId::new(&lease.execution_id).ok()?;
+    for _ in 0..REPLAYS_MAX {
+        let found = api.replica.read().execution(tenant, &id).ok()??;
+        match &found.execution().replay_of {
+            Some(earlier) => id = earlier.clone(),
+            None => return Some(found.execution().cause),
+        }
+    }
+    None
+}
+
+/// Waits while any node is sending the message that this one contradicts, so that the two arrive in order.
+async fn wait_for_previous(api: &Api, lease: &Lease, notification: &Notification) {
+    let previous = notification
+        .after
+        .as_deref()
+        .and_then(|id| ExecutionId::new(id).ok());
+    let Some((tenant, id)) = tenant_of(api, lease).zip(previous) else {
+        return;
+    };
+    let is_running = || api.replica.memory().lease(tenant, &id).is_some();
+    let finished = async {
+        while is_running() {
+            tokio::time::sleep(ORDER_POLL).await;
+        }
+    };
+    // A lease that outlasts the timeout of its request probably belongs to a dead node.
+    let _send_anyway = tokio::time::timeout(TIMEOUT.to_duration(), finished).await;
 }
 
 async fn send(delivery: &mut Delivery<'_>, work: &Work, call: HttpCall) -> Outcome {

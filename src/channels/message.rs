@@ -13,7 +13,16 @@ pub(super) struct Notification {
     pub(super) channel: String,
     /// `schedule/NAME`, `kind/NAME`, `brake/SCOPE` or `test`.
     pub(super) source: String,
+    /// The execution of the previous message about the source, if this one contradicts it.
+    pub(super) after: Option<String>,
     pub(super) event: Event,
+}
+
+impl Notification {
+    /// Whether this is the message of a channel test, which says nothing about any job.
+    pub(super) fn is_test(&self) -> bool {
+        self.source == "test" && self.event.event == "test" && self.event.error.is_none()
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -61,7 +70,8 @@ pub(super) struct NotificationMessage {
 impl NotificationMessage {
     pub(super) fn new(
         notification: &Notification,
-        (tenant, console): (&str, &str),
+        tenant: &str,
+        console: &str,
         log: String,
     ) -> Self {
         let event = &notification.event;

@@ -112,8 +112,10 @@ pub(super) fn discord(channel: &Channel, message: &NotificationMessage) -> HttpC
         "embeds": [{"title": title, "description": description, "color": color}],
         "allowed_mentions": {"parse": []},
     });
+    // A URL without a version gets version 6 of the API, whose `Retry-After` is in milliseconds instead of seconds.
+    let url = url(channel).replacen("/api/webhooks/", "/api/v10/webhooks/", 1);
     // Without `wait`, Discord reports success for a message that it did not save.
-    let url = match url(channel) {
+    let url = match url {
         url if url.contains("wait=") => url,
         url if url.contains('?') => url + "&wait=true",
         url => url + "?wait=true",

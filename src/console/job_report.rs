@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn an_error_shows_its_stack_and_output_as_escaped_text() {
         let error = r#"{"type":"KeyError","message":"<card>","details":{"code":12345678901234567890,
-            "stack":"Traceback:\r\n  line 3","output":"\u001b[1;31mred\u001b[0m\u0007\r50%"}}"#;
+            "stack":"Traceback:\r\n  line 3","output":"\u001b[1;31mred\u001b[0m\u0007\n10%\r50%"}}"#;
         let shown = JobReport::of_error(&serde_json::from_str(error).unwrap()).to_string();
         for part in [
             ">KeyError: &lt;card&gt;</pre>",

@@ -1,7 +1,7 @@
 //! Renders a job's terminal output as HTML.
 //!
 //! Colours and text attributes become CSS classes. All other escape sequences and control characters are removed, and the
-//! text is escaped.
+//! text is escaped. Text after a carriage return replaces its line, so a progress bar takes one line.
 
 use std::fmt::Write;
 
@@ -100,6 +100,12 @@ pub(crate) struct TerminalRenderer {
     style: TextStyle,
     /// Text in the current style that is not yet in `html`.
     text: String,
+    /// Where the last line starts in `html`. No element is open there.
+    line_start: usize,
+    /// Whether the next character replaces the current line.
+    pub(crate) after_return: bool,
+    /// Whether the first line was replaced. It may have begun in the output of an earlier renderer.
+    pub(crate) redraws_first_line: bool,
 }
 
 impl TerminalRenderer {
@@ -127,6 +133,7 @@ impl TerminalRenderer {
         for (number, line) in text.replace("\r\n", "\n").split('\n').enumerate() {
             if number > 0 {
                 self.text.push('\n');
+                self.after_return = false;
             }
             // With a parser for each line, an unterminated escape sequence cannot hide the following lines.
             let mut parser = Parser::<DefaultCharAccumulator>::new();
@@ -138,6 +145,7 @@ impl TerminalRenderer {
     pub(crate) fn mark(&mut self, text: &str) {
         self.flush();
         _ = write!(self.html, "<mark>{}</mark>", HtmlEscaped(text));
+        (self.line_start, self.after_return) = (self.html.len(), false);
     }
 
     pub(crate) fn into_html(mut self) -> String {
@@ -145,9 +153,27 @@ impl TerminalRenderer {
         self.html
     }
 
+    fn put(&mut self, c: char) {
+        if std::mem::take(&mut self.after_return) {
+            self.flush();
+            self.html.truncate(self.line_start);
+            self.redraws_first_line |= self.line_start == 0;
+        }
+        self.text.push(c);
+    }
+
     fn flush(&mut self) {
-        let (text, classes) = (std::mem::take(&mut self.text), self.style.classes());
-        let escaped = HtmlEscaped(&text);
+        let text = std::mem::take(&mut self.text);
+        let (lines, rest) = text.split_at(text.rfind('\n').map_or(0, |at| at + 1));
+        if !lines.is_empty() {
+            self.append(lines);
+            self.line_start = self.html.len();
+        }
+        self.append(rest);
+    }
+
+    fn append(&mut self, text: &str) {
+        let (escaped, classes) = (HtmlEscaped(text), self.style.classes());
         _ = match text.is_empty() || classes.is_empty() {
             true => write!(self.html, "{escaped}"),
             false => write!(self.html, "<span class=\"{classes}\">{escaped}</span>"),
@@ -158,14 +184,14 @@ impl TerminalRenderer {
 impl Perform for TerminalRenderer {
     fn print(&mut self, c: char) {
         if !c.is_control() {
-            self.text.push(c);
+            self.put(c);
         }
     }
 
     fn execute(&mut self, byte: u8) {
         match byte {
-            b'\r' => self.text.push('\n'),
-            b'\t' => self.text.push('\t'),
+            b'\r' => self.after_return = true,
+            b'\t' => self.put('\t'),
             _ => {}
         }
     }
@@ -211,12 +237,30 @@ mod tests {
     }
 
     #[test]
+    fn text_after_a_carriage_return_replaces_its_line() {
+        for (text, expected, redraws_first_line) in [
+            ("step 1\rstep 2\rstep 3\n", "step 3\n", true),
+            ("a\r\nb\r^[0m\nc\r", "a\nb\nc", false),
+            (
+                "^[31ma\n1%^[m\r^[K2%",
+                "<span class=\"fg1\">a\n</span>2%",
+                false,
+            ),
+        ] {
+            let mut terminal = TerminalRenderer::default();
+            terminal.write(&text.replace('^', "\u{1b}"));
+            assert_eq!(terminal.redraws_first_line, redraws_first_line, "{text:?}");
+            assert_eq!(terminal.into_html(), expected);
+        }
+    }
+
+    #[test]
     fn markup_other_escapes_and_control_characters_are_harmless() {
         for (text, expected) in [
             ("<b a=\"'\">&", "&lt;b a=&quot;&#39;&quot;&gt;&amp;"),
             ("^[2J^[Ha\u{7}\0\u{7f}\u{9b}\tü", "a\tü"),
             ("^]8;;https://example.com^\\link^]8;;^\\", "link"),
-            ("^]0;unterminated\r\nnext\r50%", "\nnext\n50%"),
+            ("^]0;unterminated\r\nnext\r50%", "\n50%"),
             ("^[38;5;99999m^[38;2;1m^[38ma", "a"),
         ] {
             assert_eq!(html("", text), expected, "{text:?}");

@@ -12,8 +12,9 @@ use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::{Call, invalid_name};
 use punctual_api::routes::{Route, handler};
+use punctual_base::fault::Fault;
 use punctual_base::http_job;
-use punctual_base::ids::{ChannelId, ExecutionId, Revision, TenantNo};
+use punctual_base::ids::{ChannelId, ExecutionId, Kind, Revision, TenantNo};
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_model::channel::{Channel, KIND, LABEL, PutChannel};
@@ -33,7 +34,7 @@ const TEST: &str = "/v1/tenants/{tenant}/channels/{channel}:test";
 const TEST_START: Millis = Millis::secs(10);
 /// Total time that a test waits. It exceeds [`TEST_START`] plus the timeout of a delivery.
 const TEST_WAIT: Millis = Millis::secs(28);
-const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that neither the tenant nor the queue named default is paused";
+const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that neither the cluster nor the queue named default is paused";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -166,6 +167,8 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         sources: std::collections::BTreeMap::new(),
         delivered_at: None,
         failure: None,
+        latest: [].into(),
+        delayed: [].into(),
     });
     written_reply(&done, &with_warnings(&api, &call, &row))
 }
@@ -201,7 +204,8 @@ fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecut
     let payload = serde_json::json!({"channel": id.as_str(), "source": "test", "event": event});
     let (label, value) = http_job::LABEL;
     Ok(wire::SubmitExecution {
-        kind: Some(KIND.to_owned()),
+        // Validation rejects the reserved kind, so the caller sets it afterwards.
+        kind: Some("test".to_owned()),
         payload: Json::from_value(&payload).map_err(|error| serialisation_error(&error))?,
         priority: Some(9),
         labels: Some([(LABEL.to_owned(), id.to_string())].into()),
@@ -221,7 +225,7 @@ fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecut
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (row, tenant) = (find(&api, &call)?, call.tenant()?);
     let job = test_job(&api, &call, &row.id)?;
-    let command = actions::executions::submission(
+    let mut command = actions::executions::submission(
         &api,
         &call,
         &FieldPath::Root,
@@ -229,6 +233,7 @@ async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &tenant,
         api.leader.now(),
     )?;
+    command.template.kind = Kind::new(KIND).map_err(|why| Fault::invariant(why.to_string()))?;
     let purpose = api.write_context(&call, None)?;
     let done = api.submit_or_fail(&call, &purpose, command.into()).await?;
     let Outcome::Submitted { execution, .. } = &done.outcome else {

@@ -95,6 +95,7 @@ fn reads() -> Vec<Route> {
         "Reads a page of an execution's log, or waits for more. The token must be able to see payloads.",
     )
     .param("wait_ms", "integer", "How long to wait for output.")
+    .param("carriage_returns", "boolean", "Keep the carriage returns that redraw a line. By default they become newlines.")
     .response::<wire::LogPage>(200, "The output, if any, and the cursor for the next request.");
     vec![
         Route { waits: LongPoll::IfAsked, ..pages },

@@ -159,8 +159,13 @@ impl Admission {
             // An untracked ready queue was empty until now, so there is nothing to read from the store.
             self.open(memory, queue, tenant, ReadyQueue::empty());
         }
+        let is_notification = item.hint.kind.as_str() == punctual_model::channel::KIND;
         let offer = offer_of(memory, item);
-        self.with(queue, tenant, |sharer| sharer.ready.offer(offer));
+        self.with(queue, tenant, |sharer| {
+            // A pause may have blocked the whole tenant before it had a channel.
+            sharer.blocked &= !is_notification;
+            sharer.ready.offer(offer);
+        });
     }
 
     /// Removes a job that is no longer ready.

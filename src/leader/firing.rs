@@ -89,7 +89,11 @@ impl FiringQueue {
     pub fn push(&mut self, entry: Arc<DueEntry>) -> Result<(), Arc<DueEntry>> {
         match entry.kind {
             DueKind::Batch => self.batches.push(entry.tenant, entry),
-            DueKind::Execution | DueKind::StartDeadline | DueKind::Alarm | DueKind::Join => {
+            DueKind::Execution
+            | DueKind::StartDeadline
+            | DueKind::Alarm
+            | DueKind::Join
+            | DueKind::Notification => {
                 self.items.push(entry.tenant, entry);
             }
             DueKind::Occurrence | DueKind::Removal | DueKind::PauseEnd => {

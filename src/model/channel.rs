@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Expect;
-use crate::notification::{NotificationHistory, Notify};
-use punctual_base::ids::{ChannelId, QueueId, Revision, TenantId, TenantNo};
+use crate::due::{DueEntry, DueKey, DueKind};
+use crate::notification::{NoticeEvent, NotificationHistory, Notify};
+use punctual_base::ids::{ChannelId, ExecutionId, QueueId, Revision, TenantId, TenantNo};
 use punctual_base::time::Timestamp;
 
 /// The kind of the executions that deliver to channels.
@@ -33,6 +34,47 @@ pub struct Channel {
     pub delivered_at: Option<Timestamp>,
     /// Set while deliveries fail. A delivery or a new definition clears it.
     pub failure: Option<ChannelFailure>,
+    /// The execution that delivers the latest notification about each of the `sources`.
+    pub latest: BTreeMap<String, ExecutionId>,
+    /// The notifications that wait for a rate limit or a quota, at most one for each of the `sources`.
+    pub delayed: BTreeMap<String, DelayedNotification>,
+}
+
+impl Channel {
+    /// The due index entries of the delayed notifications.
+    pub fn timers(&self) -> impl Iterator<Item = DueEntry> {
+        self.delayed.iter().map(|(source, delayed)| DueEntry {
+            key: delayed.due_key,
+            tenant: self.tenant,
+            kind: DueKind::Notification,
+            id: timer_id(&self.id, source),
+        })
+    }
+}
+
+/// The id of a delayed notification in the due index.
+#[must_use]
+pub fn timer_id(channel: &ChannelId, source: &str) -> String {
+    format!("{channel} {source}")
+}
+
+/// Splits a [`timer_id`] into the channel and the source.
+#[must_use]
+pub fn parse_timer_id(id: &str) -> Option<(ChannelId, &str)> {
+    let (channel, source) = id.split_once(' ')?;
+    Some((ChannelId::new(channel).ok()?, source))
+}
+
+/// A notification that has no execution yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelayedNotification {
+    pub event: NoticeEvent,
+    /// The queue for its execution.
+    pub queue: QueueId,
+    /// The event as JSON.
+    #[serde(with = "serde_bytes")]
+    pub payload: Vec<u8>,
+    pub due_key: DueKey,
 }
 
 /// Why a channel cannot deliver.

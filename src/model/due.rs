@@ -118,6 +118,8 @@ pub enum DueKind {
     Batch = 7,
     /// The next check of the parents of a chained schedule's run; id: [`crate::chain::ChainRun::join_name`].
     Join = 8,
+    /// A channel's delayed notification; id: [`crate::channel::timer_id`].
+    Notification = 9,
 }
 
 impl DueKind {
@@ -133,6 +135,7 @@ impl DueKind {
             6 => Some(Self::Alarm),
             7 => Some(Self::Batch),
             8 => Some(Self::Join),
+            9 => Some(Self::Notification),
             _ => None,
         }
     }

@@ -69,6 +69,25 @@ pub fn has_problem(memory: &NotificationHistory) -> bool {
     all.any(|(event, told)| is_problem(*event) && told.at.is_some())
 }
 
+/// Whether the event reports that a job or circuit breaker is healthy.
+#[must_use]
+pub const fn is_healthy(event: NoticeEvent) -> bool {
+    matches!(
+        event,
+        NoticeEvent::Recovered | NoticeEvent::Succeeded | NoticeEvent::BrakeReleased
+    )
+}
+
+/// Whether `event` reports another state than the latest notification did. Before the first one, the state is healthy.
+#[must_use]
+pub fn changes_state(memory: &NotificationHistory, event: NoticeEvent) -> bool {
+    // A problem wins a tie, because a later recovery would have cleared its time.
+    let sent = memory
+        .iter()
+        .filter_map(|(event, told)| Some((told.at?, !is_healthy(*event))));
+    sent.max().is_some_and(|(_, is_alert)| is_alert) == is_healthy(event)
+}
+
 /// Tracks the notifications sent for one type of event, to limit their rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {

@@ -90,6 +90,11 @@ impl HttpJobRunner {
         let _place = self.places.acquire().await;
         match work.lease().kind == channel::KIND {
             true => Box::pin(self.sender.deliver(&self.handler, &work)).await,
+            false if work.lease().cause == punctual_wire::Cause::Notification => {
+                let outcome = self.handler.run(work).await;
+                self.sender.count(&outcome);
+                outcome
+            }
             false => self.handler.run(work).await,
         }
     }

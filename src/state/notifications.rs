@@ -9,9 +9,11 @@
 //!    be rejected.
 //! 4. `recovered` is sent only after a notification about a problem. The first problem after a recovery is never
 //!    suppressed.
+//! 5. Despite 2 and 3, a channel always learns of a change of state: see [`delayed`].
 
 pub(crate) mod alarm;
 pub(crate) mod channels;
+pub(crate) mod delayed;
 mod event;
 pub(crate) mod overdue;
 
@@ -20,9 +22,9 @@ use std::collections::BTreeMap;
 use crate::context::Context;
 use crate::executions::{self, NewExecution};
 use event::NotificationTrigger;
-pub(crate) use event::{EventDetails, EventSubject, attempt_error, payload};
+pub(crate) use event::{EventDetails, EventSubject, PayloadContext, attempt_error, payload};
 use punctual_base::fault::Fault;
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::circuit_breaker::Brake;
 use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
@@ -143,16 +145,17 @@ fn notify(
 ) -> Result<(), Fault> {
     let now = context.now;
     if let Some(notify) = own.filter(|notify| notify.has_own_destination())
-        && let Some(event) = choose(notify, occasion, memory.as_deref(), now)
+        && let Some(event) = choose(notify, occasion, memory.as_deref(), Some(now))
     {
         let mut unremembered = NotificationHistory::new();
         let memory = memory.unwrap_or(&mut unremembered);
         let tenant = occasion.subject.tenant();
-        let is_sent = !is_early(notify, memory, event, now) && can_enqueue(context, tenant, notify);
+        let is_sent =
+            !is_early(notify, memory, event, now) && can_enqueue(context, tenant, &notify.queue);
         if let Some(left_out) = record(memory, event, is_sent.then_some(now)) {
             let event = payload_now(context, notify, occasion, event, left_out)?;
             let payload = [notify.before.as_slice(), &event, &notify.after].concat();
-            enqueue(context, tenant, notify, template(notify, payload))?;
+            enqueue(context, tenant, &notify.queue, template(notify, payload))?;
         }
     }
     match context.state.channels.is_empty() {
@@ -161,19 +164,21 @@ fn notify(
     }
 }
 
-/// Returns the first of the trigger's events that `notify` subscribes to and that applies now.
+/// Returns the first of the trigger's events that `notify` subscribes to and that applies now. With
+/// `rate_limit_at`, a recovery that is too early at that time does not apply.
 fn choose(
     notify: &Notify,
     occasion: &NotificationTrigger<'_>,
     memory: Option<&NotificationHistory>,
-    now: Timestamp,
+    rate_limit_at: Option<Timestamp>,
 ) -> Option<NoticeEvent> {
     let applies = |event: &NoticeEvent| match (*event, occasion.details) {
         // A recovery too soon after the last one waits for a later success. This limits notifications about a flapping
         // job.
-        (NoticeEvent::Recovered, _) => {
-            memory.is_some_and(|sent| has_problem(sent) && !is_early(notify, sent, *event, now))
-        }
+        (NoticeEvent::Recovered, _) => memory.is_some_and(|sent| {
+            has_problem(sent)
+                && rate_limit_at.is_none_or(|now| !is_early(notify, sent, *event, now))
+        }),
         (_, EventDetails::RunningLong { passed, .. }) => notify
             .running_longer_than
             .is_some_and(|limit| (passed.0..=passed.1).contains(&limit)),
@@ -224,13 +229,18 @@ fn payload_now(
     let tenant = context.state.tenants.get(&occasion.subject.tenant());
     let tenant = tenant.ok_or_else(|| Fault::invariant("a notification without a tenant"))?;
     let cluster = &context.state.cluster;
+    let shown = PayloadContext {
+        tenant: tenant.id.as_str(),
+        left_out,
+        now: cluster.corrections.shown(context.now),
+        level: cluster.level(),
+    };
     Ok(payload(
         notify,
         event,
-        tenant.id.as_str(),
         occasion.subject,
-        (&occasion.details, left_out),
-        (cluster.corrections.shown(context.now), cluster.level()),
+        &occasion.details,
+        shown,
     ))
 }
 
@@ -238,10 +248,10 @@ fn payload_now(
 fn enqueue(
     context: &mut Context<'_>,
     tenant: TenantNo,
-    notify: &Notify,
+    queue: &QueueId,
     template: JobTemplate,
-) -> Result<(), Fault> {
-    let queue = context.ensure_queue(&notify.queue, Some(tenant));
+) -> Result<ExecutionId, Fault> {
+    let queue = context.ensure_queue(queue, Some(tenant));
     let new = NewExecution {
         tenant,
         queue,
@@ -258,28 +268,35 @@ fn enqueue(
         awaited: None,
     };
     match executions::create(context, new)? {
-        Ok(_) => Ok(()),
+        Ok(id) => Ok(id),
         Err(refusal) => Err(Fault::invariant(format!(
             "no room for a notice: {refusal:?}"
         ))),
     }
 }
 
-fn can_enqueue(context: &Context<'_>, tenant: TenantNo, notify: &Notify) -> bool {
-    let queue = context.queue(&notify.queue);
-    context.check_queue_access(&notify.queue, tenant).is_ok()
+fn can_enqueue(context: &Context<'_>, tenant: TenantNo, name: &QueueId) -> bool {
+    let queue = context.queue(name);
+    context.check_queue_access(name, tenant).is_ok()
         && executions::check_quota(context, tenant, queue, None).is_ok()
 }
 
 /// Builds the job that delivers a notification.
 pub(crate) fn template(notify: &Notify, payload: Vec<u8>) -> JobTemplate {
     JobTemplate {
-        kind: notify.kind.clone(),
+        requires: notify.requires.clone(),
+        ..base_template(notify.kind.clone(), payload)
+    }
+}
+
+fn base_template(kind: Kind, payload: Vec<u8>) -> JobTemplate {
+    JobTemplate {
+        kind,
         payload,
         priority: PRIORITY,
         concurrency_key: None,
         labels: BTreeMap::new(),
-        requires: notify.requires.clone(),
+        requires: BTreeMap::new(),
         retry: RetryPolicy::default(),
         timeouts: Timeouts::default(),
         notify: None,

@@ -12,6 +12,7 @@
 //! 6. The audit log matches its hash chain.
 
 mod batches_and_chains;
+mod channels;
 mod control;
 mod executions;
 mod index;
@@ -94,6 +95,7 @@ pub fn verify(view: &dyn View) -> Result<VerifyReport, Fault> {
     check.watermarks();
     check.live()?;
     check.calendars()?;
+    check.channels()?;
     check.followers()?;
     check.queue_entries()?;
     check.due_index()?;

@@ -143,6 +143,9 @@ pub use provider::{
     Mutation, ProviderInstance, ProviderSpec, ScanAnswer, SendResult, StepAnswer, StepPayload,
 };
 pub use punctual_base::system;
+// For the client, which removes escape sequences from the output of commands.
+#[doc(hidden)]
+pub use punctual_base::terminal;
 // For the client, which reads token, secret and certificate files.
 #[doc(hidden)]
 pub use punctual_base::text;

@@ -35,8 +35,10 @@ export async function startIncident({ api, punctual, nodes, node, visitor, says,
     assert(await log.evaluate(it => it.scrollWidth <= it.clientWidth), 'a long line wraps');
 
     const rows = async () => Array.from((await log.textContent()).matchAll(/^row (\d+)$/gm), match => Number(match[1]));
+    await log.locator('.fg3', { hasText: 'waiting' }).waitFor();
     tell('print');
     await says(page, 'row 3');
+    assert.match(await log.textContent(), /0\nrow 1\n/, 'a carriage return redraws a line that is already shown');
     nodes('stop', String(leader), '--signal', 'KILL');
     await says(page, `row ${(await rows()).length + 10}`);
     tell('fail');

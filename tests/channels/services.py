@@ -12,7 +12,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, urlsplit
 
 from aiosmtpd.controller import Controller
-from aiosmtpd.smtp import AuthResult
+from aiosmtpd.smtp import SMTP, AuthResult, Envelope, Session
 
 ROUTING_KEY = "0123456789abcdef0123456789abcdef"
 NTFY_TOKEN = "tk_0123456789abcdef"
@@ -190,6 +190,14 @@ class Mail:
     @staticmethod
     def login(server, session, envelope, mechanism, given):
         return AuthResult(success=(given.login, given.password) == MAIL_LOGIN, handled=False)
+
+    async def handle_RCPT(self, server: SMTP, session: Session, envelope: Envelope, address: str, _: list[str]) -> str:
+        if session.host_name != "example.com":
+            return "550 EHLO must name the sender's domain"
+        if address.startswith("closed@"):
+            return "550 no such user"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
 
     async def handle_DATA(self, server, session, envelope):
         self.received.append((envelope.rcpt_tos, email.message_from_bytes(envelope.content, policy=email.policy.default)))

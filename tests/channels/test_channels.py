@@ -9,6 +9,7 @@ import shlex
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import unittest
 import urllib.request
@@ -255,6 +256,132 @@ class Delivery(unittest.TestCase):
         node.run(f"channel put old --type slack --url {web.url}/slack/fixed")
         self.assertIn("The test message was delivered.", page(button, b""))
         self.assertNotIn("default/old", node.run("status").stdout)
+
+
+class LastMessage(unittest.TestCase):
+    """Each test has a tenant, a queue and a webhook of one name, on a node with a manual clock."""
+
+    node: Node
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.node = Node("manual", "--dev", "--clock", "manual")
+
+    def subscribe(self, name: str, service: str = "webhook") -> None:
+        self.name, self.path = name, f"/{service}/{name}"
+        self.node.run(f"tenant put {name}")
+        self.node.run(f"channel put ops --tenant {name} --type webhook --url {web.url}{self.path}")
+        self.node.run(f"tenant notify {name} --channel ops")
+
+    def run_job(self, error: str | None = None) -> None:
+        self.node.run(f"execution submit --tenant {self.name} --kind job --queue {self.name}")
+        self.node.finish(self.node.claim(self.name), error)
+
+    def advance(self, span: str) -> None:
+        self.node.post("/v1/dev/clock:advance", {"by": span})
+
+    def count(self, state: str) -> int:
+        listed = self.node.run(f"execution list --tenant {self.name} --kind punctual:channel --state {state} -o json")
+        return str(listed.stdout).count('"execution_id"')
+
+    def expect(self, *events: str) -> None:
+        until(f"{events}", lambda: self.count("succeeded") >= len(events))
+        self.assertEqual(tuple(request.json()["event"] for request in web.at(self.path)), events)
+
+    def test_the_rate_limit_delays_a_recovery(self) -> None:
+        self.subscribe("flapping")
+        for error in ("down", None, "down", None):
+            self.run_job(error)
+        self.expect("failed", "recovered", "failed")
+        self.advance("5m")
+        self.expect("failed", "recovered", "failed", "recovered")
+
+    def test_a_closed_queue_delays_a_failure(self) -> None:
+        self.subscribe("closed")
+        self.node.run("queue put default --allowed-tenants default")
+        self.run_job("down")
+        self.advance("1m")
+        self.assertIn("was delayed", self.node.run("channel list --tenant closed").stdout)
+        self.node.run("queue put default")
+        self.advance("1m")
+        self.expect("failed")
+
+    def test_a_recovery_does_not_overtake_a_slow_failure(self) -> None:
+        released = threading.Event()
+
+        def slow(request: services.Request) -> int:
+            if request.json()["event"] == "failed":
+                released.wait(PATIENCE)
+            return 200
+
+        services.SERVICES["slow"] = slow
+        self.subscribe("ordered", "slow")
+        self.run_job("down")
+        self.run_job()
+        until("both deliveries", lambda: self.count("leased") == 2 or web.at(self.path))
+        released.set()
+        self.expect("failed", "recovered")
+
+    def test_a_failure_is_not_retried_after_the_recovery(self) -> None:
+        services.SERVICES["busy"] = lambda request: 503 if request.json()["event"] == "failed" else 200
+        self.subscribe("retried", "busy")
+        self.run_job("down")
+        until("the failed attempt", lambda: self.count("backing_off"))
+        self.run_job()
+        until("the recovery", lambda: self.count("succeeded"))
+        self.advance("5m")
+        self.expect("failed", "recovered")
+
+    def test_a_paused_tenant_gets_its_alarm_and_runs_nothing_else(self) -> None:
+        self.node.run("tenant put paused")
+        self.node.run("tenant pause paused")
+        http = {"url": f"{web.url}/webhook/held"}
+        self.node.post("/v1/tenants/paused/executions", {"http": http, "priority": 9})
+        self.subscribe("paused")
+        self.node.run(
+            "schedule put backup --tenant paused --every 1h --notify-channel ops --notify-on not_succeeded_within:2h"
+        )
+        self.advance("3h")
+        self.expect("not_succeeded")
+        self.assertEqual(web.at("/webhook/held"), [])
+        self.node.run("tenant resume paused")
+        until("the held job", lambda: web.at("/webhook/held"))
+
+
+class Services(unittest.TestCase):
+    def test_discord_is_asked_for_a_version_that_counts_in_seconds(self) -> None:
+        for given, used in (("api", "api/v10"), ("api/v9", "api/v9")):
+            node.run(f"channel put versioned --type discord --url {web.url}/discord/{given}/webhooks/1/token")
+            node.run("channel test versioned")
+            self.assertEqual(len(web.at(f"/discord/{used}/webhooks/1/token")), 1)
+
+    def test_a_rejected_recipient_is_named_and_the_others_get_the_email(self) -> None:
+        server = services.Mail()
+        self.addCleanup(server.controller.stop)
+        addresses = "--from a@example.com --to closed@example.com --to open@example.com"
+        node.run(f"channel put team --type email --url smtp+insecure://127.0.0.1:{server.port} {addresses}")
+        node.run("channel test team", code=6)
+        self.assertEqual(len(server.to("open@example.com")), 1)
+        self.assertIn("rejected closed@example.com, but accepted", node.run("channel get team").stdout)
+
+
+class Metrics(unittest.TestCase):
+    def test_deliveries_and_removed_dead_letters_are_counted(self) -> None:
+        node = Node("metrics", "--dev", "--clock", "manual")
+
+        def metrics() -> list[str]:
+            node.post("/v1/dev/clock:advance", {"by": "10s"})
+            with urllib.request.urlopen(f"{node.url}/metrics") as response:
+                return str(response.read().decode()).splitlines()
+
+        for service, code in (("slack", 0), ("gone", 6), ("gone", 6)):
+            node.run(f"channel put {service} --type slack --url {web.url}/{service}/counted")
+            node.run(f"channel test {service}", code=code)
+        node.run("queue limit-dead-letters default --max 1")
+        until("the removal", lambda: 'punctual_dead_letters_dropped_total{queue="default"} 1' in metrics())
+        self.assertIn('punctual_notification_attempts_total{outcome="delivered"} 1', metrics())
+        self.assertIn('punctual_notification_attempts_total{outcome="failed"} 2', metrics())
+        self.assertIn("punctual_channels_failing 1", metrics())
 
 
 class Manifests(unittest.TestCase):

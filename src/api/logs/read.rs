@@ -12,7 +12,7 @@ use crate::Api;
 use crate::reads::tenant_no;
 use crate::request::Call;
 use punctual_base::ids::{ExecutionId, TenantNo};
-use punctual_base::terminal::{self, Colours};
+use punctual_base::terminal::{self, CleanOptions, Colours};
 use punctual_base::width::to_u64;
 use punctual_model::command::outcome::Refusal;
 use punctual_state::logs::read::{LeaseLog, LogSlice, segments, spans};
@@ -65,6 +65,7 @@ pub struct LogReader {
     cursor: LogCursor,
     /// Where the log ended when the reader was opened.
     end_at_start: LogCursor,
+    keeps_returns: bool,
 }
 
 impl LogReader {
@@ -113,6 +114,7 @@ impl LogReader {
         };
         Ok(Self {
             cursor: cursor.unwrap_or_else(|| start(&spans, attempts, tail)),
+            keeps_returns: call.flag("carriage_returns")?,
             end_at_start: spans.last().map(end).unwrap_or_default(),
             api,
             call,
@@ -174,14 +176,12 @@ impl LogReader {
             (page.more, page.finished) = (part.more, part.is_complete && !part.more);
             let count = part.segments.len();
             for (number, (span, segment)) in (1..).zip(part.segments) {
-                let (text, used) =
-                    match number == count && (span.is_open || segment.end() < span.end) {
-                        true => terminal::clean_prefix(&segment.bytes),
-                        false => (
-                            terminal::clean(&segment.bytes, Colours::Keep),
-                            segment.bytes.len(),
-                        ),
-                    };
+                let options = CleanOptions {
+                    colours: Colours::Keep,
+                    keeps_returns: self.keeps_returns,
+                    may_continue: number == count && (span.is_open || segment.end() < span.end),
+                };
+                let (text, used) = terminal::clean_with(&segment.bytes, options);
                 self.cursor = LogCursor {
                     token: span.token,
                     offset: segment.offset + to_u64(used),

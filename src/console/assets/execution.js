@@ -3,6 +3,24 @@
 // The browser keeps this many characters of a log, and removes the oldest parts beyond that.
 const LOG_CHARACTERS_MAX = 2_000_000;
 
+// Removes the text after the last line break or marker. Returns the number of characters removed.
+function eraseLastLine(log) {
+  let removed = 0;
+  while (log.lastChild) {
+    let node = log.lastChild;
+    while (node.lastChild) node = node.lastChild;
+    if (node.parentNode.matches('#log > span > mark')) break;
+    const kept = node.textContent.lastIndexOf('\n') + 1;
+    removed += node.textContent.length - kept;
+    if (kept > 0) {
+      node.textContent = node.textContent.slice(0, kept);
+      break;
+    }
+    node.remove();
+  }
+  return removed;
+}
+
 // Appends the parts of the log as the job prints them. Each part names the address of the next one, and that address stays
 // valid across leader changes, so a failed request is simply repeated.
 async function followLog(log, status) {
@@ -24,6 +42,7 @@ async function followLog(log, status) {
       if (!response.ok) throw new Error(`status ${response.status}`);
       const part = new DOMParser().parseFromString(await response.text(), 'text/html').getElementById('log');
       const isAtEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 24;
+      if ('redraws' in part.dataset) characters -= eraseLastLine(log);
       characters += part.textContent.length;
       if (part.textContent) log.append(...part.children);
       while (characters > LOG_CHARACTERS_MAX && log.children.length > 1) {

@@ -195,3 +195,29 @@ async fn the_overview_shows_a_deleted_channel_that_a_tenant_still_names() {
     let found = concerns.iter().find(|it| it["condition"] == "channel");
     assert_eq!(found.unwrap()["id"], "ops");
 }
+
+#[tokio::test]
+async fn no_request_can_define_a_job_of_the_reserved_kind() {
+    let node = TestNode::leading();
+    let (kind, rule) = ("punctual:channel", json!({"every": "1d"}));
+    let notify = json!({"on": ["failed"], "kind": kind});
+    for (method, path, body, pointer) in [
+        ("POST", "executions", json!({"kind": kind}), "/kind"),
+        (
+            "POST",
+            "executions",
+            json!({"kind": "a", "notify": notify}),
+            "/notify/kind",
+        ),
+        (
+            "PUT",
+            "schedules/a",
+            json!({"kind": kind, "rule": rule}),
+            "/kind",
+        ),
+    ] {
+        let target = format!("/v1/tenants/default/{path}");
+        let response = node.ask(method, &target, &body.to_string()).await;
+        assert_eq!(response.must(422).pointer(), pointer);
+    }
+}

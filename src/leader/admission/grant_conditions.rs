@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::admission::Admission;
 use crate::ready_queue::ClassBlocker;
-use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::ids::{Kind, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::channel;
 use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_model::queue::QueueOrder;
@@ -84,9 +85,17 @@ impl Admission {
         if !is_known {
             return GrantCheck::Blocked;
         }
+        // A paused tenant still delivers to its channels. If it has any, `held_by` blocks its other jobs by kind.
+        let is_paused = memory
+            .tenants
+            .get(&tenant)
+            .is_some_and(|row| row.paused.is_some());
+        let may_notify = is_paused && memory.channels.keys().any(|key| key.0 == tenant);
+        let exempt = may_notify.then(|| Kind::new(channel::KIND).ok()).flatten();
         let subject = GrantSubject {
             tenant: Some(tenant),
             queue: Some(queue),
+            kind: exempt.as_ref(),
             ..GrantSubject::default()
         };
         let granting = self.tenant_granting.get(&tenant).copied().unwrap_or(0);
@@ -167,8 +176,11 @@ impl CircuitBreakerUsage {
         tenant: TenantNo,
         item: &LineValue,
     ) -> Option<(ClassBlocker, Option<Timestamp>)> {
-        use grant_conditions::GrantCondition::{KindBreaker, KindPause, KindThrottle};
+        use grant_conditions::GrantCondition::{KindBreaker, KindPause, KindThrottle, TenantPause};
         let subject = subject_of(tenant, item);
+        if let Some(pause) = TenantPause.check(memory, now, subject, 0) {
+            return Some((ClassBlocker::Kind(item.kind.clone()), pause.until()));
+        }
         let in_queue = GrantSubject {
             queue: Some(queue),
             ..subject

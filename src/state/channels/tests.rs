@@ -198,3 +198,79 @@ fn each_running_longer_than_is_reported_once() {
     world.report("w", &lease, complete());
     assert_eq!(sent(&world)[2], "ops kind/mail recovered");
 }
+
+fn wait(world: &mut StateFixture, span: Millis) {
+    world.now = world.now.plus(span);
+    world.process_due();
+}
+
+#[test]
+fn the_last_message_matches_the_last_run_whatever_came_before() {
+    for healthy in [NoticeEvent::Recovered, NoticeEvent::Succeeded] {
+        for failures in 0..32 {
+            let mut world = world();
+            world.raise_level(4);
+            let on = [NoticeEvent::Failed, healthy].into();
+            let tenant = Subscriber::Tenant(TenantId::default_tenant());
+            subscribe(
+                &mut world,
+                tenant,
+                Notify {
+                    on,
+                    ..settings(&["ops"])
+                },
+            );
+            run(&mut world, "mail", fail());
+            for bit in (0..5).rev() {
+                let fails = failures & (1 << bit) != 0;
+                run(&mut world, "mail", if fails { fail() } else { complete() });
+            }
+            wait(&mut world, Millis::minutes(4));
+            assert!(sent(&world).len() <= 3, "the rate limit holds");
+            wait(&mut world, Millis::minutes(1));
+            let last = [healthy.as_str(), "failed"][failures % 2];
+            assert_eq!(sent(&world).pop().unwrap(), format!("ops kind/mail {last}"));
+            assert!(ops(&world).delayed.is_empty());
+        }
+    }
+}
+
+#[test]
+fn deleting_a_channel_removes_the_timer_of_its_delayed_recovery() {
+    let mut world = world();
+    world.raise_level(4);
+    for action in [fail(), complete(), fail(), complete()] {
+        run(&mut world, "mail", action);
+    }
+    let timer = ops(&world).timers().next().unwrap();
+    assert!(world.due_entries().contains(&timer));
+    let delete = PutChannel {
+        tenant: TenantId::default_tenant(),
+        id: ops(&world).id,
+        definition: None,
+        expect: Expect::Any,
+    };
+    world.one(delete.into());
+    assert!(!world.due_entries().contains(&timer));
+}
+
+#[test]
+fn an_error_loses_its_escape_sequences_and_progress_bars_from_level_4() {
+    for (level, message, expected) in [
+        (3, "\x1b[31mfull", "\x1b[31mfull"),
+        (4, "\x1b[31mfull", "full"),
+        (4, "\n1%\r2%\r\x1b[Kfull\r\nmore", "full"),
+        (4, "bad id 7\r in row 2", "bad id 7  in row 2"),
+    ] {
+        let mut world = world();
+        world.raise_level(level);
+        let mut action = fail();
+        if let ReportAction::Fail { error, .. } = &mut action {
+            *error = serde_json::json!({"message": message}).to_string().into();
+        }
+        run(&mut world, "mail", action);
+        let payload: Value =
+            serde_json::from_slice(&deliveries(&world)[0].template.payload).unwrap();
+        assert_eq!(payload["event"]["error"], expected);
+    }
+}

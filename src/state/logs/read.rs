@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
-use punctual_base::terminal::{self, Colours};
+use punctual_base::terminal;
 use punctual_base::width::{to_u64, to_usize};
 use punctual_model::log::{CHUNK_BYTES_MAX, LogChunk};
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
@@ -167,7 +167,7 @@ pub(crate) fn last_lines(
     };
     let read = segments(view, span, span.end.saturating_sub(TAIL_BYTES), usize::MAX)?;
     let last = read.iter().rfind(|segment| !segment.bytes.is_empty());
-    let text = last.map_or_else(String::new, |s| terminal::clean(&s.bytes, Colours::Remove));
+    let text = last.map_or_else(String::new, |s| terminal::plain(&s.bytes));
     let mut tail: Vec<&str> = text.trim_end().lines().rev().take(lines).collect();
     tail.reverse();
     Ok(tail.join("\n"))

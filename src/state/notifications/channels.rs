@@ -6,17 +6,19 @@
 //! 3. Notifications inherit no settings, so a failed delivery causes no further notification.
 
 use super::event::{EventSubject, NotificationTrigger};
-use super::{choose, is_early, record};
+use super::{choose, delayed, is_early, record};
 use crate::channels::{ChannelKey, note_failure};
 use crate::context::Context;
 use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::http_job;
-use punctual_base::ids::{ChannelId, Kind};
+use punctual_base::ids::{ChannelId, ExecutionId, Kind, QueueId};
 use punctual_base::limits::CHANNEL_SOURCES;
-use punctual_model::channel::{Channel, KIND, LABEL};
+use punctual_model::channel::{Channel, DelayedNotification, KIND, LABEL};
+use punctual_model::due::DueKey;
 use punctual_model::execution::Cause;
-use punctual_model::notification::{NoticeEvent, Notify, has_problem};
+use punctual_model::notification::{NoticeEvent, Notify, changes_state, has_problem, is_healthy};
 use punctual_model::schedule::JobTemplate;
 
 /// The channel's error after a notification was dropped.
@@ -55,7 +57,9 @@ pub(super) fn publish(
     own: Option<&Notify>,
 ) -> Result<(), Fault> {
     let (state, tenant) = (&*context.state, occasion.subject.tenant());
-    let mut source = None;
+    let rate_limit_at = (!context.has(feature::DELAYED_NOTIFICATIONS)).then_some(context.now);
+    let is_success = occasion.events.iter().copied().any(is_healthy);
+    let (mut source, mut outdated) = (None, Vec::new());
     let mut wanted: Vec<(ChannelKey, NoticeEvent, Notify)> = Vec::new();
     for notify in settings(state, occasion.subject, own) {
         for id in &notify.channels {
@@ -65,7 +69,11 @@ pub(super) fn publish(
             };
             let source = source.get_or_insert_with(|| occasion.subject.source());
             let memory = channel.sources.get(source.as_str());
-            if let Some(event) = choose(notify, occasion, memory, context.now)
+            let waiting = channel.delayed.get(source.as_str());
+            if is_success && waiting.is_some_and(|waiting| !is_healthy(waiting.event)) {
+                outdated.push(key.clone());
+            }
+            if let Some(event) = choose(notify, occasion, memory, rate_limit_at)
                 && wanted.iter().all(|(other, ..)| *other != key)
             {
                 wanted.push((key, event, notify.clone()));
@@ -73,60 +81,152 @@ pub(super) fn publish(
         }
     }
     let source = source.unwrap_or_default();
+    for key in outdated {
+        delayed::take(context, &key, &source);
+    }
     for (key, event, notify) in wanted {
-        let (now, has_space) = (context.now, super::can_enqueue(context, tenant, &notify));
-        let Some(channel) = context.channel_mut(&key) else {
-            continue;
-        };
-        evict_source_if_full(channel, &source);
-        let memory = channel.sources.entry(source.clone()).or_default();
-        let is_due = !is_early(&notify, memory, event, now);
-        match record(memory, event, (is_due && has_space).then_some(now)) {
-            Some(left_out) => {
-                let payload = super::payload_now(context, &notify, occasion, event, left_out)?;
-                let template = template(&notify, &key.1, &source, &payload)?;
-                super::enqueue(context, tenant, &notify, template)?;
-            }
-            None if is_due => note_failure(context, &key, DROPPED_ERROR.to_owned()),
-            None => {}
-        }
+        notify_channel(context, &key, &source, &notify, occasion, event)?;
     }
     Ok(())
 }
 
-/// If the channel tracks its maximum number of sources, drops the least recently notified, preferring those without an
-/// open problem.
-fn evict_source_if_full(channel: &mut Channel, source: &str) {
-    if channel.sources.len() < CHANNEL_SOURCES.longest() || channel.sources.contains_key(source) {
-        return;
+/// Sends, delays or suppresses one notification.
+fn notify_channel(
+    context: &mut Context<'_>,
+    key: &ChannelKey,
+    source: &str,
+    notify: &Notify,
+    occasion: &NotificationTrigger<'_>,
+    event: NoticeEvent,
+) -> Result<(), Fault> {
+    let Some(channel) = context.state.channels.get(key) else {
+        return Ok(());
+    };
+    let waiting = channel.delayed.get(source).map(|waiting| waiting.event);
+    if event == NoticeEvent::Recovered && waiting == Some(event) {
+        // Further successes add nothing to a delayed recovery, and must not cost a write.
+        return Ok(());
     }
-    let oldest = channel.sources.iter().min_by_key(|(_, memory)| {
+    let mut memory = channel.sources.get(source).cloned().unwrap_or_default();
+    if let Some(evicted) = source_to_evict(channel, source) {
+        forget_source(context, key, &evicted);
+    }
+    delayed::take(context, key, source);
+    let told = memory.get(&event).copied().unwrap_or_default();
+    let is_due = !is_early(notify, &memory, event, context.now);
+    if is_due && super::can_enqueue(context, key.0, &notify.queue) {
+        let payload = super::payload_now(context, notify, occasion, event, told.left_out)?;
+        return send(context, key, source, event, &notify.queue, &payload);
+    }
+    let is_delayed = context.has(feature::DELAYED_NOTIFICATIONS) && changes_state(&memory, event);
+    if is_delayed {
+        let at = match told.at.filter(|_| !is_due) {
+            Some(at) => at.plus(notify.at_most_every),
+            None => context.now.plus(delayed::RETRY),
+        };
+        let payload = super::payload_now(context, notify, occasion, event, told.left_out)?;
+        let notification = DelayedNotification {
+            event,
+            queue: notify.queue.clone(),
+            payload,
+            due_key: DueKey::new(context.now, at),
+        };
+        delayed::put(context, key, source, notification);
+    }
+    if is_due {
+        let error = if is_delayed {
+            delayed::ERROR
+        } else {
+            DROPPED_ERROR
+        };
+        note_failure(context, key, error.to_owned());
+    }
+    // A delayed notification counts as suppressed until it is sent, because a newer one may replace it.
+    record(&mut memory, event, None);
+    if let Some(channel) = context.channel_mut(key) {
+        channel.sources.insert(source.to_owned(), memory);
+    }
+    Ok(())
+}
+
+/// Creates a notification's execution and records it as sent. The caller must have checked [`super::can_enqueue`].
+pub(super) fn send(
+    context: &mut Context<'_>,
+    key: &ChannelKey,
+    source: &str,
+    event: NoticeEvent,
+    queue: &QueueId,
+    payload: &[u8],
+) -> Result<(), Fault> {
+    let (now, tracks_state) = (context.now, context.has(feature::DELAYED_NOTIFICATIONS));
+    let Some(channel) = context.channel_mut(key) else {
+        return Ok(());
+    };
+    let memory = channel.sources.entry(source.to_owned()).or_default();
+    let after = channel
+        .latest
+        .get(source)
+        .filter(|_| changes_state(memory, event));
+    let template = template(&key.1, source, after, payload)?;
+    record(memory, event, Some(now));
+    if tracks_state && is_healthy(event) {
+        // The rate limit must not suppress the next problem.
+        let problems = memory.iter_mut().filter(|(event, _)| !is_healthy(**event));
+        problems.for_each(|(_, told)| told.at = None);
+    }
+    let id = super::enqueue(context, key.0, queue, template)?;
+    if let Some(channel) = context.channel_mut(key).filter(|_| tracks_state) {
+        channel.latest.insert(source.to_owned(), id);
+    }
+    Ok(())
+}
+
+/// If the channel has no space for `source`, returns the least recently notified source, preferring those without a
+/// delayed notification or an open problem.
+fn source_to_evict(channel: &Channel, source: &str) -> Option<String> {
+    if channel.sources.len() < CHANNEL_SOURCES.longest() || channel.sources.contains_key(source) {
+        return None;
+    }
+    let oldest = channel.sources.iter().min_by_key(|(name, memory)| {
         let latest = memory.values().filter_map(|told| told.at).max();
-        (has_problem(memory), latest)
+        (
+            channel.delayed.contains_key(*name),
+            has_problem(memory),
+            latest,
+        )
     });
-    if let Some(name) = oldest.map(|(name, _)| name.clone()) {
-        channel.sources.remove(&name);
+    oldest.map(|(name, _)| name.clone())
+}
+
+fn forget_source(context: &mut Context<'_>, key: &ChannelKey, source: &str) {
+    delayed::take(context, key, source);
+    if let Some(channel) = context.channel_mut(key) {
+        channel.sources.remove(source);
+        channel.latest.remove(source);
     }
 }
 
-/// Builds the job that delivers `event` to a channel.
+/// Builds the job that delivers `event` to a channel. Its sender lets the delivery `after` finish first.
 ///
 /// # Errors
 /// [`Fault::Invariant`] if [`KIND`] is not a valid job kind.
 pub(crate) fn template(
-    notify: &Notify,
     channel: &ChannelId,
     source: &str,
+    after: Option<&ExecutionId>,
     event: &[u8],
 ) -> Result<JobTemplate, Fault> {
     let source = serde_json::Value::from(source);
-    let start = format!(r#"{{"channel":"{channel}","source":{source},"event":"#);
+    let after = after
+        .map(|id| format!(r#""after":"{id}","#))
+        .unwrap_or_default();
+    let start = format!(r#"{{"channel":"{channel}","source":{source},{after}"event":"#);
+    let kind = Kind::new(KIND).map_err(|why| Fault::invariant(why.to_string()))?;
     let (name, value) = http_job::LABEL;
     Ok(JobTemplate {
-        kind: Kind::new(KIND).map_err(|why| Fault::invariant(why.to_string()))?,
         labels: [(LABEL.to_owned(), channel.to_string())].into(),
         requires: [(name.to_owned(), value.to_owned())].into(),
-        ..super::template(notify, [start.as_bytes(), event, b"}"].concat())
+        ..super::base_template(kind, [start.as_bytes(), event, b"}"].concat())
     })
 }
 
@@ -159,15 +259,15 @@ mod tests {
             sources: (0..CHANNEL_SOURCES.max).map(source).collect(),
             delivered_at: None,
             failure: None,
+            latest: [].into(),
+            delayed: [].into(),
         };
-        evict_source_if_full(&mut channel, "kind/0");
-        assert_eq!(channel.sources.len(), CHANNEL_SOURCES.longest());
+        assert_eq!(source_to_evict(&channel, "kind/0"), None);
         for (n, forgotten) in [(1_000, "kind/7"), (1_001, "kind/0")] {
             let (name, memory) = source(n);
-            evict_source_if_full(&mut channel, &name);
+            assert_eq!(source_to_evict(&channel, &name).unwrap(), forgotten);
+            channel.sources.remove(forgotten);
             channel.sources.insert(name, memory);
-            assert!(!channel.sources.contains_key(forgotten));
-            assert_eq!(channel.sources.len(), CHANNEL_SOURCES.longest());
         }
     }
 }

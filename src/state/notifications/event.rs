@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use punctual_base::feature;
 use punctual_base::ids::TenantNo;
+use punctual_base::terminal::{self, Colours};
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_model::circuit_breaker::BrakeScope;
 use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, FinalExecution};
@@ -131,15 +132,32 @@ struct Event<'a> {
     left_out: u64,
 }
 
+/// The parts of a payload that do not come from the event.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PayloadContext<'a> {
+    pub(crate) tenant: &'a str,
+    /// Number of notifications suppressed since the previous one.
+    pub(crate) left_out: u64,
+    /// The current calendar time.
+    pub(crate) now: Timestamp,
+    /// The cluster's feature level.
+    pub(crate) level: u16,
+}
+
 /// The event of a notification, as JSON.
 pub(crate) fn payload(
     notify: &Notify,
     event: NoticeEvent,
-    tenant: &str,
     subject: EventSubject<'_>,
-    (news, left_out): (&EventDetails<'_>, u64),
-    (now, level): (Timestamp, u16),
+    news: &EventDetails<'_>,
+    context: PayloadContext<'_>,
 ) -> Vec<u8> {
+    let PayloadContext {
+        tenant,
+        left_out,
+        now,
+        level,
+    } = context;
     let mut told = Event {
         event: event.as_str(),
         at: now.to_string(),
@@ -148,7 +166,7 @@ pub(crate) fn payload(
         left_out,
         ..Event::default()
     };
-    let text = describe_event(&mut told, news, notify);
+    let text = describe_event(&mut told, news, notify, level);
     let name = match (subject, told.schedule_id) {
         (_, Some(schedule)) => schedule.to_owned(),
         (EventSubject::Execution(row), None) => {
@@ -183,7 +201,12 @@ pub(crate) fn payload(
 }
 
 /// Fills in the event's fields, and returns the rest of a sentence that starts with the subject's name.
-fn describe_event<'a>(told: &mut Event<'a>, news: &EventDetails<'a>, notify: &Notify) -> String {
+fn describe_event<'a>(
+    told: &mut Event<'a>,
+    news: &EventDetails<'a>,
+    notify: &Notify,
+    level: u16,
+) -> String {
     match news {
         EventDetails::RunningLong {
             execution, attempt, ..
@@ -193,7 +216,7 @@ fn describe_event<'a>(told: &mut Event<'a>, news: &EventDetails<'a>, notify: &No
             let limit = duration::format(notify.running_longer_than.unwrap_or_default());
             format!("has been running for more than {limit}")
         }
-        EventDetails::Ended(done) => ended(told, done),
+        EventDetails::Ended(done) => ended(told, done, level),
         EventDetails::Engaged { failed, of } => {
             told.count = Some(u64::from(*failed));
             format!("has engaged: {failed} of the last {of} attempts failed")
@@ -233,7 +256,7 @@ fn describe_event<'a>(told: &mut Event<'a>, news: &EventDetails<'a>, notify: &No
     }
 }
 
-fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution) -> String {
+fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution, level: u16) -> String {
     let execution = &done.execution;
     let nominal_at = execution.occurrence.as_ref().and_then(|o| o.nominal_at);
     told.execution_id = Some(execution.id.as_str());
@@ -257,7 +280,7 @@ fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution) -> String {
         }
         ExecutionState::Expired => format!("{due}was not started in time and has expired"),
         _ => {
-            let error = error(done);
+            let error = error(done, level);
             let attempts = match execution.attempts_started {
                 1 => "1 attempt".to_owned(),
                 n => format!("{n} attempts"),
@@ -279,11 +302,30 @@ struct Reported<'a> {
 }
 
 /// Describes an execution's last error: the first line of the worker's message, or else the attempt's outcome.
-fn error(done: &FinalExecution) -> String {
+fn error(done: &FinalExecution, level: u16) -> String {
     let Some(last) = done.execution.attempts.last() else {
         return done.reason.as_str().to_owned();
     };
-    attempt_error(last.outcome, &last.error)
+    let is_plain =
+        last.outcome == AttemptOutcome::Failed && feature::PLAIN_NOTIFICATION_ERRORS.is_in(level);
+    let plain = is_plain.then(|| plain_error(&last.error)).flatten();
+    plain.unwrap_or_else(|| attempt_error(last.outcome, &last.error))
+}
+
+/// The first line of a worker's error that has any text, without escape sequences and progress bars.
+fn plain_error(error: &[u8]) -> Option<String> {
+    let reported: Reported<'_> = serde_json::from_slice(error).ok()?;
+    // A single carriage return is more likely quoted data than a progress bar, so the text before it stays.
+    let plain = |line: &str| match line.matches('\r').count() {
+        0 | 1 => terminal::clean(line.as_bytes(), Colours::Remove).replace('\n', " "),
+        _ => terminal::plain(line.as_bytes()),
+    };
+    let texts = reported.message.iter().chain(&reported.kind);
+    let first = texts
+        .flat_map(|text| text.lines())
+        .map(plain)
+        .find(|line| !line.trim().is_empty())?;
+    Some(first.chars().take(ERROR_MAX).collect())
 }
 
 /// The first line of the error that a worker reported, or how the attempt ended.

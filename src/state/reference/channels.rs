@@ -2,15 +2,38 @@
 
 use super::admin::wrote;
 use super::executions::NewExecution;
-use super::{CommandResult, Model, check_revision};
+use super::notifications::PROBLEMS;
+use super::{CommandResult, Model, check_revision, timer};
+use crate::channels::ChannelKey;
 use crate::notifications::channels::{DROPPED_ERROR, template};
-use crate::notifications::{EventDetails, EventSubject, attempt_error};
+use crate::notifications::{EventDetails, EventSubject, attempt_error, delayed};
+use punctual_base::feature;
 use punctual_base::ids::{ChannelId, Revision, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::channel::{Channel, ChannelFailure, PutChannel, PutSubscription, Subscriber};
+use punctual_model::channel::{
+    Channel, ChannelFailure, DelayedNotification, PutChannel, PutSubscription, Subscriber,
+};
 use punctual_model::command::outcome::{Refusal, Written};
+use punctual_model::due::DueEntry;
 use punctual_model::execution::{AttemptOutcome, Cause, Execution};
-use punctual_model::notification::{NoticeEvent, Notify};
+use punctual_model::notification::{NoticeEvent, NotificationHistory, Notify};
+
+const HEALTHY: [NoticeEvent; 3] = [
+    NoticeEvent::Recovered,
+    NoticeEvent::Succeeded,
+    NoticeEvent::BrakeReleased,
+];
+
+/// Whether `event` contradicts the latest message.
+fn contradicts(memory: &NotificationHistory, event: NoticeEvent) -> bool {
+    let latest = |is_healthy: bool| {
+        let group = memory
+            .iter()
+            .filter(|(event, _)| HEALTHY.contains(event) == is_healthy);
+        group.filter_map(|(_, told)| told.at).max()
+    };
+    HEALTHY.contains(&event) == (latest(false).is_some() && latest(false) >= latest(true))
+}
 
 impl Model {
     pub(super) fn put_channel(&mut self, command: &PutChannel) -> CommandResult {
@@ -39,6 +62,8 @@ impl Model {
                     definition,
                     revision,
                     delivered_at: former.as_ref().and_then(|row| row.delivered_at),
+                    latest: former.iter().flat_map(|row| row.latest.clone()).collect(),
+                    delayed: former.iter().flat_map(|row| row.delayed.clone()).collect(),
                     sources: former.map(|row| row.sources).unwrap_or_default(),
                     failure: None,
                 },
@@ -102,40 +127,140 @@ impl Model {
         news: &EventDetails<'_>,
     ) {
         let (source, mut served) = (subject.source(), Vec::new());
+        let delays = self.cluster.has(feature::DELAYED_NOTIFICATIONS);
         for notify in self.settings(subject, own) {
             for id in &notify.channels {
                 let key = (subject.tenant(), id.clone());
-                let Some(channel) = self.channels.get(&key).filter(|_| !served.contains(id)) else {
+                let Some(channel) = self.channels.get_mut(&key).filter(|_| !served.contains(id))
+                else {
                     continue;
                 };
+                if events.iter().any(|event| HEALTHY.contains(event)) {
+                    channel
+                        .delayed
+                        .retain(|name, it| *name != source || HEALTHY.contains(&it.event));
+                }
+                let waiting = channel.delayed.get(&source).map(|it| it.event);
                 let mut memory = channel.sources.get(&source).cloned().unwrap_or_default();
+                if delays {
+                    // The time of the last recovery no longer affects the choice of the event.
+                    memory.remove(&NoticeEvent::Recovered);
+                }
                 let Some(event) = self.wanted(&notify, events, news, &memory) else {
                     continue;
                 };
                 served.push(id.clone());
-                let is_due = self.is_due(&notify, &memory, event);
-                match self.event_to_send(&notify, event, subject, news, &mut memory) {
-                    Some(payload) => {
-                        let new = NewExecution {
-                            tenant: key.0.0,
-                            queue: self.queue_for(&notify.queue, Some(key.0.0)),
-                            cause: Cause::Notification,
-                            template: template(&notify, id, &source, &payload).expect("a kind"),
-                            due_at: self.now,
-                            ..NewExecution::default()
-                        };
-                        self.create(new).expect("there is room");
-                    }
-                    None if is_due => self.channel_fails(&key, DROPPED_ERROR.to_owned()),
-                    None => {}
+                if event != NoticeEvent::Recovered || waiting != Some(event) {
+                    self.notify_channel(&key, &notify, event, subject, news);
                 }
-                let channel = self.channels.get_mut(&key).expect("there");
-                channel.sources.insert(source.clone(), memory);
             }
         }
     }
 
-    fn channel_fails(&mut self, key: &(TenantNo, ChannelId), error: String) {
+    fn notify_channel(
+        &mut self,
+        key: &ChannelKey,
+        notify: &Notify,
+        event: NoticeEvent,
+        subject: EventSubject<'_>,
+        news: &EventDetails<'_>,
+    ) {
+        let source = subject.source();
+        let channel = self.channels.get_mut(key).expect("there");
+        channel.delayed.remove(&source);
+        let memory = channel.sources.entry(source.clone()).or_default();
+        let told = memory.entry(event).or_default();
+        told.left_out += 1;
+        let told = *told;
+        let memory = memory.clone();
+        let is_due = self.is_due(notify, &memory, event);
+        let at = match is_due {
+            true => self.now.plus(delayed::RETRY),
+            false => told.at.expect("sent").plus(notify.at_most_every),
+        };
+        let message = DelayedNotification {
+            event,
+            queue: notify.queue.clone(),
+            payload: self.event_json(notify, event, subject, news, told.left_out - 1),
+            due_key: timer(self.now, at),
+        };
+        if is_due && self.notification_fits(key.0.0, &notify.queue) {
+            return self.send_to_channel(key, &source, &message);
+        }
+        let mut error = DROPPED_ERROR;
+        if self.cluster.has(feature::DELAYED_NOTIFICATIONS) && contradicts(&memory, event) {
+            let channel = self.channels.get_mut(key).expect("there");
+            channel.delayed.insert(source, message);
+            error = delayed::ERROR;
+        }
+        if is_due {
+            self.channel_fails(key, error.to_owned());
+        }
+    }
+
+    fn send_to_channel(&mut self, key: &ChannelKey, source: &str, message: &DelayedNotification) {
+        let mut channel = self.channels[key].clone();
+        let memory = channel.sources.get_mut(source).expect("there");
+        let after = channel
+            .latest
+            .get(source)
+            .filter(|_| contradicts(memory, message.event));
+        let new = NewExecution {
+            tenant: key.0.0,
+            queue: self.queue_for(&message.queue, Some(key.0.0)),
+            cause: Cause::Notification,
+            template: template(&key.1, source, after, &message.payload).expect("a kind"),
+            due_at: self.now,
+            ..NewExecution::default()
+        };
+        let id = self.create(new).expect("there is room");
+        let told = memory.get_mut(&message.event).expect("there");
+        (told.at, told.left_out) = (Some(self.now), 0);
+        if message.event == NoticeEvent::Recovered {
+            memory.retain(|event, _| !PROBLEMS.contains(event));
+        }
+        if self.cluster.has(feature::DELAYED_NOTIFICATIONS) {
+            for (event, told) in memory {
+                if HEALTHY.contains(&message.event) && !HEALTHY.contains(event) {
+                    told.at = None;
+                }
+            }
+            channel.latest.insert(source.to_owned(), id);
+        }
+        channel.delayed.remove(source);
+        self.channels.insert(key.clone(), channel);
+    }
+
+    /// Handles the timer of a delayed notification. Returns `false` if the entry is early or outdated.
+    pub(super) fn on_notification_timer(&mut self, entry: &DueEntry) -> bool {
+        let is_set = self
+            .channels
+            .values()
+            .flat_map(Channel::timers)
+            .any(|it| it == *entry);
+        if !is_set || entry.key.at > self.now {
+            return false;
+        }
+        let (id, source) = entry.id.split_once(' ').expect("two parts");
+        let key = (entry.tenant, ChannelId::new(id).expect("a name"));
+        let channel = self.channels.get_mut(&key).expect("there");
+        let message = channel.delayed.get_mut(source).expect("there");
+        message.due_key = timer(self.now, self.now.plus(delayed::RETRY));
+        let message = message.clone();
+        match self.notification_fits(key.0.0, &message.queue) {
+            true => self.send_to_channel(&key, source, &message),
+            false => self.channel_fails(&key, delayed::ERROR.to_owned()),
+        }
+        true
+    }
+
+    pub(super) fn ignores_tenant_pause(&self, row: &Execution) -> bool {
+        self.cluster.has(feature::NOTIFICATIONS_DURING_PAUSE)
+            && row.template.kind.as_str() == "punctual:channel"
+            && self.tenants[&row.tenant.0].deletion.is_none()
+    }
+
+    fn channel_fails(&mut self, key: &ChannelKey, error: String) {
         let since = self.now;
         let channel = self.channels.get_mut(key).expect("there");
         match &mut channel.failure {
@@ -186,11 +311,9 @@ impl Model {
         let mut planned = known.filter(|planned| planned.status.open.contains(&row.id));
         self.send_notifications(
             row.template.notify.as_ref(),
-            (
-                &[NoticeEvent::RunningLong],
-                EventSubject::Execution(&row),
-                &news,
-            ),
+            &[NoticeEvent::RunningLong],
+            EventSubject::Execution(&row),
+            &news,
             planned.as_mut().map(|planned| &mut planned.status.told),
         );
         self.schedules

@@ -153,7 +153,9 @@ impl Model {
             let subject = EventSubject::Breaker(punctual_base::ids::TenantNo(tenant), &brake.scope);
             self.send_notifications(
                 Some(&notify),
-                (&[event], subject, &news),
+                &[event],
+                subject,
+                &news,
                 Some(&mut brake.told),
             );
         }

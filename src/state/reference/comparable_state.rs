@@ -244,7 +244,8 @@ pub(super) fn due_of_model(model: &Model) -> Vec<DueEntry> {
     });
     let named = model.schedules.iter();
     let alarms = named.filter_map(|(name, planned)| alarm_entry(name, planned));
-    let all = schedules.chain(executions).chain(alarms);
+    let delayed = model.channels.values().flat_map(Channel::timers);
+    let all = schedules.chain(executions).chain(alarms).chain(delayed);
     all.chain(batches_and_chains::due(model)).collect()
 }
 

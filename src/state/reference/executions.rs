@@ -443,6 +443,10 @@ impl Model {
     pub(super) fn process_due(&mut self, command: &ProcessDue) -> Outcome {
         let mut done = 0;
         for entry in &command.items {
+            if entry.kind == DueKind::Notification {
+                done += u32::from(self.on_notification_timer(entry));
+                continue;
+            }
             if entry.kind == DueKind::Alarm {
                 done += u32::from(self.on_alarm_timer(entry));
                 continue;

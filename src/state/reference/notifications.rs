@@ -2,15 +2,15 @@
 
 use super::executions::NewExecution;
 use super::{Model, ModelSchedule, timer};
-use crate::notifications::{EventDetails, EventSubject, payload, template};
-use punctual_base::ids::TenantNo;
+use crate::notifications::{EventDetails, EventSubject, PayloadContext, payload, template};
+use punctual_base::ids::{QueueId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::due::DueEntry;
 use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
 use punctual_model::notification::{Alarm, NoticeEvent, NotificationHistory, Notify};
 use punctual_model::schedule::{ScheduleState, SkipReason, SkipRecord};
 
-const PROBLEMS: [NoticeEvent; 6] = [
+pub(super) const PROBLEMS: [NoticeEvent; 6] = [
     NoticeEvent::DeadLettered,
     NoticeEvent::Failed,
     NoticeEvent::Skipped,
@@ -32,12 +32,13 @@ impl Model {
             ExecutionState::DeadLettered => vec![NoticeEvent::DeadLettered, NoticeEvent::Failed],
             _ => Vec::new(),
         };
-        let what = (
-            &events[..],
+        self.send_notifications(
+            row.template.notify.as_ref(),
+            &events,
             EventSubject::Execution(row),
             &EventDetails::Ended(done),
+            memory,
         );
-        self.send_notifications(row.template.notify.as_ref(), what, memory);
     }
 
     pub(super) fn notify_skip(&mut self, planned: &mut ModelSchedule, record: &SkipRecord) {
@@ -63,7 +64,9 @@ impl Model {
         let (notify, memory) = (row.spec.template.notify.as_ref(), &mut planned.status.told);
         self.send_notifications(
             notify,
-            (&[event], EventSubject::Schedule(&row), news),
+            &[event],
+            EventSubject::Schedule(&row),
+            news,
             Some(memory),
         );
     }
@@ -71,7 +74,9 @@ impl Model {
     pub(super) fn send_notifications(
         &mut self,
         own: Option<&Notify>,
-        (events, subject, news): (&[NoticeEvent], EventSubject<'_>, &EventDetails<'_>),
+        events: &[NoticeEvent],
+        subject: EventSubject<'_>,
+        news: &EventDetails<'_>,
         memory: Option<&mut NotificationHistory>,
     ) {
         let mut nobody = NotificationHistory::new();
@@ -134,12 +139,7 @@ impl Model {
         news: &EventDetails<'_>,
         memory: &mut NotificationHistory,
     ) -> Option<Vec<u8>> {
-        let tenant = subject.tenant().0;
-        let name = &self.tenants[&tenant].id;
-        let fits = self.may_put_into(name, &notify.queue).is_ok()
-            && self
-                .check_quota(tenant, self.queue(&notify.queue), None)
-                .is_ok();
+        let fits = self.notification_fits(subject.tenant().0, &notify.queue);
         let is_due = self.is_due(notify, memory, event);
         let told = memory.entry(event).or_default();
         if !fits || !is_due {
@@ -151,15 +151,29 @@ impl Model {
         if event == NoticeEvent::Recovered {
             memory.retain(|event, _| !PROBLEMS.contains(event));
         }
-        let now = self.cluster.corrections.shown(self.now);
-        Some(payload(
-            notify,
-            event,
-            name.as_str(),
-            subject,
-            (news, left_out),
-            (now, self.cluster.level()),
-        ))
+        Some(self.event_json(notify, event, subject, news, left_out))
+    }
+
+    pub(super) fn notification_fits(&self, tenant: u32, queue: &QueueId) -> bool {
+        self.may_put_into(&self.tenants[&tenant].id, queue).is_ok()
+            && self.check_quota(tenant, self.queue(queue), None).is_ok()
+    }
+
+    pub(super) fn event_json(
+        &self,
+        notify: &Notify,
+        event: NoticeEvent,
+        subject: EventSubject<'_>,
+        news: &EventDetails<'_>,
+        left_out: u64,
+    ) -> Vec<u8> {
+        let context = PayloadContext {
+            tenant: self.tenants[&subject.tenant().0].id.as_str(),
+            left_out,
+            now: self.cluster.corrections.shown(self.now),
+            level: self.cluster.level(),
+        };
+        payload(notify, event, subject, news, context)
     }
 
     // ---- alarms -----------------------------------------------------------------------------------------------

@@ -262,11 +262,18 @@ fn channels_do_what_the_model_does() {
                 let events = channel.sources.values().flat_map(|memory| memory.keys());
                 seen.extend(events.map(|event| event.as_str()));
                 seen.extend(channel.failure.as_ref().map(|_| "failing"));
+                seen.extend(channel.timers().map(|_| "delayed"));
                 seen.extend(channel.delivered_at.map(|_| "delivered"));
             }
         }
     }
-    for word in ["recovered", "running_longer_than", "failing", "delivered"] {
+    for word in [
+        "recovered",
+        "running_longer_than",
+        "failing",
+        "delivered",
+        "delayed",
+    ] {
         assert!(seen.contains(word), "{word} is not among {seen:?}");
     }
 }

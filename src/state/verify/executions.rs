@@ -333,6 +333,7 @@ impl StateVerifier<'_> {
                 let row: Option<Execution> = self.read(Family::Live, &key.concat())?;
                 Ok(row.as_ref().and_then(due_of).as_ref() == Some(entry))
             }
+            DueKind::Notification => Ok(self.channel_wants(entry)),
             DueKind::Batch | DueKind::Join => self.group_wants(entry),
             DueKind::Occurrence | DueKind::Removal | DueKind::PauseEnd | DueKind::Alarm => {
                 let Ok(id) = ScheduleId::new(&entry.id) else {

@@ -126,7 +126,7 @@ pub fn notify_spec(
         channels,
         at_most_every,
         queue: queue?,
-        kind: handler(issues, at, kind, wire.http.is_some())?,
+        kind: handler(issues, at, kind, wire.http.is_some(), has_channels)?,
         requires: BTreeMap::new(),
         before: Vec::new(),
         after: Vec::new(),
@@ -231,6 +231,7 @@ fn handler(
     at: &FieldPath<'_>,
     given: Option<&str>,
     is_call: bool,
+    has_channels: bool,
 ) -> Option<Kind> {
     let place = at.key("kind");
     match given {
@@ -240,7 +241,8 @@ fn handler(
             None
         }
         _ if is_call => kind(issues, &place, KIND),
-        given => kind(issues, &place, given.unwrap_or(defaults::NOTIFICATION_KIND)),
+        Some(channel::KIND) if has_channels => kind(issues, &place, channel::KIND),
+        given => super::job_kind(issues, &place, given.unwrap_or(defaults::NOTIFICATION_KIND)),
     }
 }
 

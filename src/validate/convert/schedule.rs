@@ -6,7 +6,7 @@ use crate::convert::json::stored_json;
 use crate::convert::queue::{key_slots, preference, preference_out};
 use crate::convert::rule::{RuleContext, rule_or_parents, rule_out};
 use crate::convert::{
-    chain, concurrency_key, http_call, kind, labels, notify, paused, policy, queue_name,
+    chain, concurrency_key, http_call, job_kind, labels, notify, paused, policy, queue_name,
     same_as_path,
 };
 use crate::defaults;
@@ -175,7 +175,7 @@ pub fn template(
             issues.add(&at.key("kind"), "required", "is required");
             None
         }
-        text => kind(issues, &at.key("kind"), text),
+        text => job_kind(issues, &at.key("kind"), text),
     };
     let priority = wire.priority.map_or(defaults::PRIORITY, |p| {
         let p = issues.number(&at.key("priority"), u64::from(p), &limits::PRIORITY);

@@ -24,9 +24,10 @@ pub struct Output {
 }
 
 impl Output {
-    /// The last line that is not blank, shortened; for a one-line reason.
+    /// The last line that is not blank, shortened and as plain text; for a one-line reason.
     pub(super) fn last_line(&self) -> String {
-        let line = self.text.lines().rev().find(|l| !l.trim().is_empty());
+        let text = punctual_wire::terminal::plain(self.text.as_bytes());
+        let line = text.lines().rev().find(|l| !l.trim().is_empty());
         line.unwrap_or_default().trim().chars().take(200).collect()
     }
 }
@@ -95,6 +96,18 @@ mod tests {
         assert_eq!(out.text, "one\ntwo\n\n");
         assert!(!out.truncated);
         assert_eq!(out.last_line(), "two");
+    }
+
+    #[test]
+    fn the_last_line_has_no_progress_bar_or_escape_sequence() {
+        let bar = b"\x1b[32mcopying a large file\x1b[0m\r".repeat(400);
+        for end in [
+            "disk full\n",
+            "\x1b[Kdisk full\r\n\x1b[0m\n",
+            "disk full\r  \r",
+        ] {
+            assert_eq!(tail(&[&bar, end.as_bytes()]).last_line(), "disk full");
+        }
     }
 
     #[test]
