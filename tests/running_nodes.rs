@@ -54,11 +54,15 @@ impl Node {
     }
 
     fn serve(&mut self) {
+        self.spawn();
+        self.wait_for_log("serving");
+    }
+
+    fn spawn(&mut self) {
         let log = File::create(self.dir.path().join("log")).expect("a log");
         let mut serve = punctual(&["serve", "--config", "node.toml"]);
         let child = serve.current_dir(&self.dir).stderr(log).spawn();
         self.process = Some(Process(child.expect("the binary starts")));
-        self.wait_for_log("serving");
     }
 
     fn wipe_and_restart(&mut self) {
@@ -149,6 +153,7 @@ fn a_joined_node_that_lost_its_disk_is_replaced_automatically_and_exits_once_rem
         let is_done = members.len() == 3 && members.iter().any(is_new);
         is_done.then_some(()).ok_or(text)
     });
+    assert!(eventually(|| third.run("queue get mail -o json")).contains("\"max_leased\":7"));
 
     // Its stored state names no members yet, and it must still learn of its removal.
     let status = eventually(|| third.run("cluster status -o json"));
@@ -164,19 +169,10 @@ fn a_joined_node_that_lost_its_disk_is_replaced_automatically_and_exits_once_rem
     }
     third.process = None;
     eventually(|| first.run(&format!("cluster remove-member {}", status["node"])));
-    third.serve();
+    third.spawn();
     third.wait_for_log("this node is stopping: it was removed");
-    assert!(
-        !third
-            .process
-            .take()
-            .expect("a process")
-            .0
-            .wait()
-            .expect("an exit")
-            .success()
-    );
-    assert!(eventually(|| third.run("queue get mail -o json")).contains("\"max_leased\":7"));
+    let mut process = third.process.take().expect("a process");
+    assert!(!process.0.wait().expect("an exit").success());
 }
 
 #[test]

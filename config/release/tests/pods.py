@@ -150,13 +150,15 @@ class Pod:
     def exec(self, *command):
         return output(*self._inside(*command))
 
-    def get(self, path, scheme, headers=None):
+    def get(self, path, scheme, headers=None, timeout=5):
         """Like the kubelet, does not verify the certificate."""
         port = next(one["containerPort"] for one in self.container["ports"] if one["name"] == "api")
         if scheme == "HTTPS":
-            connection = http.client.HTTPSConnection(self.address, port, timeout=5, context=ssl._create_unverified_context())
+            connection = http.client.HTTPSConnection(
+                self.address, port, timeout=timeout, context=ssl._create_unverified_context()
+            )
         else:
-            connection = http.client.HTTPConnection(self.address, port, timeout=5)
+            connection = http.client.HTTPConnection(self.address, port, timeout=timeout)
         with contextlib.closing(connection):
             connection.request("GET", path, headers=headers or {})
             response = connection.getresponse()

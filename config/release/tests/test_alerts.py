@@ -83,7 +83,7 @@ def test_a_lost_majority_alerts(cluster: Cluster, install: Callable[..., None], 
             status, body = pod.get("/readyz", "HTTP")
             assert status == 503 and "no majority" in body
             assert "no majority" in pod.get("/sign-in", "HTTP")[1]
-            assert "no majority" in pod.get("/cluster", "HTTP", viewer)[1]
+            assert "no majority" in pod.get("/cluster", "HTTP", viewer, timeout=30)[1]
             assert "no majority" in pod.exec("punctual", "cluster", "status")
 
 

@@ -52,7 +52,7 @@ class Machine:
             if line == "systemctl start punctual":
                 unit = [Path(__file__).with_name("run_unit.py"), self.root, Path("/lib/systemd/system/punctual.service")]
                 self.service = subprocess.Popen(["unshare", "--mount", sys.executable, *unit])
-                self.wait_for(f": </dev/tcp/10.0.0.{self.number}/7070 && echo listening", "listening")
+                self.wait_for("curl --silent --insecure $PUNCTUAL_SERVER/healthz", '"ok"')
             elif line == "systemctl stop punctual":
                 assert self.service
                 self.service.terminate()
@@ -126,6 +126,7 @@ def test_the_runbook_restores_the_cluster_from_one_machine(install_on: Callable[
     survivor.wait_for("punctual schedule put precious --every 24h && punctual schedule get precious && echo stored", "stored")
     for machine in lost:
         machine.crash()
+    for machine in lost:
         shutil.rmtree(machine.root / "var/lib/punctual")
         machine.run("systemctl start punctual")
 
@@ -150,6 +151,7 @@ def test_a_node_joins_with_tls_under_the_unit(install_on: Callable[[int], Machin
         *("-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:10.0.0.3,IP:10.0.0.4"),
     )
     old, new = install_on(3), install_on(4)
+    old.scheme = "https"
     joining, commands = examples("deploy", "Add or remove a node")
     alone = 'admin_token_file = "/etc/punctual/admin-token"\n' + joining.replace("4", "3").replace("true", "false")
     for machine, config in ((old, alone + examples("deploy", "HTTPS")[0]), (new, joining)):
@@ -158,7 +160,7 @@ def test_a_node_joins_with_tls_under_the_unit(install_on: Callable[[int], Machin
         machine.write("peer-secret", "0123" * 16)
         machine.write("punctual.toml", config + examples("deploy", "Traffic between nodes")[0] + RAFT)
         machine.run("systemctl start punctual")
-    old.scheme, cli = "https", "punctual --ca-file /etc/punctual/peer-ca.pem"
+    cli = "punctual --ca-file /etc/punctual/peer-ca.pem"
     old.wait_for(f"{cli} queue list && echo ready", "ready")
     assert "removed node 3" in old.run(commands.replace("punctual", cli))
     assert old.service and old.service.wait(60) != 0
