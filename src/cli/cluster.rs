@@ -65,10 +65,7 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<Code, Failure> {
     match verb {
-        ClusterCommand::Status => {
-            let answer = client.cluster().await?;
-            output.response(&answer, |c| show(c, output));
-        }
+        ClusterCommand::Status => output.response(&client.cluster().await?, |c| show(c, output)),
         ClusterCommand::AddMember {
             node,
             peer,
