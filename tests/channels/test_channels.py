@@ -335,7 +335,7 @@ class LastMessage(unittest.TestCase):
     def test_a_paused_tenant_gets_its_alarm_and_runs_nothing_else(self) -> None:
         self.node.run("tenant put paused")
         self.node.run("tenant pause paused")
-        http = {"url": f"{web.url}/webhook/held"}
+        http = {"method": "POST", "url": f"{web.url}/webhook/held", "body": {}}
         self.node.post("/v1/tenants/paused/executions", {"http": http, "priority": 9})
         self.subscribe("paused")
         self.node.run(
