@@ -1,8 +1,8 @@
 //! Punctual is a distributed job scheduler in one binary.
 //!
-//! Each write request becomes a command in the Raft log, and every node applies it deterministically to its store. The
-//! leader then acts on the resulting effects, which are only hints. `ARCHITECTURE.md` describes the design, and
-//! `STORAGE.md` lists every stored key.
+//! Each write request becomes a command in the Raft log, and every node applies it deterministically to its store.
+//! Applying a command also gives the leader hints, such as which timer to set. `ARCHITECTURE.md` describes the design,
+//! and `STORAGE.md` lists every stored key.
 
 pub use punctual_backup as backup;
 pub use punctual_cli as cli;

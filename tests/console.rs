@@ -270,7 +270,7 @@ fn a_conflicting_edit_shows_the_other_users_change() {
     );
     assert_eq!(told.hidden("before:/priority"), "9");
     assert_eq!(edit(&told, "/queue", "billing").status, 303);
-    // Neither editor's change is lost.
+    // Two users edited the schedule at the same time, and neither change is lost.
     let page = browser.get("/t/default/schedules/billing.close/versions");
     assert_eq!(page.body.matches(">Restore<").count(), 2, "{}", page.body);
 }

@@ -200,7 +200,7 @@ fn the_clock_keeps_its_time_after_a_crash() {
     };
     let before = node.advance(&json!({"by": "5h"}));
     assert_eq!(submit(), before);
-    // This advance makes nothing due, and no other write follows it.
+    // Advancing the clock here makes no job due, and no other write follows before the crash.
     let before = node.advance(&json!({"by": "2s"}));
     drop(server);
     let _server = node.start();
@@ -212,7 +212,8 @@ fn the_clock_keeps_its_time_after_a_crash() {
     assert_eq!((hour(&after), after.get(13..)), (next, before.get(13..)));
 }
 
-/// Covers two cases: first the machine's time is ahead of the manual clock, and later the flushed state is behind it.
+/// After a crash, the manual clock must resume where it was: both when the machine's time is ahead of it, and when the
+/// flushed state is behind it.
 #[test]
 fn a_kill_moves_the_clock_neither_to_the_machines_time_nor_by_what_is_replayed() {
     let node = Node::prepare();

@@ -155,7 +155,7 @@ fn a_joined_node_that_lost_its_disk_is_replaced_automatically_and_exits_once_rem
     });
     assert!(eventually(|| third.run("queue get mail -o json")).contains("\"max_leased\":7"));
 
-    // Its stored state names no members yet, and it must still learn of its removal.
+    // The replacement node's stored state lists no members yet, but the node must still find out when it is removed.
     let status = eventually(|| third.run("cluster status -o json"));
     let status: Value = serde_json::from_str(&status).expect("JSON");
     for node in [&first, &second] {
@@ -264,7 +264,7 @@ fn the_last_node_reports_the_lost_majority_and_can_be_restored() {
         .expect_err("the node runs");
     assert!(error.contains("stop it first"), "{error}");
 
-    // After a crash, the queue is only in the log.
+    // After a crash, the new queue exists only in the Raft log, not in the flushed state.
     first.process = None;
     fs::rename(format!("{dir}/data"), format!("{dir}/old")).expect("a data directory");
     let restore = format!("backup restore {dir}/old --dev --data-dir {dir}/data");

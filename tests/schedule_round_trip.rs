@@ -1,5 +1,5 @@
-//! Tests that reading a schedule and writing it back with the Rust client keeps its fields, with both current and
-//! released types.
+//! Tests that reading a schedule and writing it back with the Rust client keeps its fields, with both the current types
+//! and those of earlier releases.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,7 @@ use crate::processes::{Process, TIMEOUT, free_address, punctual};
 const NAME: &str = "nightly";
 const ANY: &PutCondition = &PutCondition::None;
 
-/// Stores a schedule that runs on every host, and returns it as the released type.
+/// Stores a schedule that runs on every host, and returns it as an earlier release's type, which lacks `each`.
 async fn reset(client: &Client) -> wire::Schedule {
     let body = json!({"rule": {"cron": "@daily"}, "description": "old", "each": "host", "max_parallel": 2});
     client.put_schedule(NAME, &body, ANY, false).await.unwrap();

@@ -106,7 +106,7 @@ fn product(text: &str) -> &str {
         .unwrap_or(text)
 }
 
-/// The listed module that a file belongs to, such as `src/base/time` for `src/base/time/instant.rs`.
+/// The module in `ALLOWED_IMPORTS` that a file belongs to, such as `src/base/time` for `src/base/time/instant.rs`.
 fn module_of(path: &str) -> Option<&'static str> {
     let space_left = |name: &str| {
         path.strip_prefix(name)
@@ -131,7 +131,7 @@ fn uses(text: &str, prefix: &str) -> BTreeSet<String> {
     found
 }
 
-/// Every import of one listed module by another, with a file that contains the import.
+/// Every import between modules in `ALLOWED_IMPORTS`, with a file that contains the import.
 fn module_imports() -> BTreeMap<(&'static str, String), String> {
     let mut found = BTreeMap::new();
     for (path, text) in sources() {
@@ -254,7 +254,8 @@ fn no_example_or_test_is_in_a_target_whose_tests_are_turned_off() {
     }
 }
 
-/// Checking a file must not need the server, and the scheduler's core must not need the control plane.
+/// Validating a manifest or an import must not need the server, and the scheduler's core must not need the code that
+/// manages manifests.
 #[test]
 fn validation_does_not_depend_on_the_server() {
     for (name, manifest) in manifests() {
@@ -303,7 +304,8 @@ fn only_the_libraries_use_their_compatibility_modules() {
     let mut found = Vec::new();
     for (path, text) in &sources {
         let is_library = path.starts_with("src/wire/") || path.starts_with("src/client/");
-        // The node's own worker uses `LeaseCalls` and `Work`, whose released signatures name released types.
+        // The node's own worker uses `LeaseCalls` and `Work`, whose stable signatures use the types of earlier
+        // releases.
         let is_worker = ["src/channels/lib.rs", "src/node/http_calls.rs"].contains(&path.as_str());
         if is_test_file(path) || is_library || is_worker {
             continue;
@@ -447,7 +449,7 @@ fn the_page_of_the_black_box_tests_names_each_file() {
     assert!(files.len() > 5 && missing.is_empty(), "{missing:?}");
 }
 
-/// Cargo does not look for test files, so the tests of a file that is not listed would never run.
+/// Cargo's test discovery is off, so the tests in a file that `main.rs` does not list would never run.
 #[test]
 fn each_test_program_lists_every_file_of_its_folder() {
     for folder in ["tests", "jepsen/tests"].map(|folder| root().join(folder)) {

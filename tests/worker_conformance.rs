@@ -47,7 +47,8 @@ fn assert_passes(options: &[&str], command: &[&str]) {
 fn the_worker_of_this_repository_passes_every_case() {
     let (_, all) = run_suite(&["--strict"], &["true"]);
     let names = all.iter().filter_map(|verdict| verdict["case"].as_str());
-    // A command cannot set progress, and the command line always rejects a missing token file.
+    // Skip the cases that do not apply to `punctual worker`: a shell command cannot report progress, and the CLI always
+    // rejects a missing token file.
     let names = names.filter(|name| !name.ends_with("progress") && *name != "no-token-file");
     let options: Vec<_> = names.flat_map(|name| ["--case", name]).collect();
     assert_passes(

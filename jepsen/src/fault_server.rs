@@ -28,15 +28,15 @@ const PAGE: usize = 10;
 pub enum Fault {
     SilenceAfterCommit,
     ErrorAfterCommit,
-    /// The write is applied again after 5 time units.
+    /// The write is applied a second time, after 5 times [`FaultConfig::unit`].
     Duplicate,
-    /// The response is 504, but the write commits after 5 time units.
+    /// The response is 504, but the write commits after 5 times [`FaultConfig::unit`].
     DelayedCommit,
-    /// Reads return the old job for 3 time units.
+    /// After the write, reads still return the old job for 3 times [`FaultConfig::unit`].
     StaleReads,
-    /// The response is 429, with a `Retry-After` of 1 time unit.
+    /// The response is 429, with a `Retry-After` of one [`FaultConfig::unit`].
     Throttled,
-    /// The commit and the response are delayed by 20 time units.
+    /// The commit and the response are delayed by 20 times [`FaultConfig::unit`].
     Slow,
     TruncatedBody,
 }

@@ -24,7 +24,8 @@ pub(crate) struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Each start reads the file `config`, and appends its output to the file `log`.
+    /// Prepares a node without starting it. Each start reads the file `config`, and appends its output to the file
+    /// `log`.
     pub(crate) fn new(config: PathBuf, log: PathBuf) -> Self {
         Self {
             config,
@@ -67,7 +68,7 @@ impl NodeProcess {
         self.child().as_ref().map(Child::id)
     }
 
-    /// Does nothing if the node is not running.
+    /// Sends `signal` to the node's process, if it is running.
     pub(crate) fn signal(&self, signal: Signal) -> Result<(), String> {
         let Some(pid) = self.pid().and_then(|pid| i32::try_from(pid).ok()) else {
             return Ok(());

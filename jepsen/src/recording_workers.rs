@@ -21,7 +21,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// One lease as a worker saw it.
 #[derive(Clone, Debug)]
 pub struct LeaseRecord {
-    /// The id of the worker that received the lease.
     pub worker: String,
     pub execution: String,
     /// The execution's schedule, if it has one.

@@ -29,7 +29,7 @@ fn noise(seed: usize) -> String {
     (0..100).map(|_| next()).collect()
 }
 
-/// Submits `count` executions named after `name`; each is acknowledged.
+/// Submits `count` executions whose ids start with `name`, and waits until all are acknowledged.
 async fn write(api: &Api, name: &str, count: usize) {
     let one = |i| async move {
         let payload = noise(i);

@@ -89,7 +89,7 @@ async fn claim(api: &Api, max: u32) -> Vec<Value> {
     claimed["leases"].as_array().expect("leases").clone()
 }
 
-/// Reports `leases` with `action` (`complete` or `fail`) and the further fields in `more`.
+/// Completes or fails `leases`, as `action` says. The fields in `more` are added to each report.
 async fn report(api: &Api, action: &str, leases: &[Value], more: &Value) {
     let item = |lease: &Value| {
         let mut item = more.clone();

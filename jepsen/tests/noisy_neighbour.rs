@@ -20,9 +20,9 @@ use tokio::task::JoinSet;
 
 const NOISY: &str = "/v1/tenants/noisy";
 const QUIET: &str = "/v1/tenants/quiet";
-/// Connections for each kind of request.
+/// Number of connections on which the noisy tenant repeats each kind of request.
 const CONNECTIONS: usize = 8;
-/// Firings of the quiet tenant that are measured.
+/// Number of the well-behaved tenant's runs whose lateness is measured.
 const TICKS: usize = 15;
 
 /// A request that the noisy tenant repeats: method, path and body.

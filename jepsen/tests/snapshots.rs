@@ -25,7 +25,8 @@ use tokio::time::Instant;
 const SMALL_LOG: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"10s\"\nlog_tail_bytes = \"1MiB\"\n\
                          [store]\ncache_bytes = \"16MiB\"\nwrite_buffer_bytes = \"8MiB\"\n";
 
-/// Creates varied data in `queue`: idle schedules, and finished, running, waiting and parked executions.
+/// Creates varied data in `queue`: idle schedules, and executions that are finished, running, waiting, or blocked by a
+/// concurrency limit.
 async fn some_state(api: &Api, queue: &str) {
     for i in 0..20 {
         let rule = json!({"rule": {"cron": "0 9 * * MON"}, "queue": queue, "kind": "k"});
@@ -51,7 +52,7 @@ async fn some_state(api: &Api, queue: &str) {
     }
 }
 
-/// Writes `mib` MiB of log.
+/// Submits large jobs that add about `mib` MiB to the Raft log.
 async fn fill(api: &Api, name: &str, mib: usize) {
     let payload = "x".repeat(120 * 1024);
     for i in 0..mib * 9 {

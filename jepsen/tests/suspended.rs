@@ -60,7 +60,7 @@ async fn ask_and_wake(cluster: &Cluster, old: usize, stale: &Value) {
         cluster.signal(old, "CONT").expect("a signal");
     };
     let (late, longer, grant, read, ()) = tokio::join!(late, longer, grant, read, wake);
-    // A 503 response is also correct.
+    // Check only the successful responses, because the resumed leader may also respond with 503.
     for answer in [late, longer].into_iter().flatten().filter(|a| a.ok()) {
         let result = &answer.body["results"][0];
         assert_eq!(result["status"], "lease_lost", "{}", answer.body);
@@ -187,7 +187,7 @@ async fn a_suspended_follower_delays_nothing_and_catches_up() {
     each_second_once(&seen, 5).expect("each second once");
 }
 
-/// The numbers of a schedule's occurrences that were created, and that were skipped as misfires.
+/// The numbers of a schedule's occurrences that were created, and that were skipped because they were missed.
 async fn occurrence_counts(api: &Api, id: &str) -> (u64, u64) {
     let path = format!("{SCHEDULES}/{id}");
     let answer = api.retry(Method::GET, &path, None, TIMEOUT).await;

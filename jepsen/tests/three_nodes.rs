@@ -80,7 +80,8 @@ async fn an_idle_cluster_grants_again_soon_after_its_leader_was_killed() {
     let api = cluster.api().expect("a client");
     let mut gaps = Vec::new();
     for round in 0..ROUNDS {
-        // Wait out the minimum interval between early elections (`RaftSettings::early_election_pause`).
+        // Wait, because a node limits how often it starts an immediate election when the leader exits
+        // (`RaftSettings::early_election_pause`).
         tokio::time::sleep(Duration::from_secs(3)).await;
         let leader = cluster.leader(TIMEOUT).await.expect("a leader");
         let queue = format!("after-{round}");

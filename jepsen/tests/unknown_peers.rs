@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 
 const SECRET: &str = "peer_secret = \"5f1c0e7ab2d94c3886e1f0a7d2b4c95e\"\n";
 
-/// Encodes a peer handshake from node `from` to node `to`. `directory_id` is the data directory id that the sender expects
-/// `to` to have, and `needs` is the required feature level.
+/// Encodes a peer handshake from node `from` to node `to`. `directory_id` is the data directory id that the sender
+/// expects `to` to have, and `needs` is the required data version (feature level).
 fn hello(from: u64, to: u64, directory_id: u64, needs: u16) -> Vec<u8> {
     let name = b"jepsen";
     let mut body = vec![1];
@@ -45,7 +45,7 @@ async fn send_handshake(address: &str, hello: &[u8]) {
     assert!(heard.len() <= 98, "only an answer to the handshake");
 }
 
-/// The term on each node.
+/// The current Raft term on each node.
 async fn terms(api: &Api) -> Vec<Option<u64>> {
     let mut terms = Vec::new();
     for node in 0..3 {
@@ -84,8 +84,8 @@ async fn an_unknown_peer_cannot_stop_a_node_or_change_the_term() {
     }
 }
 
-/// Whether every node knows every other node's feature level. Before that exchange, a removed node is indistinguishable
-/// from a new one.
+/// Whether every node knows which data version (feature level) every other node supports. Before that exchange, a
+/// removed node is indistinguishable from a new one.
 async fn have_met(api: &Api) -> bool {
     for node in 0..3 {
         let path = "/v1/cluster?consistency=stale";

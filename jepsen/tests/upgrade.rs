@@ -22,7 +22,7 @@ const AFTER: &[&str] = &["--rehearse-upgrade", "after"];
 /// The advice that an outdated node logs, whether it or a peer detects the problem.
 const ADVICE: &str = "upgrade this node";
 
-/// The cluster's feature level, or `None` unless all three nodes report the same one.
+/// The cluster's data version (feature level), or `None` unless all three nodes report the same one.
 async fn level(api: &Api) -> Option<u64> {
     let mut seen = BTreeSet::new();
     for node in 0..3 {
@@ -39,7 +39,7 @@ async fn reaches(api: &Api, wanted: u64) {
     eprintln!("feature level {wanted} on every node after {took:?}");
 }
 
-/// Number of members that support feature level `wanted`, according to the leader.
+/// Number of members that support the data version (feature level) `wanted`, according to the leader.
 async fn readers(cluster: &Cluster, api: &Api, wanted: u64) -> Option<usize> {
     let leader = cluster.leader(TIMEOUT).await.ok()?;
     let path = "/v1/cluster?consistency=stale";
@@ -112,7 +112,8 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
         wait::until("the leader to know the upgraded nodes", TIMEOUT, told)
             .await
             .expect("it knows");
-        // Wait about two seconds, in which the leader checks twice whether it may raise the feature level.
+        // Wait about two seconds, in which the leader checks twice whether it may raise the data version (feature
+        // level).
         fires_on(&watchers, 20).await;
     }
     reaches(&api, old + 1).await;
@@ -135,7 +136,7 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
     each_second_once(&watchers.finish().await, 10).expect("each second once");
 }
 
-/// Asserts that the old release does not start on data with the new feature level.
+/// Asserts that the old release does not start on data that the new release has upgraded.
 async fn assert_downgrade_fails(cluster: &mut Cluster) {
     cluster.signal(2, "TERM").expect("a signal");
     cluster.exited(2, TIMEOUT).await.expect("it ends");

@@ -25,46 +25,47 @@ struct Args {
     /// A seed, or a range `from..to` (`to` excluded).
     #[arg(long, default_value = "0..100")]
     seeds: String,
-    /// What the cluster is used for.
+    /// The workload to run on the simulated cluster.
     #[arg(long, value_enum, default_value_t = WorkloadKind::Scheduler)]
     workload: WorkloadKind,
-    /// Number of voters, instead of one drawn from the seed.
+    /// Number of voting nodes. By default, the seed chooses it.
     #[arg(long)]
     nodes: Option<u64>,
-    /// Virtual milliseconds under faults.
+    /// How long to inject faults, in simulated milliseconds.
     #[arg(long)]
     chaos_ms: Option<u64>,
-    /// Few writes and six faults in quick succession, instead of 22 virtual seconds.
+    /// Use short runs, with few writes and six faults in quick succession, instead of 22 simulated seconds.
     #[arg(long, conflicts_with_all = ["chaos_ms", "ill"])]
     short: bool,
-    /// Print what happened.
+    /// Print each run's trace of events.
     #[arg(long)]
     trace: bool,
-    /// Log of the nodes on standard error, such as `openraft=debug`; for one seed.
+    /// Print the nodes' logs to standard error with this filter, such as `openraft=debug`. Use it with a single seed.
     #[arg(long)]
     log: Option<String>,
-    /// Threads.
+    /// Number of threads that run seeds in parallel.
     #[arg(long, default_value_t = 1)]
     jobs: u64,
     /// Run the seeds in reverse order.
     #[arg(long)]
     reverse: bool,
-    /// Print each seed with its hash.
+    /// Print each seed with the hash of its run's events.
     #[arg(long)]
     hashes: bool,
     /// Run everything again in a second process, in reverse order, and compare the hashes.
     #[arg(long)]
     twice: bool,
-    /// Plant bugs (leader restore, acknowledgement before sync) and succeed only if they are found.
+    /// Enable two deliberate bugs, and succeed only if they are detected: a crashed leader resumes its term, and writes
+    /// are acknowledged before they are synced.
     #[arg(long)]
     canary: bool,
-    /// Of the two, plant only the first: a crashed leader resumes its term.
+    /// Enable only one of the deliberate bugs of --canary: a crashed leader resumes its term.
     #[arg(long)]
     leader_restore: bool,
-    /// Only crash leaders with slow disks and bring them back at once.
+    /// Inject only one kind of fault: slow the leader's disk, crash the leader, and restart it at once.
     #[arg(long)]
     only_fast_returns: bool,
-    /// One fault that Raft does not bear, instead of the drawn ones; for the scheduler.
+    /// Instead of random faults, inject this fault, which Raft alone cannot handle. For the scheduler workload.
     #[arg(long, value_enum)]
     ill: Option<FaultScenario>,
 }
@@ -151,7 +152,7 @@ fn batch(args: &Args, from: u64, to: u64) -> Vec<SeedReport> {
     reports
 }
 
-/// Runs the same seeds in another process, in reverse, and returns the seeds whose hashes differ.
+/// Runs the same seeds in another process, in reverse, and returns the seeds whose events differ between the two runs.
 fn repeat(args: &Args, first: &[SeedReport]) -> Result<Vec<u64>, String> {
     let program = std::env::args().next().unwrap_or_default();
     let mut again = std::process::Command::new(program);

@@ -59,7 +59,7 @@ pub enum Credential {
     None,
     /// The hash of a token.
     Token(SecretHash),
-    /// A node vouches for the request, because it made the request itself or does not require tokens.
+    /// A node declares that the request needs no token, because it made the request itself or does not require tokens.
     Vouched,
 }
 
@@ -147,7 +147,8 @@ pub enum Right {
     Produce,
     /// Permission to claim jobs and report their results.
     Work,
-    /// Permission to drain workers and sign them off. Both workers and operators have it.
+    /// Permission to drain a worker (give it no new jobs) or sign it off (release its jobs). Workers and operators have
+    /// it.
     SignOff,
     /// Permission to pause, limit and unblock other users' jobs.
     Operate,
@@ -179,12 +180,13 @@ pub struct Rights {
     pub actor: Actor,
     /// The caller's token. `None` means that no token was required, and everything is allowed.
     pub token: Option<Arc<Token>>,
-    /// The share of the node's capacity that the caller uses; `None` if it can access all tenants.
+    /// The name under which the caller's requests count against the node's per-tenant limits. `None` if the caller can
+    /// access all tenants.
     pub share: Option<Arc<str>>,
 }
 
 impl Rights {
-    /// Whether the token was granted collections of the control plane.
+    /// Whether the token was granted access to specific collections (named sets of manifests).
     pub(crate) fn has_grants(&self) -> bool {
         self.token
             .as_ref()
@@ -249,8 +251,8 @@ impl Rights {
     }
 }
 
-/// A token's name in the audit log. A derived token's name always includes its parent's, because the parent can choose
-/// any name for it.
+/// A token's name in the audit log. If the token was derived from a parent token, the name includes the parent's,
+/// because the parent's holder can give a derived token any name.
 fn actor_of(token: &Token) -> Actor {
     let name = token.id.as_str();
     let is_derived = |parent: &TokenId| {
@@ -264,8 +266,8 @@ fn actor_of(token: &Token) -> Actor {
     })
 }
 
-/// The name of the capacity share that a token uses. Tokens for the same tenants use the same share. A derived token
-/// uses its parent's share, so that deriving tokens gains no capacity.
+/// The name under which a token's requests count against the node's per-tenant limits. Tokens for the same tenants get
+/// the same name. A token derived from another uses its parent's, so that deriving tokens gains no capacity.
 fn share_of(memory: &MemoryState, token: &Token) -> Option<Arc<str>> {
     let parent = token.spec.parent.as_ref();
     let parent = parent.and_then(|id| memory.tokens.get(id));
@@ -273,7 +275,8 @@ fn share_of(memory: &MemoryState, token: &Token) -> Option<Arc<str>> {
     Some(inherited.or(token.spec.tenants.as_ref())?.join(",").into())
 }
 
-/// Whether every name that `name` covers is also covered by `wanted`.
+/// Whether the pattern `wanted` matches everything that the pattern `name` matches. A pattern is a name, or a prefix
+/// ending in `*`.
 fn is_covered(wanted: &str, name: &str) -> bool {
     match name.strip_suffix('*') {
         Some(prefix) => wanted.ends_with('*') && covers(wanted, prefix),
@@ -281,7 +284,7 @@ fn is_covered(wanted: &str, name: &str) -> bool {
     }
 }
 
-/// Whether `inner` covers no name that `outer` does not. `None` stands for all names.
+/// Whether every name that matches a pattern in `inner` also matches one in `outer`. `None` stands for all names.
 pub fn is_subset(inner: Option<&[String]>, outer: Option<&[String]>) -> bool {
     let Some(outer) = outer else { return true };
     let is_inside = |name: &String| outer.iter().any(|wanted| is_covered(wanted, name));
@@ -382,7 +385,8 @@ impl Api {
         })
     }
 
-    /// The capacity share that a request uses before it is authenticated. All unknown tokens use one share.
+    /// The name under which a request counts against the per-tenant limits before it is authenticated. All unknown
+    /// tokens share one name.
     pub fn share_of(&self, credential: Credential) -> Option<Arc<str>> {
         let Credential::Token(hash) = credential else {
             return None;
@@ -515,8 +519,8 @@ impl Api {
     }
 }
 
-/// Checks that the caller may define a channel. Notifications quote job logs, so the token must be allowed to read
-/// those.
+/// Checks that the caller may define a notification channel. Notifications quote job logs, so the token must be allowed
+/// to read those.
 pub fn may_define_channel(rights: &Rights) -> Result<(), Error> {
     let detail = "a channel receives the errors and logs of jobs, so defining one needs a token that may see payloads";
     match rights.sees_payloads() {
@@ -525,8 +529,8 @@ pub fn may_define_channel(rights: &Rights) -> Result<(), Error> {
     }
 }
 
-/// The identity that authors or approves a change. A derived token counts as its parent, which can choose any name for
-/// it.
+/// The name that is recorded as the author or approver of a change. A token derived from another counts as its parent,
+/// because the parent's holder can give it any name.
 pub fn principal_name(call: &Call) -> String {
     let parent = call
         .rights

@@ -1,4 +1,5 @@
-//! Checks and orders the parents of chained schedules. The state machine rejects cycles.
+//! Checks and orders the parents of chained schedules. A parent is a schedule that another one runs after. The state
+//! machine rejects cycles.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,11 +18,11 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{Span, Warning};
 
-/// Maximum number of the first parent's scheduled times that are compared with another parent's before warning that
-/// they never match.
+/// A schedule with several parent schedules gets a warning if their times never match. The check tries at most this
+/// many times of the first parent.
 const TIMES_COMPARED: usize = 400;
 
-/// A schedule, unless it does not exist or the caller cannot access its queue.
+/// Reads a schedule. Returns `None` if it does not exist, or if the caller cannot access its queue.
 pub fn visible(
     reader: &StateReader<'_>,
     rights: &Rights,
@@ -173,8 +174,9 @@ fn times_match(first: &CompiledRule, other: &CompiledRule, window: Millis, now: 
     false
 }
 
-/// The length of the longest path of parents above each key of `parents`. Parents that are not keys are ignored, and keys in
-/// or below a cycle are left out.
+/// Computes each schedule's depth in its chain: the length of its longest path of ancestors. `parents` maps each
+/// schedule to its parents. Parents without their own entry are ignored, and schedules in or below a cycle are left
+/// out.
 pub fn depths<K: Ord>(parents: &BTreeMap<K, Vec<K>>) -> BTreeMap<&K, u32> {
     let mut children: BTreeMap<&K, Vec<&K>> = BTreeMap::new();
     let mut waiting = BTreeMap::new();

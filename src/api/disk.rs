@@ -3,11 +3,11 @@
 /// How much disk space is left, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskSpace {
-    /// At least one and a half times the reserve.
+    /// Free space is at least 1.5 times the setting `disk_reserve`.
     Enough,
-    /// At least the reserve, but less than one and a half times the reserve.
+    /// Free space is at least the setting `disk_reserve`, but less than 1.5 times that.
     Low,
-    /// Less than the reserve: a leader rejects new work.
+    /// Free space is below the setting `disk_reserve`, so a leader rejects new work.
     Reserved,
 }
 

@@ -234,7 +234,8 @@ impl Api {
                 let _waiting = self.shares.waiting.take_share(share)?;
                 let result = self.execute(route, call).await;
                 if matches!(&result, Err(error) if error.code == Code::UpgradeUnfinished) {
-                    // A leader that is cut off does not know whether its successor has finished the upgrade.
+                    // Confirm leadership before reporting an unfinished upgrade. If this node is partitioned, a new
+                    // leader may have finished the upgrade.
                     self.consensus.read_barrier().await?;
                     if !self.consensus.status().is_leader() {
                         return Err(self.no_leader());
@@ -247,7 +248,7 @@ impl Api {
         }
     }
 
-    /// Runs the request on this node, within its caller's limits.
+    /// Runs the request on this node, within the caller's limits on threads and concurrent dry runs.
     async fn execute(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
         let caller = Caller::of(route, &call);
         if call.is_dry_run()? {
@@ -282,7 +283,8 @@ impl Api {
         let copy = self.long_read(|api| Ok(api.replica.dry_run()?)).await?;
         call.dry_run = Some(Arc::new(copy));
         let mut reply = self.handle(route, call).await?;
-        // Nothing was created, and there is no entry to wait for.
+        // A dry run creates nothing and writes no Raft entry, so its response must not have status 201, an ETag or a
+        // log index.
         if reply.status == 201 {
             reply.status = 200;
         }

@@ -40,7 +40,7 @@ struct Explainer<'a> {
     now: Timestamp,
     /// Workers that the leader has seen.
     workers: Vec<KnownWorker>,
-    /// Remarks for the response that belong to no single condition.
+    /// General remarks to add to the explanation, besides its list of conditions.
     notes: Vec<String>,
     rights: &'a Rights,
 }
@@ -63,7 +63,7 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    /// Checks and describes each of the conditions in `conditions` for `subject`.
+    /// Checks whether each pause or limit in `conditions` blocks `subject`, and describes the result.
     fn check_conditions(
         &self,
         conditions: &[GrantCondition],
@@ -182,7 +182,7 @@ impl<'a> Explainer<'a> {
     }
 }
 
-/// A condition that is met.
+/// Builds an explanation's entry for a condition that is met, and so does not block the job.
 fn passing(condition: &str) -> wire::ExplainedGate {
     wire::ExplainedGate {
         gate: condition.to_owned(),
@@ -191,7 +191,7 @@ fn passing(condition: &str) -> wire::ExplainedGate {
     }
 }
 
-/// A condition that is not met, with the reason.
+/// Builds an explanation's entry for a condition that blocks the job. `detail` is the reason.
 fn failing(condition: &str, detail: String) -> wire::ExplainedGate {
     wire::ExplainedGate {
         gate: condition.to_owned(),
@@ -200,7 +200,7 @@ fn failing(condition: &str, detail: String) -> wire::ExplainedGate {
     }
 }
 
-/// A condition that will be met at a known time.
+/// Builds an explanation's entry for a condition that blocks the job until a known time.
 fn failing_until(condition: &str, detail: String, until: Timestamp) -> wire::ExplainedGate {
     wire::ExplainedGate {
         until: Some(until.into()),
@@ -208,7 +208,7 @@ fn failing_until(condition: &str, detail: String, until: Timestamp) -> wire::Exp
     }
 }
 
-/// A condition that a pause blocks. If `is_told` is true, it includes who paused and why.
+/// Builds an explanation's entry for a pause that blocks the job. If `is_told` is true, it includes who paused and why.
 fn failing_for_pause(
     condition: &str,
     what: &str,
@@ -230,7 +230,7 @@ fn failing_for_pause(
     }
 }
 
-/// A condition that a circuit breaker blocks until `at`.
+/// Builds an explanation's entry for a circuit breaker that blocks the job until `at`.
 fn failing_for_breaker(
     condition: GrantCondition,
     what: &str,

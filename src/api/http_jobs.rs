@@ -15,9 +15,10 @@ use punctual_model::schedule::JobTemplate;
 use punctual_validate::convert::{http_call, notify};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
 
-/// Maximum number of items with HTTP requests that are checked in a batch or plan. Each check may read secret files.
+/// Maximum number of items in one batch request or set of manifests whose HTTP requests are checked. Each check may
+/// read secret files.
 const CHECKED_ITEMS_MAX: usize = 100;
-/// A larger manifest is rejected anyway, and is not worth parsing.
+/// Manifests larger than this are not parsed for warnings, because validation rejects them anyway.
 const SPEC_BYTES_MAX: usize = 1 << 20;
 
 /// The fields of a submission or schedule that describe HTTP requests.
@@ -108,8 +109,8 @@ pub fn warnings_about(api: &Api, tenant: &str, requests: &HttpJobRequests) -> Ve
     warnings.flatten().chain(missing).collect()
 }
 
-/// Like [`warnings_about`], for the items of a batch or plan. Each item has a tenant, and a name that prefixes its
-/// warnings.
+/// Returns warnings about the HTTP jobs and notifications in a batch request or set of manifests. Each item has a
+/// tenant, and a name that prefixes its warnings.
 pub fn warnings_about_items<'a, N: Display>(
     api: &Api,
     items: impl Iterator<Item = (&'a str, N, HttpJobRequests)>,
@@ -125,7 +126,8 @@ pub fn warnings_about_items<'a, N: Display>(
     all
 }
 
-/// Warnings about the HTTP jobs and notifications of the schedules that a plan creates or updates on this cluster.
+/// Returns warnings about the HTTP jobs and notifications of the schedules in `manifests`. Skips schedules that run on
+/// an external scheduler.
 pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
     let is_own =
         |m: &&wire::Manifest| m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none();
@@ -140,7 +142,7 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
             Some((tenant, &manifest.name, spec.parse().ok()?))
         }),
     );
-    // The same plan may create the channel.
+    // Do not warn about a missing notification channel if one of these manifests creates it.
     for (kind, name) in manifests.iter().filter_map(wire::Manifest::resource) {
         if kind == punctual_model::control::ResourceKind::Channel {
             let missing = missing_channel(name).detail;
@@ -195,7 +197,7 @@ pub fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec
     }
 }
 
-/// Whether the leader knows that no node delivers to channels.
+/// Whether this node is the leader, and knows that no HTTP worker exists to send notifications to channels.
 pub fn lacks_channel_senders(api: &Api) -> bool {
     http_worker_runs(api).is_none() && lacks_http_workers(api)
 }

@@ -152,9 +152,9 @@ impl Api {
     }
 }
 
-/// The error for a key that was used with a different body. It gives the first request's result and the key's expiry
-/// time. Tenant, method and path are the same in both requests. The name of a schedule created by `POST` is in the
-/// audit log.
+/// The error for an idempotency key that is reused with a different body. It gives the first request's result and the
+/// key's expiry time. It omits the tenant, method and path, which are the same in both requests, and the name of a
+/// schedule created by `POST`, which is in the audit log.
 fn conflict(record: &IdempotencyRecord, until: Timestamp) -> Error {
     let index = record.index;
     let (answer, execution) = match &record.outcome {
@@ -190,7 +190,8 @@ fn check_key(text: &str) -> Result<(), String> {
     }
 }
 
-/// The keys of the items of an `executions:batch` request, each scoped as if the item had been submitted alone.
+/// Builds the idempotency key of each item in an `executions:batch` request. Each equals the key that the item would
+/// have if submitted alone.
 ///
 /// # Errors
 /// `invalid_request` if the keys do not match the items, or the request also has an `Idempotency-Key` header.
@@ -198,7 +199,7 @@ pub fn keys_of_items(
     call: &Call,
     keys: &[Option<String>],
 ) -> Result<Vec<Option<Idempotency>>, Error> {
-    /// The raw JSON of the items, so that each gets the same fingerprint as a single submission.
+    /// The raw JSON of the items, so that each gets the same content hash as if it were submitted alone.
     #[derive(Deserialize)]
     struct RawTextFields<'a> {
         #[serde(borrow)]
@@ -237,8 +238,8 @@ pub fn keys_of_items(
     Ok(scoped)
 }
 
-/// The path that keys are scoped to. It includes the batch id, so that a key used for one batch can still add a job to
-/// another.
+/// The request path within which an idempotency key must be unique. It includes the batch id, so that a key used for
+/// one batch can still add a job to another.
 fn scope<'a>(call: &Call, path: &'a str) -> Result<Cow<'a, str>, Error> {
     Ok(match call.param("batch")? {
         Some(batch) => format!("{path}?batch={batch}").into(),

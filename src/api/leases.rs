@@ -21,8 +21,8 @@ pub const EVERY_QUEUE: &str = "*";
 /// A source of random numbers for backoff jitter, called once per item.
 pub type JitterSource<'a> = &'a mut dyn FnMut() -> u32;
 
-/// Validates and converts a claim. Returns `None` if there are errors in `issues`. `queue` is the queue in the path, if
-/// any.
+/// Validates and converts a claim, which is a worker's request for jobs. Returns `None` if there are errors in
+/// `issues`. `queue` is the queue in the URL path, if any.
 pub fn claim(
     issues: &mut ValidationErrors,
     wire: v1::Claim,
@@ -331,7 +331,7 @@ fn stored_error(mut error: wire::WorkerError) -> (Vec<u8>, bool) {
     let mut cut = text(&error);
     while cut.len() > max {
         let message = error.message.take().unwrap_or_default();
-        // Escapes make the text up to six times longer than the message, so cut in proportion.
+        // JSON escaping can make the message up to six times longer, so shorten it in proportion to its encoded size.
         let keep = message.len().saturating_mul(max) / cut.len().max(1);
         let keep = keep.saturating_sub(16);
         let end = (0..=keep)
@@ -382,7 +382,8 @@ fn release(
     }
 }
 
-/// Converts the `reports` of a claim, or the `leases` of a `report` request. At least one item is required.
+/// Converts a worker's reports on its leases, from the field `reports` of a `claim` request or `leases` of a `report`
+/// request. At least one item is required.
 pub fn report_items(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
@@ -413,7 +414,8 @@ pub fn report_items(
     })
 }
 
-/// Rejects fields that belong to a different action, which would otherwise be silently ignored.
+/// Rejects fields that do not belong to the report's action, such as `result` with `fail`. They would otherwise be
+/// silently ignored.
 fn only_own_fields(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &wire::ReportItem) {
     use wire::ReportAction::{Complete, Fail, Release};
     let Some(action) = wire.action else { return };

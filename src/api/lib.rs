@@ -89,11 +89,11 @@ pub struct ApiComponents {
     pub replica: Arc<Replica>,
     /// Forwards requests to other nodes.
     pub forward: Arc<dyn RequestForwarder>,
-    /// Tasks, clock, randomness.
+    /// Spawns tasks, and provides the clock and random numbers.
     pub runtime: Arc<dyn Runtime>,
     /// Free space on the disk of the data directory, for metrics and [`ApiConfig::disk_reserve`].
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    /// When the first of the node's certificates expires; `None` without TLS.
+    /// Returns the earliest expiry time of the node's certificates, or `None` without TLS.
     pub certificate_expiry: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
     pub routes: Vec<Route>,
     pub config: ApiConfig,
@@ -188,7 +188,7 @@ impl Api {
         let _set_once = self.sso.set(issuers);
     }
 
-    /// The issuer at which people sign in, if one is configured.
+    /// The single sign-on provider for human users, if one is configured.
     #[must_use]
     pub fn login_issuer(&self) -> Option<&UserSignIn> {
         self.sso.get()?.people.as_ref()

@@ -17,7 +17,8 @@ use punctual_model::command::{Command, Envelope};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Guard for a request that changes the membership. While it exists, the background task writes no audit records.
+/// Guard for a request that changes the cluster's membership. While it exists, [`audit_members`] writes nothing, so the
+/// change is audited under the caller's name.
 pub struct MembershipChange<'a> {
     api: &'a Api,
     call: &'a Call,
@@ -25,12 +26,13 @@ pub struct MembershipChange<'a> {
 }
 
 impl MembershipChange<'_> {
-    /// Records the changes so far under the caller's name.
+    /// Writes the membership changes so far to the audit log, under the caller's name.
     pub async fn record(&self) {
         record_members(self.api, Some(self.call), None).await;
     }
 
-    /// Records a removal ahead of time. A leader that has removed itself can no longer write.
+    /// Writes the removal of `node` to the audit log before it happens, because a leader that has removed itself can no
+    /// longer write.
     pub async fn record_removal_of(&self, node: u64) {
         record_members(self.api, Some(self.call), Some(node)).await;
     }
@@ -46,7 +48,8 @@ pub async fn audit_members(api: Arc<Api>) {
     }
 }
 
-/// Starts a change by `call`. Earlier changes are recorded first, so that they do not get the caller's name.
+/// Starts a membership change for the request `call`. Earlier changes are audited first, so that they are not
+/// attributed to this caller.
 pub async fn change_members<'a>(api: &'a Api, call: &'a Call) -> MembershipChange<'a> {
     let change = MembershipChange {
         api,
@@ -58,7 +61,7 @@ pub async fn change_members<'a>(api: &'a Api, call: &'a Call) -> MembershipChang
 }
 
 async fn record_members(api: &Api, call: Option<&Call>, without: Option<u64>) {
-    // An older list must not reach the log after a newer one.
+    // Take a lock, so that an older member list cannot reach the Raft log after a newer one.
     let _in_order = api.locks.hold("members".to_owned()).await;
     let current = api.consensus.status().members;
     let learners = current.learners.keys().map(|node| (*node, false));

@@ -26,7 +26,7 @@ const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 /// The route label for requests that match no route.
 const NO_ROUTE: &str = "none";
 
-/// The latest summary of the control plane, and until when it is valid on the monotonic clock.
+/// The cached summary of the resources that manifests manage, and its expiry time on the monotonic clock.
 type CachedControlSummary = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
 
 punctual_leader::metrics! {
@@ -136,9 +136,9 @@ struct RouteMetrics {
 pub struct Metrics {
     /// Indexed by route number. The last entry is for requests that match no route.
     by_route: Vec<RouteMetrics>,
-    /// Indexed by position in [`Code::ALL`].
+    /// The number of rejected requests for each error code, in the order of [`Code::ALL`].
     rejections: [AtomicU64; Code::ALL.len()],
-    /// Attempts to send a notification that failed, and that succeeded.
+    /// The number of failed (index 0) and successful (index 1) attempts to send a notification.
     notifications: [AtomicU64; 2],
     pub control_summary: CachedControlSummary,
 }

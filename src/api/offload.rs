@@ -22,8 +22,8 @@ use punctual_base::time::corrections::Corrections;
 use punctual_validate::deadline::ComputeTimeGuard;
 use punctual_validate::problem::{Code, Error};
 
-/// Maximum number of threads for all callers together. It is well below the pool's size, because the leader reads the
-/// store on the same pool.
+/// Maximum number of threads that run expensive requests, for all callers together. It is well below the size of the
+/// blocking thread pool, because the leader also reads the store on that pool.
 pub(crate) const THREADS: usize = 64;
 /// Requests with bodies longer than this count as expensive, because parsing takes a while.
 const LONG_BODY: usize = 64 * 1024;
@@ -44,7 +44,8 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// A tenant's tokens count as one caller. Any other token counts once for each tenant that it asks about.
+    /// Identifies a request's caller. All tokens limited to the same tenants count as one caller. Any other token
+    /// counts as a separate caller for each tenant in its request paths.
     pub fn of(route: &Route, call: &Call) -> Self {
         let mut name = match &call.rights.share {
             Some(share) => share.to_string(),
@@ -65,7 +66,7 @@ impl Caller {
         }
     }
 
-    /// Charges the [`Api::long_read`]s of `work` to this caller.
+    /// Runs `work` so that its [`Api::long_read`] calls count against this caller's thread limit.
     pub fn charge<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, work)
     }
@@ -81,7 +82,8 @@ impl Caller {
     }
 }
 
-/// Whether the cost of a request grows with its input or with stored data. Nearly every schedule route compiles a rule.
+/// Whether the cost of a request grows with its input or with stored data. All schedule endpoints count, because nearly
+/// all of them compile a schedule's rule.
 pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
     let long = match call.rights.share {
         Some(_) => LONG_TENANT_BODY,
@@ -90,7 +92,7 @@ pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
     route.lists || matches!(route.tag, "schedules" | "plans") || call.request.body.len() > long
 }
 
-/// Hands the other tasks of this thread to another one while `work` runs.
+/// Runs blocking `work` on this thread, while Tokio moves the thread's other tasks to another thread.
 fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -99,7 +101,7 @@ fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 }
 
 impl Api {
-    /// Waits for one of the caller's threads, then for one of the node's.
+    /// Waits until both the caller's and the node's thread limits allow another thread, and returns the two permits.
     async fn thread_for(
         &self,
         caller: &str,
@@ -113,10 +115,10 @@ impl Api {
         Ok([own, shared.ok()])
     }
 
-    /// Runs every step of `work` off the serving threads.
+    /// Runs the future `work` so that polling it never blocks the async threads that serve other requests.
     ///
     /// # Errors
-    /// `too_many_requests` before the first step, and the errors of `work`.
+    /// `too_many_requests` before the first poll, and the errors of `work`.
     pub async fn offload<T>(
         &self,
         caller: &Caller,
@@ -140,7 +142,7 @@ impl Api {
             }
             drop(thread);
             spent += clock.monotonic().0.saturating_sub(began.0);
-            // `work` has registered this task's waker.
+            // Sleep until `work` can continue. Polling it has already registered this task's waker.
             let mut is_woken = false;
             std::future::poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
                 true => Poll::Ready(()),
@@ -150,7 +152,7 @@ impl Api {
         }
     }
 
-    /// Runs one expensive step off the serving threads.
+    /// Runs the expensive function `work` on a blocking thread, so that it does not delay other requests.
     ///
     /// # Errors
     /// The errors of `work`; `too_many_requests`; `stopping` when the runtime ends.
@@ -162,7 +164,7 @@ impl Api {
         let api = Arc::clone(self);
         let read = move || Corrections::during(api.leader.corrections().as_ref(), || work(&api));
         if ComputeTimeGuard::is_active() {
-            // Already off the serving threads. Waiting for a second thread could deadlock.
+            // This request already runs on a blocking thread. Waiting for a second thread could deadlock.
             return read();
         }
         let thread = match CALLER.try_with(Caller::clone) {
@@ -171,7 +173,7 @@ impl Api {
         };
         let clock = self.runtime.clock();
         let counted = move || {
-            // The thread stays taken if the client disconnects.
+            // Hold the thread permits until the work ends, even if the client disconnects earlier.
             let _until_done = (thread, ComputeTimeGuard::begin(clock, 0));
             read()
         };

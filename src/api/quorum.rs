@@ -1,6 +1,7 @@
 //! Decides whether this node has a leader that a majority follows, for `/readyz`, the metrics and the console.
 //!
-//! Raft cannot say: it names a leader until another one is elected, and without a majority none is.
+//! Raft's own status is not enough. It names the last leader until another is elected, and no election succeeds without
+//! a majority.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,9 +11,10 @@ use punctual_base::time::Millis;
 
 /// Members report their clocks every second. One whose latest report is older than this counts as unreachable.
 pub const REPORT_MAX_AGE: Millis = Millis::secs(10);
-/// A leader's majority is in doubt when it was last confirmed this long ago.
+/// If no majority has acknowledged the leader for this long, its leadership must be confirmed again.
 const ACK_MAX_AGE: Millis = Millis::secs(2);
-/// Shorter than the timeout of the chart's readiness probe.
+/// How long to wait for the leader to confirm its leadership. It is shorter than the timeout of the Helm chart's
+/// readiness probe.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Says why this node has no working leader, or returns `None` if it has one.

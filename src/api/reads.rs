@@ -26,7 +26,7 @@ use punctual_validate::convert::{execution, queue, rule, schedule};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
-/// Maximum number of a schedule's open executions whose states are read for one response.
+/// Maximum number of a schedule's unfinished executions whose states are read for one response.
 const OPEN_LOOKED_UP: usize = 100;
 
 /// Number of upcoming occurrences that a dry run shows.
@@ -86,7 +86,7 @@ pub fn execution_rows(
         .ok_or_else(|| Refusal::ExecutionNotFound.into())
 }
 
-/// Counts a schedule's first hundred open executions by state.
+/// Counts a schedule's first hundred unfinished executions by state.
 ///
 /// # Errors
 /// Any storage fault.
@@ -104,7 +104,7 @@ pub fn open_counts(
     Ok(counts)
 }
 
-/// How many executions of a schedule are open, without their states.
+/// Counts a schedule's unfinished executions in total, leaving the counts per state at zero.
 #[must_use]
 pub fn total_open(status: &ScheduleStatus) -> wire::OpenCounts {
     wire::OpenCounts {
@@ -113,7 +113,7 @@ pub fn total_open(status: &ScheduleStatus) -> wire::OpenCounts {
     }
 }
 
-/// Counts a queue's open executions across all tenants.
+/// Counts a queue's unfinished executions across all tenants.
 #[must_use]
 pub fn backlog(memory: &MemoryState, no: QueueNo) -> wire::Backlog {
     let mut backlog = wire::Backlog::default();
@@ -184,12 +184,12 @@ pub struct ScheduleView<'a> {
     row: &'a Schedule,
     queue: String,
     now: Timestamp,
-    /// `None`: a calendar or time zone of the rule is missing.
+    /// The schedule's compiled rule, or `None` if a calendar or time zone that it names is missing.
     pub rule: Option<CompiledRule>,
 }
 
 impl ScheduleView<'_> {
-    /// The past scheduled times that will never run, but have no skip record yet.
+    /// The past scheduled times that will never run, but are not yet recorded as skipped.
     #[must_use]
     pub fn lapsed(&self, status: &ScheduleStatus, now: Timestamp) -> Vec<SkipRecord> {
         let lapsed = |rule| {
@@ -303,8 +303,8 @@ pub fn read_schedule(
     read_schedule_of(api, call, tenant, id, None)
 }
 
-/// Like `read_schedule`, but shows the definition that an earlier write stored. `written` is that write's generation
-/// and revision.
+/// Like `read_schedule`, but shows the definition that an earlier write stored. `written` is that definition's version
+/// number (its generation) and revision.
 ///
 /// # Errors
 /// The errors of `read_schedule`.
@@ -395,6 +395,6 @@ pub enum ExecutionDetail {
     Full,
     /// The current state, without the payload.
     Basic,
-    /// The state just after its creation at this log index, without the payload.
+    /// The execution as it was when the Raft entry with this index created it, without the payload.
     CreatedAt(u64),
 }

@@ -68,7 +68,7 @@ impl Reply {
     /// # Errors
     /// `internal` if serialisation fails, which does not happen for the types in `wire`.
     pub fn json<T: Serialize>(status: u16, value: &T) -> Result<Self, Error> {
-        // Enough for one execution or lease, the most common responses.
+        // 1 KiB fits the most common responses: one execution or one lease.
         let mut body = Vec::with_capacity(1_024);
         serde_json::to_writer(&mut body, value).map_err(|error| serialisation_error(&error))?;
         Ok(Self::raw(status, JSON, body))
@@ -155,7 +155,7 @@ impl Reply {
         self.with("x-log-index", index.to_string())
     }
 
-    /// Adds the `X-Outcome` header.
+    /// Adds the `X-Outcome` header, which says what a write did, such as `created` or `unchanged`.
     #[must_use]
     pub fn outcome(self, written: Written) -> Self {
         self.with("x-outcome", outcome_name(written))

@@ -147,7 +147,7 @@ impl Call {
             .map_err(|e| invalid_name("tenant", Code::TenantNotFound, &e))
     }
 
-    /// The queue of the path.
+    /// The queue named in the URL path.
     ///
     /// # Errors
     /// `invalid_parameter`.
@@ -170,7 +170,7 @@ impl Call {
         }
     }
 
-    /// The schedule of the path.
+    /// The schedule named in the URL path.
     ///
     /// # Errors
     /// `invalid_parameter`.
@@ -219,7 +219,7 @@ impl Call {
         }
     }
 
-    /// A query parameter that is an instant.
+    /// Parses a query parameter as a timestamp.
     ///
     /// # Errors
     /// `invalid_parameter`.

@@ -25,7 +25,7 @@ pub type Handler = fn(Arc<Api>, Call) -> BoxFuture<'static, Result<Reply, Error>
 /// A check that can reject a request before its handler runs.
 pub type Guard = fn(&Api, &Call) -> Result<(), Error>;
 
-/// Makes a [`Handler`] of an async function.
+/// Wraps an async function as a [`Handler`].
 #[macro_export]
 macro_rules! handler {
     ($function:path) => {
@@ -37,11 +37,11 @@ pub use handler;
 /// Which node can handle a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServedBy {
-    /// Any node, from its own local information.
+    /// Any node handles the request, from its own local information.
     Local,
-    /// Any node, from the replicated state. The read is linearizable by default.
+    /// Any node handles the request, from the replicated state. The read is linearizable by default.
     Read,
-    /// The leader; other nodes forward.
+    /// Only the leader handles the request. Other nodes forward it there.
     Leader,
 }
 
@@ -93,10 +93,10 @@ const DRY_RUN: QueryParam = param(
     "Validates the request and returns what would happen, without changing anything. `?dry_run` alone means `true`.",
 );
 
-/// Parameters of every write to the log.
+/// The query parameters of every endpoint that writes to the Raft log.
 pub const WRITE_PARAMS: &[QueryParam] = &[param("reason", "string", "A reason for the audit log.")];
 
-/// Parameters of every list.
+/// The pagination parameters of every list endpoint.
 pub const LIST_PARAMS: &[QueryParam] = &[
     param("page_size", "integer", "Maximum number of items in a page."),
     param(
@@ -141,7 +141,7 @@ pub struct Route {
     pub needs: Option<Right>,
     /// Whether the handler limits itself to the tenants and queues that the caller can access.
     pub scoped: bool,
-    /// Whether the route accepts a token that is limited to granted collections.
+    /// Whether the route accepts a token that is limited to specific collections (named sets of manifests).
     pub takes_grants: bool,
     /// Runs before the handler, to check that the caller may access the objects in the path.
     pub guard: Option<Guard>,
@@ -150,10 +150,9 @@ pub struct Route {
     pub is_vital: bool,
     /// Whether the response is a page of a list.
     pub lists: bool,
-    /// Query parameters.
     pub params: Vec<QueryParam>,
-    /// Whether a stale read is served before a restarted node has caught up. Used by routes that describe the node
-    /// itself.
+    /// Whether a request with `consistency=stale` is served even before a restarted node has caught up. Used by routes
+    /// that describe the node itself.
     pub any_time: bool,
     /// Whether the route adds work, and is therefore rejected while the disk is nearly full.
     pub adds_work: bool,
@@ -293,7 +292,7 @@ impl Route {
         self
     }
 
-    /// Waits for a result when `wait_ms` asks for it.
+    /// Adds the query parameter `wait_ms`, with which a request can long-poll for a result.
     #[must_use]
     pub fn waits_if_asked(mut self) -> Self {
         self.waits = LongPoll::IfAsked;

@@ -16,7 +16,7 @@ use punctual_base::width;
 use punctual_validate::problem::{Code, Error, ReachedLimit};
 use punctual_wire::limits::{self, Bound};
 
-/// Idle callers are removed once a limit tracks at least this many callers.
+/// A [`PerCallerLimit`] removes the entries of idle callers once it tracks at least this many callers.
 const CLEANUP_THRESHOLD: usize = 1_024;
 
 /// A capacity that all tenants share.
@@ -50,7 +50,8 @@ impl CapacityPool {
         })
     }
 
-    /// Takes one unit. A caller without a share may use the whole pool.
+    /// Takes one unit of the capacity. `share` names the caller's tenants, which may use only part of the pool. With
+    /// `None`, the caller may use all of it.
     ///
     /// # Errors
     /// `too_many_requests`.
@@ -81,7 +82,8 @@ impl CapacityPool {
         })
     }
 
-    /// Like [`CapacityPool::take`], for a capacity that is enforced elsewhere: only callers with a share are counted.
+    /// Like [`CapacityPool::take`], but takes nothing if `share` is `None` (a caller that can access all tenants). Use
+    /// it when the total is limited elsewhere.
     pub fn take_share(
         self: &Arc<Self>,
         share: Option<&Arc<str>>,
@@ -195,13 +197,14 @@ impl PerCallerLimit {
 /// The limits that apply after a request was authenticated, on the node that handles it.
 #[derive(Debug)]
 pub struct TenantShares {
-    /// Long polls, including those that other nodes forward.
+    /// Limits concurrent long polls, including those that other nodes forward.
     pub waiting: Arc<CapacityPool>,
     pub consumers: Arc<CapacityPool>,
     pub threads: PerCallerLimit,
     pub dry_runs: PerCallerLimit,
     pub writes: PerCallerLimit,
-    /// Separate from `writes`, so that a tenant's lease renewals do not wait behind its own batches.
+    /// Limits workers' queued reports. It is separate from `writes`, so that a tenant's lease renewals do not wait
+    /// behind its own batch submissions.
     pub reports: PerCallerLimit,
 }
 

@@ -229,7 +229,7 @@ fn name_of(manifest: &Manifest) -> String {
     let at = manifest.taken_at.to_rfc3339();
     let (day, time) = at.split_once('T').unwrap_or_default();
     let time = time.split('.').next().unwrap_or_default();
-    // The manifest may come from any file, and must not choose the directory.
+    // Replace slashes, because the manifest is untrusted and must not place the backup in another directory.
     let cluster = manifest.cluster.replace('/', "_");
     format!("{cluster}-{}-{}", digits(day), digits(time))
 }

@@ -31,9 +31,10 @@ use punctual_state::backup::manifest::Manifest;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time from the start of a failed backup to the next attempt, unless the schedule comes due earlier.
 const RETRY: Millis = Millis::minutes(5);
-/// The pause after a result could not be stored. Without it, the same backup would be taken again at once.
+/// The pause after a backup's result could not be written to the Raft log. Without it, the same backup would be taken
+/// again at once.
 const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
-/// How much of an error is stored.
+/// A failed backup's error message is truncated to this many characters.
 const ERROR_CHARACTERS: usize = 500;
 
 /// The task that takes a node's scheduled backups. It ends at once if there is no schedule.
@@ -52,7 +53,8 @@ pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()
     Box::pin(runner.run(rule))
 }
 
-/// Whether a backup is due at log time `now`. The first one is due at once, so that a wrong setting shows immediately.
+/// Whether a backup is due at the cluster's time `now`. The first one is due at once, so that a wrong setting shows
+/// immediately.
 pub(crate) fn is_due(rule: &CompiledRule, cluster: &ClusterState, now: Timestamp) -> bool {
     let Some(latest) = cluster
         .failed_backup
@@ -198,7 +200,8 @@ impl Drop for UnverifiedBackupGuard {
     }
 }
 
-/// The directory may share a disk with the node's data, which a backup must not fill.
+/// Checks that the backup directory has `needed` free bytes. It may share a disk with the node's data, which a backup
+/// must not fill.
 fn check_space(directory: &Path, needed: u64) -> Result<(), String> {
     let Ok(disk) = nix::sys::statvfs::statvfs(directory) else {
         return Ok(());

@@ -65,7 +65,7 @@ impl Source {
     }
 }
 
-/// Only the owner can read it, because it will hold payloads.
+/// Creates a temporary directory that only its owner can read, because it will hold payloads.
 fn temporary_directory() -> Result<TempDir, Fault> {
     let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
     let created = tempfile::Builder::new()
@@ -87,7 +87,8 @@ fn unpack(archive: &Path, to: &Path) -> Result<PathBuf, Fault> {
 
 fn back_up_node(data: &DataDir, cluster: String, to: &Path) -> Result<PathBuf, Fault> {
     divergence_marker::check(data.path())?;
-    // The node's own state must not get uncommitted entries, in case its cluster comes back after all.
+    // Replay the Raft log on a copy of the state. The log may have uncommitted entries, which must not reach the node's
+    // own state in case its cluster recovers.
     let copy = temporary_directory()?;
     let replica = Replica::open(Arc::new(copy_state(data.path(), copy.path())?))?;
     replay_log(data.path(), &replica)?;

@@ -1,38 +1,39 @@
-//! Lists the features that need a minimum feature level.
+//! Lists the features that need a minimum feature level (the version of the cluster's stored data).
 //!
 //! During a rolling upgrade, nodes of two releases apply the same log and must reach the same state. So any change to
 //! the state machine's behaviour, and any new data that is written without a request, must be guarded by a constant
 //! here. New request fields need no constant: the leader rejects them based on their rows in [`crate::record::ADDED`].
 
-/// Behaviour that starts once the cluster has reached a feature level.
+/// Behaviour that is enabled once the cluster's data version (its feature level) is high enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature(u16);
 
 impl Feature {
-    /// The lowest level that has the feature.
+    /// The lowest version of the cluster's stored data (feature level) that enables this feature.
     #[must_use]
     pub const fn level(self) -> u16 {
         self.0
     }
 
-    /// Whether a cluster at `level` has the feature.
+    /// Whether the feature is enabled in a cluster whose stored data has the version `level`.
     #[must_use]
     pub const fn is_in(self, level: u16) -> bool {
         level >= self.0
     }
 }
 
-/// The cluster's row lists the schedules that paused themselves or are overdue.
+/// The cluster stores a list of the schedules that paused themselves or have not succeeded for too long.
 pub const TROUBLED_SCHEDULES: Feature = Feature(2);
 /// The leader accepts claims from each node's built-in HTTP worker.
 pub const HTTP_WORKER: Feature = Feature(2);
-/// Calendar time can differ from log time, and schedules remember which times they ran.
+/// The time that schedules follow can be corrected after a wrong clock. Schedules remember which times they ran, so
+/// that a correction repeats no run.
 pub const CLOCK_CORRECTIONS: Feature = Feature(2);
-/// An execution that is parked at its concurrency key can take any free slot.
+/// When a concurrency key has a free slot, any execution that waits for the key can take it, not only the first.
 pub const PARKED_GRANTS: Feature = Feature(2);
 /// A schedule stores how far it has caught up with missed times.
 pub const PACED_CATCH_UP: Feature = Feature(2);
-/// Open executions move to their schedule's new queue.
+/// When a schedule's queue changes, its unfinished executions move to the new queue, unless they are running.
 pub const QUEUE_MOVES: Feature = Feature(2);
 /// An attempt records that its error was truncated.
 pub const TRUNCATED_ERRORS: Feature = Feature(2);
@@ -43,7 +44,7 @@ pub const AUDIT_CHAIN: Feature = Feature(2);
 /// A schedule counts its outcomes by day.
 pub const DAILY_TALLIES: Feature = Feature(2);
 
-/// Chains, batches and runs on every host.
+/// Schedules can run after other schedules or once on every host, and jobs can be grouped into batches.
 pub const GROUPS: Feature = Feature(3);
 /// The output of jobs is stored.
 pub const JOB_LOGS: Feature = Feature(3);
@@ -65,7 +66,8 @@ pub const DELIVERY_IDS: Feature = Feature(3);
 pub const ESCAPED_NOTIFICATIONS: Feature = Feature(3);
 /// Each tenant has a share of the cluster's limits.
 pub const TENANT_SHARES: Feature = Feature(3);
-/// An identity can have more sessions than a token can have derived tokens.
+/// Single sign-on users have their own session limit, which is higher than the limit on tokens derived from an API
+/// token.
 pub const SINGLE_SIGN_ON: Feature = Feature(3);
 /// Draining a worker is recorded in the audit log.
 pub const AUDITED_DRAINS: Feature = Feature(3);
@@ -73,20 +75,22 @@ pub const AUDITED_DRAINS: Feature = Feature(3);
 pub const AUDITED_MEMBERS: Feature = Feature(3);
 /// The cluster records its scheduled backups.
 pub const SCHEDULED_BACKUPS: Feature = Feature(3);
-/// Jobs at providers count towards their tenant's `schedules_max`.
+/// Jobs that Punctual manages in external schedulers count towards their tenant's `schedules_max`.
 pub const MANAGED_QUOTAS: Feature = Feature(3);
-/// Providers report the runs of their jobs, and a job's last check is kept.
+/// External schedulers report the runs of their jobs, and the time of each job's last check is stored.
 pub const PROVIDER_HEALTH: Feature = Feature(3);
-/// Drift repairs are checked against the policies, and a resource's earlier operations are kept.
+/// Resetting a changed external job to its manifest is checked against the policies, and a history of the job's earlier
+/// operations is kept.
 pub const GOVERNED_REPAIRS: Feature = Feature(3);
 /// Plans and the audit log name the policies and rules behind each decision.
 pub const POLICY_EVIDENCE: Feature = Feature(3);
-/// A plan keeps its author and its rejection until it is applied or reopened.
+/// A plan of manifest changes keeps its author, and any rejection by a reviewer, until it is applied or reopened.
 pub const LASTING_REJECTIONS: Feature = Feature(3);
 /// The versions of deleted resources are kept.
 pub const DELETED_VERSIONS: Feature = Feature(3);
 
-/// A chained schedule reads its parents' recorded runs, keeps its times through edits, and notifies of skips.
+/// A schedule that runs after others looks up their runs in history, keeps its pending runs when edited, and sends
+/// notifications about skipped runs.
 pub const CHAIN_LOOKUPS: Feature = Feature(4);
 /// Retrying a batch also retries members that ended because of an unmet dependency. A batch that fails again resubmits
 /// its follow-up jobs.
@@ -100,13 +104,14 @@ pub const BLOCKED_BATCHES: Feature = Feature(4);
 pub const HOST_RUN_GUARANTEES: Feature = Feature(4);
 /// Removing an inactive host writes an audit record.
 pub const AUDITED_HOST_EXPIRY: Feature = Feature(4);
-/// A completed schedule is kept for as long as it is managed.
+/// A schedule with no runs left is not deleted automatically while a manifest manages it.
 pub const LASTING_COMPLETION: Feature = Feature(4);
-/// A claim can ask that only last attempts need a start confirmation.
+/// A worker can choose to confirm that a job has started only when it is the job's last attempt.
 pub const LAST_ATTEMPT_CONFIRMATION: Feature = Feature(4);
-/// A channel's last message matches the job's state: a notification that changes it is delayed instead of dropped.
+/// A notification that reports a change of state, such as a recovery, is delayed instead of dropped when a rate limit
+/// or quota blocks it. So a channel's last message matches the job's state.
 pub const DELAYED_NOTIFICATIONS: Feature = Feature(4);
-/// A tenant's pause does not block deliveries to its channels.
+/// A paused tenant's notifications are still delivered to its channels, such as Slack.
 pub const NOTIFICATIONS_DURING_PAUSE: Feature = Feature(4);
 /// The error in a notification has no escape sequences or progress bars.
 pub const PLAIN_NOTIFICATION_ERRORS: Feature = Feature(4);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::time::Millis;
 
-/// The kind of HTTP jobs.
+/// The job kind (handler name) of jobs that send an HTTP request.
 pub const KIND: &str = "http-call";
 /// The label that HTTP jobs require and HTTP workers advertise.
 pub const LABEL: (&str, &str) = ("runs", "http-calls");

@@ -259,8 +259,9 @@ impl QueueNo {
 }
 
 /// An object's version: the log position of the last user command that changed the object. It consists of the entry's
-/// log index (including the index base) and the command's position in the entry, so revisions are unique and only grow.
-/// Clients treat it as opaque; it is shown as `8123.0`. The default means "never" or "does not exist".
+/// log index (plus the offset that restoring a backup adds) and the command's position in the entry, so revisions are
+/// unique and only grow. Clients treat it as opaque; it is shown as `8123.0`. The default means "never" or "does not
+/// exist".
 ///
 /// Stored and logged as one `u64`: log index × 2,048 + position.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -352,7 +353,7 @@ impl std::str::FromStr for Revision {
 const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 /// Bits of the log index in a generated id (integers in API responses stay below 2^53).
 const INDEX_BITS: u32 = 53;
-/// Bits of the position inside an entry.
+/// Number of bits in a generated id that distinguish the executions created by one Raft log entry.
 const SLOT_BITS: u32 = 20;
 /// Bits of the tenant's number.
 const TENANT_BITS: u32 = 32;
@@ -360,8 +361,8 @@ const TENANT_BITS: u32 = 32;
 const GENERATED_ID_LEN: usize = ((INDEX_BITS + SLOT_BITS + TENANT_BITS) / 5) as usize;
 
 impl ExecutionId {
-    /// Generates the id of the `slot`-th execution that the entry at `index` (including the index base) creates for
-    /// `tenant`.
+    /// Generates the id of the `slot`-th execution that the Raft log entry at `index` creates for `tenant`. `index`
+    /// includes the offset that restoring a backup adds.
     ///
     /// The id has 21 characters and sorts by (index, slot). `index` must be below 2^53 and `slot` below 2^20; higher
     /// bits are discarded.

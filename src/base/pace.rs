@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-/// A moving average above this sends the work to another thread.
+/// Work that takes longer than this on average runs on a separate thread, so that it does not block async tasks.
 const QUICK: Duration = Duration::from_millis(2);
 
 /// A moving average of how long one kind of work takes.

@@ -215,7 +215,8 @@ impl Clock for SystemClock {
                 let millis = u64::try_from(t.tv_nsec()).unwrap_or(0) / 1_000_000;
                 Millis(secs.saturating_mul(1_000).saturating_add(millis))
             }
-            // Linux has had this clock since 2.6.39; elsewhere the process start is a sound origin too.
+            // Falls back to the time since the first call if there is no boot-time clock. Linux has had one since
+            // 2.6.39.
             Err(_) => {
                 static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
                 let start = START.get_or_init(std::time::Instant::now);

@@ -16,12 +16,13 @@ pub use crate::vocabulary::{DayMatch, Dialect, DstGap, DstOverlap, Roll};
 pub struct RuleSpec {
     /// The kind of rule, with its expression or interval.
     pub when: When,
-    /// IANA zone name as the caller wrote it; `None` is UTC, with a warning for rules that read a
-    /// wall clock.
+    /// The IANA time zone name as the user wrote it. `None` means UTC, and causes a warning if the rule depends on
+    /// local time.
     pub time_zone: Option<String>,
     /// The syntax variant of a cron expression.
     pub dialect: Dialect,
-    /// How the two day fields of a cron expression combine; `None` is the rule of the dialect.
+    /// Whether a day must match both or either of cron's day-of-month and weekday fields; `None`: the dialect's
+    /// default.
     pub day_match: Option<DayMatch>,
     /// What happens to a local time that a clock change removes.
     pub dst_gap: DstGap,
@@ -34,7 +35,7 @@ pub struct RuleSpec {
     /// Maximum number of executions to create, at least 1. The state machine counts them, and previews apply the limit
     /// too.
     pub max_occurrences: Option<u64>,
-    /// Window after the nominal time over which due times are spread.
+    /// Maximum delay added to each scheduled time, so that schedules with the same time do not all start at once.
     pub jitter: Millis,
     /// Names of calendars whose dates are excluded.
     pub calendars: Vec<String>,
@@ -82,7 +83,7 @@ impl RuleSpec {
         self.parents().map_or(&[], |(parents, _)| parents)
     }
 
-    /// The `within` option of a chained rule.
+    /// For a rule that runs after several schedules, how far their scheduled times may be from the first one's.
     #[must_use]
     pub const fn parents_within(&self) -> Option<Millis> {
         match self.when {
@@ -119,7 +120,8 @@ impl RuleSpec {
     }
 }
 
-/// The local dates that a named calendar excludes. Of its four lists, a later one overrides an earlier one.
+/// The local dates that a named calendar excludes. If the exclude and include lists below disagree, the later field
+/// wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarSpec {
     pub description: String,
@@ -130,7 +132,7 @@ pub struct CalendarSpec {
     pub include_dates: Vec<CivilDate>,
 }
 
-/// One time zone as it is replicated: small enough that a whole release fits into one command.
+/// The UTC offsets of one time zone, in a form so compact that the whole time zone database fits into one Raft command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ZoneTable {
     /// Local time minus UTC at the end of 1969, in seconds.
@@ -170,13 +172,14 @@ pub enum When {
     Rrule(String),
     /// ISO 8601 repeating interval, such as `R5/2026-01-31T09:00:00Z/P1M`.
     Iso8601(String),
-    /// After the runs of other schedules, with their nominal times.
+    /// After other schedules (the parents) have run. Each run takes its scheduled time from the first parent's run.
     After {
-        /// The parents. Every nominal time of the first one is a nominal time of this rule.
+        /// The schedules to run after. This rule has the same scheduled times as the first of them.
         schedules: Vec<ScheduleId>,
         /// How the parents' runs must end for this schedule to run.
         run_if: RunIf,
-        /// Each parent but the first contributes its latest run within this time before or after the nominal time.
+        /// Allows parents with different times: the run waits for each other parent's latest run that is scheduled at
+        /// most this long before or after the first parent's.
         within: Option<Millis>,
         /// `run_if` also considers the runs of the parents' ancestors, and a skipped parent does not prevent the run.
         include_upstream: bool,

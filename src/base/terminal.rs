@@ -40,8 +40,9 @@ pub fn clean_prefix(bytes: &[u8]) -> (String, usize) {
     clean_with(bytes, options)
 }
 
-/// Converts complete output to plain text. Of a line that carriage returns redraw, only the last version with any text
-/// remains. The state machine stores the result, so a change needs a feature level.
+/// Converts a job's complete output to plain text. If carriage returns redraw a line, as in a progress bar, only its
+/// last non-empty version remains. The result is replicated state, so changing this function needs a new data version
+/// (feature level).
 #[must_use]
 pub fn plain(bytes: &[u8]) -> String {
     let options = CleanOptions {
@@ -74,7 +75,7 @@ impl CleanOptions {
     }
 }
 
-/// Cleans output, and returns how many bytes it used.
+/// Removes unsafe control characters from a job's output. Returns the text and the number of input bytes consumed.
 #[must_use]
 pub fn clean_with(bytes: &[u8], options: CleanOptions) -> (String, usize) {
     let mut text = String::with_capacity(bytes.len());

@@ -60,7 +60,8 @@ impl FireReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RawOccurrence {
     pub(crate) at: i64,
-    /// The local time that matched the rule. For a time in a gap, it differs from the local time at `at`.
+    /// The local time that matched the rule. If a clock change skipped that time, it differs from the local time at
+    /// `at`.
     pub(crate) label: i64,
     pub(crate) reason: FireReason,
 }
@@ -105,7 +106,8 @@ impl ZonedRule<'_> {
                 return found;
             }
             i += 1;
-            // After two days of this span without a match, no later span can match before `label`, so skip ahead to it.
+            // After two days at one UTC offset without a match, no clock change can lead to a match before the next
+            // matching local time (`label`), so skip ahead to it.
             if span.end - from.max(span.start) > OFFSETS_APART_MAX {
                 i = i.max(self.zone.index_at(label? - OFFSETS_APART_MAX));
             }
@@ -159,7 +161,8 @@ impl ZonedRule<'_> {
             .collect()
     }
 
-    /// The span's first occurrence at or after `from`, and the next matching local time, which may lie beyond the span.
+    /// The first occurrence at or after `from` in `span`, a period with one UTC offset. Also returns the next matching
+    /// local time, which may lie beyond `span`.
     fn first_in(&self, span: &OffsetSpan, from: i64) -> (Option<RawOccurrence>, Option<i64>) {
         let (low, high) = self.window(span);
         let from = from.max(span.start);
@@ -184,7 +187,8 @@ impl ZonedRule<'_> {
         (found, label)
     }
 
-    /// The range of local times that may fire in this span, after applying the overlap policy.
+    /// The range of local times that may fire in `span`, a period with one UTC offset. `dst_overlap` decides whether it
+    /// includes times that a clock change repeats.
     fn window(&self, span: &OffsetSpan) -> (i64, i64) {
         let (mut low, mut high) = (span.local_start(), span.local_end());
         if !self.policy.wildcard {
@@ -197,8 +201,8 @@ impl ZonedRule<'_> {
         (low, high)
     }
 
-    /// The range of local times that were skipped at the start of `span` and get substitute runs under the gap policy.
-    /// It may be empty.
+    /// The range of local times that the clock change at the start of `span` skipped, and that `dst_gap` runs at
+    /// another time instead. It may be empty.
     fn substituted_range(&self, span: &OffsetSpan) -> (i64, i64) {
         let (low, high) = (span.seen_until, span.local_start());
         let caught_up =
@@ -246,8 +250,8 @@ impl ZonedRule<'_> {
         let (from, to) = (from.max(span.start), to.min(span.end));
         let (low, high) = (low.max(from + span.offset), high.min(to + span.offset));
         let mut n = self.labels.count(low, high, self.excluded);
-        // Count substitute runs one by one, since they cover at most three hours. Leave out those that coincide with a
-        // regular occurrence.
+        // Count the runs that replace skipped local times one by one, since they cover at most three hours. Leave out
+        // those that coincide with a regular occurrence.
         let mut at = from;
         while let Some(f) = self.next_substitute(span, at).filter(|f| f.at < to) {
             let label = f.at + span.offset;

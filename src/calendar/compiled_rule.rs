@@ -25,7 +25,7 @@ use punctual_base::rule::{DayMatch, Dialect, Roll, RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_base::vocabulary::RunIf;
 
-/// A validated rule, combined with its time zone and its schedule's identity.
+/// A validated schedule rule, with its time zone and a per-schedule seed for jitter and cron's hashed `H` values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompiledRule {
     pub(super) kind: RuleKind,
@@ -80,7 +80,7 @@ impl CronRule {
 pub type CalendarLookup<'a> = dyn Fn(&str) -> Option<Arc<CalendarDays>> + Sync + 'a;
 
 impl CompiledRule {
-    /// Validates and compiles a rule. `identity` is `tenant/schedule`, and seeds `H` fields and jitter.
+    /// Validates and compiles a rule. `identity` is `tenant/schedule`, and seeds jitter and cron's hashed `H` values.
     ///
     /// # Errors
     /// All problems found; the list is never empty. A rule whose occurrences are all in the past is valid, but a rule

@@ -17,7 +17,7 @@ pub struct RuleError {
 }
 
 impl RuleError {
-    /// An error at `pointer`.
+    /// Creates an error for the rule's field at the JSON pointer `pointer`.
     pub(crate) fn new(pointer: impl Into<String>, code: Code, detail: impl Into<String>) -> Self {
         Self {
             pointer: pointer.into(),

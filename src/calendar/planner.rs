@@ -1,14 +1,14 @@
 //! Decides which of a schedule's occurrences run or are skipped, and computes its next occurrence. The leader uses it
 //! for firing, and the API for creating, editing and resuming schedules. It reads neither a clock nor the store, and
-//! all times are calendar time.
+//! all times are wall-clock times as users see them.
 //!
 //! Invariants:
-//! 1. The oldest pending occurrence determines whether there is a misfire, and the policy then applies to all due
-//!    occurrences. `skip` still runs those that are within the threshold.
+//! 1. The oldest pending occurrence determines whether runs count as missed (a misfire), and the misfire policy then
+//!    applies to all due occurrences. `skip` still runs those that are within the threshold.
 //! 2. The work is limited by [`STEPS_MAX`] per decision and by `catch_up_max` in total, however many times were missed.
 //!    Consecutive skipped times become one record with a count.
-//! 3. Every scheduled time between the old and the new cursor is in exactly one step. This includes times on excluded
-//!    dates and times that a clock change skipped.
+//! 3. Every scheduled time that a decision marks as handled is in exactly one of its runs or skips. This includes times
+//!    on excluded dates and times that a clock change skipped.
 
 mod after_end;
 mod clock_correction;
@@ -34,14 +34,14 @@ pub use clock_correction::plan_retime;
 pub use replan::plan_change;
 pub use skip_records::local_ends;
 
-/// Maximum number of executions that one decision creates.
+/// Maximum number of executions that one firing of a schedule creates.
 const CREATES_MAX: usize = 60;
-/// Maximum number of skip records per decision for excluded dates, and likewise for clock changes. Further records are
-/// merged.
+/// Maximum number of skip records that one firing of a schedule writes for excluded dates, and likewise for clock
+/// changes. Further records are merged.
 const RECORDS_MAX: usize = 18;
 /// Maximum number of skipped occurrences to count for one record.
 const COUNT_MAX: u64 = 1_000_000;
-/// How far back `fire_all` runs by default.
+/// Default maximum age of the missed runs that the `fire_all` policy catches up.
 const FIRE_ALL_WINDOW: Millis = Millis::hours(24);
 
 const _: () = assert!(CREATES_MAX + 2 * RECORDS_MAX + 2 <= STEPS_MAX);
@@ -52,7 +52,7 @@ pub enum CatchUp {
     /// No missed occurrence runs.
     #[default]
     None,
-    /// The newest occurrence.
+    /// Only the newest missed occurrence runs.
     Latest,
     /// Up to this many of the newest occurrences, but at most 60.
     All(u32),
@@ -63,11 +63,11 @@ pub enum CatchUp {
 pub struct FiringDecision {
     /// The runs and skips, oldest first; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
-    /// The new cursor and next occurrence.
+    /// The time up to which runs are handled after these steps, and the schedule's next run.
     pub plan: Plan,
 }
 
-/// The schedule's identity, `tenant/schedule`, which seeds jitter and `H` fields.
+/// Returns `tenant/schedule`, the text from which the schedule's jitter and cron `H` values are hashed.
 #[must_use]
 pub fn identity(tenant: &TenantId, schedule: &ScheduleId) -> String {
     format!("{tenant}/{schedule}")
@@ -209,7 +209,7 @@ pub fn plan_put(
                 .is_some_and(|fire| fire.nominal == at)
         };
         if is_past && fires() {
-            // The run is not a misfire, because it could not have run before the schedule was written.
+            // The run does not count as missed, because it could not have run before the schedule was written.
             let due_at = compiled.due_at(at).max(now);
             return Plan {
                 cursor: cursor.max(at.minus(Millis(1))),
@@ -257,7 +257,7 @@ pub fn plan_resume(
     span.decide(&kept, SkipReason::Paused, Cause::CatchUp)
 }
 
-/// Plans a schedule whose pending occurrences up to `now` were dropped.
+/// Computes a schedule's next run after its pending runs up to `now` were dropped.
 #[must_use]
 pub fn plan_dropped(status: &ScheduleStatus, compiled: &CompiledRule, now: Timestamp) -> Plan {
     let plan = plan_after(compiled, status.cursor.max(now));
@@ -268,7 +268,8 @@ pub fn plan_dropped(status: &ScheduleStatus, compiled: &CompiledRule, now: Times
     }
 }
 
-/// Plans the first occurrence after `cursor`. For an `after_end` rule, this assumes that no execution is open.
+/// Computes the first run after `cursor`, the time up to which runs are handled. For an `after_end` rule, this assumes
+/// that all executions have ended.
 #[must_use]
 pub fn plan_after(compiled: &CompiledRule, cursor: Timestamp) -> Plan {
     let next = compiled

@@ -28,7 +28,7 @@ pub struct Preview {
     pub exhausted: bool,
     /// The rule in plain English.
     pub description: String,
-    /// The cron expression as understood, weekdays by name and `H` resolved; `None` for other
+    /// The normalised cron expression, with weekday names and with `H` replaced by its hashed value; `None` for other
     /// rules.
     pub expression: Option<String>,
     /// Warnings, sorted by code. They cover clock changes after the preview's start; use
@@ -36,7 +36,7 @@ pub struct Preview {
     pub warnings: Vec<Warning>,
     /// The zone's clock changes between the preview's start and its last occurrence; at most 20.
     pub zone_changes: Vec<ZoneChange>,
-    /// Zone data release.
+    /// The release of the time zone database that the preview used.
     pub tzdata: String,
 }
 
@@ -89,7 +89,7 @@ impl CompiledRule {
         let mut occurrences = Vec::new();
         let mut at = after;
         let mut exhausted = false;
-        // `after_end` has no times of its own to list.
+        // Rules that run after a previous execution or after other schedules have no times of their own to list.
         let listable = !matches!(self.kind, RuleKind::AfterEnd(_) | RuleKind::After(_));
         while listable && occurrences.len() < limit {
             let Some(fire) = self.next(at) else {
@@ -117,7 +117,8 @@ impl CompiledRule {
         }
     }
 
-    /// The cron expression as understood: weekdays by name, `H` resolved. `None` for other rules.
+    /// The normalised cron expression, with weekday names and with `H` replaced by its hashed value; `None` for other
+    /// rules.
     #[must_use]
     pub fn expression(&self) -> Option<String> {
         match &self.kind {

@@ -17,7 +17,7 @@ use punctual_base::time::{Millis, Timestamp};
 
 /// Maximum number of occurrences to visit when they must be counted one by one.
 const STEPS_MAX: u64 = 1_000_000;
-/// Maximum number of entries in a list of lost or excluded times.
+/// Maximum number of entries in a list of times that did not run because of a clock change or an excluded date.
 const RECORDS_MAX: usize = 1_000;
 
 /// The clock change policy of RFC 5545: a skipped local time uses the offset before the gap, and a repeated one means
@@ -33,8 +33,8 @@ const RFC_5545: ClockPolicy = ClockPolicy {
 pub struct FireTime {
     /// The scheduled time, which identifies the occurrence within its schedule.
     pub nominal: Timestamp,
-    /// The wall-clock time that the rule names; differs from the local time of `nominal` after a
-    /// gap or a roll.
+    /// The local time that the rule names. It differs from the local time of `nominal` if a clock change or an excluded
+    /// date moved the run.
     pub wall: WallTime,
     /// Whether a clock change or an excluded date affected the time.
     pub reason: FireReason,
@@ -54,9 +54,9 @@ pub struct OccurrenceCount {
 pub struct LostLocalTimes {
     /// The instant of the clock change.
     pub at: Timestamp,
-    /// First lost time, as `2026-03-08T02:30:00`.
+    /// The first of the rule's local times that the clock change skipped, such as `2026-03-08T02:30:00`.
     pub local: String,
-    /// Last lost time; equal to `local` when there is one.
+    /// The last of the rule's local times that the clock change skipped; equal to `local` if there is only one.
     pub local_last: String,
     pub count: u64,
     pub zone: String,
@@ -65,9 +65,9 @@ pub struct LostLocalTimes {
 /// The occurrences that were dropped on one excluded date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExcludedOccurrences {
-    /// First nominal time.
+    /// The first scheduled time dropped on this date.
     pub from: Timestamp,
-    /// Last nominal time.
+    /// The last scheduled time dropped on this date.
     pub to: Timestamp,
     pub count: u64,
     /// Whether counting stopped early, so that there are more than `count`.

@@ -18,7 +18,7 @@ use punctual_base::rule::Roll;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 
-/// Maximum distance between a rolled occurrence and its original time.
+/// Maximum time by which an occurrence can move to avoid an excluded date.
 pub(super) const ROLL_DISTANCE_MAX: Millis = Millis::days(ROLL_DAYS.max + 2);
 
 impl CompiledRule {
@@ -46,7 +46,7 @@ impl CompiledRule {
         Err(RuleError::new("/roll", Code::CannotRoll, why))
     }
 
-    /// The first rolled occurrence later than `after` and earlier than `regular`.
+    /// Among the occurrences moved off excluded dates, the first that is later than `after` and earlier than `regular`.
     pub(super) fn next_rolled(
         &self,
         after: Timestamp,
@@ -61,7 +61,7 @@ impl CompiledRule {
             .find(|fire| fire.nominal > after)
     }
 
-    /// The last rolled occurrence earlier than `before` and later than `regular`.
+    /// Among the occurrences moved off excluded dates, the last that is earlier than `before` and later than `regular`.
     pub(super) fn prev_rolled(
         &self,
         before: Timestamp,
@@ -115,7 +115,7 @@ impl CompiledRule {
         std::iter::from_fn(next).filter(move |fire| day_of(fire.wall.0) >= day)
     }
 
-    /// The rule's matching times on `day`; empty if there are too many to roll.
+    /// The rule's matching times on `day`; empty if there are too many to move to another day.
     fn matches_on(&self, day: i64) -> Vec<FireTime> {
         let mut all = self
             .matches_from(day)
@@ -139,7 +139,8 @@ impl CompiledRule {
         successors(first, |day| self.first_day_from(day + 1))
     }
 
-    /// Like [`Self::days_after`], but it skips days that have no included day to roll to. A calendar may exclude centuries.
+    /// Like [`Self::days_after`], but skips days with no allowed day nearby to which their runs could move. This saves
+    /// time, because a calendar may exclude centuries.
     fn days_to_roll_after(&self, after: Timestamp) -> impl Iterator<Item = i64> {
         let first = self.next_in(after, &NONE).map(|fire| day_of(fire.wall.0));
         let (back, ahead) = self.roll_range();
@@ -150,7 +151,7 @@ impl CompiledRule {
         })
     }
 
-    /// The last day up to `day` that has an included day to roll to.
+    /// The last day, up to `day`, that is close enough to an allowed day for its runs to move there.
     fn last_day_to_roll(&self, day: i64) -> i64 {
         let (back, ahead) = self.roll_range();
         let included = (0..=day + ahead).rev().find(|day| !self.excluded.has(*day));
@@ -180,7 +181,7 @@ impl CompiledRule {
             .then_some(target)
     }
 
-    /// The rolled occurrences that originate on `day`, in order.
+    /// The occurrences that move from the excluded date `day` to another day, in order.
     fn rolled_from(&self, day: i64) -> Vec<FireTime> {
         let Some(target) = self.target(day) else {
             return Vec::new();

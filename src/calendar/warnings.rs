@@ -71,8 +71,8 @@ impl CompiledRule {
         out
     }
 
-    /// Warns if an interval's first run is not at `start_at`. Users may expect that, but runs are aligned to the
-    /// anchor.
+    /// Warns if an interval's first run is not at `start_at`. Users may expect that, but intervals are counted from the
+    /// rule's `anchor` time.
     fn phase(&self, grid: &Interval) -> Option<Warning> {
         let start = Timestamp::from_millis(self.from);
         let first = self.next(start.minus(Millis(1)))?.nominal;

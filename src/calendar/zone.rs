@@ -20,17 +20,17 @@ const TABLE_TO: i64 = END_LOCAL_TIME + 31 * DAY;
 /// A period with a constant UTC offset. All fields are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetSpan {
-    /// First instant; `i64::MIN / 4` in the first span.
+    /// The first instant with this UTC offset; `i64::MIN / 4` for the zone's first offset.
     pub(crate) start: i64,
-    /// First instant of the next span; `i64::MAX / 4` in the last.
+    /// The instant of the next offset change; `i64::MAX / 4` if there is none.
     pub(crate) end: i64,
     /// Local minus UTC.
     pub(crate) offset: i64,
-    /// The previous span's offset; in the first span, its own offset.
+    /// The UTC offset before `start`; equal to `offset` if there is no earlier one.
     pub(crate) offset_before: i64,
-    /// The latest local time that an earlier span reached (exclusive).
+    /// The latest local time that the clock reached before `start` (exclusive).
     pub(crate) seen_until: i64,
-    /// The earliest local time that any later span shows.
+    /// The earliest local time that the clock shows from `end` on.
     pub(crate) repeats_from: i64,
 }
 
@@ -134,18 +134,18 @@ impl Zone {
         }
     }
 
-    /// The name as the release spells it.
+    /// The zone's name, as spelt in the time zone database.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// All spans, in order; at least one.
+    /// The zone's periods of constant UTC offset, in time order; at least one.
     pub(crate) fn spans(&self) -> &[OffsetSpan] {
         &self.spans
     }
 
-    /// Position of the span that holds an instant.
+    /// The index of the period of constant UTC offset that contains the instant `t`.
     pub(crate) fn index_at(&self, t: i64) -> usize {
         self.spans
             .partition_point(|s| s.start <= t)
@@ -165,7 +165,7 @@ impl Zone {
     /// Converts a local time to an instant. A repeated time gives its first occurrence, and a skipped time uses the
     /// offset before the gap.
     pub(crate) fn resolve(&self, label: i64) -> ResolvedTime {
-        // Offsets are less than 26 hours, so every candidate span is within two days of the local time.
+        // UTC offsets are less than 26 hours, so only those in force within two days of the local time can apply.
         let from = self.index_at(label.saturating_sub(2 * DAY));
         let to = self.index_at(label.saturating_add(2 * DAY));
         let near = self.spans.get(from..=to).unwrap_or(&[]);

@@ -28,7 +28,7 @@ use punctual_wire::Channel;
 /// Maximum number of log bytes in an email.
 const LOG_MAX: usize = 16 << 10;
 
-/// `id` is the same in every attempt, so that mail clients can drop a duplicate.
+/// Sends one email. Its message id, `id`, is the same in every attempt, so that mail clients can drop a duplicate.
 pub(super) async fn send(
     delivery: &Delivery<'_>,
     channel: &Channel,
@@ -95,13 +95,14 @@ fn compose(
 /// The mail server's responses to one email.
 #[derive(Default)]
 struct Receipt {
-    /// The response to the content; `None` if every recipient was rejected.
+    /// The mail server's response to the email's content. `None` if it rejected every recipient.
     response: Option<String>,
     rejected: Vec<(Address, Error)>,
 }
 
 impl Receipt {
-    /// A rejected recipient fails the attempt, so that the channel's status names the address.
+    /// Converts the mail server's responses to a job outcome. Any rejected recipient fails the attempt, so that the
+    /// channel's status shows that address.
     fn outcome(&self, delivery: &Delivery<'_>) -> Outcome {
         let Some((_, cause)) = self.rejected.first() else {
             let output = delivery.hide(self.response.as_deref().unwrap_or_default());
@@ -145,7 +146,7 @@ async fn transmit(
     let from_start = (server.encryption == Encryption::Tls)
         .then(tls)
         .transpose()?;
-    // Give each address a third of the timeout, so that there is time to try the next one.
+    // Give each of the mail server's IP addresses a third of the timeout, so that there is time to try the next one.
     let (hello, patience) = (greeting(email), Some(TIMEOUT.to_duration() / 3));
     let mut connection =
         AsyncSmtpConnection::connect_tokio1(addresses, patience, &hello, from_start, None).await?;

@@ -30,13 +30,14 @@ use punctual_wire::{Cause, Channel, ChannelType, HttpCall, Lease, Span, Warning}
 
 /// Time limit for one request or one email.
 const TIMEOUT: Millis = Millis::secs(15);
-/// Log lines in a message, unless the channel sets a number.
+/// The default number of lines from the job's log that a notification includes.
 const LOG_LINES: u32 = 10;
-/// Number of checks, and the pause between them, while a delivery waits for this node to apply its lease's log entry.
+/// How many times, and at what interval, a delivery checks whether this node has applied the Raft entry that granted
+/// its lease.
 const CATCH_UP: (u32, Duration) = (250, Duration::from_millis(20));
 /// Pause between checks of whether the previous message is still being sent.
 const ORDER_POLL: Duration = Duration::from_millis(20);
-/// Maximum number of replays that are followed back to their original.
+/// A replayed execution may itself be replayed. The search for the original follows at most this many replays.
 const REPLAYS_MAX: usize = 32;
 /// Minimum length of a string that is redacted from errors. Shorter strings would match ordinary words.
 const CONCEALED_MIN: usize = 6;
@@ -62,7 +63,7 @@ impl NotificationSender {
     pub async fn deliver(&self, handler: &HttpHandler, work: &Work) -> Outcome {
         let mut delivery = handler.delivery(&work.lease().tenant);
         let outcome = self.attempt(&mut delivery, work).await;
-        // An early success is a skipped message.
+        // `Err(Success)` means that the message was skipped, so it is not counted in the metrics.
         if let Ok(outcome) | Err(outcome @ Outcome::Failure { .. }) = &outcome {
             self.count(outcome);
         }
@@ -145,7 +146,8 @@ impl NotificationSender {
         Ok(send(delivery, work, call).await)
     }
 
-    /// Waits until this node has applied the log up to the lease. A follower can receive a lease before that.
+    /// Waits until this node has applied the Raft entry that granted the lease with fencing token `token`. A follower's
+    /// worker can receive the lease before that.
     async fn catch_up(api: &Api, token: u64) -> Result<(), Outcome> {
         let (tries, pause) = CATCH_UP;
         for _ in 0..tries {
@@ -210,9 +212,11 @@ fn tenant_of(api: &Api, lease: &Lease) -> Option<TenantNo> {
     api.replica.memory().tenant_numbers.get(&id).copied()
 }
 
-/// Returns the cause of the execution or, for a replay, of its original. `None` if the original cannot be found.
+/// Returns why the leased execution was created or, for a replay, why its original was. `None` if the original cannot
+/// be found.
 ///
-/// Release 0.2.0 let users submit the reserved kind, so the store may have such jobs and schedules.
+/// The job kind does not prove that Punctual created a notification: release 0.2.0 let users submit that kind, so the
+/// store may have such jobs and schedules.
 fn origin(api: &Api, lease: &Lease) -> Option<Cause> {
     if lease.cause != Cause::Replay {
         return Some(lease.cause);
@@ -229,7 +233,8 @@ fn origin(api: &Api, lease: &Lease) -> Option<Cause> {
     None
 }
 
-/// Waits while any node is sending the message that this one contradicts, so that the two arrive in order.
+/// Waits while any node is sending the earlier message that this one reverses, such as the failure before a recovery.
+/// This keeps the two in order.
 async fn wait_for_previous(api: &Api, lease: &Lease, notification: &Notification) {
     let previous = notification
         .after
@@ -244,7 +249,8 @@ async fn wait_for_previous(api: &Api, lease: &Lease, notification: &Notification
             tokio::time::sleep(ORDER_POLL).await;
         }
     };
-    // A lease that outlasts the timeout of its request probably belongs to a dead node.
+    // Stop waiting after the delivery timeout. By then, the node that was sending the earlier message has probably
+    // died.
     let _send_anyway = tokio::time::timeout(TIMEOUT.to_duration(), finished).await;
 }
 

@@ -11,9 +11,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 #[derive(Debug, Deserialize)]
 pub(super) struct Notification {
     pub(super) channel: String,
-    /// `schedule/NAME`, `kind/NAME`, `brake/SCOPE` or `test`.
+    /// What the notification is about: `schedule/NAME`, `kind/NAME`, `brake/SCOPE` (a circuit breaker) or `test`.
     pub(super) source: String,
-    /// The execution of the previous message about the source, if this one contradicts it.
+    /// The execution id of the earlier notification that this one reverses, such as the failure before a recovery. That
+    /// one must be sent first.
     pub(super) after: Option<String>,
     pub(super) event: Event,
 }
@@ -29,7 +30,7 @@ impl Notification {
 #[serde(default)]
 pub(super) struct Event {
     event: String,
-    /// A sentence with `&`, `<` and `>` escaped.
+    /// A sentence that describes the event, with `&`, `<` and `>` escaped.
     text: String,
     at: String,
     schedule_id: Option<String>,
@@ -52,7 +53,7 @@ pub(super) struct NotificationMessage {
     pub(super) event: String,
     pub(super) tone: MessageSeverity,
     pub(super) tenant: String,
-    /// The schedule, or the kind of a one-off job.
+    /// The schedule's name or, for a job without a schedule, its kind.
     pub(super) name: String,
     /// One line, such as `billing/invoices failed`.
     pub(super) title: String,

@@ -27,7 +27,8 @@ pub(super) fn post(channel: &Channel, body: &Value) -> HttpCall {
     }
 }
 
-/// A zero-width space after each backtick keeps it from closing a code block.
+/// Escapes a character for a Markdown code block. A backtick gets a zero-width space after it, so that it cannot close
+/// the block.
 fn in_code(c: char) -> String {
     match c {
         '`' => "`\u{200b}".to_owned(),
@@ -78,7 +79,8 @@ pub(super) fn slack(channel: &Channel, message: &NotificationMessage) -> HttpCal
     post(channel, &body)
 }
 
-/// Backslashes turn off Markdown. Escaping the colon also turns off automatic links.
+/// Escapes a character with a backslash if Discord would read it as Markdown. Escaping the colon also prevents
+/// automatic links.
 fn for_discord(c: char) -> String {
     match "\\*_~`|<>[]()#:@".contains(c) {
         true => format!("\\{c}"),
@@ -169,8 +171,8 @@ pub(super) fn teams(channel: &Channel, message: &NotificationMessage) -> HttpCal
     )
 }
 
-/// Returns PagerDuty's incident key. All events of one source share it, so that a recovery resolves the incident. It is
-/// a hash, because the names could exceed the limit of 255 characters.
+/// Returns PagerDuty's incident key. All events about one `source`, such as a schedule, share it, so that a recovery
+/// resolves the incident. It is a hash, because the names could exceed the limit of 255 characters.
 pub(super) fn dedup_key(cluster_id: u64, tenant: &str, source: &str) -> String {
     let hash = Sha256::digest(format!("{cluster_id}/{tenant}/{source}"));
     let digits = hash.iter().take(16).map(|byte| format!("{byte:02x}"));
@@ -192,7 +194,8 @@ pub(super) fn pagerduty(
         "" => message.title.clone(),
         error => format!("{}: {error}", message.title),
     };
-    // Later events join the open alert without raising its severity, so every problem counts as an error.
+    // Report every problem as an error, because PagerDuty does not raise an open alert's severity when a worse event
+    // follows.
     let severity = if message.tone == MessageSeverity::Test {
         "info"
     } else {
@@ -223,7 +226,8 @@ pub(super) fn ntfy(channel: &Channel, message: &NotificationMessage) -> HttpCall
         MessageSeverity::Good => ("default", "white_check_mark"),
         MessageSeverity::Test => ("default", "bell"),
     };
-    // In a header, `${…}` would read a secret and `=?…?=` would be decoded.
+    // Replace `$` and `=` in the title. In a header, Punctual would expand `${…}` to a secret, and ntfy would decode
+    // `=?…?=`.
     let is_unsafe = |c: char| !c.is_ascii() || matches!(c, '$' | '=');
     let mut headers = BTreeMap::from([
         ("title".to_owned(), message.title.replace(is_unsafe, "_")),

@@ -55,7 +55,8 @@ pub(super) fn request(
     })
 }
 
-/// A template that is one string is the body itself, so its values are encoded for the content type.
+/// Chooses how to escape the values inserted into a template. A template that is a single string becomes the raw body,
+/// so its values are escaped according to `Content-Type`.
 fn encoding(channel: &Channel, template: &Value) -> fn(&str) -> String {
     let mut headers = channel.headers.iter().flatten();
     let found = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type"));

@@ -62,7 +62,7 @@ pub struct Arguments {
     pub(super) noun: CliCommand,
 }
 
-/// Where the server is.
+/// The global options for connecting to a server.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Connection {
     /// Server URL. Separate several with commas to fail over between them.
@@ -190,7 +190,7 @@ impl Connection {
             }
             // Fail now, or the command would wait for the same unavailable servers a second time.
             Err(error @ Error::Unavailable { .. }) if needs_server => Err(error.into()),
-            // The command's own request reports the problem.
+            // Ignore other errors here, because the command's own request will report them.
             Err(_) => Ok(()),
         }
     }
@@ -210,7 +210,8 @@ impl Connection {
             deadline: self.timeout,
             try_timeout: Options::default().try_timeout.min(self.timeout),
         };
-        // A command talks to the nodes that --server names. The hop to the leader costs little next to starting a process.
+        // Contact only the nodes in `--server`. Being forwarded to the leader costs little compared with starting the
+        // CLI.
         let client = Client::connect(&self.server, options)?.without_leader_discovery();
         Ok(client.forcing(self.force_managed))
     }
@@ -251,7 +252,7 @@ pub(super) enum CliCommand {
     /// Submit, inspect, retry and cancel executions (job runs).
     #[command(subcommand)]
     Execution(execution::ExecutionCommand),
-    /// Track a group of jobs as a whole, and run a follow-up when all have ended.
+    /// Track a group of jobs as a whole, and run another job when all have ended.
     #[command(subcommand)]
     Batch(super::batch::BatchCommand),
     /// List and retire the hosts on which schedules with --each host run.
@@ -362,7 +363,7 @@ impl CliCommand {
     }
 }
 
-/// Why, and how long, a queue, tenant, kind or the cluster is paused.
+/// The flags for pausing a queue, tenant, job kind, concurrency key or the cluster.
 #[derive(Debug, Args)]
 pub(super) struct PauseArgs {
     /// Reason, recorded in the audit log.
@@ -376,7 +377,7 @@ pub(super) struct PauseArgs {
     ramp: Option<Span>,
 }
 
-/// Why, and how fast, it goes on.
+/// The flags for resuming after a pause.
 #[derive(Debug, Args)]
 pub(super) struct ResumeArgs {
     /// Reason, recorded in the audit log.

@@ -13,7 +13,7 @@ use super::rules_and_times::format_time;
 use punctual_client::AuditFilter;
 use punctual_wire::v1::AuditRecord;
 
-/// Verbs of `audit`.
+/// The subcommands of `punctual audit`.
 #[derive(Debug, Subcommand)]
 pub(super) enum AuditCommand {
     /// List audit records, newest first.
@@ -46,7 +46,7 @@ pub(super) struct ListAuditArgs {
     page: PageArgs,
 }
 
-/// A record's reason, preceded by the provider's error or the replaced values.
+/// Formats an audit record's detail (an external scheduler's error, or the replaced values), followed by its reason.
 pub(crate) fn explanation(record: &AuditRecord) -> String {
     let parts = record.detail.iter().chain(&record.reason);
     Vec::from_iter(parts.map(String::as_str)).join(" | ")

@@ -22,10 +22,10 @@ use punctual_config::{Loaded, Overrides, ServeConfig};
 use punctual_state::backup::manifest::Manifest;
 use punctual_state::backup::restore::InterruptedLease;
 
-/// Maximum number of leases in the table after a restore. JSON output lists all of them.
+/// Maximum number of leases that `backup restore` prints as a table. JSON output lists all of them.
 const LEASES_SHOWN: usize = 100;
 
-/// Verbs of `backup`.
+/// The subcommands of `punctual backup`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
     /// Back up a running cluster. The backup contains job payloads, so store it securely.
@@ -53,7 +53,7 @@ pub(super) enum BackupCommand {
     Restore(RestoreArgs),
 }
 
-/// What `restore` is given.
+/// The arguments of `punctual backup restore`.
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
     /// A backup's directory or tar file, or a stopped node's data directory.

@@ -14,17 +14,18 @@ use super::request_body::Body;
 use punctual_client::Client;
 use punctual_wire::{Cancel, CancelMode, Json};
 
-/// Verbs of `batch`.
+/// The subcommands of `punctual batch`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BatchCommand {
-    /// Create an empty batch and print its id. Add jobs to it, then seal it.
+    /// Create an empty batch and print its id. Add jobs with `batch add`, then close it with `batch seal`.
     Create(Box<CreateBatchArgs>),
     /// Submit one or many jobs as members of a batch.
     Add(Box<add::AddJobsArgs>),
-    /// Mark a batch as complete, so that it ends when its last job does. Afterwards only its own jobs can add to it.
+    /// Declare that all jobs have been added, so that the batch ends when its last job does. Afterwards only its own
+    /// jobs can add to it.
     #[command(after_help = WATCH)]
     Seal(WatchBatchArgs),
-    /// Show a batch's progress and follow-ups.
+    /// Show a batch's progress, and the follow-up jobs that run when it ends.
     #[command(after_help = WATCH)]
     Get(WatchBatchArgs),
     /// List batches, newest first.
@@ -99,7 +100,7 @@ pub(super) struct CreateBatchArgs {
     /// Follow-up job to run when the batch ends, unless it was cancelled.
     #[arg(long, value_name = "JOB", value_parser = follow_up)]
     on_end: Option<Json>,
-    /// The batch expires unless it is sealed within this time (default: 1d).
+    /// The batch expires unless you run `batch seal` within this time (default: 1d).
     #[arg(long, value_name = "DURATION")]
     expires_after: Option<String>,
     /// Free-text description.
@@ -125,7 +126,7 @@ pub(super) struct ListBatchesArgs {
     page: PageArgs,
 }
 
-/// Reads a job kind, or a submission in JSON, for clap.
+/// Parses the value of `--on-success`, `--on-failure` or `--on-end`: either a job kind, or a whole job in JSON.
 fn follow_up(text: &str) -> Result<Json, String> {
     let json = match text.trim_start().starts_with('{') {
         true => text.to_owned(),

@@ -23,7 +23,7 @@ use punctual_client::{Call, Client, Method};
 use punctual_wire::v1::{Claim, Lease};
 use punctual_wire::{ReportAction, ReportItem, ReportStatus};
 
-/// Number of executions per request in the batched steps.
+/// Number of executions per request in the benchmark steps that use batch requests.
 const BATCH: u32 = 100;
 /// How long the benchmark's workers wait without progress before they fail.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

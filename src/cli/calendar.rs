@@ -19,7 +19,7 @@ use punctual_import::holidays;
 use punctual_wire::v1::Schedule;
 use punctual_wire::{Calendar, Move, Moves};
 
-/// Verbs of `calendar`.
+/// The subcommands of `punctual calendar`.
 #[derive(Debug, Subcommand)]
 pub(super) enum CalendarCommand {
     /// Create or replace a calendar. Schedules that use it are updated.
@@ -56,10 +56,10 @@ pub(super) struct EventFilterArgs {
     /// Take only the file's events that contain this text, ignoring case. FIELD is name, category or description. Repeatable.
     #[arg(long, value_name = "[FIELD=]TEXT", requires = "file")]
     only: Vec<String>,
-    /// Leave out the matching events. Same format as --only.
+    /// Leave out the file's events that contain this text. Same format as --only.
     #[arg(long, value_name = "[FIELD=]TEXT", requires = "file")]
     skip: Vec<String>,
-    /// Take the matching events as working days. Same format as --only.
+    /// Treat the file's events that contain this text as working days. Same format as --only.
     #[arg(long, value_name = "[FIELD=]TEXT", requires = "file")]
     workdays: Vec<String>,
 }

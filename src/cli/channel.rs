@@ -17,7 +17,7 @@ use super::settings::{self, SettingsUpdate};
 use punctual_client::{Call, Client, Method};
 use punctual_wire::{Channel, ChannelType, Json, Notify};
 
-/// Verbs of `channel`.
+/// The subcommands of `punctual channel`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ChannelCommand {
     /// Create or replace a channel.

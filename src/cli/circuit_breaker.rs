@@ -13,7 +13,7 @@ use super::settings::{self, SettingsUpdate};
 use punctual_client::{BrakeOf, Client};
 use punctual_wire::Brake;
 
-/// Verbs of `brake`.
+/// The subcommands of `punctual brake`.
 #[derive(Debug, Subcommand)]
 pub(super) enum BreakerCommand {
     /// Create or replace a circuit breaker. Omitted settings return to their defaults.
@@ -76,10 +76,10 @@ pub(super) struct PutBreakerArgs {
     /// Number of recent attempts to consider.
     #[arg(long, value_name = "N")]
     window: Option<u32>,
-    /// Interval between probe jobs while jobs are held back.
+    /// Interval between the trial jobs (probes) that test for recovery while jobs are held back.
     #[arg(long, value_name = "DURATION")]
     probe_every: Option<String>,
-    /// Minimum time from the first successful probe to full speed.
+    /// Minimum time from the first successful trial job until jobs run at full speed.
     #[arg(long, value_name = "DURATION")]
     ramp: Option<String>,
     #[command(flatten)]

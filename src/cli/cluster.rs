@@ -10,7 +10,7 @@ use super::progress::Progress;
 use punctual_client::Client;
 use punctual_wire::{AddMember, Cluster, Member, TransferLeadership};
 
-/// Verbs of `cluster`.
+/// The subcommands of `punctual cluster`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
     /// Show the leader, the members and their replication progress.
@@ -81,7 +81,8 @@ pub(super) async fn run(
             add(&body, client, output).await?;
         }
         ClusterCommand::RemoveMember { node } => {
-            // Removing twice does no harm, but a mistyped number should not look like a success.
+            // Removing a node that is not a member succeeds. Read the members first, so that a mistyped id is not
+            // reported as removed.
             let known = client.cluster().await?.value.members;
             let answer = client.remove_member(node).await?;
             output.response(&answer, |_| {
@@ -268,7 +269,7 @@ fn clock_shown(cluster: &Cluster) -> String {
     }
 }
 
-/// A member's clock is reported only if the member has responded recently.
+/// Whether a node is up. The status includes another member's clock only if that member has responded recently.
 const fn is_up(cluster: &Cluster, member: &Member) -> bool {
     member.node == cluster.node || member.clock_ahead_ms.is_some()
 }

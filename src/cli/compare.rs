@@ -20,7 +20,7 @@ use punctual_wire::Instant;
 /// Maximum number of differences to show for each crontab line.
 const SHOWN_OF_LINE: usize = 3;
 
-/// Libraries that programs schedule with.
+/// The cron libraries that `--compare` can compare Punctual with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum CronLibrary {
     /// The Rust crate `cron`, with time zones from `chrono-tz`.

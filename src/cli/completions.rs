@@ -56,7 +56,8 @@ pub(super) fn script(shell: Shell, output: &Output) {
     output.write_raw(false, &script);
 }
 
-/// Returns the API list that can complete the placeholder, and the field that holds each item's name.
+/// Finds the argument that is being completed. Returns the API list that has its possible values, and the field that
+/// holds each item's name.
 fn wanted(matches: &ArgMatches, noun: &str) -> Option<(&'static str, &'static str)> {
     let is_marked = |id: &&str| {
         matches

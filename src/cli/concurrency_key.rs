@@ -13,7 +13,7 @@ use super::settings::{self, SettingsUpdate};
 use punctual_client::Client;
 use punctual_wire::{KeyLimits, Rate};
 
-/// Verbs of `key`.
+/// The subcommands of `punctual key`.
 #[derive(Debug, Subcommand)]
 pub(super) enum KeyCommand {
     /// Set a key's limits, which apply across the tenant's queues. Omitted limits are removed.

@@ -11,7 +11,7 @@ use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock;
 use punctual_node as node;
 
-/// Verbs of `config`; both take what `serve` takes.
+/// The subcommands of `punctual config`. Both accept the configuration flags of `punctual serve`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
     /// Check a configuration as `serve` would, and report every error.

@@ -28,12 +28,12 @@ use punctual_wire::{
 /// The timeout when `--wait` is given without a value.
 pub(super) const WAIT: &str = "5m";
 
-/// Verbs of `execution`.
+/// The subcommands of `punctual execution`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ExecutionCommand {
     /// Submit a one-off job to run now or later.
     Submit(Box<SubmitArgs>),
-    /// List executions: open ones first, then finished ones.
+    /// List executions: unfinished ones first, then finished ones.
     List(Box<list::ListExecutionsArgs>),
     /// Show an execution and its attempts.
     Get {
@@ -108,7 +108,7 @@ pub(super) enum ExecutionCommand {
     },
 }
 
-/// What `execution submit` is given.
+/// The arguments of `punctual execution submit`.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "file", "post", "get", "call"]))]
 #[command(after_help = "\

@@ -38,7 +38,7 @@ impl From<Code> for ExitCode {
     }
 }
 
-/// The table as text, for `--help`.
+/// Formats the exit codes and their meanings for `--help`.
 #[must_use]
 pub fn table() -> String {
     let mut text = String::from("Exit codes:\n");

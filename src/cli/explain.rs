@@ -36,7 +36,8 @@ fn state(e: &Explanation) -> String {
     format!("{} for {long}, since {}", e.state, format_time(Some(since)))
 }
 
-/// Describes an unmet grant condition (a "gate" in the API), and the earliest time at which it can be met.
+/// Describes a condition that keeps a job from starting, such as a pause or a limit, and the earliest time at which it
+/// can end.
 pub(super) fn sentence(condition: &ExplainedGate) -> String {
     let why = condition.detail.as_deref().unwrap_or(&condition.gate);
     match condition.until {

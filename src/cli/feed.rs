@@ -10,10 +10,10 @@ use super::output::Output;
 use punctual_client::{Client, EventFilter};
 use punctual_wire::{Feed, FeedEvent, Span};
 
-/// How long one poll waits.
+/// How long one long poll waits for new events.
 const POLL: Duration = Duration::from_secs(20);
 
-/// Verbs of `feed`.
+/// The subcommands of `punctual feed`.
 #[derive(Debug, Subcommand)]
 pub(super) enum FeedCommand {
     /// Start recording events, or change how long they are kept.
@@ -30,7 +30,7 @@ pub(super) enum FeedCommand {
     Read(ReadFeedArgs),
 }
 
-/// What `feed read` is given.
+/// The arguments of `punctual feed read`.
 #[derive(Debug, Args)]
 pub(super) struct ReadFeedArgs {
     /// Start after this event id or log index. Also accepts `oldest` and `now`.

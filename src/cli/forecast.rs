@@ -13,7 +13,7 @@ use punctual_wire::Instant;
 /// Number of busiest schedules to show in the table.
 const SHOWN: usize = 10;
 
-/// What `forecast` is given.
+/// The arguments of `punctual forecast`.
 #[derive(Debug, Args)]
 pub(super) struct ForecastArgs {
     /// Start of the forecast (default: now).

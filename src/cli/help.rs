@@ -64,7 +64,8 @@ pub(super) fn grouped(top: &Command) -> Vec<(&'static str, Vec<&Command>)> {
     groups
 }
 
-/// Clap lists all commands under one heading, so the grouped list is written into the template.
+/// Builds the template of the top-level `--help`. It contains the grouped list of commands, because clap would put them
+/// all under one heading.
 fn top_template(top: &Command) -> StyledStr {
     let styles = top.get_styles();
     let (header, literal) = (styles.get_header(), styles.get_literal());

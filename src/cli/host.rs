@@ -11,7 +11,7 @@ use punctual_client::Client;
 use punctual_client::worker::HOST_LABEL;
 use punctual_wire::Host;
 
-/// Verbs of `host`.
+/// The subcommands of `punctual host`.
 #[derive(Debug, Subcommand)]
 pub(super) enum HostCommand {
     /// List the known hosts. A host becomes known when a worker connects with the label `host`.

@@ -12,7 +12,7 @@ use punctual_wire::{HttpCall, Json, Span};
 
 const HEADING: &str = "HTTP job";
 
-/// A call on the command line.
+/// The flags that describe an HTTP job.
 #[derive(Debug, Args)]
 pub(super) struct HttpArgs {
     /// Send a POST request to this URL.

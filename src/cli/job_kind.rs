@@ -11,7 +11,7 @@ use super::rules_and_times::format_time;
 use punctual_client::Client;
 use punctual_wire::KindPause;
 
-/// Verbs of `kind`.
+/// The subcommands of `punctual kind`.
 #[derive(Debug, Subcommand)]
 pub(super) enum KindCommand {
     /// List paused kinds.

@@ -119,7 +119,7 @@ fn run(words: &[OsString]) -> ExitCode {
             output::usage(&error);
             return exit::Code::Failed.into();
         }
-        // Help and version are "errors" of clap that belong on standard output.
+        // clap also returns `--help` and `--version` as errors. `usage` prints those to standard output.
         Err(error) => return output::usage(&error),
     };
     loop {
@@ -171,7 +171,7 @@ fn run(words: &[OsString]) -> ExitCode {
     }
 }
 
-/// Fills in the token's only tenant, unless `--tenant` or `PUNCTUAL_TENANT` names one.
+/// If the token is limited to one tenant, selects that tenant, unless `--tenant` or `PUNCTUAL_TENANT` names one.
 fn in_tenant(mut arguments: Arguments, matches: &ArgMatches) -> Result<Arguments, Failure> {
     let is_named = matches.value_source("tenant") != Some(ValueSource::DefaultValue);
     if !is_named && arguments.noun.uses_tenant() {
@@ -182,8 +182,8 @@ fn in_tenant(mut arguments: Arguments, matches: &ArgMatches) -> Result<Arguments
     Ok(arguments)
 }
 
-/// Whether the command uses the exit codes for plans, even if its arguments are invalid. A usage error must not exit
-/// with 2, which there means "changes are pending".
+/// Whether the command is `plan`, `apply` or another one with their exit codes, even if its arguments are invalid. For
+/// these, a usage error must not exit with 2, which means "changes are pending".
 fn is_about_plan(words: &[OsString]) -> bool {
     let lenient = help::command(false)
         .ignore_errors(true)

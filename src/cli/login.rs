@@ -31,7 +31,7 @@ use punctual_wire::v1::NewToken;
 
 /// How long a person has to sign in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
-/// Time for the last page to reach the browser before the process ends.
+/// Time for the page with the sign-in result to reach the browser before the process exits.
 const LINGER: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Args)]

@@ -174,7 +174,8 @@ pub(super) async fn limit(
     Ok(())
 }
 
-/// Writes entries to standard output. When dropped, it leaves the terminal at the start of a line and without a colour.
+/// Prints a job's log entries to standard output. When dropped, it resets the terminal's colour and ends any unfinished
+/// line.
 struct LogPrinter<'a> {
     output: &'a Output,
     /// The attempt number of the last printed entry.
@@ -193,7 +194,7 @@ impl<'a> LogPrinter<'a> {
         }
     }
 
-    /// Returns whether standard output is still open.
+    /// Prints one log entry, and returns whether standard output is still open.
     fn print(&mut self, entry: &LogEntry) -> bool {
         let before = self.attempt.replace(entry.attempt);
         if self.output.is_json() {
@@ -208,7 +209,8 @@ impl<'a> LogPrinter<'a> {
             self.end_line();
             self.output.line(&marker);
         }
-        // The server has cleaned the text, but the terminal's safety must not depend on the server.
+        // Remove unsafe escape sequences again. The server already does, but the terminal's safety must not depend on
+        // it.
         let colours = if self.output.has_colours() {
             Colours::Keep
         } else {

@@ -7,7 +7,7 @@ use super::request_body::Body;
 
 const HEADING: &str = "Notifications";
 
-/// Who is told what.
+/// The flags that choose which events cause notifications, and where those are sent.
 #[derive(Debug, Args)]
 pub(super) struct NotifyArgs {
     /// Event to notify on: failed, recovered, dead_lettered, succeeded or running_longer_than:1h. Schedules also have skipped,

@@ -16,7 +16,7 @@ use punctual_wire::{
     OperationObstacle, OperationState, Overlap, Span, SteerOperation,
 };
 
-/// Verbs of `operation`.
+/// The subcommands of `punctual operation`.
 #[derive(Debug, Subcommand)]
 pub(super) enum OperationCommand {
     /// Apply an action to everything that matches the filters now.
@@ -41,7 +41,7 @@ Examples:
     Abort(OperationIdArgs),
 }
 
-/// One operation, and why it is steered.
+/// The arguments of `operation pause`, `operation resume` and `operation abort`.
 #[derive(Debug, Args)]
 pub(super) struct OperationIdArgs {
     /// Operation id.
@@ -51,14 +51,14 @@ pub(super) struct OperationIdArgs {
     reason: Option<String>,
 }
 
-/// What is done.
+/// The action that a bulk operation applies to each matching object.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum BulkAction {
     /// Run dead letters again.
     Replay,
     /// Delete dead letters.
     Discard,
-    /// Cancel open executions.
+    /// Cancel unfinished executions.
     Cancel,
     /// Pause schedules.
     PauseSchedules,
@@ -70,7 +70,7 @@ enum BulkAction {
     DeleteSchedules,
 }
 
-/// What `operation start` is given.
+/// The arguments of `punctual operation start`.
 #[derive(Debug, Args)]
 pub(super) struct StartOperationArgs {
     /// Action to apply.
@@ -88,7 +88,7 @@ pub(super) struct StartOperationArgs {
     care: RolloutArgs,
 }
 
-/// To what.
+/// The flags that select the objects of a bulk operation.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(super) struct Filter {
@@ -121,7 +121,7 @@ pub(super) struct Filter {
     /// Only executions due before this time. Same format as --since.
     #[arg(long = "until", alias = "due-to", value_name = "TIME", value_parser = past)]
     due_to: Option<Instant>,
-    /// Only executions that this operation created.
+    /// Only executions that this bulk operation created.
     #[arg(long, value_name = "OPERATION")]
     made_by: Option<String>,
 }
@@ -150,7 +150,7 @@ fn state(word: &str) -> Result<ExecutionState, String> {
         .ok_or_else(|| format!("use running, failed or one of {}", ExecutionState::words()))
 }
 
-/// How carefully.
+/// The flags that control a bulk operation's speed and safety checks.
 #[derive(Debug, Args)]
 pub(super) struct RolloutArgs {
     /// Maximum number of objects processed per second.
@@ -176,7 +176,7 @@ pub(super) struct RolloutArgs {
     dry_run: bool,
 }
 
-/// What `schedule backfill` is given.
+/// The arguments of `punctual schedule backfill`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
@@ -194,11 +194,11 @@ pub(super) struct BackfillArgs {
     /// sequence.
     #[arg(long, value_name = "POLICY", value_parser = super::schedule::word::<Overlap>)]
     overlap: Option<Overlap>,
-    /// Run only the times that have not succeeded and are not still open.
+    /// Skip the times whose run has succeeded or has not finished yet.
     #[arg(long)]
     skip_succeeded: bool,
-    /// Also run the schedules that follow this one, each after its parents. Any parent without a successful run for that
-    /// time runs first.
+    /// Also run the schedules that are chained after this one, in order. If one depends on a schedule that has no
+    /// successful run for that time, that schedule runs first.
     #[arg(long)]
     chain: bool,
     #[command(flatten)]

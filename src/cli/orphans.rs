@@ -16,7 +16,7 @@ pub(super) async fn reaping<T>(work: impl Future<Output = T>) -> T {
     work.await
 }
 
-/// Returns at once if this process inherits no orphans.
+/// Reaps orphaned processes as they exit. Returns at once unless this process is PID 1 or a subreaper.
 #[cfg(target_os = "linux")]
 async fn reap() {
     use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -30,7 +30,7 @@ async fn reap() {
     };
     let flags = Some(WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD);
     while exits.recv().await.is_some() {
-        // One signal can stand for many exits.
+        // Loop, because one SIGCHLD can stand for several exited processes.
         while waitpid(None, flags).is_ok_and(|status| status != WaitStatus::StillAlive) {}
     }
 }

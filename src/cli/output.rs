@@ -22,7 +22,7 @@ use super::exit::Code;
 use super::failure::Failure;
 use punctual_client::Answer;
 
-/// Form of the output.
+/// The values of `--output`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum OutputFormat {
     /// Human-readable text.

@@ -12,7 +12,7 @@ use punctual_wire::{Json, Page};
 /// Maximum number of items in one page.
 const PAGE_MAX: u32 = 1_000;
 
-/// How much of a list is shown.
+/// The pagination flags of list commands.
 #[derive(Clone, Debug, Args)]
 pub(super) struct PageArgs {
     /// Maximum number of items to show.
@@ -71,7 +71,7 @@ impl ListArgs {
     }
 }
 
-/// Fetches pages until the limit and shows them.
+/// Fetches pages until `--limit` items have been read, and prints them.
 pub(super) async fn list<T, F>(
     args: &PageArgs,
     output: &Output,

@@ -10,7 +10,7 @@ use super::request_body::Body;
 use super::rules_and_times::{RuleArgs, format_time};
 use punctual_client::Client;
 
-/// What `preview` is given.
+/// The arguments of `punctual preview`.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("wanted").required(true).args(["cron", "every", "at", "after_end", "file"]))]
 pub(super) struct PreviewArgs {

@@ -1,5 +1,5 @@
-//! Implements `punctual provider`, which runs the built-in provider adapters and tests third-party ones. The `provider`
-//! crate and `conformance::provider` do the work.
+//! Implements `punctual provider`, which runs the built-in adapters for external schedulers and tests third-party ones.
+//! The `provider` crate and `conformance::provider` do the work.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ pub(super) enum ProviderCommand {
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Run conformance tests against your own provider. Needs no server.
+    /// Run conformance tests against your own adapter for an external scheduler. Needs no server.
     Test(ProviderTestArgs),
     #[command(flatten)]
     Operate(super::control::providers::ProviderAdminCommand),
@@ -49,7 +49,8 @@ async fn serve(config: &Path, connection: &Connection, output: &Output) -> Resul
     let (shutdown, drain) = worker::shutdown();
     let signals = super::run_worker::on_signals(shutdown.clone(), true, output.for_worker())?;
     let serving = providers.into_iter().map(|provider| async {
-        // If one provider fails, stop them all. A process that served only some would wrongly look healthy.
+        // If the worker for one external scheduler fails, stop them all. A process that served only some would wrongly
+        // look healthy.
         provider
             .serve(client.clone(), drain.clone())
             .await

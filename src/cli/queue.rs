@@ -18,7 +18,7 @@ use super::settings::{self, SettingsUpdate};
 use punctual_client::Client;
 use punctual_wire::{Backlog, Queue};
 
-/// Verbs of `queue`.
+/// The subcommands of `punctual queue`.
 #[derive(Debug, Subcommand)]
 pub(super) enum QueueCommand {
     /// Create a queue, or replace all of its settings. Omitted settings return to their defaults.

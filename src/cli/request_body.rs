@@ -62,7 +62,7 @@ impl Body {
         }
     }
 
-    /// Sets a field of an inner object.
+    /// Sets the field `name` of the nested object `outer`, if there is a value.
     pub(super) fn set_in(&mut self, outer: &str, name: &str, value: Option<impl Into<Value>>) {
         if value.is_some() {
             let mut inner = self.inner(outer);
@@ -84,7 +84,7 @@ impl Body {
         }
     }
 
-    /// Adds pairs to an inner object.
+    /// Sets each (name, value) pair as a field of the nested object `outer`.
     pub(super) fn add_pairs(&mut self, outer: &str, pairs: &[(String, String)]) {
         for (name, value) in pairs {
             self.set_in(outer, name, Some(value.clone()));
@@ -151,7 +151,7 @@ impl<'de> Deserialize<'de> for Body {
     }
 }
 
-/// A payload on the command line.
+/// The flags that supply a job's payload.
 #[derive(Debug, Args)]
 pub(super) struct PayloadArgs {
     /// The payload for the worker, as JSON.

@@ -10,7 +10,7 @@ use super::output::Output;
 use punctual_client::{Client, Error};
 use punctual_wire::{ExecutionState, Replay, RetryNow};
 
-/// What `execution retry` is given.
+/// The arguments of `punctual execution retry`.
 #[derive(Debug, Args)]
 #[command(mut_group("Filter", |group| group.required(false)))]
 pub(super) struct RetryArgs {

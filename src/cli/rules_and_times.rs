@@ -20,7 +20,7 @@ const KINDS: [(&str, &[&str]); 6] = [
 /// Maximum number of characters to show from a payload.
 const BRIEF_CHARS: usize = 500;
 
-/// A rule on the command line.
+/// The flags that say when a schedule fires.
 #[derive(Debug, Default, Args)]
 pub(super) struct RuleArgs {
     /// Cron expression with five, six or seven fields, or an alias such as @daily.
@@ -83,7 +83,7 @@ impl RuleArgs {
         Some((self.cron.as_deref()?, zone))
     }
 
-    /// Whether a flag says when the rule fires.
+    /// Whether `--cron`, `--every`, `--at` or `--after-end` was given.
     pub(super) fn has_kind(&self) -> bool {
         self.kinds().iter().any(|(_, value)| value.is_some())
     }

@@ -21,7 +21,7 @@ use punctual_client::worker::process::{
 };
 use punctual_client::worker::{self, Handler, Outcome, Settings, Shutdown, Summary, Work, Worker};
 
-/// What `worker` is given.
+/// The arguments of `punctual worker run`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The payload is the command's standard input; PUNCTUAL_EXECUTION_ID, _ATTEMPT, _FENCING_TOKEN, _NOMINAL_AT,
@@ -208,7 +208,7 @@ impl RunWorkerArgs {
             authorities: connection.authorities()?.map(Authorities::and_system),
         })?;
         if let Some(proxy) = &self.proxy {
-            // Parsed here, because clap's error would repeat the password.
+            // Parse the proxy URL here rather than in clap, whose error message would print the URL's password.
             let proxy = proxy
                 .parse()
                 .map_err(|why| Failure::usage(format!("--proxy {why}")))?;

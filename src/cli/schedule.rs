@@ -27,7 +27,7 @@ use punctual_wire::{
     TriggerSchedule,
 };
 
-/// Verbs of `schedule`.
+/// The subcommands of `punctual schedule`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ScheduleCommand {
     /// Create a schedule, or replace all of its settings. Omitted settings return to their defaults.
@@ -41,11 +41,12 @@ pub(super) enum ScheduleCommand {
     },
     /// List schedules by name. States are active, paused and completed.
     List(ListArgs),
-    /// Delete a schedule. Its open executions continue unless you pass --cancel-open.
+    /// Delete a schedule. Its unfinished executions continue unless you pass --cancel-open.
     Delete {
         /// Schedule name.
         schedule: String,
-        /// Also cancel its open executions. Running ones are asked to stop; `--cancel-open=now` ends their leases at once.
+        /// Also cancel its unfinished executions. Running ones are asked to stop; `--cancel-open=now` ends their leases
+        /// at once.
         #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_missing_value = "request", value_parser = word::<punctual_wire::CancelMode>)]
         cancel_open: Option<punctual_wire::CancelMode>,
         /// Fail unless the current revision is this one.
@@ -76,7 +77,7 @@ pub(super) enum ScheduleCommand {
     },
     /// Run a schedule for each of its times in a past range. Times that already ran run again, unless you pass --skip-succeeded.
     Backfill(operation::BackfillArgs),
-    /// Explain why a schedule fires or not, and why its open executions have not started.
+    /// Explain why a schedule does or does not fire, and why its waiting executions have not started.
     Explain {
         /// Schedule name.
         schedule: String,
@@ -107,7 +108,7 @@ pub(super) enum ScheduleCommand {
     },
 }
 
-/// What `schedule resume` is given.
+/// The arguments of `punctual schedule resume`.
 #[derive(Debug, Args)]
 pub(super) struct ResumeScheduleArgs {
     /// Schedule name.
@@ -126,7 +127,7 @@ pub(super) struct ResumeScheduleArgs {
     dry_run: bool,
 }
 
-/// What `schedule trigger` is given.
+/// The arguments of `punctual schedule trigger`.
 #[derive(Debug, Args)]
 pub(super) struct TriggerArgs {
     /// Schedule name.

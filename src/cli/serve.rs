@@ -14,7 +14,7 @@ use punctual_config::{ClockMode, Loaded, LogFormat, Overrides, ServeConfig, refe
 use punctual_node as node;
 use punctual_raft::net::PeerSecrets;
 
-/// What `serve` is given.
+/// The arguments of `punctual serve`.
 #[derive(Debug, Args)]
 pub(super) struct ServeArgs {
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub(super) struct ServeArgs {
     print_reference: bool,
 }
 
-/// What a node goes by: a file, and flags over it.
+/// A node's configuration file, and the flags that override it.
 #[derive(Debug, Args)]
 pub(super) struct NodeConfigArgs {
     /// TOML configuration file. `punctual serve --print-reference` lists every key. Variables such as PUNCTUAL_DATA_DIR override it.
@@ -62,7 +62,7 @@ pub(super) struct NodeConfigArgs {
     log_format: Option<LogFormatArg>,
 }
 
-/// `config::ClockMode` for clap.
+/// The values of `--clock`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum ClockModeArg {
     /// The system clock.
@@ -71,14 +71,14 @@ enum ClockModeArg {
     Manual,
 }
 
-/// `record::rehearsal::Build` for clap.
+/// The values of `--rehearse-upgrade`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum UpgradeTestStage {
     Before,
     After,
 }
 
-/// `config::LogFormat` for clap.
+/// The values of `--log-format`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum LogFormatArg {
     /// Human-readable text.

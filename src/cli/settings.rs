@@ -161,7 +161,7 @@ fn merge(target: &mut Value, patch: &Value, is_top: bool) -> Result<(), String> 
             ));
         }
     }
-    // An unset inner field of an absent object must not create that object.
+    // Removing a field from a missing object must not create that object.
     if !(target.is_null() && fields.is_empty()) {
         *target = Value::Object(fields);
     }

@@ -29,7 +29,7 @@ const DIFFERENCES_MAX: usize = 100;
 const TOO_FAR_APART: &str = "cannot compare the two data directories: the log entries between their states were purged, or exceed 256 MiB. Compare them \
     sooner after the first node has stopped";
 
-/// Verbs of `store`.
+/// The subcommands of `punctual store`.
 #[derive(Debug, Subcommand)]
 pub(super) enum StoreCommand {
     /// Check a stopped node's data for corruption: no schedule or execution is stuck, counters match a recount, and the log continues where the state ends.
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(of(None, Some(36), None), (37, false));
         assert_eq!(of(None, Some(36), Some(36)), (0, false));
         assert_eq!(of(Some(10), Some(36), Some(30)), (6, false));
-        // The state may be ahead of what the log kept.
+        // The stored state may include entries beyond the end of the Raft log.
         assert_eq!(of(Some(10), Some(36), Some(40)), (0, false));
         // After a snapshot is installed, all earlier entries are purged, and no later ones exist.
         assert_eq!(of(Some(36), Some(36), Some(36)), (0, false));

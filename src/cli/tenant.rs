@@ -16,7 +16,7 @@ use super::settings::{self, SettingsUpdate};
 use punctual_client::Client;
 use punctual_wire::{IndexedLabels, Span, Tenant};
 
-/// Verbs of `tenant`. The option --tenant of other commands names the one that they work in.
+/// The subcommands of `punctual tenant`. Other commands choose their tenant with --tenant.
 #[derive(Debug, Subcommand)]
 pub(super) enum TenantCommand {
     /// Create a tenant, or replace all of its settings. Omitted settings return to their defaults.
@@ -67,7 +67,7 @@ pub(super) enum TenantCommand {
     },
 }
 
-/// What `tenant delete` is given.
+/// The arguments of `punctual tenant delete`.
 #[derive(Debug, Args)]
 pub(super) struct DeleteTenantArgs {
     /// Tenant name.

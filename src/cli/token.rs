@@ -14,7 +14,7 @@ use punctual_client::{Answer, Client};
 use punctual_wire::v1::{CreateToken, NewToken, Token};
 use punctual_wire::{Fields, Role, RotateToken, Span};
 
-/// Verbs of `token`.
+/// The subcommands of `punctual token`.
 #[derive(Debug, Subcommand)]
 pub(super) enum TokenCommand {
     /// Create a token and print its secret. The secret is shown only once.
@@ -41,7 +41,7 @@ Example: create a token for one team's applications, and save it in a file:
     },
 }
 
-/// What `token create` is given.
+/// The arguments of `punctual token create`.
 #[derive(Debug, Args)]
 pub(super) struct CreateTokenArgs {
     /// Token name, shown in the audit log. Optional with --mint.
@@ -59,7 +59,8 @@ pub(super) struct CreateTokenArgs {
     /// With --for-tenant: let the token manage this collection of manifests. A name that ends in * is a prefix. Repeatable.
     #[arg(long = "for-collection", value_name = "NAME")]
     collections: Vec<String>,
-    /// With --for-collection: let the token manage jobs at this provider. A name that ends in * is a prefix. Repeatable.
+    /// With --for-collection: let the token manage jobs in this external scheduler. A name that ends in * is a prefix.
+    /// Repeatable.
     #[arg(long = "for-provider", value_name = "NAME")]
     providers: Vec<String>,
     /// Allow reading payloads, results, progress and errors.

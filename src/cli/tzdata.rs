@@ -19,12 +19,12 @@ use punctual_wire::{PutTzdata, limits};
 /// Entries of a zoneinfo directory to skip: duplicates, zones with leap seconds, and the machine's local zone.
 const NO_ZONES: [&str; 4] = ["posix", "right", "posixrules", "localtime"];
 
-/// Verbs of `tzdata`.
+/// The subcommands of `punctual tzdata`.
 #[derive(Debug, Subcommand)]
 pub(super) enum TzdataCommand {
     /// Show the active time zone data release.
     Get,
-    /// Show which schedules a new release would move. With --apply, activate it.
+    /// Show which schedules' run times a new release of the time zone data would change. With --apply, activate it.
     Put(PutTzdataArgs),
 }
 

@@ -11,7 +11,7 @@ use super::rules_and_times::format_time;
 use super::{conformance, run_worker};
 use punctual_wire::Worker;
 
-/// What `worker` is given: a verb, or what `worker run` takes.
+/// The arguments of `punctual worker`: a subcommand, or the arguments of `worker run`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 pub(super) struct WorkerArgs {

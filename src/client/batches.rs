@@ -11,7 +11,7 @@ use punctual_wire::{Batch, BatchMember, Cancel, Chain, Host, Instant, Page};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct BatchFilter {
-    /// A state, or several separated by commas.
+    /// Only batches in this state, or in one of several states separated by commas.
     pub state: Option<String>,
     /// Lists only the batches that this schedule created to run its job on every host.
     pub schedule: Option<String>,
@@ -60,7 +60,7 @@ impl Client {
         self.batch_call(call).await
     }
 
-    /// Marks a batch as complete, so that it ends when its last member does.
+    /// Declares that all jobs have been added to a batch, so that it ends when its last job does.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed` if it expired or was cancelled.
@@ -69,7 +69,7 @@ impl Client {
             .await
     }
 
-    /// Starts to cancel a batch's unfinished members. Its follow-ups do not run.
+    /// Starts cancelling a batch's unfinished jobs. The follow-up jobs that were to run after the batch do not run.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed` if it has ended.
@@ -78,7 +78,8 @@ impl Client {
         self.batch_call(call).await
     }
 
-    /// Starts to run a batch's failed members again. For a run on every host, the response is a new batch with another id.
+    /// Starts running a batch's failed jobs again. If the batch runs a schedule's job on every host, the response is a
+    /// new batch with another id.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed` if it was cancelled.
@@ -155,7 +156,8 @@ impl Client {
             .await
     }
 
-    /// Forgets a host, so that later runs on every host leave it out. A worker that still runs there brings it back.
+    /// Removes a host, so that schedules that run on every host leave it out from now on. A worker that still runs
+    /// there registers it again.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `host_not_found`.
@@ -171,11 +173,12 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Submits up to 1,000 executions as members of a batch. Each is accepted or rejected on its own, and the results are in
-    /// the same order. A job adds to its own sealed batch by passing its execution id as `added_by`.
+    /// Adds up to 1,000 executions to a batch. Each is accepted or rejected on its own, and the results are in the same
+    /// order. After [`Client::seal_batch`], a job of the batch can still add more by passing its own execution id as
+    /// `added_by`.
     ///
     /// # Errors
-    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed`. A rejected item says so in its own result.
+    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed`. A rejected item has its error in its own result.
     pub async fn add_to_batch<B: Serialize + Sync>(
         self,
         batch: &str,

@@ -41,7 +41,8 @@ struct BatcherState {
 struct QueuedSubmission {
     /// A weak reference, so that the request's memory is freed if its caller gives up.
     call: std::sync::Weak<Call>,
-    /// Delivers the server's index and the outcome. Dropping the sender tells the caller to send the item alone.
+    /// Sends the waiting caller the outcome, with the position of the responding server in the server list. Dropping
+    /// the sender tells the caller to submit its item alone.
     result: oneshot::Sender<(usize, RequestOutcome)>,
 }
 
@@ -57,7 +58,8 @@ struct RequestSlot {
 impl Drop for RequestSlot {
     fn drop(&mut self) {
         let mut state = self.batcher.0.lock();
-        // A task that is dropped before it starts belongs to a runtime that is shutting down.
+        // If this slot's task was dropped before it started, the runtime is shutting down. Do not spawn another task
+        // then.
         let runtime = tokio::runtime::Handle::try_current().ok();
         match runtime.filter(|_| self.has_started && !state.waiting.is_empty()) {
             Some(runtime) => {
@@ -250,7 +252,8 @@ fn distribute(batch: Batch, response: &Response, at: usize, server: &str) {
 /// information.
 fn single_response(call: &Call, item: ItemResult, batch: &Response) -> Option<Response> {
     let body = match (item.result.problem, item.execution) {
-        // The errors' JSON pointers refer to the batch body, so they would be wrong for the caller.
+        // Send an invalid item again alone. These errors' JSON pointers refer to the batch body, so they would be wrong
+        // for the caller.
         (Some(problem), _) if !problem.errors.is_empty() => return None,
         (Some(problem), _) => serde_json::to_string(&problem).ok()?,
         (None, Some(execution)) => execution.text().to_owned(),

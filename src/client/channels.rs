@@ -8,7 +8,7 @@ use super::lists::paged;
 use super::{Answer, Call, Client, Error, Method, segment};
 use punctual_wire::{Channel, ChannelTest, Notify, Page};
 
-/// How long the server may wait for the result of a test.
+/// How long the server may wait for a channel's test message to be delivered.
 const TEST_WAIT: Duration = Duration::from_secs(30);
 
 impl Client {

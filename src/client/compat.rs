@@ -117,7 +117,8 @@ fn page<A: Into<B>, B>(page: Page<A>) -> Page<B> {
     }
 }
 
-// These bodies are sent as they are: converting them would copy every result in them.
+// These two methods send the old request types directly. Converting them to the `v1` types would copy every job result
+// that they contain.
 impl Client {
     /// [`V1::claim`](crate::V1::claim) with types that lack the newer fields.
     pub async fn claim(&self, claim: &Claim) -> Result<Answer<ClaimResult>, Error> {

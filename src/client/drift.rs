@@ -1,5 +1,5 @@
-//! Client methods for operators to inspect providers and the health of managed resources. They return the same errors
-//! as [`Client::call`].
+//! Client methods for inspecting external schedulers (providers), and the health of the resources that manifests
+//! manage. They return the same errors as [`Client::call`].
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use punctual_wire::{Overlap, Page, ProviderInstance, SteerResource, TriggerSched
 /// Filter for listing the health of resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DriftFilter<'a> {
-    /// Only resources in this collection.
+    /// Only resources in this collection (a named set of manifests).
     pub collection: Option<&'a str>,
-    /// Only resources at this provider.
+    /// Only resources in this external scheduler.
     pub provider: Option<&'a str>,
     /// Only resources in this [`SyncState`](punctual_wire::SyncState), or `all`. `None` selects every state except
     /// `in_sync`.
@@ -21,7 +21,7 @@ pub struct DriftFilter<'a> {
 }
 
 impl Client {
-    /// One page of providers, by name.
+    /// Lists one page of the configured external schedulers, ordered by name.
     pub async fn list_providers(
         &self,
         page_size: Option<u32>,
@@ -32,7 +32,7 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// One page of the jobs without a manifest that the provider's last complete scan found.
+    /// Lists one page of an external scheduler's jobs that have no manifest, as of its last complete scan.
     pub async fn list_unmanaged_jobs(
         self,
         provider: &str,
@@ -43,7 +43,7 @@ impl V1<'_> {
         self.client.call(paged(path, page_size, cursor)).await
     }
 
-    /// Starts a scan, and waits for its end as [`V1::get_execution`] does.
+    /// Starts a scan of an external scheduler's jobs, and waits for it to end as [`V1::get_execution`] does.
     pub async fn scan_provider(
         self,
         provider: &str,
@@ -80,7 +80,8 @@ impl V1<'_> {
         self.client.call(call).await
     }
 
-    /// Reads a summary of the control plane: resource counts by state, backlog, ages, policy denials and providers.
+    /// Reads a summary of the resources that manifests manage: counts by state, backlog, ages, policy denials and
+    /// external schedulers.
     pub async fn get_control_summary(self) -> Result<Answer<ControlSummary>, Error> {
         self.client.read("/v1/drift:summary".to_owned()).await
     }
@@ -95,8 +96,8 @@ impl V1<'_> {
             .await
     }
 
-    /// Applies an operator's action to a resource: observe it again, repair it, pause it, or resolve its pending
-    /// operation.
+    /// Applies an operator's action to a resource that a manifest manages: read its actual state again, repair it,
+    /// pause it, or resolve its pending change.
     pub async fn steer_resource(
         self,
         resource: &str,
@@ -108,7 +109,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Stores a plan that adopts the resource's observed state as its desired state.
+    /// Stores a plan that changes the resource's stored manifest to match its actual state.
     pub async fn accept_drift(self, resource: &str) -> Result<Answer<Plan>, Error> {
         let path = format!("/v1/resources/{}:accept", segment(resource));
         self.client.call(Call::repeatable_post(&path)).await

@@ -26,8 +26,9 @@ impl Client {
 }
 
 impl Options {
-    /// Reads `PUNCTUAL_TENANT`, `PUNCTUAL_CA_FILE`, and `PUNCTUAL_TOKEN_FILE` or else `PUNCTUAL_TOKEN`, which is also used if
-    /// that file does not exist. An empty variable counts as unset. See [`ApiToken::from_file`].
+    /// Reads `PUNCTUAL_TENANT`, `PUNCTUAL_CA_FILE` and the token. The token comes from `PUNCTUAL_TOKEN_FILE` if that
+    /// file exists, and otherwise from `PUNCTUAL_TOKEN`. An empty variable counts as unset. See
+    /// [`ApiToken::from_file`].
     ///
     /// # Errors
     /// [`Error::Settings`] when a variable or the file that it names cannot be used.

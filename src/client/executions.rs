@@ -19,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 pub struct ExecutionFilter {
     /// Only executions of the schedule of this name.
     pub schedule: Option<String>,
-    /// Only dead letters of this group.
+    /// Only dead letters in this group of similar failures; see [`Client::group_dead_letters`].
     pub group: Option<String>,
     /// Only executions that this bulk operation created.
     pub operation: Option<String>,

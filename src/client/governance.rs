@@ -1,5 +1,5 @@
-//! Client methods for reopening plans, repairing drift in bulk, testing policies and listing a resource's operations.
-//! They return the same errors as [`Client::call`].
+//! Client methods for resources that manifests manage: reopening rejected plans, repairing many resources at once,
+//! testing policies, and listing a resource's changes. They return the same errors as [`Client::call`].
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{Answer, Call, Client, Error, V1, segment};
 use punctual_wire::v1::Plan;
 use punctual_wire::{FixDrift, Json, OperationRecord, Page, PlanDecision, TestedPlans};
 
-/// Added to the timeouts, because the largest plans take seconds.
+/// Extra timeout for requests that compute or check plans, because the largest plans take seconds.
 const PLANNING_WAIT: Duration = Duration::from_secs(20);
 
 #[derive(serde::Serialize)]
@@ -18,7 +18,8 @@ struct TestSpec<'a> {
 }
 
 impl Client {
-    /// One page of a resource's operations at its provider, newest first.
+    /// Lists one page of the changes that Punctual made or attempted to a resource in its external scheduler, newest
+    /// first.
     pub async fn list_resource_operations(
         &self,
         resource: &str,
@@ -29,7 +30,8 @@ impl Client {
         self.call(paged(path, page_size, cursor)).await
     }
 
-    /// [`V1::test_policy`] for the `spec` of a manifest, which can also have `waves` and `operations`.
+    /// Like [`V1::test_policy`], but takes the `spec` of a policy manifest as JSON. That form also supports the fields
+    /// `waves` and `operations`.
     pub async fn test_policy_spec(
         &self,
         spec: &Json,
@@ -49,7 +51,8 @@ impl V1<'_> {
             .await
     }
 
-    /// Stores a plan that repairs the drifted and failed resources of a collection. No object changes.
+    /// Stores a plan that repairs the resources of a collection that have failed or differ from their manifests.
+    /// Nothing changes until the plan is applied.
     pub async fn fix_drift(
         self,
         body: &FixDrift,

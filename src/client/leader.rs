@@ -19,13 +19,15 @@ use super::servers::base_url;
 use super::{Call, Method, Response, ServerList, Transport, TransportError};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two searches for the same leader starts at `PAUSE_MIN`, and doubles up to `PAUSE_MAX`.
+/// The pause between two attempts to find a working URL for the same leader starts at `PAUSE_MIN`, and doubles up to
+/// `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// The leader's address, as far as one client and its clones know it.
 pub(super) struct LeaderTracker {
-    /// The transport for probes. It must not add a token, because the probed address is not trusted yet.
+    /// The transport for checking a reported leader address. It must not add a token, because that address is not
+    /// trusted yet.
     transport: Arc<dyn Transport>,
     servers: Arc<ServerList>,
     state: Mutex<TrackerState>,
@@ -105,7 +107,7 @@ impl LeaderTracker {
     async fn search(self: Arc<Self>, hint: LeaderHint, via: String) {
         let found = self.find(&hint, &via).await;
         let mut state = self.state.lock();
-        // Another leader may have been elected meanwhile.
+        // Use the address only if no other leader was reported during the search.
         let last = state.last_search.as_ref();
         if last.is_some_and(|last| last.hint == hint) {
             state.address = found;
@@ -120,7 +122,8 @@ impl LeaderTracker {
         };
         let advertised =
             advertised.filter(|address| listed.contains(address) || may_probe(&hint.address, via));
-        // The leader may be listed under another URL than the one that it advertises.
+        // Also try the configured servers, because the leader may be among them under a different URL than it
+        // advertises.
         let others = listed
             .iter()
             .filter(|url| *url != via && Some(*url) != advertised.as_ref());
@@ -136,8 +139,9 @@ impl LeaderTracker {
     }
 }
 
-/// Whether the leader's `advertised` address may be probed. It must have the same scheme as `via`, so that TLS is never
-/// dropped. Both or neither must be loopback addresses, because a remote node's loopback is not this machine's.
+/// Whether the client may contact the leader address `advertised`, which the server `via` reported. Both must have the
+/// same scheme, so that TLS is never dropped. Both or neither must be loopback addresses, because a remote node's
+/// loopback is not this machine's.
 fn may_probe(advertised: &str, via: &str) -> bool {
     let class = |url: &str| {
         let url = Url::parse(url).ok()?;

@@ -15,7 +15,7 @@ fn worker_path(worker: &str, rest: &str) -> String {
 }
 
 impl Client {
-    /// The request for a claim, without its body.
+    /// Builds the request with which a worker asks for jobs, without its body.
     pub(crate) fn claim_call(wait_ms: Option<u64>) -> Call {
         let wait = Duration::from_millis(wait_ms.unwrap_or(0));
         Call::repeatable_post("/v1/leases:claim")

@@ -7,7 +7,7 @@ use punctual_wire::{AuditLink, Page};
 /// Filter and paging options for listing schedules or executions.
 #[derive(Clone, Debug, Default)]
 pub struct ListFilter {
-    /// A state, or several separated by commas.
+    /// Only items in this state, or in one of several states separated by commas.
     pub state: Option<String>,
     /// Only items in this queue.
     pub queue: Option<String>,

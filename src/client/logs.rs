@@ -49,7 +49,8 @@ impl Client {
         page.require(has_cursor, "a cursor")
     }
 
-    /// Appends output to the logs of running jobs; sent once. Sending the same bytes again is safe.
+    /// Appends output to the logs of running jobs. The request is not retried automatically, but sending the same bytes
+    /// again is safe.
     ///
     /// # Errors
     /// As [`Client::call_once`].

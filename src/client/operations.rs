@@ -74,7 +74,7 @@ impl V1<'_> {
             .await
     }
 
-    /// An operation with its progress.
+    /// Reads a bulk operation and its progress.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `operation_not_found`.

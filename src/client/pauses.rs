@@ -48,7 +48,7 @@ impl Client {
             .await
     }
 
-    /// One page of the tenant's keys that have limits or are paused.
+    /// Lists one page of the tenant's concurrency keys that have limits or are paused.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `tenant_not_found`.
@@ -118,7 +118,7 @@ impl Client {
         self.call(paged("/v1/throttles", page_size, cursor)).await
     }
 
-    /// One page of the kinds that are paused, in order of their names.
+    /// Lists one page of the paused job kinds, ordered by name.
     ///
     /// # Errors
     /// As [`Client::call`].

@@ -1,5 +1,5 @@
-//! Client methods for plans, managed resources and policies. All are safe to retry without an idempotency key, and
-//! return the same errors as [`Client::call`].
+//! Client methods for plans (sets of changes computed from manifests), the resources that they manage, and policies.
+//! All are safe to retry without an idempotency key, and return the same errors as [`Client::call`].
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const PLANNING_WAIT: Duration = Duration::from_secs(20);
 
 impl Client {
     /// Lets this client's `PUT`, `PATCH` and `DELETE` requests change objects that manifests manage. This needs an
-    /// admin token, and the changes are recorded as drift.
+    /// admin token, and the objects are then reported as differing from their manifests.
     #[must_use]
     pub fn forcing(self, forces: bool) -> Self {
         Self { forces, ..self }
@@ -50,7 +50,7 @@ impl Client {
         .await
     }
 
-    /// One page of managed resources, by kind and name.
+    /// Lists one page of the resources that manifests manage, ordered by kind and name.
     pub async fn list_resources(
         &self,
         collection: Option<&str>,
@@ -61,7 +61,7 @@ impl Client {
             .await
     }
 
-    /// A managed resource, such as `Schedule/billing/close-day`.
+    /// Reads a resource that a manifest manages, such as `Schedule/billing/close-day`.
     pub async fn get_resource(&self, resource: &str) -> Result<Answer<ResourceSpec>, Error> {
         self.read(format!("/v1/resources/{}", segment(resource)))
             .await
@@ -84,7 +84,8 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Computes a plan, and stores it unless it is empty or a `dry_run`. No object changes.
+    /// Computes the plan of changes that the given manifests need, and stores it unless it is empty or a `dry_run`.
+    /// Nothing changes until the plan is applied.
     pub async fn create_plan(
         self,
         body: &CreatePlan,
@@ -126,12 +127,13 @@ impl V1<'_> {
         self.decide_plan("reject", body).await
     }
 
-    /// Applies changes for a few seconds. Call it again while the status is `applying`.
+    /// Applies as many of a plan's changes as fit in a few seconds. Call it again while the plan's status is
+    /// `applying`.
     pub async fn apply_plan(self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
         self.decide_plan("apply", body).await
     }
 
-    /// A plan by its id or hash, without its changes.
+    /// Reads a plan by its id or hash, without its list of changes.
     pub async fn get_plan(self, plan: &str) -> Result<Answer<Plan>, Error> {
         self.client
             .read(format!("/v1/plans/{}", segment(plan)))
@@ -150,7 +152,7 @@ impl V1<'_> {
             .await
     }
 
-    /// One page of policies, by name.
+    /// Lists one page of the policies that plans must pass, ordered by name.
     pub async fn list_policies(
         self,
         page_size: Option<u32>,

@@ -1,13 +1,13 @@
-//! Client methods with which a provider's worker reports steps and scans. They are safe to retry, and return the same
-//! errors as [`Client::call`](crate::Client::call).
+//! Client methods with which the worker for an external scheduler reports updates of single jobs (steps) and lists of
+//! all jobs (scans). They are safe to retry, and return the same errors as [`Client::call`](crate::Client::call).
 
 use super::{Answer, Call, Error, V1, segment};
 use punctual_wire::v1::{ScanReport, StepReport};
 use punctual_wire::{ScanAnswer, StepAnswer};
 
 impl V1<'_> {
-    /// Reports the state that a step observed at the provider. The response either permits one request to the provider,
-    /// or ends the lease.
+    /// Reports the current state of a job that the worker is to update in an external scheduler. The response either
+    /// permits one request to that scheduler, or ends the lease.
     pub async fn report_step(
         self,
         queue: &str,
@@ -19,7 +19,7 @@ impl V1<'_> {
             .await
     }
 
-    /// Reports all jobs that a scan found at the provider, and ends the scan's lease.
+    /// Reports all jobs that a scan found in an external scheduler, and ends the scan's lease.
     pub async fn report_scan(
         self,
         queue: &str,

@@ -30,7 +30,7 @@ impl Client {
             .await
     }
 
-    /// Reads a queue: its settings, and its open executions by state.
+    /// Reads a queue's settings, and the number of its unfinished executions in each state.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `queue_not_found`.
@@ -104,7 +104,8 @@ impl Client {
 }
 
 impl V1<'_> {
-    /// Open executions of a queue by state and tenant, and how long the oldest ready one has been waiting.
+    /// Counts a queue's unfinished executions by state and tenant, and reports how long the oldest ready one has been
+    /// waiting.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `queue_not_found`.

@@ -56,7 +56,7 @@ pub struct Call {
     pub(super) body: Option<Vec<u8>>,
     /// Whether this is a single submission that may be batched with concurrent ones.
     pub(super) is_batchable: bool,
-    /// Whether `wait` is time for the server to work, rather than a long poll.
+    /// Whether `wait` is extra time for a slow operation, such as adding a node, rather than for a long poll.
     pub(super) is_slow: bool,
     /// How long the server may hold the request before responding, as in a long poll.
     pub wait: Duration,
@@ -134,7 +134,8 @@ impl Call {
         self
     }
 
-    /// Gives the server `work` more time to respond. An unavailable cluster is retried only for the client's usual deadline.
+    /// Extends the timeouts by the duration `work`, for a slow operation. An unavailable cluster is still retried only
+    /// until the client's usual deadline.
     pub(super) const fn slow(mut self, work: Duration) -> Self {
         self.is_slow = true;
         self.waiting(work)

@@ -27,7 +27,7 @@ impl Client {
         self.tenant_path(&format!("schedules/{}{rest}", segment(schedule)))
     }
 
-    /// Why a schedule fires or does not, and what its open executions wait for.
+    /// Explains why a schedule does or does not fire, and what its unfinished executions wait for.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`.
@@ -50,7 +50,7 @@ impl Client {
         self.call(call).await
     }
 
-    /// Deletes a schedule and cancels its open executions in the same step. `mode` says how running ones end.
+    /// Deletes a schedule and cancels its unfinished executions in the same step. `mode` says how running ones end.
     ///
     /// # Errors
     /// As [`Client::delete_schedule`].
@@ -226,7 +226,8 @@ impl V1<'_> {
         self.client.call(call.query("contains", contains)).await
     }
 
-    /// Pauses a schedule: it does not fire until it is resumed, or until `body.until`. Its open executions go on.
+    /// Pauses a schedule: it does not fire until it is resumed, or until `body.until`. Its unfinished executions
+    /// continue.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`; 409 `schedule_completed`.
@@ -272,7 +273,7 @@ impl V1<'_> {
         self.client.call(paged(path, page_size, cursor)).await
     }
 
-    /// One page of the definitions of a schedule, newest first, payloads included.
+    /// Lists one page of a schedule's current and earlier definitions, newest first, with their payloads.
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`.

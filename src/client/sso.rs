@@ -15,7 +15,7 @@ use super::{
 use punctual_wire::v1::NewToken;
 use punctual_wire::{ExchangeJwt, Problem, RedeemCode, SsoProvider, text};
 
-/// Delay before retrying a failed renewal while the old token is still valid.
+/// Delay before retrying a failed token renewal while the old token is still valid.
 const RETRY: Duration = Duration::from_secs(10);
 
 fn exchange(jwt: &str) -> Result<Call, Error> {
@@ -79,7 +79,7 @@ struct TokenSource {
     client: Client,
     file: PathBuf,
     session: Mutex<Option<Session>>,
-    /// Lets concurrent requests share one exchange.
+    /// Held while the JWT is exchanged for a token, so that concurrent requests cause only one exchange.
     exchanging: tokio::sync::Mutex<()>,
 }
 
@@ -126,7 +126,7 @@ impl TokenSource {
         })?;
         let asked_at = Instant::now();
         let new: NewToken = self.client.call_once(exchange(&jwt)?).await?.value;
-        // Both times are the server's, so this machine's clock does not matter.
+        // Compute the token's lifetime from two server timestamps, so that this machine's clock does not matter.
         let times = new.token.created_at.zip(new.token.expires_at);
         let lifetime = times.map_or(RETRY, |(from, to)| to.0.since(from.0).to_duration());
         let token = ApiToken::read(&new.secret)?;

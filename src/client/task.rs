@@ -89,8 +89,9 @@ where
 }
 
 impl<A, R> Task<A, R> {
-    /// A task in the queue `default`, with that queue's defaults. Prefer [`Task::checked`]: this constructor cannot
-    /// read values back, so it misses skipped fields and ambiguous untagged enums, and only warns of NaN and `Some(None)`.
+    /// Defines a task in the queue `default`, with that queue's defaults. Prefer [`Task::checked`]. This constructor
+    /// does not check that values survive a JSON round trip, so it misses skipped fields and ambiguous untagged enums,
+    /// and only warns of NaN and `Some(None)`.
     #[must_use]
     pub const fn new(kind: &'static str) -> Self {
         Self {
@@ -166,8 +167,8 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// Retries a job whose payload is not an `A`, so that a newer worker can take it during a rolling deploy. By default the
-    /// job becomes a dead letter at once.
+    /// Retries a job whose payload cannot be parsed as the argument type `A`, so that a newer worker can take it during
+    /// a rolling deploy. By default the job becomes a dead letter at once.
     #[must_use]
     pub const fn retry_invalid_arguments(mut self) -> Self {
         self.retries_invalid_arguments = true;

@@ -30,7 +30,8 @@ impl TokenFileTransport {
         send: impl Fn(Request) -> BoxFuture<'a, Result<T, TransportError>>,
         status: fn(&T) -> u16,
     ) -> Result<T, TransportError> {
-        // Leader discovery probes have no token, and must stay without one.
+        // Leave requests without this token unchanged. In particular, checks of a reported leader address must never
+        // get a token.
         if request.token.as_ref() != Some(&self.first) {
             return send(request).await;
         }

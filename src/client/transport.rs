@@ -175,7 +175,7 @@ impl HttpTransport {
                 .header("content-type", "application/json")
                 .body(body);
         } else if matches!(request.method, Method::Post | Method::Put | Method::Patch) {
-            // Some load balancers respond with 411 without it.
+            // Some load balancers respond with 411 if an empty body has no `Content-Length`.
             builder = builder.header("content-length", "0");
         }
         builder

@@ -63,8 +63,9 @@ impl CronCrateScheduler {
             self.last = next;
             return Some(start(next, false));
         }
-        // When a clock change repeats an hour, the `cron` crate returns times from the first pass, which are in the
-        // past. So the program runs the job immediately, again and again, until the hour is over.
+        // During the second instance of an hour that a clock change repeats, the `cron` crate returns times from the
+        // first instance, which are in the past. So the program runs the job immediately, again and again, until the
+        // hour is over.
         let second = TimeDelta::seconds(1);
         let at = self.last + second;
         for _ in 0..REPEATED_MAX {

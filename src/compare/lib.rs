@@ -55,8 +55,8 @@ pub struct Question<'a> {
 pub struct Comparison {
     /// The end of the period that was compared.
     pub until: Instant,
-    /// Whether the whole year was compared. It is false if the `cron` crate rejected the input, or the step limit was
-    /// reached.
+    /// Whether the whole year was compared. It is false if the `cron` crate rejected the input, or there were too many
+    /// run times to examine.
     pub complete: bool,
     /// Why Punctual rejects the expression as written. An equivalent rule is compared instead.
     pub refused_here: Option<String>,

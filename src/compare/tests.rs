@@ -31,7 +31,8 @@ fn punctual_matches_either_day_field_and_the_cron_crate_both() {
             "2026-01-12T09:00:00+01 Here day_fields"
         ]
     );
-    // 52 Mondays and 24 days of the month, two of which are both: those fire on both sides.
+    // Punctual fires on 52 Mondays and on 24 days that are the 1st or 15th. The `cron` crate fires only on the two days
+    // that are both, which leaves 72 differences.
     assert_eq!((found.total, found.differences.len()), (72, 5));
     assert_eq!(found.reasons.len(), 1);
     assert_eq!(found.compared_as.as_deref(), Some("0 0 9 1,15 * MON"));
@@ -75,7 +76,8 @@ fn the_cron_crate_does_not_fire_in_a_repeated_hour() {
 
 #[test]
 fn a_past_time_from_the_cron_crate_does_not_stall_the_comparison() {
-    // At 01:20 in the repeated hour, the `cron` crate returns 01:30 of the first pass, which is in the past.
+    // The clock change repeats the hour from 01:00. At the second 01:20, the `cron` crate returns the first 01:30,
+    // which is in the past.
     let found = compared(
         "0 */15 * 1 11 *",
         "America/New_York",

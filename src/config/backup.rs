@@ -45,7 +45,7 @@ fn compile(cron: &str) -> Result<CompiledRule, String> {
 }
 
 impl BackupConfig {
-    /// The schedule, if one is set.
+    /// The compiled backup schedule, if one is set.
     #[must_use]
     pub fn rule(&self) -> Option<CompiledRule> {
         compile(self.schedule.as_ref()?).ok()

@@ -10,8 +10,8 @@ use super::read::{self, PEERS};
 use super::{PeerConfig, Problem, ServeConfig};
 
 const PREFIX: &str = "PUNCTUAL_";
-/// The key that is skipped here, because [`super::Overrides::peer_secrets`] sets it and also overrides
-/// `peer_secret_file`.
+/// This module does not read this key's environment variable. [`super::Overrides::peer_secrets`] handles it, because it
+/// must also override `peer_secret_file`.
 const PEER_SECRET: &str = "peer_secret";
 const MIB: u64 = 1 << 20;
 /// Memory allowed for each API connection. A waiting worker with ten leases takes about 50 KiB.
@@ -28,7 +28,7 @@ pub struct Environment {
     pub memory_limit: Option<u64>,
 }
 
-/// Shows no variables, because they can hold secrets.
+/// Omits the environment variables, because they can contain secrets.
 impl std::fmt::Debug for Environment {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Environment").finish_non_exhaustive()
@@ -74,7 +74,8 @@ impl Environment {
             .collect()
     }
 
-    /// An empty variable counts as unset, as in a Compose file with `${NAME:-}`.
+    /// Reads the environment variable of the configuration key `path`. An empty one counts as unset, as in a Compose
+    /// file with `${NAME:-}`.
     fn value(&self, path: &str) -> Option<Result<&str, String>> {
         match self.variables.get(&variable_of(path))? {
             Some(text) => Some(text.trim()).filter(|text| !text.is_empty()).map(Ok),
@@ -104,7 +105,8 @@ impl Environment {
         }
     }
 
-    /// The number at the end of the host name's first label, plus one: StatefulSets count from 0, and node ids from 1.
+    /// Derives the node id from the number at the end of the host name's first label. It adds one, because StatefulSets
+    /// count from 0 and node ids from 1.
     pub(super) fn node_id(&self) -> Result<u64, Problem> {
         let label = self.host_name.split('.').next().unwrap_or_default();
         let ordinal = label.rsplit_once('-').map(|(_, digits)| digits);
@@ -141,7 +143,7 @@ impl Environment {
         if is_derived("store.cache_bytes") {
             store.cache_bytes = (limit / MIB / 4).clamp(8, 256 << 10) * MIB;
         }
-        // A larger write buffer would only slow down restarts.
+        // Never exceed the default write buffer size, because a larger one would only slow down restarts.
         if is_derived("store.write_buffer_bytes") {
             store.write_buffer_bytes =
                 ((limit / MIB / 16).max(4) * MIB).min(store.write_buffer_bytes);
@@ -151,7 +153,7 @@ impl Environment {
         if is_derived("bounds.connections_max") {
             bounds.connections_max = bounds.connections_max.min(connections);
         }
-        // Waiting claims must leave connections for other requests.
+        // Let workers' long polls use at most 80 % of the connections, so that other requests still get through.
         if is_derived("bounds.waiting_claims_max") {
             bounds.waiting_claims_max = bounds.waiting_claims_max.min(connections / 5 * 4);
         }

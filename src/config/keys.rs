@@ -74,7 +74,7 @@ pub(super) const fn key(path: &'static str, doc: &'static [&'static str]) -> Key
 /// The example secret in the configuration reference. It is rejected, because it is public.
 pub const EXAMPLE_SECRET: &str = "this-is-no-secret-make-your-own-one";
 
-/// Every key outside `[[peers]]`, in the order of the reference.
+/// Every configuration key outside `[[peers]]`, in the order of the configuration reference.
 pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
     TOP.iter()
         .chain(sections::KEYS)

@@ -46,7 +46,7 @@ pub use read::{ConfigError, Problem};
 pub struct ServeConfig {
     /// Development: one node, loopback only, no authentication, and the manual clock is allowed.
     pub dev: bool,
-    /// Where replicated time comes from; [`ClockMode::Manual`] only with `dev`.
+    /// The clock that drives the cluster's time. [`ClockMode::Manual`] is allowed only with `dev`.
     pub clock: ClockMode,
     /// Maximum difference between the nodes' wall clocks. A leader that is further from the majority gives up
     /// leadership.
@@ -100,7 +100,7 @@ pub struct ServeConfig {
     pub peer_secrets: PeerSecrets,
     /// The file from which `peer_secrets` is read.
     pub peer_secret_file: Option<PathBuf>,
-    /// Let nodes listen for each other beyond loopback without a secret.
+    /// Whether `peer_listen` may be a non-loopback address although no peer secret is set.
     pub peer_port_unprotected: bool,
     pub log: LogConfig,
     /// Heartbeat and election timing.
@@ -109,7 +109,7 @@ pub struct ServeConfig {
     pub snapshot: SnapshotConfig,
     /// Memory limits of the store.
     pub store: StoreConfig,
-    /// Limits on connections, waiting claims and queued writes.
+    /// Limits on connections, workers' long polls and queued writes.
     pub bounds: BoundsConfig,
     /// Settings of the built-in worker for HTTP jobs.
     pub http_calls: HttpCallsConfig,
@@ -130,7 +130,7 @@ pub struct PeerConfig {
     pub api_url: String,
 }
 
-/// Where replicated time comes from.
+/// The clock that drives the cluster's time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClockMode {
     /// The machine's clock.
@@ -220,12 +220,12 @@ pub struct StoreConfig {
     pub write_buffer_bytes: u64,
 }
 
-/// Limits on connections, waiting claims and queued writes.
+/// Limits on connections, workers' long polls and queued writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundsConfig {
     /// Maximum number of open API connections.
     pub connections_max: u32,
-    /// Maximum number of claims that wait for work at the leader.
+    /// Maximum number of workers' long polls that wait for jobs at the leader.
     pub waiting_claims_max: u32,
     /// Maximum number of commands that wait to be written to the log. Further writes get status 429.
     pub queued_commands_max: u32,
@@ -245,7 +245,7 @@ pub struct HttpCallsConfig {
     pub allow: Vec<String>,
     /// Whether HTTP jobs may contact private networks.
     pub private_networks: bool,
-    /// Directory of secrets.
+    /// The directory of the secret files that HTTP jobs can reference.
     pub secrets: Option<PathBuf>,
     /// The forward proxy for requests.
     pub proxy: Option<punctual_client::worker::http::Proxy>,

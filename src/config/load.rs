@@ -9,16 +9,18 @@ use super::keys::keys;
 use super::read::{self, KeyPositions, PEERS};
 use super::{ConfigError, Overrides, Problem, ServeConfig};
 
-/// The key whose value is never shown.
+/// The configuration key whose value is never printed.
 const SECRET: &str = "peer_secret";
-/// With another value for one of these keys, a node can silently start empty or as another node.
+/// Overriding one of these keys with an environment variable causes a warning, because the node could silently start
+/// empty or as another node.
 const IDENTITY_KEYS: [&str; 3] = ["data_dir", "node_id", "cluster_name"];
 
 #[derive(Debug)]
 pub struct Loaded {
     /// The effective configuration.
     pub config: ServeConfig,
-    /// Environment variables that look misspelled, or that override the file's data directory or node identity.
+    /// Warnings about environment variables that look misspelled, or that override the file's data directory or node
+    /// identity.
     pub warnings: Vec<String>,
     file: Option<PathBuf>,
     places: KeyPositions,
@@ -158,7 +160,7 @@ impl Loaded {
         }
     }
 
-    /// Every key that has a value, in the order of the reference.
+    /// Every configuration key that has a value, in the order of the configuration reference.
     #[must_use]
     pub fn settings(&self) -> Vec<Setting> {
         let is_secret_known = self.config.peer_secrets.are_set();

@@ -97,7 +97,7 @@ impl std::error::Error for ConfigError {}
 /// Line and column of each key that a file has.
 pub(super) type KeyPositions = BTreeMap<&'static str, (usize, usize)>;
 
-/// Reads a whole file; does not compare keys with each other.
+/// Parses a configuration file, without checking that its keys are consistent with each other.
 pub(super) fn parse(text: &str) -> Result<(ServeConfig, KeyPositions), Vec<Problem>> {
     let mut reader = ConfigParser {
         text,

@@ -16,7 +16,7 @@ const PEERS: [&str; 2] = [
     "entry per node. A single node needs none. All three keys are required.",
 ];
 
-/// The reference as TOML that can be used as it is.
+/// Renders the configuration reference as a valid TOML configuration file.
 #[must_use]
 pub fn render() -> String {
     let mut out = String::from(HEAD);
@@ -64,7 +64,7 @@ fn constraints(key: &Key) -> String {
     format!("Allowed: {}.{scope} Since {}.", key.range, key.since)
 }
 
-/// The reference as a page of the manual.
+/// Renders the configuration reference as a Markdown page of the manual.
 #[cfg(test)]
 pub(super) fn page() -> String {
     let mut out = String::from(

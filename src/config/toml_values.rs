@@ -31,7 +31,7 @@ pub(super) fn list(texts: &[String]) -> Option<String> {
     serde_json::to_string(texts).ok()
 }
 
-/// A list of inline tables; `None` if it is empty.
+/// Formats `items` as a TOML list of inline tables. Returns `None` if there are none.
 pub(super) fn tables_of<T: serde::Serialize>(items: &[T]) -> Option<String> {
     let value = toml::Value::try_from(items).ok()?;
     (!items.is_empty()).then(|| value.to_string())

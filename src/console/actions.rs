@@ -44,19 +44,20 @@ pub(crate) enum InitialValues {
 pub(crate) enum NextPage {
     /// The page that the user came from.
     Back,
-    /// The execution that the response names.
+    /// The page of the execution that the API's response names.
     Execution,
-    /// The batch that the response names.
+    /// The page of the batch that the API's response names.
     Batch,
-    /// The schedule that the response names.
+    /// The page of the schedule that the API's response names.
     Schedule,
-    /// The operation that the response names.
+    /// The page of the bulk operation that the API's response names.
     Operation,
-    /// The plan that the response names.
+    /// The page of the plan that the API's response names.
     Plan,
-    /// The previous page if the test message was delivered. Otherwise the message's execution, which shows the error.
+    /// After testing a notification channel: the previous page if the message was delivered. Otherwise the page of the
+    /// message's execution, which shows the error.
     TestResult,
-    /// The tenant's list with this name, for actions that delete their object.
+    /// One of the tenant's list pages, such as `schedules`. Used by actions that delete their object.
     List(&'static str),
 }
 
@@ -66,7 +67,7 @@ pub(crate) struct FormField {
     pub(crate) label: &'static str,
     pub(crate) hint: &'static str,
     pub(crate) kind: FieldKind,
-    /// The heading of the group that starts with this field; empty if it continues a group.
+    /// If this field starts a new section of the form, that section's heading. Otherwise empty.
     pub(crate) heading: &'static str,
 }
 
@@ -88,9 +89,9 @@ pub(crate) enum FieldKind {
     Pairs(&'static str),
     /// Values separated by commas.
     List,
-    /// True, false, or nothing.
+    /// True, false, or unset.
     Boolean,
-    /// One of these words, or nothing.
+    /// One of the listed values, or unset.
     Choice(&'static [&'static str]),
 }
 

@@ -21,7 +21,8 @@ use punctual_validate::query::parse_query;
 use punctual_wire::v1::{Operation, Schedule};
 use punctual_wire::{FieldError, Json, NextOccurrence, Page, Problem, Warning};
 
-/// Names of the control inputs that a form has besides its fields.
+/// The names of the inputs that control how a form is submitted: the expected revision, the idempotency key, and the
+/// request for a preview.
 const REVISION: &str = "if-match";
 const KEY: &str = "idempotency-key";
 const TRY: &str = "try";
@@ -48,7 +49,7 @@ impl FormValues {
 }
 
 impl FormField {
-    /// Whether the field is one of a schedule's alternative rules.
+    /// Whether the field is one of the ways to say when a schedule runs, such as a cron expression or an interval.
     fn is_rule(&self) -> bool {
         self.place.starts_with("/rule/") && self.place != "/rule/time_zone"
     }
@@ -93,7 +94,7 @@ impl FormInput {
 #[derive(Default)]
 struct DryRunPreview {
     upcoming: Vec<NextOccurrence>,
-    /// When a schedule with parents would run.
+    /// For a schedule that runs after other schedules, a description of when it would run.
     after: Option<String>,
     warnings: Vec<Warning>,
     operation: Option<Operation>,
@@ -139,7 +140,7 @@ struct FormPage<'a> {
 }
 
 impl FormPage<'_> {
-    /// Whether the form has previewed a schedule, which confirming will save.
+    /// Whether the form shows the preview of a schedule, so that its confirm button will save that schedule.
     fn saves(&self) -> bool {
         let is_known = |tried: &DryRunPreview| tried.operation.is_none();
         self.action.is_tried && self.tried.as_ref().is_some_and(is_known)
@@ -167,7 +168,7 @@ struct ActionContext<'a> {
     visitor: &'a Visitor,
     action: &'static Action,
     target: ActionEndpoint,
-    /// The object's current state. `begin` holds the form's initial values.
+    /// `present` is the object as it is currently stored, and `begin` holds the form's initial values.
     present: Json,
     begin: Json,
 }
@@ -240,7 +241,7 @@ impl<'a> ActionContext<'a> {
         named.next().unwrap_or_default()
     }
 
-    /// The body values that the URL presets, by JSON pointer.
+    /// The values for the API request's body that are preset in the form's URL, each with its JSON pointer.
     fn given(&self) -> Vec<(&'a str, &'a str)> {
         let query: &'a [(String, String)] = &self.visitor.query;
         let given = query.iter().filter(|(name, _)| name.starts_with('/'));

@@ -74,7 +74,7 @@ pub(crate) fn local(text: &str) -> String {
     }
 }
 
-/// A sentence from the API, with its timestamps written as everywhere else in the console.
+/// Rewrites the timestamps in a message from the API into the console's format.
 pub(crate) fn prose(text: &str) -> String {
     let word = |word: &str| {
         let (timestamp, rest) = word.split_at(word.find('Z')? + 1);
@@ -102,7 +102,7 @@ impl fmt::Display for RelativeTime {
     }
 }
 
-/// A measured length of time: `12 ms`, `1.9 s`, `3 m 20 s`.
+/// Formats a duration, such as `12 ms`, `1.9 s` or `3 m 20 s`.
 pub(crate) fn measured(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
@@ -112,7 +112,7 @@ pub(crate) fn measured(ms: u64) -> String {
     }
 }
 
-/// `1204` as `1,204`.
+/// Formats a number with thousands separators: `1204` becomes `1,204`.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

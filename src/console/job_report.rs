@@ -9,7 +9,7 @@ use punctual_wire::{Json, WorkerError};
 use crate::formatting::{self, HtmlEscaped};
 use crate::terminal::TerminalRenderer;
 
-/// Fields that contain lines of text, with their titles.
+/// The fields of a worker's result or error that are shown as plain text, each with its title.
 const TEXTS: [(&str, &str); 4] = [
     ("stack", "Stack trace"),
     ("output", "Output"),
@@ -28,7 +28,7 @@ enum ReportSection {
 pub(crate) struct JobReport(Vec<(&'static str, ReportSection)>);
 
 impl JobReport {
-    /// The value as indented JSON, whatever its fields are.
+    /// Shows a payload as indented JSON, without special treatment for fields such as `stdout`.
     pub(crate) fn of_payload(json: &Json) -> Self {
         Self(vec![("", ReportSection::Json(json.clone()))])
     }
@@ -95,7 +95,7 @@ fn rendered(text: &str) -> String {
     terminal.into_html()
 }
 
-/// Marks the field names in indented JSON, where each starts its line.
+/// Adds HTML highlighting to the field names in indented JSON. Each name must start its line.
 fn highlighted(json: &str) -> String {
     let line = |line: &str| {
         let mut values = serde_json::Deserializer::from_str(line).into_iter::<String>();

@@ -101,7 +101,7 @@ impl Layout {
         self
     }
 
-    /// Disables refreshing for a list across tenants, which costs one read per tenant.
+    /// Disables automatic refreshing if the list shows all tenants, because that costs one read per tenant.
     pub(crate) fn for_list(self) -> Self {
         match self.tenant.is_empty() {
             true => self.every(0),
@@ -109,7 +109,7 @@ impl Layout {
         }
     }
 
-    /// The address of a list in the selected tenant.
+    /// The URL of a list page, such as `schedules`, for the selected tenant.
     pub(crate) fn list(&self, list: &str) -> String {
         list_address(&self.tenant, list)
     }

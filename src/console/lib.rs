@@ -49,7 +49,7 @@ const SCRIPT: &str = concat!(
     include_str!("assets/execution.js")
 );
 
-/// The first path segments that belong to the console.
+/// The console handles a URL if its first path segment is one of these.
 const PATH_PREFIXES: &[&str] = &[
     "",
     "audit",

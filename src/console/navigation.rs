@@ -11,7 +11,7 @@ use crate::formatting::encoded;
 use crate::layout::Layout;
 use crate::visitor::{Visitor, read};
 
-/// The lists that exist for each tenant and for all tenants.
+/// The list pages that can show either one tenant or all tenants.
 pub(crate) const LISTS: [&str; 6] = [
     "schedules",
     "executions",

@@ -18,7 +18,7 @@ const KEPT: Duration = Duration::from_millis(4_900);
 const PAGES_MAX: usize = 256;
 const BYTES_MAX: usize = 64 << 10;
 
-/// Minimum time between two refreshes, across all browsers.
+/// Minimum time between two automatic page refreshes, across all browsers.
 const TURN: Duration = Duration::from_millis(100);
 const TURN_WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -26,7 +26,7 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct PageCache {
     /// Cached pages by permissions and URL, each with the time at which its reads began.
     pages: Mutex<BTreeMap<String, (Instant, Bytes)>>,
-    /// The latest refresh time that was assigned to a browser.
+    /// The time of the last refresh scheduled so far. The next browser's refresh is scheduled after it.
     turn: Mutex<Option<Instant>>,
 }
 

@@ -85,7 +85,7 @@ pub(crate) async fn route_page(visitor: &Visitor) -> Result<Reply, PageError> {
     }
 }
 
-/// A list of one tenant or, if `tenant` is empty, of all tenants.
+/// Renders the list page `list` for one tenant or, if `tenant` is empty, for all tenants.
 async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, PageError> {
     match list {
         "schedules" => schedules::all(visitor, tenant).await,
@@ -201,7 +201,7 @@ async fn list<T: DeserializeOwned>(
     })
 }
 
-/// The API path of `rest` below a tenant.
+/// Builds the API path `/v1/tenants/{tenant}/{rest}`.
 fn of_tenant(tenant: &str, rest: &str) -> String {
     format!("/v1/tenants/{}/{rest}", encoded(tenant))
 }

@@ -59,7 +59,7 @@ struct SignInPage<'a> {
     /// The console's address for single sign-on, if that is configured.
     sso: Option<&'a str>,
     problem: Option<&'a str>,
-    /// The browser did not keep the session.
+    /// Whether sign-in succeeded, but the browser did not store the session cookie.
     was_lost: bool,
 }
 
@@ -83,7 +83,8 @@ pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
     draw(visitor, return_url(visitor), outage.as_deref(), was_lost)
 }
 
-/// Starting a session is a write, so it needs a leader. The text reveals no more than `/readyz`, which is public.
+/// Returns a message if the cluster has no leader, which signing in needs because it writes a session token. The
+/// message reveals no more than `/readyz`, which is public.
 async fn outage(visitor: &Visitor) -> Option<String> {
     let why = punctual_api::quorum::leader_problem(visitor.api()).await?;
     Some(format!(
@@ -145,7 +146,8 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, PageError> {
         .await;
     let secret = match read::<NewToken>(&reply) {
         Ok(generated) => generated.secret,
-        // A derived token cannot derive another one, so use it directly as the session token.
+        // The entered token was itself derived from another, so it cannot derive a session token. Use it directly
+        // instead.
         Err(_) if reply.status == 403 => token,
         Err(_) => {
             return draw(

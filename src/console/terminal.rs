@@ -9,7 +9,8 @@ use anstyle_parse::{DefaultCharAccumulator, Params, Parser, Perform};
 
 use crate::formatting::HtmlEscaped;
 
-/// Text attributes: the SGR code (ECMA-48) that sets one, the code that resets it, and its class.
+/// The supported text attributes. Each has the SGR code (ECMA-48) that sets it, the code that resets it, and its CSS
+/// class.
 const ATTRIBUTES: [(u16, u16, &str); 4] = [
     (1, 22, "bold"),
     (2, 22, "faint"),
@@ -17,7 +18,7 @@ const ATTRIBUTES: [(u16, u16, &str); 4] = [
     (4, 24, "underline"),
 ];
 
-/// Colours are numbers from 0 to 15.
+/// The colours and attributes of terminal text. Colours are ANSI palette numbers from 0 to 15.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct TextStyle {
     foreground: Option<u16>,
@@ -93,7 +94,7 @@ fn nearest([r, g, b]: [u16; 3]) -> u16 {
     }
 }
 
-/// Collects HTML. The style carries over from one piece of text to the next.
+/// Converts terminal output to HTML, piece by piece. Colours and attributes carry over from one piece to the next.
 #[derive(Default)]
 pub(crate) struct TerminalRenderer {
     html: String,
@@ -109,7 +110,8 @@ pub(crate) struct TerminalRenderer {
 }
 
 impl TerminalRenderer {
-    /// Continues where another terminal stopped, given its [`TerminalRenderer::codes`].
+    /// Creates a renderer that starts with the style at which another one stopped. `codes` comes from
+    /// [`TerminalRenderer::codes`].
     pub(crate) fn resume(codes: &str) -> Self {
         let mut first = Self::default();
         first.write(&format!("\u{1b}[{codes}m"));
@@ -141,7 +143,7 @@ impl TerminalRenderer {
         }
     }
 
-    /// Adds a line that the job did not print.
+    /// Adds a highlighted note from the console between the lines of the job's output.
     pub(crate) fn mark(&mut self, text: &str) {
         self.flush();
         _ = write!(self.html, "<mark>{}</mark>", HtmlEscaped(text));

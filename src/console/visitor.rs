@@ -173,7 +173,7 @@ impl Visitor {
         &self.visit.request.request_id
     }
 
-    /// The node's wall clock when the visit began.
+    /// The node's wall clock time when this request began.
     pub(crate) fn now(&self) -> Timestamp {
         self.visit.request.began
     }
@@ -191,8 +191,8 @@ impl Visitor {
         matches!(self.credential, Credential::Token(_))
     }
 
-    /// Whether the form was submitted from this node's console. The presence of `RequestOrigin` is enough, because the server
-    /// has already rejected other origins.
+    /// Whether the form was submitted from this node's console. The presence of an `Origin` header is enough, because
+    /// the server has already rejected other origins.
     pub(crate) fn is_from_here(&self) -> bool {
         self.visit.has_origin
     }

@@ -34,7 +34,7 @@ pub(crate) fn reason(id: &str) -> String {
     )
 }
 
-/// An option of a form's drop-down list.
+/// Returns the label for an option in a form's drop-down list.
 pub(crate) fn option(id: &str) -> String {
     phrase(
         id,
@@ -61,7 +61,7 @@ pub(crate) fn option(id: &str) -> String {
     )
 }
 
-/// When a schedule with these parents runs, for example "after extract and clean succeed".
+/// Describes when a schedule runs after the schedules in `parents`, for example "after extract and clean succeed".
 pub(crate) fn after(parents: &[String], run_if: Option<RunIf>) -> String {
     let (joint, verb) = match run_if {
         None | Some(RunIf::Succeeded) => (" and ", "succeed"),

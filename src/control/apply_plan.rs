@@ -28,7 +28,8 @@ use punctual_wire as wire;
 /// request forwarding.
 const APPLY_TIME_LIMIT: Millis = Millis::secs(5);
 
-/// Pause before the response that says a wave is still running, because clients repeat the request at once.
+/// Delay before responding that the current group of changes is still being rolled out, because clients repeat the
+/// request at once.
 const WAVE_PAUSE: Millis = Millis(250);
 
 /// A request to approve, reject, reopen or apply one plan.
@@ -124,7 +125,7 @@ impl<'a> PlanActionRequest<'a> {
         let Some(rejection) = &plan.rejected else {
             return Ok(());
         };
-        // A team must not overrule an operator of the whole cluster.
+        // A token that is limited to some tenants must not undo a rejection by an operator of the whole cluster.
         let is_own =
             plan_status::is_stopped(&plan) || [by.as_str(), actor].contains(&rejection.by.as_str());
         if plan_status::may_reopen(&plan, &by, actor).is_err()
@@ -139,7 +140,8 @@ impl<'a> PlanActionRequest<'a> {
         self.record(PlanReview::Reopen(by)).await
     }
 
-    /// Rejects the plan with this hash on behalf of the cluster, because a rollout wave has failed.
+    /// Rejects the plan with this hash on behalf of the cluster, because too many of the changes rolled out so far have
+    /// failed.
     async fn stop(&self, hash: String, why: String) -> Result<(), Error> {
         let (call, review) = (as_leader(self.call), PlanReview::Reject);
         let (purpose, command) = (
@@ -280,8 +282,8 @@ fn stopped(name: &ResourceName, applied: u32, error: Error) -> Error {
     with_resource_name(name, Error { detail, ..error })
 }
 
-/// Returns the next resource to change, and the items of a step that starts with it. There are no items if that
-/// resource is a schedule with a due occurrence, which must be processed first.
+/// Returns the next resource that the plan changes, and the writes for up to `max` changes from there. There are no
+/// writes if that resource is a schedule with a due run, which must be processed first.
 fn next_items(
     api: &Api,
     call: &Call,

@@ -34,7 +34,7 @@ fn parents(name: &ResourceName, state: Option<&DesiredState>) -> Option<Vec<Reso
     Some(spec.after_schedules.iter().map(named).collect())
 }
 
-/// Rejects a newly named parent that neither exists nor has a manifest in `request`.
+/// Rejects a change that makes a schedule run after one that neither exists nor has a manifest in `request`.
 pub(super) fn check(
     reader: &StateReader<'_>,
     request: &PlannerInput,
@@ -56,7 +56,8 @@ pub(super) fn check(
     issues.finish()
 }
 
-/// Sorts the schedules that `changes` writes by their depth in their chains. All other changes keep their places.
+/// Sorts the schedules that `changes` writes so that each follows those that it runs after. All other changes keep
+/// their places.
 pub(super) fn order(request: &PlannerInput, changes: &mut [PlannedChange]) {
     let wanted = request.wanted.iter();
     let graph: BTreeMap<_, _> = wanted
@@ -101,7 +102,8 @@ pub(crate) fn warnings(
             let wanted = checker.definition(&name, spec).ok()?;
             match wanted.spec.rule.parent_ids().first() {
                 Some(first) => id = first.clone(),
-                // Without an anchor, an interval keeps the stored one, or gets one only when it is applied.
+                // The times of an `every` rule without `anchor` cannot be computed from its manifest: it keeps the
+                // stored start time, or gets one when the plan is applied.
                 None if matches!(wanted.spec.rule.when, When::Every { .. })
                     && !spec.contains("\"anchor\"") =>
                 {

@@ -42,7 +42,8 @@ const SCOPED_TOKEN_ROUTES: &[&str] = &[
     "steerResource",
 ];
 
-/// Lets a route of the control plane accept tokens with grants, and checks the plan or resource in its path.
+/// Lets tokens that are limited to some tenants use the route if it is in [`SCOPED_TOKEN_ROUTES`], and checks their
+/// access to the plan or resource in its path.
 pub(crate) fn guarded(route: Route) -> Route {
     Route {
         takes_grants: SCOPED_TOKEN_ROUTES.contains(&route.id),
@@ -139,7 +140,8 @@ pub(super) fn check_collection(rights: &Rights, collection: &str) -> Result<(), 
     Err(Error::new(Code::Forbidden, detail))
 }
 
-/// Runs before the request is planned, so that no planning error reveals another team's resources.
+/// Checks that the token may access everything in a plan request. It runs before planning, so that no planning error
+/// reveals another team's resources.
 pub(super) fn check_request(
     rights: &Rights,
     registry: ResourceRegistry<'_>,
@@ -181,7 +183,7 @@ pub(super) fn check_request(
 }
 
 /// Checks that the token may access each object before and after its change. Checking the manifests is not enough,
-/// because an adoption changes an existing object that no manifest describes.
+/// because a plan can take over an existing object that no manifest describes.
 pub(super) fn check_changes(rights: &Rights, changes: &[PlannedChange]) -> Result<(), Error> {
     changes.iter().try_for_each(|change| {
         change_denial_reason(rights, change).map_or(Ok(()), |why| Err(forbidden(&change.name, why)))
@@ -211,7 +213,7 @@ pub(super) fn check_names(
     }
 }
 
-/// Checks the plan or resource in the path of a request.
+/// Checks that the caller may access the plan or resource named in the request's path.
 pub(crate) fn check_granted(api: &Api, call: &Call) -> Result<(), Error> {
     let (plan, resource) = (call.path.get("plan"), call.path.get("resource"));
     if call.rights.is_unscoped() || plan.or(resource).is_none() {

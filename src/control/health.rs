@@ -192,7 +192,7 @@ impl HealthReader<'_> {
         Ok(health)
     }
 
-    /// Why a pruned provider cannot be deleted.
+    /// Why an external scheduler whose manifest was removed cannot be deleted yet, if it still has managed jobs.
     fn in_use(&self, provider: &str) -> Result<Option<String>, Error> {
         let names = self.reader.registry().externals(provider)?;
         let count = names.iter().filter(|it| it.resource.is_some()).count();
@@ -243,7 +243,8 @@ impl HealthReader<'_> {
                 .filter(|until| self.now < *until)
                 .map(Into::into);
             health.flaps = drift::recent_repairs(row, self.now).len() as u64;
-            // Plans reject such an expression, but an earlier release may have applied it.
+            // Plans reject a cron expression that the external scheduler would never run, but an earlier release may
+            // have applied one.
             if health.sync == SyncState::InSync
                 && drift::is_enabled(&spec.desired)
                 && let Some(why) = cron_expressions::job_never_runs(shown.kind, &spec.desired.spec)
@@ -313,7 +314,8 @@ fn native_health(spec: &ResourceSpec) -> v1::ResourceHealth {
 }
 
 fn sync(row: &Reconciliation, operation: &wire::ResourceOperation, is_fresh: bool) -> SyncState {
-    // While a repair waits for approval, the job is reported as drifted rather than pending.
+    // If the repair of an external job still needs approval, report the job as `drifted` (it differs from its
+    // manifest), not as `pending`.
     let is_held = row.drift.is_some() && operation.approvals_missing > 0;
     match (operation.status, row.drift) {
         _ if row.quarantine.is_some() => SyncState::Quarantined,

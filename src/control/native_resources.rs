@@ -68,7 +68,8 @@ pub(super) fn observe(
         }
         ResourceKind::Schedule => schedule(reader, name)?.map(|(row, _)| {
             let mut shown = spec_out(&row.spec, queue_name_of(reader, row.queue), false);
-            // A write without an anchor keeps the stored anchor, so ignore it unless the manifest sets one.
+            // A write without `anchor` (an interval's start time) keeps the stored one, so ignore that field unless the
+            // manifest sets it.
             let wanted: Value = serde_json::from_str(wanted).unwrap_or_default();
             shown.rule.anchor = shown
                 .rule
@@ -111,7 +112,7 @@ pub(crate) fn active_zones(api: &Api) -> ZoneData {
     api.compiler.zones(&calendars)
 }
 
-/// Creates a manifest checker with the cluster's current time zone data and feature level.
+/// Creates a manifest checker with the cluster's current time zone data and data version (feature level).
 pub(crate) fn checker(
     api: &Api,
     now: punctual_base::time::Timestamp,
@@ -184,7 +185,7 @@ pub(super) fn plan_item(
                 ..PolicyVersion::default()
             });
         }
-        // A pruned object keeps working during the hold period before its deletion.
+        // An object whose manifest was removed keeps working during the grace period before its deletion.
         (_, None) => {}
     }
     item.writes.extend(subscribe);
@@ -218,7 +219,7 @@ fn schedule_writes(
             })]),
         });
     };
-    // A schedule that moves here from a provider stays paused until the cutover.
+    // A schedule that moves into Punctual from an external scheduler stays paused until the old job is disabled.
     let moves_here = change.before.iter().any(|before| before.foreign.is_some());
     let pause = moves_here.then(|| {
         ObjectWrite::Pause(PauseSchedule {
@@ -229,8 +230,8 @@ fn schedule_writes(
         })
     });
     let mut put = None;
-    // Write the schedule only if necessary, so that an adopted payload keeps its exact bytes and a completed schedule
-    // stays completed.
+    // Write the schedule only if necessary, so that a newly managed schedule keeps its payload's exact bytes and a
+    // completed schedule stays completed.
     let before = change.before.as_ref();
     if before.is_none_or(|before| moves_here || before.spec != after.spec)
         && !(present.is_none() && has_already_completed(&api.state(call), &change.name, after)?)
@@ -278,7 +279,7 @@ fn has_already_completed(
     })
 }
 
-/// Builds the command that resumes a restored schedule, if it was paused because it had been pruned.
+/// Builds the command that resumes a schedule whose manifest is back, if removing that manifest had paused it.
 fn resumption(
     api: &Api,
     call: &Call,

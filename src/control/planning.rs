@@ -33,18 +33,18 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 const HOLD: Millis = Millis::days(1);
-/// Number of a plan's parts that are submitted to the leader at once.
+/// A plan's changes are stored in several commands. This many are submitted to the leader at once.
 const PARTS_AT_ONCE: usize = 8;
 
 /// The input from which a plan is created.
 pub(crate) enum PlanSource {
     Manifests(wire::CreatePlan),
     History(wire::CreateRollback),
-    /// The observed state of the named resource, whose drift is to be accepted.
+    /// The named resource's actual state, which differs from its manifest and is to become the desired state.
     Drift(String),
-    /// The resources of a collection that have drifted or failed.
+    /// The resources in a set of manifests that differ from their manifest, or whose last update failed.
     Repairs(wire::FixDrift),
-    /// The automatic repairs of this collection that wait for approval.
+    /// The external jobs in this set of manifests whose automatic reset to their manifest waits for approval.
     HeldRepairs(String),
 }
 
@@ -118,7 +118,8 @@ impl ValidatedPlanRequest {
     ) -> Result<PlannerOutput, Error> {
         grants::check_request(rights, reader.registry(), &self.request)?;
         let mut present = self.present(reader, checker)?;
-        // A collection can be shared, and a team's prune must leave the others' resources alone.
+        // Several teams can share a set of manifests. When one team deletes the resources that it no longer lists, the
+        // others' resources must stay.
         present
             .resources
             .retain(|_, row| grants::can_access_resource(rights, row));
@@ -425,7 +426,8 @@ fn dry_run_parts(
             .into_iter()
             .zip(copy.apply(commands, api.leader.now())?.outcomes)
         {
-            // A superseded command is not an error, because it is rebuilt when the plan is applied.
+            // A command that was rejected as outdated (`Superseded`) is not an error, because it is rebuilt when the
+            // plan is applied.
             if let Outcome::Refused(refusal) = outcome
                 && refusal != Refusal::Superseded
             {
@@ -446,7 +448,8 @@ pub(crate) async fn create_plan(
     // Create one plan at a time, because each holds its changes and a copy of the state in memory.
     let _turn = api.locks.hold("planning".to_owned()).await;
     for _ in 0..ROUNDS {
-        // An empty plan writes nothing, so without a barrier this node might not notice that it has lost leadership.
+        // Confirm that this node's data is current. An empty plan writes nothing, so the node might otherwise not
+        // notice that it has lost leadership.
         api.consensus.read_barrier().await?;
         let (own, source) = (call.clone(), Arc::clone(&source));
         let DraftPlan {

@@ -1,4 +1,5 @@
-//! Checks the changes of jobs at providers against the stored state, and builds the plan that accepts drift.
+//! Checks planned changes to jobs in external schedulers against the stored state. Also builds the plan that accepts an
+//! edit made outside Punctual.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +17,8 @@ use punctual_state::desired_state::plan::PlannerInput;
 use punctual_state::reader::StateReader;
 use punctual_validate::problem::{Code, Error};
 
-/// Returns the last observed state of a drifted resource's job. For a new resource, returns the unmanaged job with the
-/// name in `wanted`.
+/// Returns the last observed state of an external job that differs from its manifest. For a new resource, returns the
+/// unmanaged job with the name in `wanted`.
 pub(crate) fn observe(
     registry: ResourceRegistry<'_>,
     name: &ResourceName,
@@ -29,7 +30,8 @@ pub(crate) fn observe(
     })
 }
 
-/// Builds a plan request that accepts drift: the observed job becomes the resource's next version.
+/// Builds a plan request that accepts an edit made outside Punctual: the observed job becomes the resource's next
+/// version.
 pub(crate) fn acceptance(
     registry: ResourceRegistry<'_>,
     checker: &ManifestChecker,
@@ -68,7 +70,7 @@ pub(crate) struct ChangeValidator {
 }
 
 impl ChangeValidator {
-    /// A pruned provider takes no more schedules, or it could never be deleted.
+    /// Rejects new schedules for an external scheduler whose manifest was removed. Otherwise it could never be deleted.
     fn check_not_pruned(
         &self,
         registry: ResourceRegistry<'_>,
@@ -166,8 +168,8 @@ fn complete_before(
     {
         before.disabled = !job.enabled;
     }
-    // When drift is accepted, the job already equals the new state. Show reviewers the difference from the stored
-    // manifest instead.
+    // When an edit made outside Punctual is accepted, the job already equals the new state. Show reviewers the
+    // difference from the stored manifest instead.
     if change.before == change.after
         && let Some(row) = registry.resource(&change.name)?
     {

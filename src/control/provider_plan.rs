@@ -26,7 +26,7 @@ pub(crate) fn provider_item(
     call: &Call,
     change: &PlannedChange,
 ) -> Result<PlanItem, Error> {
-    // A pruned provider keeps working during the hold period before its deletion.
+    // An external scheduler whose manifest was removed stays in use during the grace period before its deletion.
     let (name, Some(desired)) = (&change.name.name, &change.after) else {
         return Ok(PlanItem::default());
     };

@@ -134,7 +134,7 @@ pub(crate) async fn request_scan(api: &Arc<Api>, call: &Call) -> Result<(), Erro
             tenant,
             id,
             payload: None,
-            // A scan that is running may have read the job before it changed.
+            // Start a new scan even if one is running, because that one may have read the job before it changed.
             overlap: Some(Overlap::Allow),
             traceparent: None,
         };
@@ -162,7 +162,8 @@ struct ScannedJobs {
 }
 
 impl ScannedJobs {
-    /// Whether a job whose operation has succeeded differs from its last observation, in its definition or in its runs.
+    /// Whether an external job's definition or run health has changed since it was last read. Used for jobs whose last
+    /// update succeeded.
     fn has_changed(
         &self,
         provider: &ProviderSettings,

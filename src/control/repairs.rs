@@ -1,8 +1,8 @@
-//! Evaluates policies for operations at providers, and collects the automatic repairs that wait for approval into a
-//! plan.
+//! Checks changes to jobs in external schedulers against the policies. Also collects into a plan the automatic
+//! *repairs* (resets of a job to its manifest) that wait for approval.
 //!
 //! Invariant: a repair is counted from the log entry that starts it, and evaluated later. So concurrent workers cannot
-//! run more repairs than the policies' limits on changes (the blast radius) allow.
+//! run more repairs than the policies' limits on changes allow.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,10 +29,11 @@ use punctual_state::desired_state::{evaluation_summary, plan_status};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
-/// Time window in which one author's repairs in one collection count together towards a policy's limits.
+/// Repairs (resets of jobs to their manifests) within this time count together towards a policy's limits, if they have
+/// the same author and set of manifests.
 const REPAIR_COUNT_WINDOW: Millis = Millis::hours(1);
 
-/// Describes an operation as a planned change, so that policies can evaluate it.
+/// Describes an operation on an external job as a planned change, so that policies can evaluate it.
 fn change_of(registry: ResourceRegistry<'_>, row: &Reconciliation) -> Result<PlannedChange, Error> {
     let (operation, desired) = (&row.operation, &row.site.desired);
     let before = match operation.purpose {
@@ -51,8 +52,8 @@ fn change_of(registry: ResourceRegistry<'_>, row: &Reconciliation) -> Result<Pla
     })
 }
 
-/// Returns the changes that policies evaluate for an operation. Taking over another owner's job counts as an adoption,
-/// in addition to any move or deletion.
+/// Returns the changes that policies evaluate for an operation. Taking over another owner's job counts as an `adopt`
+/// change, in addition to any move or deletion.
 fn changes_of(
     registry: ResourceRegistry<'_>,
     row: &Reconciliation,
@@ -92,8 +93,8 @@ fn is_held_automatic(row: &Reconciliation) -> bool {
     steps::awaits_approval(row) && row.operation.author == AUTOMATIC && row.quarantine.is_none()
 }
 
-/// Builds a plan request for the stored version of each resource, so that the plan changes those that drifted or
-/// failed.
+/// Builds a plan request for the stored version of each resource, so that the plan changes those that differ from it or
+/// whose update failed.
 pub(super) fn request(
     registry: ResourceRegistry<'_>,
     rights: &Rights,
@@ -115,7 +116,7 @@ pub(super) fn request(
     })
 }
 
-/// As [`request`], for the automatic repairs that wait for approval.
+/// Like [`request`], but only for the jobs whose automatic reset to their manifest waits for approval.
 pub(super) fn request_held(
     registry: ResourceRegistry<'_>,
     collection: &str,
@@ -218,7 +219,8 @@ pub(crate) fn preview(
     }
 }
 
-/// The resource's row and a new evaluation, if it has an open operation whose evaluation is out of date.
+/// Evaluates the policies again if the resource has an unfinished operation whose evaluation is out of date. Returns
+/// the resource's state and the new result.
 pub(crate) async fn evaluate_operation(
     api: &Arc<Api>,
     call: &Call,
@@ -265,8 +267,8 @@ pub(crate) async fn evaluate_operation(
     .await
 }
 
-/// Updates the plans for repairs that wait for approval, after a step or a scan. A failure is only logged, because the
-/// next scan tries again.
+/// Updates the plans that ask for approval to reset external jobs to their manifests, after a worker's report. A
+/// failure is only logged, because the next scan tries again.
 pub(super) async fn plan_held_repairs(api: &Arc<Api>, call: &Call, after: RepairPlanTrigger) {
     let has_policies = api
         .state(call)
@@ -334,9 +336,9 @@ async fn plan_held(
 
 /// An event that may have changed which repairs wait for approval.
 pub(super) enum RepairPlanTrigger {
-    /// An automatic repair in this collection was evaluated.
+    /// An automatic repair of a job in this set of manifests was checked against the policies.
     Step(String),
-    /// This provider was scanned.
+    /// The jobs of this external scheduler were listed.
     Scan(String),
 }
 
@@ -437,7 +439,7 @@ impl RepairPlanStatus {
     }
 }
 
-/// Evaluates the policies in `state` for changes to a collection.
+/// Evaluates the policies in `state` for changes to one named set of manifests.
 pub(crate) fn evaluate(
     checker: &ManifestChecker,
     registry: ResourceRegistry<'_>,

@@ -1,5 +1,5 @@
-//! Decides how much of a plan may be applied next, based on rollout waves and on earlier rejections of the same
-//! changes.
+//! Decides how much of a plan may be applied next, based on rollout waves (groups of changes that are applied one after
+//! another) and on earlier rejections of the same changes.
 //!
 //! Invariant: a plan that contains all remaining changes of another plan continues that plan. So planning again, with
 //! or without further changes, cannot bypass a rejection or a wave.
@@ -19,7 +19,7 @@ use punctual_validate::problem::{Code, Error};
 pub(super) enum RolloutAction {
     /// Apply up to this many changes.
     Apply(usize),
-    /// Wait until the providers have finished a wave.
+    /// Wait until the external schedulers have applied the current group of changes.
     Wait,
     /// Stop the plan with this hash, for this reason.
     Stop(String, String),
@@ -74,7 +74,7 @@ fn check_not_rejected(plans: &[ChangePlan]) -> Result<(), Error> {
     }
 }
 
-/// Fails if the plan with this hash contains a rejected plan.
+/// Fails if the plan with this hash includes all remaining changes of a plan that was rejected.
 pub(super) fn check_rejections<'a>(
     registry: ResourceRegistry<'_>,
     hash: &str,
@@ -103,7 +103,8 @@ pub(super) fn next(
     next_of_waves(registry, plan)
 }
 
-/// Only changes at providers count towards a wave, because the others cannot fail after they are applied.
+/// Decides how to continue a plan that is rolled out in groups of changes (waves). Only changes to external schedulers
+/// count towards a wave, because the others cannot fail after they are applied.
 fn next_of_waves(
     registry: ResourceRegistry<'_>,
     plan: &ChangePlan,

@@ -23,7 +23,8 @@ use punctual_wire::health_state::{FAILING, NOT_RUNNING, PAUSED};
 
 /// How late a run at a provider may start before it counts as missed. This includes clock skew.
 const PROVIDER_GRACE: Millis = Millis::minutes(2);
-/// A run in this scheduler may wait this long for a worker.
+/// How long a run of one of Punctual's own schedules may wait for a worker before the schedule is reported as
+/// `not_running`.
 const NATIVE_GRACE: Millis = Millis::minutes(5);
 /// How far back to look for a missed run, unless three scan periods are longer. Providers may have deleted the records
 /// of older runs.
@@ -105,14 +106,14 @@ impl JobRunHistory<'_> {
     }
 }
 
-/// Whether the move has enabled its new job, and has not deleted the old one yet.
+/// Whether a job that moves between schedulers is enabled in the new one, but not yet deleted from the old one.
 pub(super) fn is_soaking(row: &Reconciliation) -> bool {
     row.operation.purpose == StepPurpose::Move
         && matches!(row.step(), Some(StepKind::Soak | StepKind::DeleteSource))
 }
 
-/// Returns how long a move must wait before it checks again, because runs of its new job were due and none has
-/// succeeded.
+/// If a job that is moving to another scheduler was due there but has not succeeded yet, returns how long to wait
+/// before checking again.
 ///
 /// `history` belongs to the job that the worker has just read.
 pub(super) fn soak_wait(
@@ -141,7 +142,8 @@ fn holds_move(
     let Some((_, status)) = native_resources::schedule(reader, &row.name)? else {
         return Ok(false);
     };
-    // A dead letter at the end of the trial period (soak) undoes the move, and waiting would prevent that.
+    // If the moved job has a dead letter at the end of its trial period, it moves back to its old scheduler. Waiting
+    // for a success would prevent that.
     let is_undone = status.dead_lettered > 0 && row.step() == Some(StepKind::Soak);
     let manual = status.recent.iter().filter(|run| run.nominal_at.is_none());
     let manual = manual.filter(|run| run.state == ExecutionState::Succeeded);

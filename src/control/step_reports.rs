@@ -1,4 +1,5 @@
-//! Converts a provider worker's step report into a command, and adds the values that need time zone data.
+//! Converts a worker's report about a job in an external scheduler into a command, and adds the values that need time
+//! zone data.
 
 use std::sync::Arc;
 
@@ -134,8 +135,8 @@ pub(super) fn reporter(
     })
 }
 
-/// Returns how long a move must wait for a gap between runs: the last run must have had time to start, and the next
-/// must be far enough away for two steps. `None` means no wait.
+/// Returns how long to wait before moving a job between schedulers. Its last run must have had time to start, and its
+/// next must leave time to disable the old job and enable the new one. `None` means no wait.
 fn until_quiet(rule: &CompiledRule, now: Timestamp) -> Option<Millis> {
     let first = rule.next(now)?.nominal;
     let period = rule
@@ -209,7 +210,7 @@ pub(crate) async fn report_step(api: &Arc<Api>, call: &Call) -> Result<wire::Ste
     )
 }
 
-/// The request that the worker with this lease may send.
+/// Builds the change that the worker with this lease may send to the external scheduler.
 fn mutation(
     api: &Api,
     call: &Call,
@@ -250,8 +251,8 @@ fn mutation(
     Ok(wire::StepAnswer { send })
 }
 
-/// Checks the job's run history, and records any problem in `job`. Returns how long a move of the resource must wait
-/// for a successful run.
+/// Checks the job's run history, and records any problem in `job`. If the job is moving between schedulers, returns how
+/// long to wait for a successful run.
 fn check_runs(
     api: &Api,
     call: &Call,
@@ -340,8 +341,8 @@ fn add_move_inputs(
     let is_here = row.site.address().is_none();
     let (cut, enabled_at) = match is_here {
         true => (steps::cut_after(row.operation.cut_at, job, now), now),
-        // If the provider does not report when the new job was enabled, use the time of the request. Later runs then
-        // belong to the new job, so none runs twice.
+        // If the provider does not report when a moved job's new copy was enabled, use the time of the request. Later
+        // runs then belong to the new copy, so none runs twice.
         false => (
             row.operation.cut_at,
             job.and_then(|job| job.changed_at)

@@ -135,7 +135,7 @@ impl PlanHealthCounts {
         }
     }
 
-    /// The plan's `outcome` and `detail`.
+    /// Summarises the health of a plan's resources as the response fields `outcome` and `detail`.
     fn verdict(&self) -> (&'static str, String) {
         let (total, unhealthy) = (self.total, self.unhealthy.values().sum::<u64>());
         let states = self.unhealthy.iter();

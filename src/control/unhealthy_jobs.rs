@@ -1,5 +1,5 @@
 //! Adjusts a plan for the health of external jobs. A failed job gets a change even if its manifest is unchanged, and a
-//! quarantined job gets none.
+//! job to which Punctual has stopped writing (quarantined) gets none.
 
 use punctual_base::ids::Revision;
 use punctual_model::control::Signed;
@@ -9,8 +9,8 @@ use punctual_state::desired_state::plan::{CurrentResources, PlannerInput};
 use punctual_state::desired_state::{drift, steps};
 use punctual_validate::problem::Error;
 
-/// Whether the job's update makes no progress until a user acts. Moves are excluded, because they are repaired or
-/// undone rather than planned again.
+/// Whether the job's update makes no progress until a user acts. Moves between schedulers are excluded, because they
+/// are repaired or undone rather than planned again.
 fn is_stuck(row: &Reconciliation) -> bool {
     let has_failed = matches!(
         row.operation.ended,
@@ -21,7 +21,8 @@ fn is_stuck(row: &Reconciliation) -> bool {
     row.source.is_none() && (has_failed || awaits_approval)
 }
 
-/// Adjusts a request that was made from manifests, and the state that it is compared with.
+/// Adjusts the planner's input so that the plan retries stuck external jobs, and leaves alone those to which Punctual
+/// has stopped writing.
 pub(super) fn adjust(
     registry: ResourceRegistry<'_>,
     request: &mut PlannerInput,
@@ -38,7 +39,8 @@ pub(super) fn adjust(
         };
         let job = row.checkpoint.observed.as_ref();
         if row.quarantine.is_some() {
-            // A manifest that was edited to match the job overwrites nothing, so it may end the quarantine.
+            // A manifest that was edited to match the job overwrites nothing, so it may lift the ban on writing to the
+            // job (its quarantine).
             let matches = drift::difference(wanted, drift::is_enabled(wanted), job).is_none();
             if !matches || *wanted == stored.desired {
                 wanted.clone_from(&stored.desired);

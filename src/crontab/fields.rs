@@ -18,7 +18,7 @@ pub(super) struct ParsedTimeFields {
     pub(super) cron: String,
     /// Notes for the user about the expression.
     pub(super) notes: Vec<String>,
-    /// The first list item that cron does not support, although Punctual might.
+    /// The first item in a time field whose syntax cron does not support, although Punctual might.
     pub(super) unsupported_item: Option<String>,
 }
 
@@ -262,7 +262,8 @@ impl CronField {
             None => body == "*" || known(body),
         };
         if !plain {
-            // Only record the item for now. If the `calendar` crate rejects it too, its error message is better.
+            // Record the unsupported item instead of failing now. If the `calendar` crate rejects it too, that crate's
+            // error message is better.
             time.unsupported_item.get_or_insert_with(|| item.to_owned());
             return Ok(item.to_owned());
         }
@@ -314,7 +315,8 @@ impl CronField {
         ))
     }
 
-    /// Caps a step at the field's size, as the `calendar` crate requires. Either way, only the first value matches.
+    /// Caps a step, such as the 90 in `*/90`, at the field's number of values, as the `calendar` crate requires. The
+    /// meaning stays the same: only the first value matches.
     fn step(&self, step: &str, item: &str, time: &mut ParsedTimeFields) -> String {
         let larger = step.parse::<u32>().is_ok_and(|n| n > u32::from(self.size))
             && step.bytes().all(|b| b.is_ascii_digit());

@@ -13,7 +13,7 @@ use super::{Dialect, Flavour, Job, fields};
 /// Maximum length of the part of a schedule id that comes from the command.
 const SLUG_MAX: usize = 40;
 
-/// A schedule that an earlier import of the same origin created.
+/// A schedule that an earlier import from the same source, such as the same machine and file, created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
     pub schedule_id: String,
@@ -46,8 +46,8 @@ impl Known {
         loose(command.strip_prefix("-n ").unwrap_or(command), stdin)
     }
 
-    /// Whether this schedule has the same times and user as `job`. It expects the schedule to hold the line's original,
-    /// untranslated expression.
+    /// Whether this schedule has the same times and user as `job`. The schedule's `cron` must be the expression as
+    /// written in the crontab, not translated to Punctual's syntax.
     pub fn is_line_of(&self, job: &Job, flavour: Flavour) -> bool {
         let line = format!("{} command", self.cron);
         let time = fields::split(&line, Dialect::Unix, flavour);
@@ -74,7 +74,7 @@ impl Job {
     }
 }
 
-/// Assigns schedule ids to the jobs of one origin.
+/// Assigns schedule ids to the jobs from one source, `origin`, such as `host:/etc/crontab`.
 ///
 /// A job reuses the existing schedule with the same user, command, input and expression. Failing that, it reuses one
 /// that differs only in the expression, if the match is unambiguous. All other jobs get new ids.

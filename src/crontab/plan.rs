@@ -103,7 +103,8 @@ impl<'a> CrontabParser<'a> {
     ) -> Self {
         let texts = || lines.iter().filter_map(|l| l.as_ref().ok().copied());
         let place = place(options.path);
-        // Either flavour works here, because both split a line into the same words.
+        // The cron implementation is not known yet. Assuming cronie is safe, because Debian's cron splits a line into
+        // the same words.
         let after_time = |text: &'a str| fields::split(text, options.dialect, Flavour::Cronie).ok();
         let (user_column, user_column_reason) = column(
             options.user_column,
@@ -263,7 +264,8 @@ impl<'a> CrontabParser<'a> {
         let (mail_only_on_failure, rest) = self.flags(rest, &mut notes)?;
         let (command, stdin) = match self.options.dialect {
             Dialect::Unix => percent(rest, self.plan.flavour),
-            // In the other dialects, `%` is an ordinary character.
+            // Only in Unix cron does `%` start the command's input. Schedulers with six or seven time fields treat it
+            // as an ordinary character.
             _ => (rest.trim_end().to_owned(), None),
         };
         if command.is_empty() {

@@ -166,7 +166,7 @@ fn is_own_program(user: &str, program: &str) -> bool {
     program == user || (is_installed && program.contains(user))
 }
 
-/// Whether a text can be a command, and not only the arguments of one.
+/// Whether `text` looks like the start of a command, rather than like a command's arguments.
 fn begins_command(text: &str) -> bool {
     let (word, _) = split_word(text);
     // A quoted word counts as a program only if it is a path: `"/opt/my tool" --all`, but not the argument in

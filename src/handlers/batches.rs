@@ -1,5 +1,5 @@
-//! Handles the endpoints that create, seal, cancel and retry batches. Members are submitted like other executions, with
-//! the parameter `batch`.
+//! Handles the endpoints that create, seal (close to new jobs), cancel and retry batches. A batch's jobs are submitted
+//! like other executions, with the parameter `batch`.
 
 mod read;
 
@@ -83,7 +83,8 @@ fn reply(api: &Api, call: &Call, status: u16, done: &WriteResult) -> Result<Repl
     let row = reader.batch(tenant_no(&reader, &tenant)?, &id)?;
     drop(reader);
     let mut shown = row.map(|row| batch_out(&row, &tenant)).unwrap_or_else(|| {
-        // When a run on every host is retried, its batch does not exist until the run starts.
+        // Retrying a job that runs on every host creates a new run. Its batch does not exist until it starts, so show a
+        // placeholder.
         let mut coming = wire::Batch::default();
         coming.tenant = tenant.to_string();
         BatchState::Running.as_str().clone_into(&mut coming.state);

@@ -67,7 +67,7 @@ struct CalendarSnapshot {
 }
 
 impl CalendarSnapshot {
-    /// The definitions of a calendar, newest first.
+    /// Reads the stored versions of a calendar, newest first.
     fn all(
         reader: &StateReader<'_>,
         tenant: TenantNo,
@@ -125,8 +125,8 @@ fn latest(
     Ok((found.shown(call), revision))
 }
 
-/// The response to a replayed request: the version that it wrote, or only the definition if that version is no longer
-/// stored.
+/// The calendar to return to a retried request: the version that the first request wrote. If that version is no longer
+/// stored, shows only the requested definition.
 fn as_written(
     api: &Api,
     call: &Call,

@@ -30,9 +30,9 @@ const ALL: &str = "/v1/tenants/{tenant}/channels";
 const ITEM: &str = "/v1/tenants/{tenant}/channels/{channel}";
 const TEST: &str = "/v1/tenants/{tenant}/channels/{channel}:test";
 
-/// How long a test message waits for a node to take it.
+/// How long a channel's test notification may wait for a node to start sending it.
 const TEST_START: Millis = Millis::secs(10);
-/// Total time that a test waits. It exceeds [`TEST_START`] plus the timeout of a delivery.
+/// How long a request to test a channel waits for the result. It exceeds [`TEST_START`] plus the timeout of a delivery.
 const TEST_WAIT: Millis = Millis::secs(28);
 const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that neither the cluster nor the queue named default is paused";
 
@@ -197,14 +197,16 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     page_of(&query, own.map(|row| (row.id.as_str(), shown(&call, row))))
 }
 
-/// A job like those that deliver notifications, so that the test covers the same path.
+/// Builds the job that sends a test message to a channel. It resembles a real notification job, so that it tests the
+/// same code.
 fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecution, Error> {
     let at = wire::Instant::from(api.leader.now());
     let event = serde_json::json!({"event": "test", "tenant": call.part("tenant"), "at": at});
     let payload = serde_json::json!({"channel": id.as_str(), "source": "test", "event": event});
     let (label, value) = http_job::LABEL;
     Ok(wire::SubmitExecution {
-        // Validation rejects the reserved kind, so the caller sets it afterwards.
+        // This is a placeholder. Validation rejects the job kind reserved for notifications, so the caller sets that
+        // kind afterwards.
         kind: Some("test".to_owned()),
         payload: Json::from_value(&payload).map_err(|error| serialisation_error(&error))?,
         priority: Some(9),
@@ -251,7 +253,7 @@ async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .replayed(done.is_replayed))
 }
 
-/// Why the test message was not delivered; `None` if it was.
+/// Waits for a channel's test message. Returns why it was not delivered, or `None` if it was.
 async fn wait_for_test(
     api: &Api,
     row: &Channel,

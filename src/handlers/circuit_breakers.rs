@@ -1,5 +1,5 @@
-//! Handles the endpoints for circuit breakers, which the API calls brakes. A breaker's path is below that of its queue,
-//! kind or key, so it needs no name or permissions of its own.
+//! Handles the endpoints for circuit breakers, which the API calls brakes. A breaker's URL is nested under that of its
+//! queue, job kind or concurrency key, so it needs no name or permissions of its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

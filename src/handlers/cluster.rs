@@ -23,7 +23,7 @@ use punctual_wire::{self as wire, limits};
 
 /// How long a joining node may take to catch up with the log.
 const CATCH_UP: Duration = Duration::from_secs(60);
-/// How long the leader may take to start using an accepted clock.
+/// How long to wait for the leader to adopt its wall clock after an operator runs `accept-clock`.
 const ACCEPT_CLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -398,7 +398,8 @@ async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         return Reply::json(200, &clock(&api));
     }
     api.leader.accept_clock();
-    // The node repeats its start of leadership to adopt the clock, so wait until it is leading again.
+    // To adopt the accepted clock, the leader initialises itself again, as after an election. Wait until it has
+    // finished.
     let accepted = tokio::time::timeout(ACCEPT_CLOCK_TIMEOUT, async {
         while !(api.leader.clock().accepted && api.leader.is_leading()) {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -24,9 +24,10 @@ use punctual_wire::{self as wire, limits};
 
 /// How long a request waits for the leader to process everything that became due.
 const CATCH_UP: Duration = Duration::from_secs(10);
-/// Time limit for `until_idle`. Clients often time out after a minute.
+/// Real-time limit for a request that advances the clock step by step (`until_idle`). Clients often time out after a
+/// minute.
 const STEP_TIMEOUT: Duration = Duration::from_secs(50);
-/// How long `until_idle` waits for a worker to claim a ready job.
+/// How long a request that advances the clock step by step (`until_idle`) waits for a worker to claim a ready job.
 const TAKEN_WITHIN: Duration = Duration::from_secs(1);
 
 #[must_use]

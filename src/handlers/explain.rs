@@ -12,7 +12,7 @@ use punctual_api::routes::{Route, handler};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire as wire;
 
-/// Each endpoint accepts `GET`, and also `POST` like other actions.
+/// Each `:explain` endpoint accepts `GET`. It also accepts `POST`, like the other endpoints with an `:action` suffix.
 #[must_use]
 pub(crate) fn routes() -> Vec<Route> {
     let execution = Route::new(

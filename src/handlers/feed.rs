@@ -125,7 +125,8 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn poll(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let wait = call.wait()?.to_duration();
     if !wait.is_zero() {
-        // Long polls go to the leader without a read barrier, so wait for one here.
+        // Make sure that this node's state is up to date. The dispatcher does that for ordinary reads, but not for long
+        // polls.
         api.consensus.read_barrier().await?;
     }
     let size = call.number("page_size", &limits::PAGE_SIZE)?;
@@ -137,7 +138,7 @@ async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let is_head = call.request.method == "HEAD";
     let request_id = call.request.request_id.clone();
     let mut consumer = FeedConsumer::new(Arc::clone(&api), call, defaults::PAGE_SIZE)?;
-    // Read the first page before sending the status, so that an expired position gets a 410.
+    // Read the first page before sending the HTTP status, so that a client whose start position has expired gets a 410.
     let first = consumer.next(Duration::ZERO).await?;
     if is_head {
         return Ok(Reply::raw(200, STREAM, Bytes::new()));

@@ -25,7 +25,8 @@ use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
 const MINUTE: Millis = Millis::minutes(1);
-/// Minimum number of schedules to sample, even past the deadline. A smaller sample would be unreliable.
+/// Minimum number of schedules to sample, even if that exceeds the forecast's time limit. A smaller sample would be
+/// unreliable.
 const SAMPLE_MIN: u64 = 500;
 
 pub(super) fn route() -> Route {
@@ -203,7 +204,8 @@ impl LoadByMinute {
         }))
     }
 
-    /// Adds the occurrences from `first` on, and returns their number. Takes at most one step per forecast minute.
+    /// Adds a rule's occurrences from `first` on to the per-minute counts, and returns their number. Loops at most once
+    /// per forecast minute.
     fn add(
         &mut self,
         rule: &CompiledRule,

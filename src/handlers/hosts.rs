@@ -1,6 +1,7 @@
 //! Handles the endpoints that list and retire the hosts on which a tenant's schedules can run.
 //!
-//! A host has one row for the tenant's own workers and one for workers that serve all tenants. Responses join the two.
+//! A host has one stored record for the tenant's own workers, and one for workers that serve all tenants. Responses
+//! merge the two.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,7 +41,8 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The rows of each host, with only the workers that claim from a queue that the caller can access. Blocks on the disk.
+/// Reads the stored host records, grouped by host name. Keeps only the workers that serve a queue that the caller can
+/// access. Does blocking disk reads.
 fn known(api: &Api, call: &Call, tenant: &TenantId) -> Result<BTreeMap<String, Vec<Host>>, Error> {
     let reader = api.state(call);
     let own = reader.hosts(Some(tenant_no(&reader, tenant)?))?;
@@ -112,7 +114,8 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (tenant, name) = (call.tenant()?, call.part("host").to_owned());
     let purpose = api.write_context(&call, None)?;
-    // An idempotency record is stored under the command's tenant, and a shared host has no tenant.
+    // Look for a retried request's outcome under both this tenant and no tenant, because a host that serves all tenants
+    // belongs to none.
     for owner in [tenant.as_str(), ""] {
         if let Some(answer) = api.stored_outcome(purpose.key, owner)? {
             return Ok(deleted_reply(&WriteResult::of(answer)?));

@@ -24,11 +24,14 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
-/// Maximum time for which the reports inside a claim count against `tenant_writes`.
+/// A worker's request for jobs may carry reports on earlier jobs. These count against the limit `tenant_writes` for at
+/// most this long.
 const REPORT_PERMIT_TIME: Duration = Duration::from_millis(250);
-/// A response with more payload bytes than this is encoded off the serving threads.
+/// A response with more payload bytes than this is encoded on a blocking thread, so that it does not delay other
+/// requests.
 const LARGE_PAYLOADS: usize = 512 * 1024;
-/// A response with more parent results than this may be large, so it is encoded off the serving threads.
+/// A lease includes the results of the jobs that it depends on (its parents). A response with more such results than
+/// this may be large, so it is encoded on a blocking thread.
 const INLINE_PARENTS: usize = LARGE_PAYLOADS / limits::RESULT_BYTES.longest();
 
 #[must_use]
@@ -184,7 +187,8 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     let chunks = put_logs_first(&api, &call, &claim.worker, logs, &mut claim.reports).await;
     let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
     let mut claiming = std::pin::pin!(api.leader.claim(claim));
-    // The reports are written first. The rest of a long poll must not count against the tenant.
+    // Hold the tenant's write permit only briefly, while the claim's reports are written. The wait for new jobs that
+    // follows must not count as a write.
     let early = match paced {
         Some(_paced) => tokio::time::timeout(REPORT_PERMIT_TIME, &mut claiming)
             .await
@@ -210,7 +214,8 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     }
 }
 
-/// Rejects the claim before its reports are applied, and even if there is no work to grant.
+/// Rejects a worker's claim if it uses a feature that not all nodes support yet. This happens before the claim's
+/// reports are applied, and even if no job is ready.
 fn check_level(api: &Api, claim: &Claim) -> Result<(), Error> {
     let has = |feature| api.replica.memory().cluster.has(feature);
     if claim.last_attempt_confirmation.is_some() && !has(feature::LAST_ATTEMPT_CONFIRMATION) {
@@ -265,7 +270,8 @@ async fn report(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     submit_reports(api, &call, issues, worker, items, logs).await
 }
 
-/// Inserts the last chunks of each log before the reports that end the leases. Returns the number of chunks.
+/// Inserts the last chunks of each job's output into `items`, ahead of the reports that end the jobs' leases. Returns
+/// the number of chunks.
 async fn put_logs_first(
     api: &Api,
     call: &Call,

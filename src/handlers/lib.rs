@@ -118,8 +118,8 @@ fn needing(right: Right, mut rows: Vec<Route>) -> Vec<Route> {
     rows
 }
 
-/// For a replayed request, returns its definition and the revision of the original write. Given the current revision
-/// instead, a client could unknowingly overwrite someone else's change.
+/// If the request is a retry of an earlier write, returns `asked` with the revision of that write. Given the current
+/// revision instead, a client could unknowingly overwrite someone else's change.
 fn first_written<T>(done: &WriteResult, asked: T) -> Option<(T, Revision)> {
     match done.outcome {
         Outcome::Written { revision, .. } if done.is_replayed => Some((asked, revision)),

@@ -167,14 +167,15 @@ async fn page(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut _slot = None;
     if !wait.is_zero() {
         _slot = Some(api.logs.readers.take(call.rights.share.as_ref())?);
-        // Long polls go to the leader without a read barrier, so wait for one here.
+        // Make sure that this node's state is up to date. The dispatcher does that for ordinary reads, but not for long
+        // polls.
         api.consensus.read_barrier().await?;
     }
     let page = LogReader::open(api, call)?.page(wait).await?;
     Ok(Reply::json(200, &page)?.with("cache-control", "no-store"))
 }
 
-/// A response whose body `send` writes in a task of its own.
+/// Builds a streamed response. A separate task runs `send` to write its body.
 fn streamed<F>(
     api: &Arc<Api>,
     call: Call,
@@ -260,7 +261,8 @@ async fn send_events(api: &Api, mut reader: LogReader, sink: &BodySender) -> Res
 }
 
 async fn download(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    // This header is sent only after the reader has validated the id.
+    // The execution id is safe to put in this header, because the header is sent only after `LogReader` has validated
+    // the id.
     let disposition = format!("attachment; filename=\"{}.log\"", call.part("execution"));
     let reply = streamed(&api, call, BYTES, |reader, sink| async move {
         if let Err(error) = send_bytes(reader, &sink).await {

@@ -45,7 +45,7 @@ pub fn json_schema() -> Value {
             "then": {"properties": {"spec": reference(name)}},
         }));
     }
-    // A chained schedule has no rule.
+    // A schedule that runs after other schedules has no `rule`, so require either of the two fields.
     if let Some(Value::Object(schedule)) = all.get_mut("Schedule") {
         schedule.remove("required");
         let choices = json!([{"required": ["rule"]}, {"required": ["after_schedules"]}]);

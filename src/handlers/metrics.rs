@@ -23,8 +23,8 @@ use punctual_raft::Role;
 use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_validate::problem::Error;
 
-/// Maximum number of ready queues (one per queue and tenant) whose oldest execution is looked up. Each takes a few
-/// seeks.
+/// Maximum number of (queue, tenant) pairs whose oldest ready execution is looked up. Each lookup takes a few seeks in
+/// the store.
 const READY_QUEUES_MAX: usize = 2_000;
 /// Maximum number of schedules that get their own time series.
 const SCHEDULES_MAX: usize = 500;
@@ -183,8 +183,8 @@ fn schedule_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Fault>
     Ok(())
 }
 
-/// Adds each queue's open executions and the age of its oldest ready one. Queues after the first [`QUEUES_MAX`] share
-/// one label.
+/// Adds metrics for each queue's unfinished executions and the age of its oldest ready one. Queues after the first
+/// [`QUEUES_MAX`] share one label.
 fn queue_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     let queues: Vec<(QueueNo, String)> = {
         let memory = api.replica.memory();

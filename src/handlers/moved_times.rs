@@ -15,9 +15,9 @@ use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
-/// The description of the parameter `cursor`, which continues a dry run.
+/// The OpenAPI description of the parameter `cursor`, which fetches the next page of a dry run's results.
 pub(super) const CURSOR: &str = "In a dry run: `moves.next_cursor` from the previous response.";
-/// Number of schedules examined between two deadline checks.
+/// Number of schedules examined between two checks of the request's time limit.
 const PAGE: usize = 100;
 
 /// Reads the cursor of a dry run. A cursor without `dry_run` is rejected, so that a client cannot write by accident

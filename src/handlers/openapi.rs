@@ -44,7 +44,7 @@ fn bearer() -> SecurityRequirement {
     SecurityRequirement::new(BEARER, std::iter::empty::<String>())
 }
 
-/// The document as JSON.
+/// Builds the OpenAPI document as JSON text.
 #[must_use]
 pub fn document(routes: &Routes, version: &str) -> String {
     let mut schemas = BTreeMap::new();

@@ -140,7 +140,8 @@ fn control(summary: &v1::ControlSummary) -> Vec<Concern> {
     )];
     let mut states = Vec::from([Quarantined, Failed, Stale].map(wire::SyncState::as_str));
     states.extend([FAILING, NOT_RUNNING]);
-    // The drift age is zero if all drift is ignored, and then none is reported.
+    // Drift means that a resource differs from its manifest. Its age is zero if all drift is set to be ignored, and
+    // then it is not reported.
     if summary.drift_age_ms > 0 {
         states.extend([Missing, Duplicate, Drifted].map(wire::SyncState::as_str));
     }
@@ -269,7 +270,7 @@ impl ProblemFinder<'_> {
         let job = schedule.or_else(|| group.kind.as_ref().map(ToString::to_string));
         let mut text = format!("{} failed", job.as_deref().unwrap_or("A job"));
         if self.rights.sees_payloads() {
-            // A run on every host has no attempts. The message is in its result.
+            // The execution that stands for a job on every host has no attempts, so its error message is in its result.
             let error = latest.map(|it| it.attempts.last().map_or(&it.result, |last| &last.error));
             let error = error.and_then(|error| error.parse().ok());
             let message = error.and_then(|error: wire::WorkerError| error.message);
@@ -296,7 +297,8 @@ impl ProblemFinder<'_> {
         }
     }
 
-    /// Lists the recently flagged schedules that are still paused after failures, or overdue for a success.
+    /// Lists the schedules that recently paused themselves after failures or exceeded `not_succeeded_within`, and have
+    /// not recovered.
     fn schedules(&self) -> Result<Vec<Concern>, Fault> {
         let troubled = self.api.replica.memory().cluster.troubled.clone();
         let mut all = Vec::new();

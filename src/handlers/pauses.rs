@@ -37,7 +37,8 @@ pub(super) async fn submit_pause(
 ) -> Result<WriteResult, Error> {
     let body: wire::Pause = call.body_or_default()?;
     let purpose = api.write_context(call, body.reason.clone())?;
-    // Replay a retried request before validation, because its `until` may have passed since.
+    // If this is a retry, return the stored outcome before validating, because the pause's `until` time may have passed
+    // since.
     if let Some(answer) = api.stored_outcome(purpose.key, "")? {
         return Ok(WriteResult::of(answer)?);
     }

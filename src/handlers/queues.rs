@@ -124,7 +124,7 @@ fn shown_as(
 ) -> Result<(wire::Queue, Revision), Error> {
     let reader = api.state(call);
     let no = match (queue_no(&reader, id), &first) {
-        // This is a replayed request, and the queue has since been deleted.
+        // This is a retry of an earlier write, and the queue has since been deleted. Show what that write stored.
         (Err(_), Some((spec, revision))) => {
             let shown = wire::Queue {
                 queue: Some(id.to_string()),
@@ -250,7 +250,8 @@ async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, 
 
 async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let queue = call.queue()?;
-    // Use the current time for waiting times, because log time does not advance in an idle cluster.
+    // Measure waiting times against the leader's clock. The state's own time advances only with Raft entries, so it
+    // stands still in an idle cluster.
     let now = api.leader.now();
     let rights = Arc::clone(&call.rights);
     let metrics = api.long_read(move |api| {

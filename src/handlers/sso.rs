@@ -143,7 +143,7 @@ async fn sign_in(
     Err(error)
 }
 
-/// Creates or extends the identity's parent token, then derives a session token from it.
+/// Creates or extends the token that represents the signed-in person or machine, then derives a session token from it.
 pub(crate) async fn start_session(
     api: &Arc<Api>,
     call: &Call,

@@ -84,8 +84,8 @@ fn shown(settings: Option<&Notify>) -> wire::Notify {
     settings.map_or_else(wire::Notify::default, |it| notify::notify_out(it, false))
 }
 
-/// Validates the settings and checks that their channels exist, because a misspelt name would silence every alert. For
-/// a queue, the channel may belong to any tenant.
+/// Validates notification settings and checks that their channels exist, because a misspelt name would silence every
+/// alert. For a queue, the channel may belong to any tenant.
 fn checked(
     state: &MemoryState,
     who: &Subscriber,

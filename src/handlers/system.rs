@@ -145,7 +145,8 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         checks.push(check("office", api.leader.is_leading(), detail));
         let clock = super::cluster::clock(&api);
         let detail = match clock.confirmed {
-            // The node still counts as ready, because an operator cannot speed up this adjustment.
+            // The node still counts as ready after its wall clock was set back, because an operator can only wait for
+            // that clock to catch up.
             true if clock.ahead_ms < -1_000 => format!(
                 "the wall clock was set back: the cluster's time is {} ms ahead of it, and runs at half speed until the wall clock catches up",
                 clock.ahead_ms.unsigned_abs()
@@ -173,7 +174,8 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 
 fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
     let runs = http_worker_runs(api)?;
-    // A leader at feature level 1 rejects the worker's claims. That must not stall a rolling upgrade.
+    // Until all nodes support the built-in HTTP worker, the leader rejects its claims. Pass the check meanwhile, so
+    // that a rolling upgrade does not stall.
     let is_upgrading = !api.replica.memory().cluster.has(feature::HTTP_WORKER);
     let detail = match runs {
         true => "the built-in HTTP worker is running",

@@ -355,8 +355,8 @@ async fn get_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
 }
 
-/// Counts a key's ready executions that are not waiting for a slot. There is no index for this, so the count stops at
-/// the scan limit of one page.
+/// Counts the ready executions that have this concurrency key and are not on its waiting list. There is no index for
+/// this, so the scan reads no more rows than one page of a list may.
 fn ready_of_key(listing: &ListReader, tenant: TenantNo, key: &str) -> Result<u64, Error> {
     let mut ready = 0;
     listing.open_executions(tenant, None, PageLimits::of(1), |found| {

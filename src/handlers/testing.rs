@@ -44,9 +44,9 @@ pub const START: Timestamp = Timestamp::from_millis(1_772_352_000_000);
 #[derive(Default)]
 pub struct FakeConsensus {
     pub status: Mutex<ConsensusStatus>,
-    /// If set, read barriers fail with this error.
+    /// If set, read barriers (the leadership checks before consistent reads) fail with this error.
     pub barrier: Mutex<Option<BarrierError>>,
-    /// The number of read barriers requested.
+    /// The number of calls to `read_barrier`.
     pub barriers: AtomicU64,
     /// The number of membership changes, leadership transfers and snapshots requested.
     pub changes: AtomicU64,
@@ -181,7 +181,7 @@ impl TestNode {
         }
     }
 
-    /// Another API over the same leader, as when two nodes believe that they lead.
+    /// Creates a second `Api` that writes through the same leader, to simulate two nodes that both believe they lead.
     pub fn second_api(&self) -> Arc<Api> {
         let (cluster, consensus) = (&self.cluster, &self.consensus);
         api_over(cluster, consensus, &self.forwarder, &self.free, self.login)

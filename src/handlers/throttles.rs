@@ -1,5 +1,5 @@
-//! Handles the endpoints for throttles. A throttle's path is below that of the object that it limits, so it needs no
-//! name or permissions of its own.
+//! Handles the endpoints for throttles, which are temporary limits. A throttle's URL is nested under that of the object
+//! that it limits, so it needs no name or permissions of its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

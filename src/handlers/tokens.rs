@@ -105,7 +105,7 @@ fn shown(row: &Token) -> v1::Token {
     .into()
 }
 
-/// Rejects collections and providers that would have no effect.
+/// Rejects a token's `collections` and `providers` permissions if its other settings would leave them without effect.
 fn check_grants(issues: &mut ValidationErrors, spec: &TokenSpec) {
     let (collections, providers) = (
         FieldPath::Root.key("collections"),
@@ -241,7 +241,7 @@ async fn derive_token(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let detail = "a derived token cannot have more roles, tenants, queues, collections or providers than its parent, and can read payloads only if its parent can";
         return Err(Error::new(Code::Forbidden, detail));
     }
-    // The parent may have been rotated while this request waited.
+    // Check the parent token again under the lock, because its secret may have been rotated while this request waited.
     let _no_rotation = lock_children(&api, &parent.id).await;
     api.recheck_token(&call)?;
     let ends = [

@@ -90,7 +90,8 @@ fn worker(call: &Call) -> Result<WorkerId, Error> {
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let seen = workers_of(&api, &call.rights, None);
-    // Tenants may use the same worker id, and a cursor needs distinct names.
+    // Workers of different tenants may have the same id. Number the duplicates, because pagination needs a unique sort
+    // key.
     let namesakes = seen.chunk_by(|a, b| a.worker == b.worker);
     let all = namesakes.flat_map(|same| same.iter().enumerate());
     let named = |(n, seen): (usize, &KnownWorker)| match n {
@@ -111,7 +112,7 @@ fn not_found(worker: &WorkerId) -> Error {
 fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<KnownWorker> {
     let mut found = workers_of(api, &call.rights, Some(worker));
     found.retain(|seen| seen.owner.is_some() || call.rights.may(Right::Operate));
-    // A worker that stops itself must not stop the workers of tenants that use the same id.
+    // A worker that stops itself must not also stop other tenants' workers that have the same worker id.
     let own = call.rights.owner();
     if found.iter().any(|seen| seen.owner == own) {
         found.retain(|seen| seen.owner == own);
@@ -135,7 +136,8 @@ async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             denied: Vec::new(),
             drained: vec![worker],
         });
-        // The drain has happened even if its record cannot be written, as during a rolling upgrade.
+        // The worker is already draining, so ignore a failure to write the audit record. That can happen during a
+        // rolling upgrade.
         let purpose = WriteContext::unkeyed(None);
         let _best_effort = api.submit(&call, &purpose, Command::Admin(note)).await;
     }
@@ -149,7 +151,8 @@ async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let worker = worker(&call)?;
     let found = stoppable(&api, &call, &worker);
-    // A worker that this leader has not seen may still hold leases from the previous one.
+    // Fail only if the worker is known, but the caller may not stop it. A worker that this leader has not seen may
+    // still hold leases from the previous leader.
     if found.is_empty() && !api.leader.find_workers(Some(&worker), |_| true).is_empty() {
         return Err(not_found(&worker));
     }

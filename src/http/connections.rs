@@ -30,8 +30,8 @@ pub(super) const CHUNK_BYTES: usize = 16 * 1024;
 const BUFFER_WAIT: Duration = Duration::from_secs(5);
 /// How often a request that waits for buffer space looks for slow transfers to abort.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
-/// At the connection limit, one in this many idle connections is closed at a time, so that a flood of new connections
-/// causes few scans.
+/// At the connection limit, each scan closes 1/`CLOSED_SHARE` of the idle connections, so that a flood of new
+/// connections causes few scans.
 const CLOSED_SHARE: usize = 256;
 
 #[derive(Debug, Default)]
@@ -262,7 +262,8 @@ impl Connection {
         let piece = Bytes::copy_from_slice(&answer.split_to(length));
         let left = answer.len();
         drop(answer);
-        // Check this after reading the buffer: an abort empties it, which must not look like a normal end.
+        // Check for an abort only after reading the buffer. An abort empties the buffer, which must not look like the
+        // normal end of the response.
         if self.state.lock().is_cut {
             return Some(Err(std::io::Error::other(
                 "the response was aborted to free memory for other requests",
@@ -279,8 +280,8 @@ impl Connection {
         }
     }
 
-    /// Sets the number of bytes that this connection buffers. Returns `true` if it grew, and the total is now over the
-    /// limit.
+    /// Sets the number of bytes that this connection buffers. Returns `true` if that number grew, and all connections
+    /// together now exceed the memory limit.
     fn set_buffered(&self, bytes: usize) -> bool {
         let before = std::mem::replace(&mut self.state.lock().held, bytes);
         self.update_carrier(|_| {});

@@ -117,7 +117,8 @@ struct ServerState {
     in_flight: Arc<CapacityPool>,
     waiting: Arc<CapacityPool>,
     reserved: Arc<CapacityPool>,
-    /// Counts connections with a request in progress, which cannot be closed for new connections.
+    /// Limits each tenant's connections that have a request in progress, because those cannot be closed to make room
+    /// for new ones.
     busy: Arc<CapacityPool>,
     buffers: PerCallerLimit,
 }
@@ -139,7 +140,8 @@ impl ServerState {
         })
     }
 
-    /// Counts memory against a tenant's share, so that its large bodies and lists leave memory for other tenants.
+    /// Counts `bytes` against the memory limit of the tenant that `share` names, so that its large bodies and lists
+    /// leave memory for other tenants.
     async fn buffer(
         &self,
         share: Option<&Arc<str>>,
@@ -411,7 +413,7 @@ async fn handle_request(
         false => HandlingMode::Immediate,
     });
     let _place = shared.take_slot(manner, share)?;
-    // HTTP/2 requests are not counted, because they share a connection.
+    // HTTP/2 requests do not count against the tenant's limit on busy connections, because they share a connection.
     let _connection = shared
         .busy
         .take_share(share.filter(|_| head.version < Version::HTTP_2))?;
@@ -433,7 +435,8 @@ async fn handle_request(
     tokio::select! {
         biased;
         reply = answered => Ok(reply),
-        // Dropping the request undoes any grant in progress, without using an attempt.
+        // This drops the long poll. A lease that was just being granted to it is undone, without costing the job an
+        // attempt.
         () = shared.api.stop_begun() => {
             Err(Error::new(Code::Stopping, "the node is stopping; use another node"))
         }

@@ -212,7 +212,8 @@ fn too_large(length: u64) -> Error {
     }
 }
 
-/// The declared length of a body. Without one, it counts as a megabyte: most chunked bodies are small.
+/// The body's declared length in bytes. A body without one is assumed to be a megabyte, because most chunked bodies are
+/// small.
 pub(super) fn length(body: &Body) -> usize {
     let declared = axum::body::HttpBody::size_hint(body).exact();
     declared.map_or(PACE, punctual_base::width::to_usize)

@@ -139,7 +139,8 @@ impl<S: AsyncRead + Unpin> TimeoutStream<S> {
     /// Reads past the current request, to detect whether the client has disconnected.
     fn watch(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let watched = self.read_ahead(context);
-        // If nothing is buffered, the socket wakes this task. Not registering then saves one wake-up per request.
+        // Ask to be woken after the response only if pipelined bytes are buffered. Otherwise the socket wakes this task
+        // anyway, which saves one wake-up per request.
         if !self.ahead.is_empty() {
             self.connection.register_reader(context.waker());
         }
@@ -151,7 +152,8 @@ impl<S: AsyncRead + Unpin> TimeoutStream<S> {
         let mut space = [MaybeUninit::uninit(); 4_096];
         while !self.is_ended {
             if self.ahead.len() >= AHEAD_MAX {
-                // A disconnect can no longer be detected, so a long poll could grant leases to a client that is gone.
+                // The read-ahead buffer is full, so a disconnect can no longer be detected. End a long poll, which
+                // could otherwise grant leases to a client that is gone.
                 return match waits {
                     true => Poll::Ready(Err(io::Error::other(
                         "closed the connection: the client sent too much data before it had the response to its previous request",

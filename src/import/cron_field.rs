@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 pub(super) type FieldValues = BTreeSet<u16>;
-/// Least and greatest value of a field.
+/// The minimum and maximum values of a cron field.
 pub(super) type FieldRange = (u16, u16);
 
 /// Parses a number that consists only of digits.

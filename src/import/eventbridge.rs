@@ -142,8 +142,8 @@ fn expression_in(zone: &str, cron: &str) -> String {
             return text.to_owned();
         };
         let items = text.split(',').map(|item| match item.strip_prefix('*') {
-            // With `*` as minute or hour, a rule fires twice in the hour that a clock change repeats. EventBridge fires
-            // only the first time.
+            // Replace `*` in the minute and hour with an explicit range. With `*`, Punctual fires twice in the hour
+            // that a clock change repeats, but EventBridge fires only once.
             Some(step) if place < 2 && zone != "UTC" => format!("{min}-{max}{step}"),
             _ => unwrapped(item, (min, max)).unwrap_or_else(|| item.to_owned()),
         });

@@ -25,7 +25,7 @@ pub use selection::Filters;
 type DaySet = BTreeSet<i64>;
 
 const DAY_MS: i64 = 86_400_000;
-/// The first day after the years that a calendar covers.
+/// The first day that calendars do not support, 2200-01-01.
 const END: i64 = days_from_civil(2200, 1, 1);
 /// A file with too many dates is truncated only if the kept dates cover this many years. Otherwise it is rejected.
 const YEARS_AHEAD: i64 = 10;
@@ -39,7 +39,7 @@ pub struct Holidays {
     pub exclude_dates: Vec<String>,
     /// Working days, and days that match a yearly rule but are not holidays, such as those in `EXDATE`.
     pub include_dates: Vec<String>,
-    /// Lines for the user that show which events were taken.
+    /// Lines of text that tell the user which of the file's events were imported.
     pub events: Vec<String>,
     /// Notes for the user about omitted data.
     pub notes: Vec<String>,
@@ -53,17 +53,18 @@ struct ParsedHolidays {
     days: DaySet,
     workdays: DaySet,
     patterns: BTreeSet<YearlyPattern>,
-    /// The upcoming days of the events, by their action and labels.
+    /// The upcoming days of the file's events, keyed by the event's effect on the calendar and its one-line
+    /// description.
     events: BTreeMap<(Action, String), DaySet>,
     notes: Vec<String>,
 }
 
-/// Converts a holiday file to text. Names in another encoding than UTF-8 do not stop the import.
+/// Decodes a holiday file as text. Holiday names that are not UTF-8 do not stop the import.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> String {
     let mut joined = Vec::with_capacity(bytes.len());
     for &byte in bytes {
-        // An iCalendar line may be folded inside a character (RFC 5545, section 3.1).
+        // Rejoin UTF-8 characters that iCalendar's line folding has split (RFC 5545, section 3.1).
         let fold = match (byte, joined.as_slice()) {
             (0x80..=0xBF, [.., 0x80..=0xFF, b'\r', b'\n', b' ' | b'\t']) => 3,
             (0x80..=0xBF, [.., 0x80..=0xFF, b'\n', b' ' | b'\t']) => 2,
@@ -120,13 +121,13 @@ impl ParsedHolidays {
         }
     }
 
-    /// Records a skipped event without reading its days, which may be malformed.
+    /// Records an event that a filter leaves out, without parsing its dates, which may be malformed.
     fn skip(&mut self, labels: &Labels, is_upcoming: bool) {
         let days = DaySet::from_iter(is_upcoming.then_some(self.today));
         self.add(Action::Skip, labels, &days);
     }
 
-    /// Lists the upcoming events with their next day, and counts the others.
+    /// Builds the summary for the user. It lists each upcoming event with its next date, and counts the past events.
     fn report(&self) -> Vec<String> {
         let upcoming = self
             .events
@@ -168,8 +169,8 @@ impl ParsedHolidays {
         let patterns: Vec<_> = patterns.collect();
         let ruled = |day: &i64| matches(patterns.iter().copied(), *day);
         let mut excluded: Vec<i64> = self.days.iter().copied().filter(|d| !ruled(d)).collect();
-        // Calendar rules have no start year or exceptions, so list the days that they wrongly match. Past years do not
-        // matter.
+        // A calendar's yearly rules have no start year or exceptions, so they can match days that are not holidays.
+        // List those as working days, from this year on.
         let included = (this_year..END).filter(|day| !self.days.contains(day) && ruled(day));
         let included: DaySet = included
             .chain(self.workdays.range(0..END).copied())
@@ -226,7 +227,8 @@ fn compact_date(text: &str) -> Option<i64> {
     day_of(text.get(..4)?, text.get(4..6)?, text.get(6..)?).filter(|_| is_digits)
 }
 
-/// A yearly rule of a calendar, as bit masks. A date matches when all three have its bit.
+/// A yearly rule of a calendar, as bit masks. A date matches if the bits for its month, day of the month and weekday
+/// are all set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct YearlyPattern {
     /// Bit mask of months. January is bit 0.

@@ -61,7 +61,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Value of the label `source`.
+    /// The value of the `source` label on schedules that are imported from this format.
     #[must_use]
     pub const fn label(self) -> &'static str {
         match self {
@@ -85,7 +85,7 @@ pub struct Context<'a> {
     pub time_zone: &'a str,
     /// The user who owns the timers, if they run under `systemctl --user`.
     pub user: Option<&'a str>,
-    /// How long a run of a timer that is not persistent waits for a worker.
+    /// How long a run waits for a worker before it expires. Applies to systemd timers without `Persistent=true`.
     pub wait_for_worker: Millis,
     /// The time zone data for validating rules.
     pub zones: &'a ZoneData,
@@ -100,7 +100,7 @@ pub struct Reading {
     pub entries: Vec<Entry>,
     /// The rejected lines, with the reasons.
     pub refusals: Vec<Refusal>,
-    /// Settings that were not imported, and that no run depends on.
+    /// Settings that were not imported, because Punctual has no equivalent and the jobs can run without them.
     pub left_out: Vec<LeftOut>,
     /// Notes for the user about the whole file.
     pub notes: Vec<String>,
@@ -108,7 +108,7 @@ pub struct Reading {
     pub fates: Vec<Fate>,
 }
 
-/// The outcome of importing one line. If several apply to a line, the last variant wins.
+/// The outcome of importing one line. If several apply, `Refused` overrides `Taken`, which overrides `Ignored`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     /// The line is blank, a comment or a crontab variable, or is listed in [`Reading::left_out`].
@@ -245,7 +245,8 @@ impl Entry {
         self.check(zones, now).map_err(|(_, reason)| reason)
     }
 
-    /// Like `compile`, but the error's flag says whether the only problem is that the rule never fires.
+    /// Like `compile`, but the error also has a boolean, which is true if the only problem is that the rule never
+    /// fires.
     fn check(&self, zones: &ZoneData, now: Timestamp) -> Result<CompiledRule, (bool, String)> {
         let wire = serde_json::from_str(&self.schedule.to_string());
         let wire = wire.map_err(|e| (false, e.to_string()))?;

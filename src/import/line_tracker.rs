@@ -19,7 +19,8 @@ pub(super) type LineRange = RangeInclusive<usize>;
 pub(super) struct ParsedObject {
     /// The source object's name, which becomes the readable part of its schedule ids.
     pub(super) name: String,
-    /// Distinguishes objects with the same name and origin. A Kubernetes namespace is an example.
+    /// Distinguishes objects that have the same name and come from the same machine or cluster. A Kubernetes namespace
+    /// is an example.
     pub(super) scope: String,
     /// The parsed schedules, still without id, queue and labels.
     pub(super) entries: Vec<Entry>,
@@ -93,7 +94,7 @@ impl<'a> LineTracker<'a> {
     }
 
     fn record_error(&mut self, (line, reason): LineError) {
-        // A parser may report an error after the last line.
+        // Clamp the line number, because a parser may report an error past the end of the file.
         let line = line.min(self.lines.len()).max(1);
         let text = self.lines.get(line - 1).map_or("", |(text, _)| text);
         self.reading.refusals.push(Refusal::new(line, text, reason));

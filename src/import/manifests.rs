@@ -48,7 +48,7 @@ pub fn read(text: &str, is_toml: bool) -> Result<Vec<Document>, (Place, String)>
     read_within(text, is_toml, &mut AliasBudget::default())
 }
 
-/// Like [`read`], for one of several files that share a limit on what their aliases expand to.
+/// Like [`read`], for one of several files that share a size limit for expanding YAML aliases.
 ///
 /// # Errors
 /// The first syntax error, or the limit is reached.

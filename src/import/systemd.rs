@@ -192,7 +192,7 @@ impl TimerParser<'_> {
                     "{key}= is not supported in this section; move or remove it"
                 ));
             }
-            // The unknown section's heading has already been rejected.
+            // Ignore settings in an unknown section, because its heading was already reported as an error.
             _ => {}
         }
         Ok(())
@@ -388,7 +388,7 @@ fn span(text: &str) -> Result<Millis, String> {
     }
 }
 
-/// A decimal number such as `1.5`, multiplied by `each`.
+/// Parses a decimal number such as `1.5`, and multiplies it by `each`.
 fn times(number: &str, each: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let scaled: u128 = format!("{whole}{fraction}").parse().ok()?;

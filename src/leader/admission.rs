@@ -1,5 +1,5 @@
 //! Chooses which ready jobs a worker gets next. It shares each queue fairly among tenants, and skips jobs that a limit
-//! or pause blocks, so that the state machine will accept the grants.
+//! or pause blocks, so that the state machine will accept the proposed leases (grants).
 //!
 //! Invariants:
 //! 1. Within a queue, the tenant with the fewest leases per weight goes first. Virtual time breaks ties: each pick
@@ -54,7 +54,8 @@ struct QueueAdmission {
     tenant_order: BTreeSet<TenantSortKey>,
     priority_first: bool,
     granting: u64,
-    /// The value of [`Admission::picks`] when a job was last picked from this queue.
+    /// Sequence number of the last pick from this queue (see [`Admission::picks`]). The least recently served queue has
+    /// the lowest.
     last_pick: u64,
     virtual_time: u64,
     blocked_until: Option<Timestamp>,
@@ -73,7 +74,7 @@ enum WakeTarget {
 
 pub use slot_shares::SlotShares;
 
-/// The filter and remaining budget of a claim while jobs are picked for it.
+/// The filter and remaining limits of a worker's request for jobs, while the leader picks jobs for it.
 #[derive(Debug)]
 pub struct PickRequest<'a> {
     /// Selects the jobs that the worker accepts.
@@ -100,7 +101,7 @@ pub struct Admission {
     wakes: BTreeSet<(Timestamp, WakeTarget)>,
     picked: CircuitBreakerUsage,
     picks: u64,
-    /// Queues that wait for a lease to end anywhere in the cluster.
+    /// Queues that a cluster-wide limit blocks until any lease ends.
     behind_cluster: BTreeSet<QueueNo>,
     under_way: blocked_jobs::GrantsInFlight,
 }
@@ -115,7 +116,7 @@ impl Admission {
                 new.open(memory, *queue, *tenant, ReadyQueue::unread());
             } else if counts.leased > 0 {
                 // Track these leases from now on. If the count were read later, it could already exclude leases whose
-                // end effects are still to arrive, and those would be subtracted twice.
+                // end the leader has not been told about yet, and those would be subtracted twice.
                 new.open(memory, *queue, *tenant, ReadyQueue::empty());
             }
         }
@@ -304,7 +305,8 @@ impl Admission {
         lines.last_pick = self.picks;
         self.picked.add(memory, now, item);
         self.under_way.add(memory, item);
-        // Advance the queue's virtual time. A tenant that returns starts from it, and so gets no credit for being idle.
+        // Advance the queue's virtual time, its fair queueing clock. A tenant that has jobs again starts from this
+        // time, and so gets no credit for being idle.
         let spent = lines
             .tenants
             .get(&item.tenant)
@@ -406,7 +408,7 @@ impl Admission {
         wanted
     }
 
-    /// Whether a page read for `queue` is needed or in progress.
+    /// Whether more of `queue`'s ready jobs need to be read from the store, or are being read.
     #[must_use]
     pub fn is_loading(&self, queue: QueueNo) -> bool {
         self.queues
@@ -431,7 +433,7 @@ impl Admission {
         self.with(queue, tenant, |sharer| sharer.ready.end_page(page));
     }
 
-    /// Whether grants for a tenant are under way.
+    /// Whether any leases for the tenant have been proposed and still await their outcome.
     #[must_use]
     pub fn is_granting(&self, tenant: TenantNo) -> bool {
         self.tenant_granting.contains_key(&tenant)

@@ -24,9 +24,10 @@ const BACKOFF_MAX: u32 = 256;
 pub(crate) struct BatchDelay {
     /// The current wait: the number of commands to collect, and the deadline.
     waits: Option<(usize, Instant)>,
-    /// Doubles when a wait times out, and halves when a wait succeeds.
+    /// Number of log entries to propose without delay after a wait times out. It doubles on each timeout, and halves
+    /// when a wait succeeds.
     backoff: u32,
-    /// Entries until the next wait.
+    /// Number of log entries left to propose without delay.
     skip: u32,
 }
 

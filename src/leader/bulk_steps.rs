@@ -1,5 +1,5 @@
 //! Finds the objects that a bulk operation matches, and builds its next step from one page of them. The operation's
-//! cursor is replicated, so this module keeps no state.
+//! scan position is replicated, so this module keeps no state.
 //!
 //! Invariant: an operation skips objects that, after it started, were created, edited by a user, dead-lettered, or
 //! moved into a state that its filter selects.
@@ -338,8 +338,8 @@ impl<'a> StepBuilder<'a> {
         }
     }
 
-    /// Number of items in the next step: a tenth of a second's worth at the operation's rate, within its remaining
-    /// allowance.
+    /// Number of items in the next step: a tenth of a second's worth at the operation's rate, but no more than
+    /// `remaining_capacity` allows.
     fn batch_size(&self) -> usize {
         use OperationAction::{Cancel, Discard, Replay};
         let by_rate = width::to_usize(self.row.rate_at(self.now).div_ceil(10).into());
@@ -529,7 +529,8 @@ impl<'a> StepBuilder<'a> {
             },
             runs: chains.runs((id.clone(), nominal_at), range.skip_succeeded)?,
         });
-        // The operation ends in a step of its own, so that it can be paused or aborted until its last child has ended.
+        // End the operation in a separate step, so that it can still be paused or aborted until the chain's last run
+        // has ended.
         let next = match times.next() {
             Some(_) => item.cursor(),
             None => range.end().to_vec(),

@@ -1,7 +1,8 @@
 //! Finds the runs that the backfill of a chain needs for one scheduled time.
 //!
-//! These are the named schedule, its descendants, and every further parent that has no successful or open run. The leader
-//! finds them because only it can compute a schedule's times. The state machine then runs them in the order of the chain.
+//! These are the named schedule, its descendants, and any other parent of those that has no successful or open run. The
+//! leader finds them because only it can compute a schedule's times. The state machine then runs them in the order of
+//! the chain.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub(crate) struct ChainReader<'a> {
     pub(crate) replica: &'a Replica,
     pub(crate) rules: &'a RuleCache,
     pub(crate) tenant: (TenantNo, &'a TenantId),
-    /// The current calendar time. Later runs are not backfilled, because they will fire normally.
+    /// The current time as schedule rules see it. Later runs are not backfilled, because they will fire normally.
     pub(crate) now: Timestamp,
 }
 
@@ -34,7 +35,7 @@ impl ChainReader<'_> {
         self.replica.read().schedule(self.tenant.0, id)
     }
 
-    /// The rule that gives a schedule its times.
+    /// Returns the rule that defines a schedule's times. A chained schedule inherits it from the top of its chain.
     pub(crate) fn rule(&self, id: &ScheduleId) -> Result<Option<Arc<CompiledRule>>, Fault> {
         let Some((source, status)) = self.replica.read().time_source(self.tenant.0, id)? else {
             return Ok(None);
@@ -48,7 +49,8 @@ impl ChainReader<'_> {
         Ok(rule.inspect_err(failed).ok())
     }
 
-    /// A schedule's past times within `window` of `at`, newest first, and at most one more than a backfill may run.
+    /// Returns a schedule's past scheduled times within `window` of `at`, newest first. Returns at most one more than a
+    /// backfill may run.
     fn times_near(
         &self,
         id: &ScheduleId,
@@ -115,7 +117,8 @@ impl ChainReader<'_> {
         Ok(found)
     }
 
-    /// The runs for the backfill of `named`. It stops once they exceed the limit, and the state machine then rejects them.
+    /// Returns all runs in the chain that a backfill of `named` needs. Stops once their number exceeds the limit; the
+    /// state machine then rejects the backfill.
     pub(crate) fn runs(
         &self,
         named: ScheduledRun,

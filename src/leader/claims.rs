@@ -1,4 +1,5 @@
-//! Indexes the claims that wait for work, so that the leader can find a claim for a job without trying all of them.
+//! Indexes waiting claims (workers' long-poll requests for jobs), so that the leader can find a claim for a job without
+//! trying all of them.
 //!
 //! Invariants:
 //! 1. Claims with the same queue and filter form a list in order of arrival. Only the first is tried, because the
@@ -20,13 +21,13 @@ use punctual_model::command::outcome::ReportResult;
 use punctual_model::lease::Lease;
 use punctual_state::memory::{LeaseKey, MemoryState};
 
-/// A claim that has just arrived from a worker.
+/// A worker's request for jobs that has just arrived.
 #[derive(Debug)]
 pub struct NewClaim {
     /// Sequence number, in order of arrival.
     pub id: u64,
     pub claim: Claim,
-    /// The encoded reports, moved out of `claim.reports`.
+    /// The worker's reports on earlier jobs, such as completions, moved out of `claim.reports` and encoded.
     pub reports: Vec<EncodedCommand>,
     /// Execution id and fencing token of each lease that the reports end.
     pub ended_leases: Vec<(ExecutionId, u64)>,
@@ -35,7 +36,7 @@ pub struct NewClaim {
     pub reply: Reply<ClaimOutcome>,
 }
 
-/// A claim that is being served.
+/// A worker's request for jobs that has not had its response yet.
 #[derive(Debug)]
 pub struct PendingClaim {
     pub claim: Claim,
@@ -46,11 +47,12 @@ pub struct PendingClaim {
     pub reply: Reply<ClaimOutcome>,
     /// Execution id and fencing token of each lease that the claim's reports end.
     pub ended_leases: Vec<(ExecutionId, u64)>,
-    /// Results of the claim's reports, once they are applied.
+    /// Results of the job reports, such as completions, that the worker sent with this request. Filled in once they are
+    /// applied.
     pub reports: Vec<ReportResult>,
     /// Whether the claim's reports are in flight. The response must wait for their results.
     pub reporting: bool,
-    /// Whether a grant for this claim is in flight.
+    /// Whether leases have been proposed for this request and await their outcome.
     pub granting: bool,
     /// Whether to respond as soon as no report or grant is in flight.
     pub ending: bool,
@@ -159,7 +161,7 @@ impl Claims {
         (earlier.queues == claim.queues && earlier.tenants == claim.tenants).then_some(id)
     }
 
-    /// Claims of a worker.
+    /// Returns the ids of a worker's pending requests for jobs.
     #[must_use]
     pub fn of_worker(&self, worker: &WorkerId) -> Vec<u64> {
         let ids = self.by_worker.get(worker);
@@ -232,7 +234,7 @@ impl Claims {
         Some(waiter)
     }
 
-    /// The first waiters of a queue, one for each filter, in order of arrival.
+    /// For each distinct job filter, returns the oldest claim that waits on `queue`. The result is in order of arrival.
     #[must_use]
     pub fn first_per_filter(&self, queue: &QueueId) -> Vec<u64> {
         let lines = self.lists_for(queue).flat_map(BTreeMap::values);

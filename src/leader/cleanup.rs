@@ -1,9 +1,9 @@
-//! Builds the commands for periodic cleanup: raising the due index's watermarks, expiring history, and ending timed
-//! pauses.
+//! Builds the commands for periodic cleanup: advancing the watermarks (cutoff times before which stored timers count as
+//! deleted), expiring history, and ending timed pauses.
 //!
 //! Invariants:
-//! 1. A watermark is proposed only if a view of the store held no earlier entry. Any entry that the check finds gets a
-//!    timer, so a lost effect delays an entry by at most one check.
+//! 1. A watermark is proposed only if a view of the store held no earlier timer. Any timer that the check finds is
+//!    loaded into memory, so a timer that the leader missed is late by at most one check.
 //! 2. Client-chosen execution ids are deleted with the rows that they point to, in limited steps. A failover can leave
 //!    an id that points to a deleted row, and such an id counts as unused.
 
@@ -34,16 +34,16 @@ use punctual_state::memory::MemoryState;
 use punctual_state::replica::Replica;
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
-/// How often watermarks are checked.
+/// How often to try advancing the cutoff times before which stored timers count as deleted.
 pub const WATERMARK_EVERY: Millis = Millis::secs(20);
 /// How often retention is checked.
 pub const RETENTION_EVERY: Millis = Millis::secs(60);
-/// A watermark moves by at least this, so that an idle cluster writes little.
+/// Minimum amount by which a deletion cutoff for timers advances, so that an idle cluster writes little.
 const WATERMARK_STEP: Millis = Millis::secs(60);
-/// Maximum number of concurrency keys whose parked work is released in one step.
+/// Maximum number of concurrency keys whose waiting jobs are released in one step.
 const PROMOTE_MAX: usize = 50;
-/// Maximum number of holds on pruned resources that one cleanup ends. Each command ends only `HOLDS_AT_ONCE`, because
-/// each hold may delete a hundred old definitions.
+/// Maximum number of resources that one cleanup deletes after their grace period (hold) has ended. Each command handles
+/// only `HOLDS_AT_ONCE`, because each resource may have a hundred old definitions to delete.
 const HOLDS_MAX: usize = 1_000;
 const HOLDS_AT_ONCE: usize = 8;
 /// Rows of history read in one step.
@@ -61,24 +61,24 @@ pub type RemovedCounts = BTreeMap<(QueueNo, ExecutionState), u64>;
 pub struct CleanupResult {
     /// Commands to propose.
     pub commands: Vec<AdminCommand>,
-    /// Due index entries that the scan found, which the leader must set timers for.
+    /// Stored timers that the scan found, which the leader must load into memory.
     pub found: Vec<DueEntry>,
     /// Counts of the executions that the commands delete from the history.
     pub removed: RemovedCounts,
-    /// Where an unfinished retention scan continues, without a pause.
+    /// Where to continue an unfinished scan for expired history. The next scan then starts immediately.
     pub resume: Option<RetentionCursor>,
-    /// How long the history at `resume` has been past its retention.
+    /// How far deletion is behind: the time since the history at `resume` expired.
     pub backlog: Millis,
     /// Whether this is the result of a retention scan.
     pub retention: bool,
     /// After a dead letter scan: when and where the next one starts.
     pub dead_letters: Option<dead_letters::NextCleanupStep>,
-    /// After a job log scan: the delay and the cursors for the next one.
+    /// After a job log scan: the delay and the start keys for the next one.
     pub logs: Option<(Millis, logs::CleanupCursors)>,
 }
 
-/// Checks how far the due index's watermarks may rise. `floors` holds each level's upper limit from the timers in
-/// memory. Blocks on the disk.
+/// Checks how far the cutoffs (watermarks) before which stored timers count as deleted may advance. `floors` holds each
+/// cutoff's upper limit, from the timers in memory. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -186,7 +186,7 @@ pub fn check_retention(
     Ok(swept)
 }
 
-/// The command that counts expired dead letters on their queues.
+/// Builds the command that adds expired dead letters to their queues' counters.
 fn expired_dead_letters(removed: &RemovedCounts) -> Option<AdminCommand> {
     let dead = removed
         .iter()
@@ -258,7 +258,7 @@ fn names(replica: &Replica, chosen: Vec<(TenantNo, String)>) -> Vec<(TenantId, S
     chosen.into_iter().filter_map(name).collect()
 }
 
-/// Whether work is parked at a key that would let one more lease begin.
+/// Whether a concurrency key has waiting jobs and would allow one more lease.
 #[must_use]
 pub fn has_free_slot(memory: &MemoryState, name: &(TenantNo, String)) -> bool {
     let used = memory.key_leased.get(name).copied().unwrap_or(0);
@@ -270,7 +270,7 @@ pub fn has_free_slot(memory: &MemoryState, name: &(TenantNo, String)) -> bool {
     })
 }
 
-/// Builds commands that release parked jobs for up to [`PROMOTE_MAX`] concurrency keys with free slots.
+/// Builds commands that release waiting jobs for up to [`PROMOTE_MAX`] concurrency keys with free slots.
 #[must_use]
 pub fn promotions(memory: &MemoryState) -> Vec<AdminCommand> {
     let keys = memory
@@ -280,7 +280,8 @@ pub fn promotions(memory: &MemoryState) -> Vec<AdminCommand> {
     let commands = keys.filter_map(|((tenant, key), state)| {
         let (tenant, key) = (memory.tenants.get(tenant)?.id.clone(), key.clone());
         Some(match memory.cluster.level() {
-            // Older members only support writing the key's limits again, which can overwrite a concurrent change.
+            // Older nodes lack `PromoteParked`. Rewriting the key's limits also releases waiting jobs, but can
+            // overwrite a concurrent change.
             ..2 => AdminCommand::PutKey(PutKey {
                 tenant,
                 key,

@@ -24,9 +24,11 @@ const HANDOVER_INTERVAL: Millis = Millis::minutes(1);
 const PEER_CLOCK_WAIT: Millis = Millis::secs(3);
 /// Time after boot by which the machine's clock is assumed to be synchronised.
 pub const BOOT_SYNC_TIME: Millis = Millis::minutes(2);
-/// How often trusted time adopts small wall clock changes. Otherwise, years of drift would look like a jump.
+/// How often the reference time, against which the wall clock is checked, adopts small wall clock changes. Otherwise,
+/// years of drift would look like a jump.
 const FOLLOW_EVERY: Millis = Millis::days(1);
-/// Trusted time is saved again when it differs from the saved value by more than this.
+/// The reference time for checking the wall clock is saved again when it differs from the saved value by more than
+/// this.
 const SAVE_THRESHOLD: Millis = Millis::secs(1);
 
 /// The result of comparing this node's clock with those of the other nodes.
@@ -48,12 +50,14 @@ pub trait PeerClocks: Send + Sync + 'static {
     fn compare(&self, wall: Timestamp) -> PeerVerdict;
 }
 
-/// Persists trusted time across process restarts. The `node` crate stores it in the data directory.
+/// Persists trusted time, the reference against which the wall clock is checked, across process restarts. The `node`
+/// crate stores it in the data directory.
 pub trait TrustedTimeStore: Send + Sync + 'static {
-    /// Returns the saved trusted time, or `None` if none was saved since the machine booted.
+    /// Returns the saved reference time for checking the wall clock, or `None` if none was saved since the machine
+    /// booted.
     fn zero(&self) -> Option<Timestamp>;
 
-    /// Saves trusted time. Blocks on the disk.
+    /// Saves the reference time for checking the wall clock. Blocks on the disk.
     fn save(&self, zero: Timestamp);
 }
 
@@ -72,9 +76,11 @@ impl TrustedTimeStore for NoTrustedTimeStore {
 /// How far a wall clock may be off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockLimits {
-    /// `max_clock_skew`: the maximum difference from other nodes' clocks, and the maximum step while leading.
+    /// `max_clock_skew`: the maximum difference from other nodes' clocks, and the largest jump of the wall clock that a
+    /// leader tolerates.
     pub skew: Millis,
-    /// `max_clock_leap`: the maximum difference from trusted time that needs no confirmation.
+    /// `max_clock_leap`: how far the wall clock may differ, without confirmation, from the time expected from the log
+    /// and the monotonic clock.
     pub leap: Millis,
 }
 
@@ -119,15 +125,17 @@ pub struct LogTimeClock {
     peers: Arc<dyn PeerClocks>,
     limits: ClockLimits,
     begun: Millis,
-    /// Trusted time when the monotonic clock was at zero, or `None` if not yet known.
+    /// The reference against which the wall clock is checked ("trusted time"), as its value when the monotonic clock
+    /// was at zero. `None` if not yet known.
     zero: Option<Timestamp>,
-    /// The value of `zero` that was last returned for saving.
+    /// The reference time (`zero`) that was last handed out to be saved to disk.
     kept: Option<Timestamp>,
-    /// When `zero` last followed the wall clock.
+    /// Monotonic time at which the reference time (`zero`) was last adjusted to the wall clock.
     followed: Millis,
-    /// Whether the machine has rebooted since `zero` was saved, and the wall clock has not been accepted since.
+    /// Whether the machine has rebooted since the reference time (`zero`) was saved, and the wall clock has not been
+    /// accepted since.
     is_new_boot: bool,
-    /// The wall clock that an operator confirmed, as its value at monotonic zero.
+    /// The wall clock reading that an operator confirmed, minus the monotonic clock's reading at that moment.
     confirmed: Option<Timestamp>,
     last_handover: Option<Millis>,
     /// The most recently observed replicated time.
@@ -140,7 +148,8 @@ pub struct LogTimeClock {
 }
 
 impl LogTimeClock {
-    /// Creates the clock of a node that is not leading yet. `kept` is the trusted time saved by an earlier process.
+    /// Creates the clock of a node that is not leading yet. `kept` is the reference time for checking the wall clock,
+    /// as saved by an earlier process.
     #[must_use]
     pub fn new(
         clock: Arc<dyn Clock>,
@@ -168,14 +177,14 @@ impl LogTimeClock {
         }
     }
 
-    /// Updates trusted time from replicated time and the other nodes' clocks. Followers call this regularly, so that
-    /// they can check their wall clock if they are elected.
+    /// Updates this node's reference time from the log's latest timestamp and the other nodes' clocks. Followers call
+    /// this regularly, so that they can check their wall clock if they are elected.
     pub fn observe(&mut self, replicated: Timestamp) {
         let (wall, now) = (self.wall(), self.clock.monotonic());
         if self.peers.compare(self.calendar_time(wall)) == PeerVerdict::Agree {
             self.trust(wall.minus(now), now);
         }
-        // The first observed entry has an unknown age, so the saved trusted time is more reliable.
+        // The first log entry seen after startup has an unknown age, so prefer the reference time saved on disk.
         let is_news = match self.seen.replace(replicated) {
             Some(seen) => replicated > seen,
             None => self.zero.is_none(),
@@ -271,16 +280,16 @@ impl LogTimeClock {
         }
     }
 
-    /// Checks whether timestamps may follow the wall clock. A confirmation also moves trusted time to the wall clock.
-    /// It can come from a majority of the cluster's clocks, from an operator, or, on a single node, from a reboot once
-    /// the clock has had time to synchronise.
+    /// Checks whether timestamps may follow the wall clock. A confirmation also moves the reference for future checks
+    /// to the wall clock. It can come from a majority of the cluster's clocks, from an operator, or, on a single node,
+    /// from a reboot once the clock has had time to synchronise.
     fn check_wall_clock(&mut self, wall: Timestamp, now: Millis) -> (bool, PeerVerdict) {
         let zero = wall.minus(now);
         let verdict = self.peers.compare(self.calendar_time(wall));
         let is_told = self
             .confirmed
             .is_some_and(|told| is_near(told, self.calendar_time(zero), self.limits.skew));
-        // Downtime can explain a clock that is ahead of trusted time, but not one that is behind.
+        // Downtime can explain a clock that is ahead of the expected time, but not one that is behind.
         let has_settled = verdict == PeerVerdict::Alone
             && self.is_new_boot
             && now >= BOOT_SYNC_TIME
@@ -330,7 +339,7 @@ impl LogTimeClock {
         self.confirmed = Some(self.clock.wall().minus(self.clock.monotonic()));
     }
 
-    /// Returns trusted time if it has changed enough to be saved again.
+    /// Returns the reference time for checking the wall clock, if it has changed enough to be saved again.
     pub fn take_unsaved(&mut self) -> Option<Timestamp> {
         let zero = self.zero?;
         if self
@@ -352,8 +361,8 @@ impl LogTimeClock {
         }
     }
 
-    /// The current time for the purpose of deleting history. It exceeds trusted time by at most `max_clock_leap`, even
-    /// if replicated time has jumped further.
+    /// The current time for the purpose of deleting history. It exceeds the time expected from the monotonic clock by
+    /// at most `max_clock_leap`, even if replicated time has jumped further.
     pub fn retained_until(&mut self) -> Timestamp {
         let now = self.clock.monotonic();
         let bound = self.trusted(now).plus(self.limits.leap);

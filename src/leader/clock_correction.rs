@@ -1,8 +1,8 @@
 //! Recomputes the due times of schedules and executions after a clock correction.
 //!
 //! Invariants:
-//! 1. Each row records the clock offset that it uses, so the scan needs no cursor. A new leader starts again and skips
-//!    finished rows.
+//! 1. Each row records the clock offset that it uses, so the scan need not save its position. A new leader starts again
+//!    and skips finished rows.
 //! 2. Nothing fires early meanwhile. A row that becomes due under an old offset is recomputed instead of fired.
 //! 3. One page is in flight at a time, at the priority of API requests.
 
@@ -83,8 +83,8 @@ async fn retime_all(
     Ok(())
 }
 
-/// Submits commands. Returns `Some(false)` if any was rejected because its row had changed, and `None` if leadership
-/// ended.
+/// Submits commands. Returns `Some(false)` if any was rejected because its schedule or execution had changed, and
+/// `None` if leadership ended.
 async fn submit(
     shared: &SharedLeaderState,
     leadership: u64,
@@ -113,7 +113,8 @@ fn pack(command: Command) -> Result<EncodedCommand, Fault> {
     EncodedCommand::encode(&Envelope::leader(command)).map_err(Fault::invariant)
 }
 
-/// Returns the commands for the first page of `range`, and the remaining range. Blocks on the disk.
+/// Returns the commands that recompute due times for the first page of `range`, and the remaining range. Blocks on the
+/// disk.
 fn page(
     shared: &SharedLeaderState,
     range: KeyRange,

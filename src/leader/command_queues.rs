@@ -21,10 +21,10 @@ pub const BYTES_SOFT: usize = 128 * 1024;
 pub const WEIGHT_MAX: usize = 1_024;
 /// When both queues are full, API commands get `1 / API_SHARE` of each entry's limits.
 const API_SHARE: usize = 4;
-/// Number of queued commands needed for a second entry in flight. Fewer commands finish sooner if they wait and share
-/// one entry, because each entry wakes about six threads.
+/// Number of queued commands needed to propose a second log entry while one is uncommitted. Fewer commands finish
+/// sooner if they wait and share one entry, because each entry wakes about six threads.
 const SECOND_ENTRY_MIN: usize = 16;
-/// Number of queued commands needed for more than two entries in flight.
+/// Number of queued commands needed to propose another log entry while two or more are uncommitted.
 const FURTHER_ENTRY_MIN: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -115,7 +115,7 @@ impl<O> CommandQueues<O> {
     }
 
     /// Whether to propose an entry now, with `under_way` entries already in flight. With none in flight, one command is
-    /// enough. Otherwise more must be queued, so that entries grow with the load.
+    /// enough. Otherwise waits until enough commands are queued, so that each Raft entry carries more under load.
     #[must_use]
     pub fn should_propose(&self, under_way: usize, max: usize) -> bool {
         if self.is_empty() || under_way >= max {

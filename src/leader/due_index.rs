@@ -1,9 +1,11 @@
-//! Keeps the next few minutes of the due index in memory, and reads further entries ahead from the store.
+//! Keeps the next few minutes of the due index (the stored timers) in memory, and reads further entries ahead from the
+//! store. The index is divided into *levels*, by how far ahead each timer was set.
 //!
 //! Invariants:
-//! 1. Every stored entry earlier than its level's [`DueIndex::loaded_until`] is in memory, at or after its tenant's
-//!    spill cursor, or in a page that is being read. That time is raised before the page's snapshot is taken, and
-//!    effects add entries before it. So either the page or an effect delivers an entry that is written meanwhile.
+//! 1. Every stored entry earlier than its level's [`DueIndex::loaded_until`] is in memory, left out for lack of space
+//!    (see 3), or in a page that is being read. That time is raised before the page's snapshot is taken, and the state
+//!    machine reports new entries that are due before it. So either the page or such a report delivers an entry that is
+//!    written meanwhile.
 //! 2. Adding an entry is idempotent. Its level, time, tenant, kind and id identify it.
 //! 3. Memory holds only a tenant's earliest entries, up to [`DueIndex::tenant_max`]. A *spill cursor* marks where the
 //!    rest begin. Reading resumes there once the entries in memory have been processed.
@@ -21,21 +23,22 @@ use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 
 pub use scan::{DuePage, DueScan, PAGE_ENTRIES};
 
-/// How far ahead the index is read. Must be within the timing wheel's range.
+/// How far ahead stored timers are loaded into memory. Must be within the timing wheel's range.
 pub const AHEAD: Millis = Millis::minutes(5);
-/// Reading resumes when the loaded entries reach less than this far ahead.
+/// More timers are loaded when those in memory cover less than this much time ahead.
 pub const AHEAD_LOW: Millis = Millis::minutes(4);
-/// Maximum number of entries in memory for one tenant.
+/// Maximum number of timers in memory for one tenant.
 const TENANT_MAX: usize = 50_000;
-/// Number of entries that each tenant may always have in memory.
+/// Number of timers that each tenant may always have in memory.
 const TENANT_MIN: usize = 500;
-/// Target for the total number of entries in memory. Each tenant's limit is derived from it.
+/// Target for the total number of timers in memory. Each tenant's limit is derived from it.
 const TOTAL_MAX: usize = 1_000_000;
-/// While memory holds fewer entries than this, a tenant may exceed its share. Reading a burst in small parts is slow,
-/// because each read starts at the burst's time and scans the tombstones of the entries that have fired.
+/// While memory holds fewer timers than this, a tenant may exceed its share. Loading many simultaneous timers in small
+/// parts is slow, because each read starts at their due time and scans the tombstones of those that have fired.
 const SPARE_BELOW: usize = TOTAL_MAX / 4;
 
-/// Maximum number of spill cursors that one call of `begin_refill` checks.
+/// Maximum number of timer backlogs (a tenant's timers that did not fit in memory) that one call of `begin_refill`
+/// checks.
 const SPILLS_STEP: usize = 16;
 
 #[derive(Debug)]
@@ -57,13 +60,15 @@ pub struct DueIndex {
     occurrences: BTreeMap<Timestamp, usize>,
     loaded_until: [Timestamp; Level::ALL.len()],
     spills: BTreeMap<(TenantNo, Level), Timestamp>,
-    /// The spill cursor that was checked last. Cursors are checked round-robin.
+    /// The backlog in `spills` that was checked last. Backlogs of timers that did not fit in memory are checked
+    /// round-robin.
     spill_turn: (TenantNo, Level),
     tenant_max: usize,
 }
 
 impl DueIndex {
-    /// Creates an index with nothing loaded. No stored entry is earlier than its level's watermark.
+    /// Creates an index with no timers loaded. Loading starts at `watermarks`, the times before which the store has no
+    /// timers.
     #[must_use]
     pub fn new(now: Timestamp, watermarks: [Timestamp; Level::ALL.len()], tick: Millis) -> Self {
         Self {
@@ -104,13 +109,13 @@ impl DueIndex {
         self.len == 0
     }
 
-    /// Number of tenant and level pairs whose entries do not all fit in memory.
+    /// Number of backlogs of timers that did not fit in memory. A tenant can have one for each [`Level`] of the index.
     #[must_use]
     pub fn spill_count(&self) -> usize {
         self.spills.len()
     }
 
-    /// The time up to which the entries of `level` are loaded.
+    /// Returns the time up to which timers are loaded from the index partition `level`.
     #[must_use]
     pub fn loaded_until(&self, level: Level) -> Timestamp {
         self.loaded_until
@@ -119,7 +124,7 @@ impl DueIndex {
             .unwrap_or(Timestamp::MIN)
     }
 
-    /// Whether more should be read ahead at `now`.
+    /// Whether the timers in memory end so soon after `now` that more should be loaded.
     #[must_use]
     pub fn is_low(&self, now: Timestamp) -> bool {
         let wanted = now.plus(AHEAD_LOW);
@@ -142,14 +147,15 @@ impl DueIndex {
         scans
     }
 
-    /// Makes the next fill read again from the watermarks. Used after effects were lost.
+    /// Makes the next read reload all timers, starting at `watermarks`. Used after the leader has missed updates from
+    /// the state machine.
     pub fn reload_from(&mut self, watermarks: [Timestamp; Level::ALL.len()]) {
         self.loaded_until = watermarks;
         self.spills.clear();
     }
 
-    /// Looks for a tenant whose entries did not all fit in memory, and that now has free space or holds entries later
-    /// than those left out. Returns the scan to run. Take the snapshot only after this call.
+    /// Finds a tenant whose timers did not all fit in memory and should be loaded now, because there is space again or
+    /// they are earlier than timers in memory. Returns the scan to run. Take the store snapshot only after this call.
     pub fn begin_refill(&mut self) -> Option<DueScan> {
         for _ in 0..SPILLS_STEP.min(self.spills.len()) {
             let after = (Bound::Excluded(self.spill_turn), Bound::Unbounded);
@@ -312,8 +318,8 @@ impl DueIndex {
         self.wheel.next_at()
     }
 
-    /// The highest watermark of `level` that the entries in memory allow. The store is checked too before the watermark
-    /// moves.
+    /// Returns the time before which the index partition `level` has no pending timer, judging from memory. The store
+    /// is checked too before earlier timers are treated as deleted.
     #[must_use]
     pub fn floor(&self, level: Level) -> Timestamp {
         let mut floor = self.loaded_until(level);
@@ -334,7 +340,7 @@ impl DueIndex {
     }
 }
 
-/// The smallest possible entry of a level at or after `at`.
+/// Returns a range bound that sorts before all timers of `level` that are due at or after `at`.
 fn bound_of(level: Level, at: Timestamp) -> DueEntry {
     DueEntry {
         key: DueKey { level, at },
@@ -344,7 +350,7 @@ fn bound_of(level: Level, at: Timestamp) -> DueEntry {
     }
 }
 
-/// The latest entry that is still in the wheel.
+/// Returns the tenant's latest timer that has not fired yet.
 fn last_waiting(held: &TenantEntries) -> Option<Arc<DueEntry>> {
     let mut last: Option<&Arc<DueEntry>> = None;
     for level in Level::ALL {
@@ -353,7 +359,7 @@ fn last_waiting(held: &TenantEntries) -> Option<Arc<DueEntry>> {
             bound_of(level, Timestamp::MAX),
         );
         let range = (Bound::Included(&from), Bound::Included(&to));
-        // Entries in progress come first, so if any entry of a level is waiting, its last one is.
+        // Timers that have fired sort before waiting ones, so only the last timer in the range needs checking.
         let of_level = held.range::<DueEntry, _>(range).next_back();
         if let Some((entry, DueEntryState::Waiting(_))) = of_level
             && last.is_none_or(|l| entry.key.at > l.key.at)

@@ -16,10 +16,12 @@ use punctual_model::command::admin::{AdminCommand, RaiseLevel};
 use punctual_model::command::{Command, Envelope};
 use punctual_raft::Consensus;
 
-/// Maximum age of a member's reported level. A node that is silent for longer may return with another version.
+/// Maximum age of a node's report of the feature level that it supports. A node that is silent for longer may return
+/// with another version.
 const REPORT_AGE_MAX: Millis = Millis::secs(5);
 
-/// The highest level that all members support, or `None` if one has not reported recently. `now` is monotonic time.
+/// The highest feature level that all members support, or `None` if one has not reported recently. `now` is monotonic
+/// time.
 fn common_level(consensus: &dyn Consensus, now: Millis) -> Option<u16> {
     let status = consensus.status();
     let said = consensus.peer_clocks();

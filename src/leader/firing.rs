@@ -1,5 +1,5 @@
-//! Turns due entries into commands, fairly across tenants. Due executions are combined into a few large commands, and
-//! due schedules are read and planned in batches by background tasks.
+//! Turns timers that have fired into commands, fairly across tenants. Due executions are combined into a few large
+//! commands, and due schedules are read and planned in batches by background tasks.
 //!
 //! Invariants:
 //! 1. Each schedule has at most one command in flight.
@@ -35,7 +35,7 @@ use punctual_store::{Family, keys};
 /// Maximum number of executions in flight in `ProcessDue` commands. With more, a burst becomes ready much faster than
 /// workers take it, and its rows leave the write-back buffer before they are leased.
 pub const ITEMS_IN_FLIGHT: usize = 500;
-/// Maximum number of batch steps in flight.
+/// Maximum number of commands in flight that advance a batch of jobs.
 const BATCHES_IN_FLIGHT: usize = 2;
 /// Maximum number of schedules being planned or fired at once.
 pub const SCHEDULES_IN_FLIGHT: usize = 512;
@@ -51,7 +51,7 @@ pub type ScheduleKey = (TenantNo, ScheduleId);
 #[derive(Clone, Debug)]
 pub struct PlanTask {
     pub owner: ScheduleKey,
-    /// The due entry that triggered the check, or `None` if an API request triggered it.
+    /// The timer that triggered the check, or `None` if an API request triggered it.
     pub entry: Option<Arc<DueEntry>>,
 }
 
@@ -65,7 +65,7 @@ pub struct PlannedFiring {
 
 #[derive(Debug, Default)]
 struct ScheduleInFlight {
-    /// Entries that became due while the schedule was being planned or fired.
+    /// Timers that became due while the schedule was being planned or fired.
     entries: Vec<Arc<DueEntry>>,
     /// Requests that wait until the schedule has no due work left.
     waiters: Vec<Reply<()>>,
@@ -76,7 +76,8 @@ struct ScheduleInFlight {
 pub struct FiringQueue {
     items: FairQueue<Arc<DueEntry>>,
     items_in_flight: usize,
-    /// A step of a batch can be as heavy as a whole command of other items, so each is a command of its own.
+    /// Due timers of job batches. Each gets its own command, because advancing one batch can cost as much as a full
+    /// command of other timers.
     batches: FairQueue<Arc<DueEntry>>,
     batches_in_flight: usize,
     schedules: FairQueue<PlanTask>,
@@ -85,7 +86,7 @@ pub struct FiringQueue {
 }
 
 impl FiringQueue {
-    /// Queues a due entry. Returns it as an error if its schedule id is invalid.
+    /// Queues a timer that has fired. Returns it as an error if its schedule id is invalid.
     pub fn push(&mut self, entry: Arc<DueEntry>) -> Result<(), Arc<DueEntry>> {
         match entry.kind {
             DueKind::Batch => self.batches.push(entry.tenant, entry),
@@ -124,7 +125,7 @@ impl FiringQueue {
             && self.busy.is_empty()
     }
 
-    /// Number of queued due entries, excluding batches.
+    /// Number of fired timers that wait to be processed, excluding those of job batches.
     #[must_use]
     pub fn backlog(&self) -> usize {
         self.items.len() + self.schedules.len()
@@ -191,8 +192,8 @@ impl FiringQueue {
         tasks
     }
 
-    /// Finishes one planning round of a schedule, and returns the due entries that are done. Another round follows if
-    /// more entries became due, or if `again` is set and a request is waiting for the schedule.
+    /// Finishes one planning round of a schedule, and returns the timers that it has handled. Another round follows if
+    /// more timers became due, or if `again` is set and a request is waiting for the schedule.
     pub fn decided(&mut self, task: PlanTask, again: bool) -> Vec<Arc<DueEntry>> {
         let mut done: Vec<Arc<DueEntry>> = task.entry.into_iter().collect();
         let Some(busy) = self.busy.get_mut(&task.owner) else {
@@ -360,8 +361,8 @@ impl PlanContext {
         let now = self.corrections.shown(now);
         let mut fire = planner::plan_fire(schedule, status, &rule, now, held)?;
         if !feature::PACED_CATCH_UP.is_in(self.level) {
-            // Older members cannot decode this field. The remaining occurrences are evaluated again, and all of them
-            // still run.
+            // Older nodes cannot decode `catching_up`, so clear it. The remaining missed occurrences are then evaluated
+            // again, and all of them still run.
             fire.catching_up = None;
         }
         Some(ScheduleCommand::Fire(fire))

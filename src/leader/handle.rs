@@ -1,5 +1,5 @@
 //! Provides [`Leader`], the handle through which the rest of the node uses this crate. It exists on followers too. It
-//! starts the leader's event loop, and passes requests and the state machine's effects to it.
+//! starts the leader's event loop, and passes requests and the state machine's change notifications (effects) to it.
 //!
 //! Invariants:
 //! 1. Encoding, waiting and reading payloads happen in the caller's task, not in the event loop.
@@ -87,13 +87,13 @@ impl LeaderSettings {
 pub struct LeaderDependencies {
     /// The Raft log.
     pub consensus: Arc<dyn Consensus>,
-    /// The replicated state. [`Leader::start`] subscribes to its effects.
+    /// The replicated state. [`Leader::start`] subscribes to its changes.
     pub replica: Arc<Replica>,
     /// Tasks, clock, randomness.
     pub runtime: Arc<dyn Runtime>,
     /// Compares this node's clock with those of the other nodes.
     pub peers: Arc<dyn PeerClocks>,
-    /// Persists trusted time across restarts.
+    /// Saves the reference time, against which the wall clock is checked, across restarts.
     pub time_store: Arc<dyn TrustedTimeStore>,
     /// Called when this node is elected and cannot lead.
     pub on_unfit: Box<dyn Fn() + Send + Sync>,
@@ -130,7 +130,7 @@ impl SharedLeaderState {
         }
     }
 
-    /// The feature level of the cluster, as applied here.
+    /// Returns the cluster's feature level (the version of its stored data), according to this node's state.
     pub(super) fn level(&self) -> u16 {
         self.replica.memory().cluster.level()
     }
@@ -165,8 +165,8 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Starts the task that runs the event loop whenever this node is the Raft leader, and subscribes to the replica's
-    /// effects.
+    /// Starts the task that runs the event loop whenever this node is the Raft leader, and subscribes to changes of the
+    /// replicated state.
     #[must_use]
     pub fn start(parts: LeaderDependencies) -> Arc<Self> {
         let clock = LogTimeClock::new(
@@ -210,7 +210,7 @@ impl Leader {
         })
     }
 
-    /// Simulates the loss of effects.
+    /// Simulates the leader missing updates from the state machine.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn lose_effects(&self) {
         self.shared.inbox.lose_effects();
@@ -274,9 +274,9 @@ impl Leader {
         await_response(self.shared.send(message, receive)).await
     }
 
-    /// Waits until log time has reached `until` and everything due by then has been fired, skipped or expired. Returns
-    /// the next time at which a rate limit or pause releases more work. Meant for the development clock: a steady
-    /// stream of due work can delay it for a long time.
+    /// Waits until the cluster's clock has reached `until` and everything due by then has been fired, skipped or
+    /// expired. Returns the next time at which a rate limit or pause releases more work. Meant for the development
+    /// clock: a steady stream of due work can delay it for a long time.
     pub async fn caught_up(&self, until: Timestamp) -> Result<Option<Timestamp>, Unavailable> {
         let (reply, receive) = oneshot::channel();
         await_response(self.shared.send(Message::CatchUp { until, reply }, receive)).await
@@ -348,7 +348,7 @@ impl Leader {
         Ok(reported)
     }
 
-    /// Resolves when the execution is final, or when `wait` has passed (`false`).
+    /// Waits up to `wait` for the execution to finish. Returns `false` on timeout.
     pub async fn wait_final(
         &self,
         tenant: TenantNo,
@@ -377,7 +377,7 @@ impl Leader {
         }
     }
 
-    /// The current log time, which is the timestamp that the next entry would get. Used for remaining times and
+    /// The cluster's current time: the timestamp that the next log entry would get. Used for remaining times and
     /// previews.
     #[must_use]
     pub fn now(&self) -> Timestamp {

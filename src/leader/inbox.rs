@@ -1,5 +1,5 @@
-//! Queues requests, effects and results of background tasks for the leader's event loop. The loop takes everything at
-//! once, in an order that is deterministic in the simulation.
+//! Queues requests, effects (change notifications from the state machine) and results of background tasks for the
+//! leader's event loop. The loop takes everything at once, in an order that is deterministic in the simulation.
 //!
 //! Invariants:
 //! 1. While the node is not leading, the inbox is closed and callers get `NotLeader` immediately.
@@ -30,7 +30,7 @@ use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::{Effect, ReadyItem};
 use punctual_model::command::schedules::Replan;
 
-/// Maximum number of effects in the inbox.
+/// Maximum number of queued change notifications from the state machine.
 pub const EFFECTS_MAX: usize = 500_000;
 
 /// The channel for a request's response.
@@ -62,7 +62,7 @@ pub enum Message {
         worker: WorkerId,
         leases: Vec<LeaseIdentity>,
     },
-    /// Renewals and reports.
+    /// A worker's lease renewals and job results.
     Report {
         commands: Vec<EncodedCommand>,
         reply: Reply<WorkerReportOutcome>,
@@ -81,7 +81,7 @@ pub enum Message {
     },
     /// A worker is draining, so its waiting claims must end.
     Drain(WorkerKey),
-    /// A worker signs off.
+    /// A worker is shutting down, so its leases must be released.
     SignOff {
         worker: WorkerId,
         /// The tenants and queues whose leases are released.
@@ -89,17 +89,17 @@ pub enum Message {
         /// Receives the number of released leases.
         reply: Reply<u32>,
     },
-    /// A page of the due index.
+    /// A page of timers that a background task has read from the store.
     DuePage(DuePage),
-    /// The rows of a burst were read ahead.
+    /// A background task has prefetched the rows for many timers that are due together.
     BurstRead,
     /// Pages of ready queues, with the value of `queue_generation` when the read started.
     ReadyPages(u64, Vec<TenantQueuePage>),
-    /// Executions that are parked at a concurrency key and that a waiting worker can run.
+    /// Executions from a concurrency key's waiting list that a polling worker can run.
     Parked(Vec<ReadyItem>),
-    /// Schedules were planned.
+    /// A background task has computed the commands that fire due schedules.
     Planned(Vec<PlannedFiring>),
-    /// A background task has computed the next batch of new schedule plans.
+    /// A background task has recomputed some schedules' next occurrences after a calendar or time zone change.
     Replanned(ReplanPass, Vec<Replan>),
     /// The next step of a bulk operation, or `None` if it has nothing to do now.
     Step(OperationId, Option<StepOperation>),
@@ -122,11 +122,11 @@ struct InboxState {
 /// Everything taken from the inbox in one call.
 #[derive(Debug, Default)]
 pub struct InboxContents {
-    /// Effects in log order.
+    /// Change notifications from the state machine, in log order.
     pub effects: Vec<Effect>,
-    /// In the order of arrival.
+    /// Requests and results of background tasks, in order of arrival.
     pub messages: VecDeque<Message>,
-    /// Whether effects were dropped since the inbox was last emptied.
+    /// Whether change notifications from the state machine were dropped since the inbox was last emptied.
     pub overflowed: bool,
 }
 
@@ -148,7 +148,8 @@ impl Inbox {
         };
     }
 
-    /// Drops queued effects, because the state that the leader has just read already includes them. Keeps the messages.
+    /// Drops the queued change notifications, because the state that the leader has just read already includes them.
+    /// Keeps the messages.
     pub fn forget_effects(&self) {
         if planted("effects_replayed_twice") {
             return;
@@ -197,8 +198,8 @@ impl Inbox {
         Ok(())
     }
 
-    /// Adds effects, or drops them if the inbox is closed or full. There is no need to wake the event loop: it proposed
-    /// the entry, so the result that follows wakes it.
+    /// Queues the state machine's change notifications, or drops them if the inbox is closed or full. There is no need
+    /// to wake the event loop: it proposed the log entry, so the entry's result wakes it.
     pub fn deliver(&self, effects: Vec<Effect>) {
         let mut state = self.state.lock();
         if !state.open {
@@ -211,7 +212,8 @@ impl Inbox {
         }
     }
 
-    /// Notes that effects were lost (the state was replaced).
+    /// Tells the event loop that it has missed state changes and must reload, for example after a snapshot replaced the
+    /// state.
     pub fn lose_effects(&self) {
         self.state.lock().overflowed = true;
         self.notify.notify_one();

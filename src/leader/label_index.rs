@@ -1,6 +1,7 @@
-//! Paces the passes that build and drop label indexes.
+//! Paces the background scans that build and drop label indexes.
 //!
-//! The position of each pass is replicated, so a new leader continues it. One step is under way at a time, and tenants take turns.
+//! The position of each scan is replicated, so a new leader continues it. One step is under way at a time, and tenants
+//! take turns.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 
 /// Pause between steps, which leaves most of the log's throughput to other work.
 const BETWEEN_STEPS: Duration = Duration::from_millis(10);
-/// How often to look for a pass when there is none, and when to repeat a step that had no effect.
+/// How often to check for indexing work while idle. Also the delay before repeating a step that made no progress.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// Decides when to propose the next step, and for which tenant.

@@ -63,7 +63,7 @@ const STALL: Millis = Millis::secs(1);
 const QUORUM_LOST: Millis = Millis::secs(2);
 /// Delay before the node tries to lead again in the same Raft term.
 const RETRY: Duration = Duration::from_millis(200);
-/// How often a follower samples log time and the other nodes' clocks.
+/// How often a follower samples the log's latest timestamp and the other nodes' clocks.
 const OBSERVE: Duration = Duration::from_secs(1);
 
 /// The reason why this node stopped leading.
@@ -140,7 +140,7 @@ async fn lead_term(shared: &Arc<SharedLeaderState>, term: u64) -> StepDownReason
     ended
 }
 
-/// Returns the log index, outcomes and log time of a committed batch.
+/// Returns the log index, outcomes and timestamp of a committed batch.
 fn outcomes_of(committed: CommittedProposal) -> Result<(u64, Vec<Outcome>, Timestamp), Fault> {
     let answer = committed
         .result
@@ -171,8 +171,8 @@ struct Leadership {
 impl Leadership {
     fn rebuild(shared: &Arc<SharedLeaderState>, number: u64) -> Result<Self, Fault> {
         let memory = shared.replica.memory();
-        // The previous leader's entries may have been applied since the inbox opened. The state already reflects their
-        // effects.
+        // The previous leader's entries may have been applied since the inbox opened. The state just read includes
+        // them, so drop their change notifications.
         shared.inbox.forget_effects();
         start::check_zones(shared, &memory)?;
         let term = TermContext::new(shared, number, &memory);
@@ -268,14 +268,16 @@ impl Leadership {
         self.watch_quorum();
     }
 
-    /// Ends leadership if the clock must be checked again, which only happens when leadership starts.
+    /// Ends leadership if the wall clock needs to be validated again, because that validation only runs when leadership
+    /// starts.
     fn watch_clock(&mut self) {
         if self.term.shared.clock.lock().is_outdated() {
             tracing::warn!(
                 "the leader is reinitialising to compare its wall clock with the other nodes' clocks again"
             );
             self.term.ended = Some(StepDownReason::Deposed);
-            // Do not save trusted time now. It may include a jump that the next leader turns into a clock correction.
+            // Do not save the clock's reference time now. It may include a jump that the next leader turns into a clock
+            // correction.
             return;
         }
         self.term.shared.save_trusted_time();
@@ -325,7 +327,7 @@ impl Leadership {
         }
     }
 
-    /// Whether everything due by now is decided and its entries are applied.
+    /// Whether all work that is due by now has been processed, and the resulting log entries are applied.
     fn has_caught_up(&self) -> bool {
         self.scheduler.has_fired_all(&self.term)
             && self.maintenance.is_cleanup_done(&self.term)
@@ -363,7 +365,8 @@ impl Leadership {
         wake.max(now)
     }
 
-    /// Time until log time reaches `at`. At least one millisecond, because clocks are truncated to milliseconds.
+    /// Time until the cluster's clock reaches `at`. At least one millisecond, because clocks are truncated to
+    /// milliseconds.
     fn until(&self, at: Timestamp) -> std::time::Duration {
         at.since(self.term.now).max(Millis(1)).to_duration()
     }

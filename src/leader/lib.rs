@@ -103,7 +103,7 @@ pub struct Claim {
     pub labels: BTreeMap<String, String>,
     /// Time within which the worker must confirm that a job has started.
     pub start_confirmation: Option<Millis>,
-    /// The same, for last attempts only.
+    /// Like `start_confirmation`, but applies only to a job's last allowed attempt.
     pub last_attempt_confirmation: Option<Millis>,
     /// Reports on earlier leases. They are applied first, in the same log entry as the grant if work is available.
     pub reports: Vec<ReportItem>,
@@ -124,7 +124,7 @@ pub struct ClaimOutcome {
     pub leases: Vec<Granted>,
     /// Separately stored payloads, in the order of `leases`. `None` means that the payload is inline.
     pub bodies: Vec<Option<Vec<u8>>>,
-    /// Results of the claim's reports.
+    /// Results of the job reports, such as completions, that the worker sent with its claim.
     pub reports: Vec<ReportResult>,
     /// The leases are those of an earlier claim with the same request id.
     pub replayed: bool,
@@ -132,7 +132,7 @@ pub struct ClaimOutcome {
     pub drain: bool,
     /// How long to wait before the next claim.
     pub poll_after: Millis,
-    /// Log time of the response.
+    /// The cluster's time when the response was built.
     pub now: Timestamp,
     /// When each lease ends unless it is renewed, in the order of `leases`.
     pub deadlines: Vec<Timestamp>,
@@ -145,7 +145,7 @@ pub struct WorkerReportOutcome {
     pub results: Vec<ReportResult>,
     /// Whether the worker should stop claiming.
     pub drain: bool,
-    /// Log index of the entry.
+    /// Index of the log entry that applied the reports.
     pub index: u64,
 }
 
@@ -169,6 +169,6 @@ pub struct KnownWorker {
     pub has_claimed: bool,
     /// Whether the worker was told to stop claiming.
     pub draining: bool,
-    /// The filter of the worker's last claim.
+    /// The job kinds, labels and tenants that the worker last asked for.
     pub filter: ready_queue::ClaimFilter,
 }

@@ -134,7 +134,7 @@ pub struct MetricsRecorder {
     lateness: Mutex<LatenessHistograms>,
     pub outcomes: Mutex<OutcomeMetrics>,
     pub hour: Mutex<RecentActivity>,
-    /// Due time of the oldest occurrence that waits.
+    /// Due time of the oldest schedule occurrence that has not been fired or skipped yet.
     pub oldest_due: Mutex<Option<Timestamp>>,
 }
 

@@ -141,7 +141,7 @@ impl OutcomeMetrics {
         self.since.get_or_insert(term);
     }
 
-    /// Counts the outcomes in the effects of an applied entry.
+    /// Counts the attempts, executions and skipped occurrences that an applied log entry reports as ended.
     pub fn record(&mut self, entry: Position, effects: &[Effect]) {
         let is_own = entry.leader == self.node && self.since.is_some_and(|t| t <= entry.term);
         if !is_own {
@@ -273,7 +273,8 @@ mod tests {
         }
     }
 
-    /// An alert on `increase()` misses the first event of a series that starts at 1.
+    /// Every series must start at 0, because an alert on `increase()` misses the first event of a series that starts
+    /// at 1.
     #[test]
     fn every_outcome_and_reason_has_a_series_before_it_happens() {
         for reason in FinalReason::ALL {
@@ -319,7 +320,7 @@ mod tests {
         }
         assert_eq!(ends.queues.len(), QUEUES_MAX);
         assert_eq!(ends.others[&SKIP], 400);
-        // None of these queues exists.
+        // None of these queues exists in the state, so their counts move to `_other`.
         let all = ends.list(&MemoryState::default());
         assert_eq!(ends.others[&SKIP], 600);
         assert_eq!(all.len(), EXPECTED.len());

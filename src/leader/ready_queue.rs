@@ -42,9 +42,9 @@ use punctual_model::policy::Preference;
 const PAGE: usize = 256;
 /// Maximum number of rows scanned for a page. Each page that adds no jobs makes the next one four times as large.
 const PAGE_MAX: usize = 65_536;
-/// Number of jobs that a ready queue caches, divided among its classes.
+/// Number of jobs that a ready queue caches, divided among its groups of similar jobs ([`JobClass`]).
 const CACHE_CAPACITY: usize = 2_048;
-/// Number of jobs that each class may cache, however many classes there are.
+/// Number of jobs that each group of similar jobs ([`JobClass`]) may cache, however many groups there are.
 const CLASS_CAPACITY_MIN: usize = 8;
 /// Maximum number of changes recorded during a page read. With more, the page is read again.
 const CHANGES_MAX: usize = 4_096;
@@ -52,7 +52,7 @@ const CHANGES_MAX: usize = 4_096;
 /// A job's position in a ready queue: rank (9 − priority), time and execution id.
 pub type QueuePosition = (u8, Timestamp, ExecutionId);
 
-/// The reason why one class of jobs is blocked while others may run.
+/// The reason why some of a queue's jobs are blocked while others may run.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClassBlocker {
     /// A pause, throttle or circuit breaker on this job kind.
@@ -77,7 +77,7 @@ struct JobClass {
     prefers: Option<Box<Preference>>,
     /// The priority rank. Set only if waiting time matters, which is with ageing or preferred workers.
     rank: Option<u8>,
-    /// A concurrency key that has limits, or had some when the class was made.
+    /// The jobs' concurrency key, if it has limits or had some when this group of jobs was created.
     key: Option<String>,
 }
 
@@ -103,13 +103,13 @@ impl ReadBoundary {
     }
 }
 
-/// The first jobs of one class, cached in memory.
+/// The cached first jobs of one class: a group with the same kind, required labels and limited concurrency key.
 #[derive(Debug, Default)]
 struct ClassCache {
     items: BTreeMap<QueuePosition, LineValue>,
     boundary: ReadBoundary,
     held: Option<ClassBlocker>,
-    /// Position of the job that represents this class in [`ReadyQueue::heads`].
+    /// Position of this group's first job, under which the group is listed in [`ReadyQueue::heads`].
     head: Option<QueuePosition>,
 }
 
@@ -118,21 +118,23 @@ struct PendingPageRead {
     from: ReadBoundary,
     offered: Vec<ReadyJob>,
     withdrawn: BTreeSet<QueuePosition>,
-    /// Whether the page must be discarded, because a boundary moved back or too many changes happened.
+    /// Whether the page must be discarded, because the cached part of the queue shrank or too many jobs changed during
+    /// the read.
     is_stale: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct ReadyQueue {
     classes: BTreeMap<Arc<JobClass>, ClassCache>,
-    /// Number of classes that have a concurrency key.
+    /// Number of job groups in `classes` that have a concurrency key.
     keyed: usize,
-    /// The queue's ageing setting.
+    /// How long a job must wait to gain one priority level, if the queue has ageing enabled.
     ageing: Option<Millis>,
-    /// The first job of each unblocked class, sorted by [`order::aged`].
+    /// The first job of each unblocked group of similar jobs, sorted by [`order::aged`].
     heads: BTreeMap<QueuePosition, Arc<JobClass>>,
     held: BTreeMap<ClassBlocker, BTreeSet<Arc<JobClass>>>,
-    /// Classes that are not in memory have no jobs before this position.
+    /// How far the stored queue has been read. Job groups that are missing from `classes` have no jobs before this
+    /// position.
     boundary: ReadBoundary,
     /// Where the next page should start, if one is needed.
     wanted: Option<ReadBoundary>,
@@ -140,9 +142,9 @@ pub struct ReadyQueue {
     empty_pages: u32,
     loading: Option<PendingPageRead>,
     limits: overflow::ClassLimits,
-    /// How far each search has read beyond the queue's own boundary.
+    /// How far each filtered search has read the stored queue, beyond `boundary`.
     searched: BTreeMap<overflow::ClassSearch, ReadBoundary>,
-    /// Searches that need another page.
+    /// Filtered searches of the stored queue that need to read another page.
     pending_searches: BTreeSet<overflow::ClassSearch>,
 }
 
@@ -180,7 +182,7 @@ impl ReadyQueue {
             self.trim(&class);
         } else {
             self.note(|notes| notes.offered.push(offer));
-            // Drop the class again if it was created only for this job.
+            // The job was not cached, so drop its group again if the group was created only for this job.
             self.change(&class, |_| ());
             if self.heads.is_empty() && !self.can_add_class() {
                 self.search(None, None);
@@ -207,7 +209,7 @@ impl ReadyQueue {
         });
     }
 
-    /// Takes the first item of a class out to grant it.
+    /// Removes the job at `order` so that it can be leased. It must be the first of its group of similar jobs.
     pub fn take(&mut self, order: &QueuePosition) -> Option<LineValue> {
         let class = Arc::clone(self.heads.get(&order::aged(order, self.ageing))?);
         let low = self.share() / 8;
@@ -217,7 +219,8 @@ impl ReadyQueue {
         })?;
         self.want(edge);
         if !self.boundary.covers(order) {
-            // Record the removal. Otherwise, if the class is evicted, an older page could bring the job back.
+            // Record the removal. Otherwise, if the job's group is evicted from memory, a page that is already being
+            // read could bring the job back.
             self.note(|notes| notes.withdrawn.extend([order.clone()]));
         }
         if self.heads.is_empty() {
@@ -226,7 +229,8 @@ impl ReadyQueue {
         value
     }
 
-    /// Blocks a job's class until [`ReadyQueue::release`]. A block by concurrency key only affects jobs with that key.
+    /// Blocks a job, and the similar jobs grouped with it, until [`ReadyQueue::release`]. A block by concurrency key
+    /// only affects jobs with that key.
     pub fn hold(&mut self, by: ClassBlocker, rank: u8, value: &LineValue) {
         let is_limited = matches!(by, ClassBlocker::Key(_));
         let Ok(class) = self.class_for(rank, value, is_limited) else {
@@ -244,7 +248,7 @@ impl ReadyQueue {
         }
     }
 
-    /// Unblocks the classes that `by` blocked.
+    /// Unblocks the jobs that `by` blocked.
     pub fn release(&mut self, by: &ClassBlocker) {
         for class in self.held.remove(by).unwrap_or_default() {
             let edge = self.change(&class, |w| {
@@ -255,7 +259,7 @@ impl ReadyQueue {
         }
     }
 
-    /// Unblocks all classes.
+    /// Unblocks all jobs.
     pub fn release_all(&mut self) {
         let held: Vec<ClassBlocker> = self.held.keys().cloned().collect();
         for by in &held {
@@ -268,7 +272,7 @@ impl ReadyQueue {
         self.want_more(Some(filter));
     }
 
-    /// Requests a search for matching jobs ahead of `found`, in classes that did not fit in memory.
+    /// Requests a search of the store for matching jobs that are ahead of `found` but did not fit in memory.
     pub fn look_before(&mut self, filter: &ClaimFilter, found: &QueuePosition) {
         self.search(Some(filter), Some(found));
     }
@@ -349,7 +353,8 @@ impl ReadyQueue {
         }
     }
 
-    /// Discards the page being read. Call when a boundary moves back, because the page may lack the jobs now beyond it.
+    /// Discards the page being read. Call this when the cached part of the queue shrinks, because the page may lack the
+    /// jobs that were dropped.
     fn invalidate_page(&mut self) {
         if let Some(loading) = &mut self.loading {
             loading.is_stale = true;

@@ -89,7 +89,7 @@ impl RecentActivity {
         *self.at(now).late.entry(rounded).or_default() += 1;
     }
 
-    /// Counts the finished executions and skipped occurrences in an entry's effects.
+    /// Counts the finished executions and skipped occurrences that a log entry reports.
     pub fn record(&mut self, now: Timestamp, effects: &[Effect]) {
         let minute = self.at(now);
         for effect in effects {

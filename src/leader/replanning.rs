@@ -1,9 +1,9 @@
-//! Finds the schedules whose calendars or time zone data changed, and computes their new plans.
+//! Finds the schedules whose calendars or time zone data changed, and recomputes their next occurrences.
 //!
 //! Invariants:
-//! 1. The progress of a pass is not replicated. Each schedule's `basis` revision shows whether it is up to date, so a
+//! 1. The progress of a scan is not replicated. Each schedule's `basis` revision shows whether it is up to date, so a
 //!    new leader scans again but writes only the remaining schedules.
-//! 2. A change is marked as complete only after a full pass that skipped no schedule.
+//! 2. A change is marked as complete only after a full scan that skipped no schedule.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use punctual_state::memory::MemoryState;
 use punctual_state::reader::lists::{ListReader, PageLimits};
 use punctual_state::replica::Replica;
 
-/// Number of schedules per page, and of plans after which a step ends. Small, because applying a step delays other
-/// work.
+/// Number of schedules read per page. A step also ends once it has recomputed this many. Small, because applying a step
+/// delays other work.
 const PAGE: usize = 40;
 /// Maximum number of pages read in one step.
 const PAGES: usize = 25;
@@ -28,17 +28,18 @@ const PAGES: usize = 25;
 /// One scan of the schedules that a calendar or time zone change may affect.
 #[derive(Debug)]
 pub struct ReplanPass {
-    /// Revision of the latest change when the pass began.
+    /// Revision of the latest calendar or time zone change when this scan began.
     pub(crate) upto: Revision,
     /// Tenants still to scan. The last one is being scanned now.
     pub(crate) tenants: Vec<(TenantNo, TenantId)>,
     after: Option<Vec<u8>>,
-    /// No schedule was left out so far.
+    /// Whether the scan has updated every affected schedule so far, without skipping any.
     pub(crate) is_whole: bool,
 }
 
 impl ReplanPass {
-    /// Starts a pass. Returns `None` if all schedules are up to date, or if a clock correction must be processed first.
+    /// Starts a scan for schedules that a calendar or time zone change affects. Returns `None` if all schedules are up
+    /// to date, or if a clock correction must be processed first.
     pub(crate) fn begin(memory: &MemoryState) -> Option<Self> {
         let (upto, done) = (memory.cluster.replan_to, memory.cluster.replanned);
         if upto <= done || memory.cluster.retiming {
@@ -62,7 +63,7 @@ impl ReplanPass {
         })
     }
 
-    /// Computes the next batch of plans. Blocks on the disk.
+    /// Recomputes the next occurrences of the next few affected schedules. Blocks on the disk.
     pub(crate) fn step(
         &mut self,
         replica: &Replica,
@@ -102,8 +103,8 @@ impl ReplanPass {
     }
 }
 
-/// Computes a schedule's new plan. Returns `None` if it needs none, or if an occurrence from before the change must
-/// fire first.
+/// Recomputes a schedule's next occurrence after a calendar or time zone change. Returns `None` if that is not needed,
+/// or if an occurrence from before the change must fire first.
 pub(crate) fn replan(
     compiler: &RuleCompiler,
     calendars: &CalendarData,
@@ -113,7 +114,7 @@ pub(crate) fn replan(
     now: Timestamp,
 ) -> Result<Option<Replan>, String> {
     let changed = calendars.outdated_at(row.tenant, &row.spec.rule, status.basis);
-    // From log time to calendar time.
+    // Subtract the clock correction offset, to convert log timestamps to the time that rules use.
     let changed = changed
         .filter(|at| *at <= now)
         .map(|at| at.shifted(-status.offset));

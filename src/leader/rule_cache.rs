@@ -1,8 +1,7 @@
 //! Caches compiled schedule rules, so that a rule is not compiled each time it fires.
 //!
 //! Invariants:
-//! 1. A cached rule is valid for one schedule definition (incarnation and generation) and one revision of the calendar
-//!    data.
+//! 1. A cached rule is valid for one version of one schedule's definition and one revision of the calendar data.
 //! 2. The cache holds at most [`CACHE_MAX`] rules, and keeps the recently used ones.
 
 use std::collections::BTreeMap;
@@ -20,7 +19,8 @@ use punctual_model::schedule::Schedule;
 pub const CACHE_MAX: usize = 20_000;
 
 type RuleKey = (TenantNo, ScheduleId);
-/// A schedule's incarnation and generation, and the revision of the calendar data.
+/// Identifies a compiled rule's inputs: the log index that created the schedule, the version of its definition, and the
+/// revision of the calendar data.
 type RuleVersion = (u64, u64, Revision);
 type CachedRule = (RuleVersion, Arc<CompiledRule>);
 

@@ -16,7 +16,7 @@ use punctual_calendar::{CalendarDays, CompiledRule, ZoneData};
 use punctual_model::calendars::{CalendarData, CalendarVersion, ZonesVersion};
 use punctual_model::schedule::Schedule;
 
-/// Maximum number of cached expansions: enough for two versions of every calendar.
+/// Maximum number of expanded calendars or time zone releases in a cache: enough for two versions of every calendar.
 const EXPANDED_MAX: usize = 2 * punctual_base::limits::CALENDARS.longest();
 
 /// Cache keyed by the source's address. The weak pointer prevents that address from being reused.
@@ -29,13 +29,13 @@ pub struct RuleCompiler {
 }
 
 impl RuleCompiler {
-    /// The active zone data.
+    /// Returns the time zone data that the cluster currently uses.
     #[must_use]
     pub fn zones(&self, calendar_data: &CalendarData) -> ZoneData {
         self.release(calendar_data.zones.active.as_ref())
     }
 
-    /// The days that a calendar excludes now; `None`: the tenant has none of this name.
+    /// Returns the days that a calendar currently excludes, or `None` if the tenant has no calendar with this name.
     #[must_use]
     pub fn calendar(
         &self,

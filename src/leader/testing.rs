@@ -2,7 +2,8 @@
 //! controls. It uses tokio's paused clock and seeded randomness, so runs repeat exactly.
 //!
 //! Like real Raft, it can commit late and in groups, keep only a prefix of a deposed leader's entries, leave an old
-//! leader unaware of its successor, and reject a new leader's first proposals. It can also simulate lost effects.
+//! leader unaware of its successor, and reject a new leader's first proposals. It can also make the leader miss updates
+//! from the state machine.
 
 #![allow(clippy::expect_used, reason = "a test double fails by panicking")]
 #![allow(clippy::cast_possible_truncation, reason = "test data is small")]
@@ -496,7 +497,7 @@ impl FakeCluster {
         }
     }
 
-    /// Makes a node lose effects, as if its inbox had overflowed.
+    /// Makes a node miss updates from the state machine, as if its inbox had overflowed.
     pub fn lose_effects(&self, node: usize) {
         self.leaders[node].lose_effects();
     }

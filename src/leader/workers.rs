@@ -20,7 +20,8 @@ use punctual_base::time::Timestamp;
 use punctual_model::host::NoteHosts;
 use punctual_model::lease::Lease;
 
-/// A worker counts as one extra entry per this many bytes of its queues, kinds and labels.
+/// For the worker list's size limit, a worker counts as one extra entry per this many bytes of its queues, kinds and
+/// labels.
 const ENTRY_BYTES: usize = 1_024;
 /// Approximate memory of a name in a set, besides its text.
 const NAME_OVERHEAD: usize = 32;
@@ -31,8 +32,8 @@ pub type WorkerOwner = Option<Arc<TokenScope>>;
 /// The tenants and queues that a token can access.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TokenScope {
-    /// Whose share of the worker list this token's workers count against. `None` for tokens that can access all
-    /// tenants.
+    /// The name under which this token's workers are counted, when space in the worker list is divided among tenants.
+    /// `None` for tokens that can access all tenants.
     pub share: Option<Arc<str>>,
     /// Tenant names and name prefixes. `None` means all tenants.
     pub tenants: Option<Vec<String>>,
@@ -43,7 +44,8 @@ pub struct TokenScope {
 /// Identifies a worker.
 pub type WorkerKey = (WorkerId, WorkerOwner);
 
-/// Limits a sign-off to the leases that its caller can access. The default covers all leases.
+/// Restricts which leases are released when a worker shuts down, to those that the caller may access. The default
+/// covers all leases.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseScope {
     /// `None` means all tenants.
@@ -110,7 +112,7 @@ impl WorkerEntry {
     }
 }
 
-/// The entries of one tenant.
+/// One tenant's entries in the list of workers.
 #[derive(Debug, Default)]
 struct TenantWorkers {
     weight: usize,
@@ -183,7 +185,8 @@ impl WorkerRegistry {
         draining
     }
 
-    /// Removes the oldest entry of the largest share. Returns `false` if the list is empty.
+    /// Removes the least recently seen worker of the tenant that uses most of the list. Returns `false` if the list is
+    /// empty.
     fn evict(&mut self) -> bool {
         let largest = self.shares.values().max_by_key(|share| share.weight);
         let oldest = largest.and_then(|share| share.by_time.first().cloned());

@@ -49,7 +49,7 @@ pub fn write(name: &ResourceName, spec: &str) -> Result<ObjectWrite, Error> {
     }))
 }
 
-/// The tenant or queue of this name; `None` for other kinds.
+/// The tenant or queue that `name` refers to; `None` for other kinds of resource.
 fn subscriber(name: &ResourceName) -> Option<Subscriber> {
     match name.kind {
         ResourceKind::Tenant => TenantId::new(&name.name).ok().map(Subscriber::Tenant),
@@ -78,7 +78,7 @@ pub fn split(name: &ResourceName, spec: String) -> Result<(String, Option<Notify
     Ok((Value::Object(fields).to_string(), settings))
 }
 
-/// The reverse of [`split`].
+/// Puts the notification settings back into a tenant's or queue's `spec`; the reverse of [`split`].
 pub fn join(mut spec: Value, settings: Option<&Notify>) -> Result<Value, Error> {
     if let Some((fields, settings)) = spec.as_object_mut().zip(settings) {
         fields.insert(
@@ -95,7 +95,8 @@ pub fn current_settings<'a>(state: &'a MemoryState, name: &ResourceName) -> Opti
 }
 
 /// Splits a change into the new `spec` without `notify`, and the command that sets `notify`. There is no command if the
-/// object has no notification settings before or after the change, so such a change works at any feature level.
+/// object has no notification settings before or after the change, so such a change works at any data version (feature
+/// level).
 pub fn split_change(
     state: &MemoryState,
     change: &PlannedChange,

@@ -70,7 +70,7 @@ pub(super) fn never_runs(kind: ProviderType, cron: &str) -> Option<String> {
     })
 }
 
-/// [`never_runs`] for a job's definition.
+/// Applies [`never_runs`] to the `cron` field of an external job's JSON definition.
 pub fn job_never_runs(kind: ProviderType, spec: &str) -> Option<String> {
     let spec: Value = serde_json::from_str(spec).ok()?;
     never_runs(kind, spec.get("cron")?.as_str()?)

@@ -80,7 +80,7 @@ pub fn calendar_id(name: &ResourceName) -> Result<(TenantId, CalendarId), Error>
         .ok_or_else(|| field_error("", "invalid_name", "must have the form tenant/name"))
 }
 
-/// Reads `spec` strictly, and converts it.
+/// Parses the JSON text `spec`, rejecting unknown fields, and validates and converts it with `convert`.
 pub fn converted<W: DeserializeOwned, T>(
     spec: &str,
     convert: impl FnOnce(&mut ValidationErrors, W) -> T,
@@ -109,7 +109,7 @@ pub fn value(shown: &impl Serialize) -> Result<Value, Error> {
 pub struct ManifestChecker {
     pub zones: ZoneData,
     pub now: Timestamp,
-    /// Feature level of the cluster.
+    /// The cluster's data version (feature level), which decides what a policy evaluation records.
     pub level: u16,
     /// The JSON of a schedule in which every field has its default value.
     defaults: Value,
@@ -118,6 +118,8 @@ pub struct ManifestChecker {
 }
 
 impl ManifestChecker {
+    /// Creates a checker that validates manifests with this time zone data and current time.
+    ///
     /// # Errors
     /// Fails only if the converters reject a minimal schedule, which would be a bug.
     pub fn new(zones: ZoneData, now: Timestamp) -> Result<Self, Error> {
@@ -326,11 +328,13 @@ impl ManifestChecker {
         shown
             .kind
             .take_if(|kind| kind == id.as_str() || shown.http.is_some());
-        // The anchor defaults to the time of the write, so keep it only if the manifest sets it.
+        // An interval's start time (`anchor`) defaults to the time of the write, so keep it only if the manifest sets
+        // it.
         shown.rule.anchor = shown.rule.anchor.filter(|_| has_anchor);
         let mut short = value(&shown)?;
         strip(&mut short, &self.defaults);
-        // Some defaults depend on other fields, so check that the shortened form still means the same.
+        // Some defaults depend on other fields, so check that the definition without its default values still means the
+        // same.
         let short_text = short.to_string();
         match short_text == text
             || self

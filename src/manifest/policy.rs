@@ -203,7 +203,7 @@ fn approvers(
     }
     let names: std::collections::BTreeSet<_> = group.iter().collect();
     if (1..count as usize).contains(&names.len()) && !group.iter().any(|name| name.contains('*')) {
-        // Such a policy would also block every change to itself.
+        // A policy that needs more approvals than it has approvers would also block every change to itself.
         issues.add(
             &at.key("count"),
             "invalid",
@@ -277,7 +277,7 @@ impl TimeCalculator for RuleTimeCalculator<'_> {
         let rule = &defined.spec.rule;
         let key = match &rule.when {
             When::Every { every, .. } | When::AfterEnd(every) => return Ok(Some(*every)),
-            // `H` stands for a value that depends on the name.
+            // Cron's `H` stands for a value hashed from the schedule's name, so such rules are cached by name.
             When::Cron(text) if text.contains(['H', 'h']) => name.to_string(),
             _ => format!("{rule:?}"),
         };
@@ -291,7 +291,8 @@ impl TimeCalculator for RuleTimeCalculator<'_> {
     ) -> Result<Option<Timestamp>, String> {
         let rule =
             compile_window(window, &self.checker.zones).map_err(|_| "a window cannot be read")?;
-        // Change windows use calendar time, but policy evaluations use log time.
+        // The windows in which changes are allowed follow the time that users see, but policies are evaluated on the
+        // cluster's replicated clock.
         let offset = self.checker.now.millis() - self.checker.now.shown().millis();
         Ok(rule
             .next(after.shifted(-offset))

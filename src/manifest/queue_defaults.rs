@@ -40,7 +40,7 @@ pub fn fill(
             queues.insert(row.id.to_string(), value(&defaults_out(defaults))?);
         }
     }
-    // Queues sort before schedules.
+    // Queues sort before schedules, so a queue's defaults are known by the time its schedules are reached.
     for (name, (place, state)) in &mut all {
         let written = || -> Value {
             let spec = manifests

@@ -18,7 +18,7 @@ pub type SecretHash = [u8; 32];
 pub struct TokenSecret {
     /// Hash of the complete secret that clients send.
     pub hash: SecretHash,
-    /// Log time at which the secret stops being valid; `None`: valid as long as the token.
+    /// When the secret stops being valid, on the cluster's replicated clock; `None`: valid as long as the token.
     pub until: Option<Timestamp>,
 }
 
@@ -36,11 +36,12 @@ pub struct TokenSpec {
     pub sees_payloads: bool,
     /// The token from which this one was derived. Revoking the parent revokes this token too.
     pub parent: Option<TokenId>,
-    /// Log time at which the token expires; `None`: valid until revoked.
+    /// When the token expires, on the cluster's replicated clock; `None`: valid until revoked.
     pub expires_at: Option<Timestamp>,
-    /// Manifest collections in which a tenant-scoped token may use the control plane, by name or prefix; empty: none.
+    /// The sets of manifests that this token may manage if it is limited to certain tenants, by name or prefix; empty:
+    /// none.
     pub collections: Vec<String>,
-    /// External providers that the token may use in its `collections`, by name or prefix.
+    /// The external schedulers that this token's manifests may use, by name or prefix.
     pub providers: Vec<String>,
 }
 
@@ -49,7 +50,7 @@ pub struct TokenSpec {
 pub struct Token {
     pub id: TokenId,
     pub spec: TokenSpec,
-    /// Log time of creation.
+    /// Creation time, on the cluster's replicated clock.
     pub created_at: Timestamp,
     /// Approximate time of the token's last use.
     pub last_used_at: Option<Timestamp>,

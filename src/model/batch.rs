@@ -19,14 +19,15 @@ use punctual_base::ids::{ExecutionId, QueueId, TenantId, TenantNo};
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp};
 
-/// A batch's generated id. A run on every host and its batch have the same id.
+/// A batch's generated id. When a schedule runs on every host, the batch of per-host jobs has the id of that run's
+/// execution.
 pub type BatchId = ExecutionId;
 
-/// Default time for which an unsealed batch accepts members.
+/// Default time after which a batch expires, unless the client has sealed it (declared that all jobs are added).
 pub const EXPIRES_AFTER: Millis = Millis::days(1);
 /// How long a batch is kept after it has ended.
 pub const KEEP: Millis = Millis(limits::BATCH_KEEP_MS.max);
-/// Maximum number of members that one step of a batch task processes.
+/// Maximum number of a batch's jobs that one command processes, for example when cancelling the batch.
 pub const STEP_MEMBERS: usize = 200;
 
 /// An execution's links to batches and schedule chains.
@@ -41,14 +42,15 @@ pub struct Links {
     pub after_batch: Option<BatchId>,
     /// For a chained schedule's execution, the parent runs that it follows.
     pub parents: Vec<ParentRun>,
-    /// The manually triggered execution that started its chain.
+    /// The manually triggered execution that began this run of a chain of schedules.
     pub started_by: Option<ExecutionId>,
-    /// For a host's job: the log time until which a pause or limit held it back. Its `timeouts.start` counts from there.
+    /// For one host's job in a run on every host: until when a pause or limit held the job back, on the cluster's
+    /// replicated clock. `timeouts.start` counts from this time.
     pub held_until: Option<Timestamp>,
 }
 
 impl Links {
-    /// The links of a schedule's run; `None` for an ordinary schedule.
+    /// The initial links for an execution of this schedule; `None` unless the schedule runs on every host.
     #[must_use]
     pub fn of_schedule(spec: &ScheduleSpec) -> Option<Box<Self>> {
         spec.each.map(|each| {
@@ -77,27 +79,27 @@ pub struct Member {
     pub name: String,
     /// The member's latest execution; `None` for a host that has not been started yet.
     pub execution: Option<ExecutionId>,
-    /// The member's final state. For a host, `Expired` means missed, and `Cancelled` without an execution means not
-    /// run.
+    /// The member's final state. In a run on every host, `Expired` means that the host did not start the job in time,
+    /// and `Cancelled` without an execution means that its job was never created.
     pub end: Option<ExecutionState>,
 }
 
 /// The number of a batch's members in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Hosts that have not been started yet.
+    /// In a run on every host, the hosts whose job has not been created yet.
     pub pending: u64,
     /// Members whose execution has not ended.
     pub open: u64,
     pub succeeded: u64,
     pub dead_lettered: u64,
-    /// For a run on every host, the missed hosts.
+    /// Members that did not start in time. In a run on every host, these are the hosts that missed the run.
     pub expired: u64,
     pub cancelled: u64,
 }
 
 impl Counts {
-    /// The counter for `member`.
+    /// The counter that corresponds to `member`'s current state.
     pub const fn of(&mut self, member: &Member) -> &mut u64 {
         match member.end {
             None if member.execution.is_none() => &mut self.pending,
@@ -133,18 +135,19 @@ impl Counts {
 pub enum Intake {
     /// The batch accepts new members from any client.
     Open,
-    /// The batch accepts only members that are submitted by its own open members.
+    /// The client has finished adding jobs. Only the batch's own unfinished jobs can add more.
     Sealed,
-    /// The batch was not sealed in time. It accepts no members, and cannot succeed.
+    /// The client did not seal the batch (declare that all jobs are added) in time. It accepts no more jobs, and cannot
+    /// succeed.
     Expired,
 }
 
 /// A batch's state, as users see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchState {
-    /// Not sealed yet.
+    /// Clients can still add jobs to the batch.
     Open,
-    /// Sealed, expired or cancelled, and not ended yet.
+    /// Clients can no longer add jobs, because the batch is sealed, expired or cancelled, but it has not ended yet.
     Running,
     /// Ended: every member succeeded.
     Succeeded,
@@ -152,7 +155,7 @@ pub enum BatchState {
     Failed,
     /// Ended after it was cancelled.
     Cancelled,
-    /// Ended without having been sealed.
+    /// Ended: the client did not seal the batch (declare that all jobs are added) in time.
     Expired,
 }
 
@@ -216,39 +219,42 @@ pub struct FollowUps {
 pub struct JobBatch {
     pub tenant: TenantNo,
     pub id: BatchId,
-    /// The default queue of its members, which also decides which tokens can access it. It need not exist.
+    /// The default queue for the batch's jobs, which also decides which API tokens can access the batch. The queue need
+    /// not exist.
     pub queue: QueueId,
     pub description: String,
-    /// Log time of creation.
+    /// Creation time, on the cluster's replicated clock.
     pub created_at: Timestamp,
-    /// Log time at which the batch expires unless it is sealed.
+    /// When the batch expires, on the cluster's replicated clock, unless the client has sealed it (declared that all
+    /// jobs are added).
     pub expires_at: Timestamp,
     pub intake: Intake,
     /// Set once the batch is cancelled.
     pub cancel: Option<CancelMode>,
     pub counts: Counts,
-    /// For each of its [`FollowUps`], the condition, and the execution once it is submitted.
+    /// For each job to run after the batch ([`FollowUps`]): its condition and, once submitted, its execution id.
     pub follow_ups: Vec<(RunIf, Option<ExecutionId>)>,
     /// For a run on every host, its occurrence and settings.
     pub hosts: Option<(OccurrenceRef, EachHost)>,
-    /// Log time at which the batch ended. A retry clears this field.
+    /// When the batch ended, on the cluster's replicated clock. A retry clears this field.
     pub ended_at: Option<Timestamp>,
     /// The task in progress, and the name of the last member that it has handled.
     pub task: Option<(BatchTask, Option<String>)>,
-    /// Why the last step could not create an execution, and the log time of the next try.
+    /// Why the batch could not create its next execution, and when it tries again, on the cluster's replicated clock.
     pub blocked: Option<(Refusal, Timestamp)>,
-    /// The batch's entry in the due index, at [`JobBatch::next_step`].
+    /// The batch's stored timer, set to [`JobBatch::next_step`].
     pub due_key: Option<DueKey>,
     pub labels: Labels,
-    /// Log time at which the batch became `blocked`. While this is set, the batch is in the index of blocked batches.
+    /// When the batch became `blocked`, on the cluster's replicated clock. While this is set, the batch is in the index
+    /// of blocked batches.
     pub blocked_since: Option<Timestamp>,
-    /// Extends the batch's retention beyond [`KEEP`] to this log time, because a replay needs to know which hosts
-    /// succeeded.
+    /// Extends the batch's retention beyond [`KEEP`] to this time on the cluster's replicated clock, because a replay
+    /// needs to know which hosts succeeded.
     pub kept_until: Option<Timestamp>,
 }
 
 impl JobBatch {
-    /// Log time at which the batch may be removed; `None` until it has ended.
+    /// When the batch may be removed, on the cluster's replicated clock; `None` until it has ended.
     #[must_use]
     pub fn removal_at(&self) -> Option<Timestamp> {
         Some(self.ended_at?.plus(KEEP)).max(self.kept_until)
@@ -318,7 +324,7 @@ pub struct CreateBatch {
     pub queue: QueueId,
     pub description: String,
     pub labels: Labels,
-    /// The batch expires unless it is sealed within this time.
+    /// The batch expires unless the client seals it (declares that all jobs are added) within this time.
     pub expires_after: Millis,
     pub follow_ups: Vec<FollowUp>,
 }
@@ -327,7 +333,8 @@ pub struct CreateBatch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddToBatch {
     pub batch: BatchId,
-    /// The member that submits the new execution. A sealed batch accepts the execution only while that member is open.
+    /// The job in the batch that submits the new execution. Once the batch is closed to clients (sealed), it accepts
+    /// the execution only if that job is unfinished.
     pub by: Option<ExecutionId>,
 }
 

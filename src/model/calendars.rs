@@ -29,7 +29,7 @@ pub struct CalendarVersion {
     /// Version number of the definition, starting at 1.
     pub generation: u64,
     pub revision: Revision,
-    /// Log time of the change. This version applies to later scheduled times.
+    /// Time of the change, on the cluster's replicated clock. This version applies to later scheduled times.
     pub since: Timestamp,
     pub spec: Arc<CalendarSpec>,
 }
@@ -46,15 +46,15 @@ pub struct CalendarUse {
 pub struct Zones {
     /// The active release; `None`: the release built into the binary.
     pub active: Option<ZonesVersion>,
-    /// The previous release, for schedules that are not replanned yet.
+    /// The previous time zone database, for schedules whose next run has not been recomputed with the active one yet.
     pub former: Option<ZonesVersion>,
 }
 
-/// One activation of zone data.
+/// A release of the time zone database, and when the cluster began to use it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ZonesVersion {
     pub revision: Revision,
-    /// Log time of the change. This version applies to later scheduled times.
+    /// Time of the change, on the cluster's replicated clock. This version applies to later scheduled times.
     pub since: Timestamp,
     pub release: Arc<ZoneRelease>,
 }
@@ -91,7 +91,8 @@ impl CalendarData {
         row.map_or(&[], |row| &row.versions)
     }
 
-    /// The latest revision of the calendars and time zone data that `rule` uses. A new plan records this as its basis.
+    /// The latest revision of the calendars and time zone data that `rule` uses. A schedule stores it to record which
+    /// data its next run was computed from.
     #[must_use]
     pub fn basis(&self, tenant: TenantNo, rule: &RuleSpec) -> Revision {
         self.changes(tenant, rule)

@@ -13,7 +13,7 @@ use crate::schedule::Schedule;
 use punctual_base::ids::{ExecutionId, OperationId, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 
-/// The schedules that name one schedule as a parent. That schedule need not exist.
+/// The schedules that run after the schedule `parent`, which need not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followers {
     pub tenant: TenantNo,
@@ -25,7 +25,7 @@ pub struct Followers {
 /// Identifies one run of a whole chain.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ChainRun {
-    /// The run for this nominal time.
+    /// The run for this scheduled time.
     At(Timestamp),
     /// The run that began with this manually triggered execution.
     Manual(ExecutionId),
@@ -52,7 +52,8 @@ impl ChainRun {
         }
     }
 
-    /// The name of `schedule`'s [`Join`] for this run, in its key and in the due index. Nominal times sort in order.
+    /// The name of the row ([`Join`]) that tracks `schedule`'s parents for this run. The row's key and its timer both
+    /// use it. Names of scheduled runs sort by time.
     #[must_use]
     pub fn join_name(&self, schedule: &ScheduleId) -> String {
         match self {
@@ -78,7 +79,7 @@ pub enum ParentState {
     Skipped(Timestamp, u64),
 }
 
-/// The execution of a parent that a run follows.
+/// An execution of a parent schedule, after which a chained schedule ran.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParentRun {
     pub schedule: ScheduleId,
@@ -94,27 +95,30 @@ pub struct Join {
     pub run: ChainRun,
     /// The state of each parent, in the order of the schedule's rule.
     pub parents: Vec<(ScheduleId, ParentState)>,
-    /// Log time of creation.
+    /// Creation time, on the cluster's replicated clock.
     pub created_at: Timestamp,
-    /// Log time at which the run was skipped. The row is then kept in case a parent is replayed.
+    /// When the run was skipped, on the cluster's replicated clock. The row is then kept in case a parent is replayed.
     pub skipped_at: Option<Timestamp>,
-    /// The join's entry in the due index. A stored join always has one.
+    /// The timer for the next check of the parent runs. Always set when this row is stored.
     pub due_key: Option<DueKey>,
-    /// The schedule has inherited this time from its first parent, so the run must get an outcome even if an edit
+    /// The scheduled time came from the schedule's first parent. It must run or be recorded as skipped, even if an edit
     /// replaces that parent.
     pub is_inherited: bool,
-    /// After its next step, this join wakes the schedule's next join, up to this scheduled time.
+    /// After this waiting run is next checked, the schedule's later waiting runs are checked in turn, up to this
+    /// scheduled time.
     pub wakes_until: Option<Timestamp>,
-    /// Set if a backfill created the join.
+    /// Set if this run belongs to a backfill, which runs a schedule for a past period.
     pub backfill: Option<BackfillOptions>,
-    /// The first parent's [`ParentState::Skipped`] that arrived while a backfill used the join. The next step records it.
+    /// A skip that the first parent reported while a backfill was using this row. It is recorded when the parents are
+    /// next checked.
     pub deferred_skip: Option<ParentState>,
-    /// The run is skipped, and no parent has reported since. The join's timer then only removes it.
+    /// The run was skipped, and no parent schedule has reported a change since. When this row's timer fires, it only
+    /// deletes the row.
     pub is_dormant: bool,
-    /// The schedule ran although its first parent had not. The row is kept like a skipped one, so that a late run of
-    /// that parent does not create a second join.
+    /// The schedule ran although its first parent had not. This row is kept as for a skipped run, so that a late run of
+    /// that parent does not start a second wait for the same time.
     pub has_run: bool,
-    /// The backfill that counts this join as one of its open executions, until the join runs or is skipped.
+    /// The backfill that counts this waiting run among its unfinished executions, until the run starts or is skipped.
     pub operation: Option<OperationId>,
 }
 
@@ -128,7 +132,7 @@ pub struct BackfillOptions {
 }
 
 impl Join {
-    /// Creates a join in which every parent is still awaited.
+    /// Creates the state of a run that is still waiting for all its parent schedules.
     #[must_use]
     pub fn new(schedule: &Schedule, run: ChainRun, now: Timestamp) -> Self {
         let parents = schedule.spec.rule.parent_ids().iter();
@@ -165,7 +169,7 @@ impl Join {
 pub enum ParentReason {
     /// A parent was skipped.
     Skipped,
-    /// A parent has no run at this nominal time: it has another rule, or is paused or deleted.
+    /// A parent has no run at this scheduled time: it has another rule, or is paused or deleted.
     Missing,
     /// `run_if` is `succeeded`, and a parent did not succeed.
     Failed,

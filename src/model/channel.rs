@@ -13,9 +13,9 @@ use crate::notification::{NoticeEvent, NotificationHistory, Notify};
 use punctual_base::ids::{ChannelId, ExecutionId, QueueId, Revision, TenantId, TenantNo};
 use punctual_base::time::Timestamp;
 
-/// The kind of the executions that deliver to channels.
+/// The job kind (handler name) of the internal jobs that deliver notifications to channels.
 pub const KIND: &str = "punctual:channel";
-/// The label that names the channel of a delivery execution.
+/// The label on a notification job that names the channel to deliver to.
 pub const LABEL: &str = "channel";
 
 /// A stored notification channel.
@@ -30,18 +30,18 @@ pub struct Channel {
     /// The notifications sent about each source (`schedule/NAME`, `kind/NAME` or `brake/SCOPE`), for up to
     /// `CHANNEL_SOURCES` sources.
     pub sources: BTreeMap<String, NotificationHistory>,
-    /// Log time of the latest delivery.
+    /// Time of the latest delivery, on the cluster's replicated clock.
     pub delivered_at: Option<Timestamp>,
     /// Set while deliveries fail. A delivery or a new definition clears it.
     pub failure: Option<ChannelFailure>,
-    /// The execution that delivers the latest notification about each of the `sources`.
+    /// For each schedule, job kind or circuit breaker, the execution that delivers the latest notification about it.
     pub latest: BTreeMap<String, ExecutionId>,
-    /// The notifications that wait for a rate limit or a quota, at most one for each of the `sources`.
+    /// The notifications that wait for a rate limit or a quota, at most one per schedule, job kind or circuit breaker.
     pub delayed: BTreeMap<String, DelayedNotification>,
 }
 
 impl Channel {
-    /// The due index entries of the delayed notifications.
+    /// The stored timers that will send the channel's delayed notifications.
     pub fn timers(&self) -> impl Iterator<Item = DueEntry> {
         self.delayed.iter().map(|(source, delayed)| DueEntry {
             key: delayed.due_key,
@@ -52,7 +52,7 @@ impl Channel {
     }
 }
 
-/// The id of a delayed notification in the due index.
+/// The id of the timer for a channel's delayed notification about `source`, such as a schedule.
 #[must_use]
 pub fn timer_id(channel: &ChannelId, source: &str) -> String {
     format!("{channel} {source}")
@@ -65,11 +65,11 @@ pub fn parse_timer_id(id: &str) -> Option<(ChannelId, &str)> {
     Some((ChannelId::new(channel).ok()?, source))
 }
 
-/// A notification that has no execution yet.
+/// A notification held back by a rate limit or quota. The job that delivers it is created later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelayedNotification {
     pub event: NoticeEvent,
-    /// The queue for its execution.
+    /// The queue for the job that will deliver the notification.
     pub queue: QueueId,
     /// The event as JSON.
     #[serde(with = "serde_bytes")]
@@ -80,7 +80,7 @@ pub struct DelayedNotification {
 /// Why a channel cannot deliver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelFailure {
-    /// Log time of the first failure since the last delivery.
+    /// Time of the first failure since the last delivery, on the cluster's replicated clock.
     pub since: Timestamp,
     /// The latest error.
     pub error: String,
@@ -109,6 +109,6 @@ pub enum Subscriber {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSubscription {
     pub subscriber: Subscriber,
-    /// The new settings, of whose destinations only the channels are used. `None` removes the settings.
+    /// The new notification settings; `None` removes them. Destinations other than channels are ignored.
     pub notify: Option<Box<Notify>>,
 }

@@ -15,7 +15,7 @@ use punctual_base::ids::{Kind, QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::BrakeState;
 
-/// Number of steps in a circuit breaker's recovery. They allow 1, 2, 4 … 2,048 grants per second.
+/// Number of steps in a circuit breaker's recovery. They allow 1, 2, 4 … 2,048 job starts per second.
 pub const STEPS: u8 = 12;
 
 /// The jobs that a circuit breaker monitors and limits.
@@ -101,7 +101,7 @@ pub struct Slowed {
     pub since: Timestamp,
     /// The recovery step, up to [`STEPS`]. Step 0 allows only single trial jobs.
     pub step: u8,
-    /// When the step began.
+    /// When the current recovery step began.
     pub step_at: Timestamp,
     /// Rate limiter state for [`Brake::rate`]: the theoretical arrival time of the GCRA algorithm.
     pub rate_tat_ns: u64,
@@ -133,14 +133,14 @@ impl Brake {
         }
     }
 
-    /// The current limit on the grant rate; `None`: unlimited.
+    /// The current limit on how fast jobs are handed to workers; `None`: unlimited.
     #[must_use]
     pub fn rate(&self) -> Option<RateLimit> {
         let (count, per) = match self.slowed?.step.min(STEPS) {
             0 => (1, self.spec.probe_every),
             step => (1_u32 << (step - 1), Millis::secs(1)),
         };
-        // Allow a burst of 100 ms worth of grants, so that workers that claim in batches can reach the rate.
+        // Allow a burst of 100 ms worth of jobs, so that workers that claim in batches can reach the rate.
         let burst = count.div_ceil(10);
         Some(RateLimit { count, per, burst })
     }

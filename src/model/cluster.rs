@@ -21,45 +21,49 @@ pub struct ClusterState {
     pub office_term: u64,
     /// Node id of the current leader.
     pub office_node: u64,
-    /// Log time at which leadership was last taken or renewed. The grace period of every live lease starts here.
+    /// When the leader took over, or resumed after a stall, on the cluster's replicated clock. Workers could not renew
+    /// meanwhile, so each live lease gets its full duration again from this time. Job timeouts still apply.
     pub took_office_at: Timestamp,
     /// Offset added to every externally visible log index, such as a fencing token. A restore raises it.
     pub index_base: u64,
-    /// Next number for a tenant.
+    /// The internal number that the next new tenant gets.
     pub next_tenant: u32,
-    /// Next number for a queue.
+    /// The internal number that the next new queue gets.
     pub next_queue: u32,
-    /// The watermark of each level of the due index: the level has no earlier live entry.
+    /// For each section of the timer index (minute, hour, day, far), a time before which it has no timers.
     pub due_from: [Timestamp; Level::ALL.len()],
-    /// The first history bucket kept in each retention class. Rows in earlier buckets count as deleted, even if they
-    /// are still on disk.
+    /// For each retention period, the oldest time bucket of history that is kept. Rows in earlier buckets count as
+    /// deleted, even if they are still on disk.
     pub history_from: [u32; RetentionClass::SPANS.len()],
-    /// First idempotency bucket kept.
+    /// The oldest time bucket of idempotency keys that has not expired.
     pub idempotency_from: u32,
     /// Set while the whole cluster is paused.
     pub paused: Option<PauseInfo>,
     /// Kinds that are paused.
     pub paused_kinds: BTreeMap<Kind, PauseInfo>,
-    /// Zone data release used for planning.
+    /// The release of the time zone database used to compute scheduled times.
     pub zone_release: String,
     /// Revision of the last change by a user.
     pub revision: Revision,
-    /// Feature level that the cluster was raised to; 0: never raised. See [`ClusterState::level`].
+    /// The data version (feature level) that the cluster was upgraded to; 0: never upgraded. See
+    /// [`ClusterState::level`].
     pub raised_to: u16,
-    /// A random id that distinguishes clusters with the same name. It is 0 until the feature level is first raised.
+    /// A random id that distinguishes clusters with the same name. It is 0 until the cluster's data version (feature
+    /// level) is first raised.
     pub id: u64,
     /// The most recent schedules that paused themselves or exceeded `not_succeeded_within`, oldest first. The overview
     /// reads this list to avoid a scan. A listed schedule may since have recovered or been deleted.
     pub troubled: Vec<(TenantNo, ScheduleId)>,
-    /// The clock corrections, which convert log time to calendar time.
+    /// The clock corrections, which convert the cluster's replicated clock to the time that users see.
     pub corrections: Corrections,
     /// Whether some schedules or executions may still use the offset from before the latest clock correction.
     pub retiming: bool,
-    /// Revision of the latest calendar or time zone change that requires schedules to be replanned.
+    /// Revision of the latest calendar or time zone change that requires recomputing schedules' next runs.
     pub replan_to: Revision,
-    /// All schedules have been replanned for calendar and time zone changes up to this revision.
+    /// All schedules' next runs reflect the calendar and time zone changes up to this revision.
     pub replanned: Revision,
-    /// The leader has added the dead letters from before feature level 2 to their groups.
+    /// Whether the leader has finished grouping by error the dead letters stored before grouping existed (feature level
+    /// 2).
     pub dead_letters_grouped: bool,
     /// The members as the audit log last recorded them, each with whether it votes. Raft never reads this.
     pub recorded_members: BTreeMap<u64, bool>,
@@ -72,7 +76,7 @@ pub struct ClusterState {
 /// One scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupAttempt {
-    /// Log time at which the backup started.
+    /// When the backup started, on the cluster's replicated clock.
     pub started_at: Timestamp,
     /// The node that took the backup.
     pub node: u64,
@@ -98,20 +102,20 @@ impl ClusterState {
         self.troubled.push((tenant, id.clone()));
     }
 
-    /// The cluster's feature level, which every member supports. It determines what the log and state may contain, and
-    /// never decreases.
+    /// The version of the cluster's stored data (its feature level), which every member supports. It determines what
+    /// the log and state may contain, and never decreases.
     #[must_use]
     pub fn level(&self) -> u16 {
         self.raised_to.max(record::FIRST_LEVEL)
     }
 
-    /// Whether the cluster's level includes a feature.
+    /// Whether the cluster has been upgraded far enough to use `feature`.
     #[must_use]
     pub fn has(&self, feature: Feature) -> bool {
         feature.is_in(self.level())
     }
 
-    /// Checks that this build supports the feature level `level`.
+    /// Checks that this build can read stored data of version `level` (the feature level).
     ///
     /// # Errors
     /// [`Fault::UnknownFormat`] if the level is too high.
@@ -174,6 +178,6 @@ pub struct Position {
 pub struct AppliedRow {
     /// The last applied log entry.
     pub position: Option<Position>,
-    /// Replicated time: the largest `proposed_at` applied.
+    /// The cluster's replicated clock, called *log time*: the largest timestamp of any applied Raft log entry.
     pub now: Timestamp,
 }

@@ -38,7 +38,7 @@ pub enum Unavailable {
     TooNew,
 }
 
-/// Why a read barrier could not be passed.
+/// Why a node could not confirm, before a read, that its data is up to date.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BarrierError {
     /// No leader is known or reachable now; a retry is safe.

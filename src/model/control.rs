@@ -98,15 +98,15 @@ pub struct DesiredState {
     pub provider: String,
     pub class: Option<String>,
     pub region: Option<String>,
-    /// Protects the resource from being pruned.
+    /// Prevents the object from being deleted when its manifest is removed.
     pub protect: bool,
-    /// Pruning makes the object unmanaged instead of deleting it.
+    /// When the manifest is removed, keeps the object as an unmanaged one instead of deleting it.
     pub orphan: bool,
     /// Options for an external provider; `None` exactly when the provider is [`NATIVE`].
     pub foreign: Option<crate::provider::ForeignOptions>,
 }
 
-/// The author, log time and reason of an action.
+/// Who performed an action, when (on the cluster's replicated clock) and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     pub by: String,
@@ -129,22 +129,22 @@ pub struct ResourceSpec {
     pub revision: Revision,
     /// Hash of the plan that wrote this version.
     pub plan: String,
-    /// [`ControlState::policy_version`] under which it was written.
+    /// The [`ControlState::policy_version`] in force when this version of the resource was written.
     pub policy_version: u64,
     pub updated: Signed,
-    /// For a pruned resource, the end of the hold period, after which it is deleted.
+    /// If the resource's manifest was removed, the end of the grace period after which the resource is deleted.
     pub held_until: Option<Timestamp>,
-    /// Whether the hold period paused the object, so that a restore must resume it.
+    /// Whether the object was paused because its deletion is pending. If so, cancelling the deletion must resume it.
     pub paused_by_hold: bool,
-    /// The first forced edit of this version.
+    /// The first edit of this version that bypassed the manifest: who made it, when and why.
     pub drift: Option<Signed>,
     /// Hashes of the definitions that were rolled back, oldest first.
     pub pinned: Vec<String>,
 }
 
 impl ResourceSpec {
-    /// When the leader's cleanup deletes this pruned resource. `None` for an external job, which its delete operation
-    /// removes instead.
+    /// When the leader's cleanup deletes this resource, if its manifest was removed. `None` for an external job, which
+    /// its delete operation removes instead.
     #[must_use]
     pub fn cleanup_at(&self) -> Option<Timestamp> {
         self.held_until.filter(|_| self.desired.foreign.is_none())
@@ -169,11 +169,11 @@ pub struct PlannedChange {
     pub base: ChangeBase,
     /// The resource version before the change; 0 if there is none.
     pub version: u64,
-    /// The state before the change, including forced edits.
+    /// The resource's state before the change, including edits that bypassed its manifest.
     pub before: Option<DesiredState>,
-    /// The state after the change; `None` for a deletion or a release.
+    /// The resource's state after the change; `None` if it is deleted or no longer managed.
     pub after: Option<DesiredState>,
-    /// The value of [`ResourceSpec::pinned`] after the change.
+    /// Hashes of the resource's rolled-back definitions ([`ResourceSpec::pinned`]) after the change.
     pub pinned: Vec<String>,
     /// Whether the change restores the stored version after drift or a failure. Not part of the plan's hash.
     pub is_repair: bool,
@@ -224,11 +224,11 @@ pub struct FrozenPlan {
     /// Hash of the [`ChangeBase`] of every change. It can differ between plans with the same `hash`.
     pub base_hash: String,
     pub collection: String,
-    /// How long pruned resources are kept before they are deleted.
+    /// How long resources whose manifests were removed are kept before they are deleted.
     pub hold: Millis,
     /// One hash for each group of 1,000 changes.
     pub children: Vec<String>,
-    /// Number of changes in each part.
+    /// Number of changes in each of the rows ([`PlanPart`]) in which the plan is stored.
     pub parts: Vec<u32>,
     pub counts: BTreeMap<ChangeAction, u32>,
     /// The resource kinds that the plan changes. They determine who may apply it.
@@ -290,11 +290,12 @@ pub struct Evaluation {
     /// When a change window next opens or closes, or a policy takes effect. The evaluation expires then, so the state
     /// machine needs no time zone data.
     pub valid_until: Option<Timestamp>,
-    /// The first 100 findings, with enforced ones first, then by severity.
+    /// The first 100 objections from policy rules, with enforced ones first, then by severity.
     pub findings: Vec<PolicyFinding>,
     /// The required approvers, by policy name.
     pub required: BTreeMap<String, Approvers>,
-    /// For the audit log: the active policies that cover a change and have no finding, each with its version and rules.
+    /// For the audit log: the active policies that cover a change and do not object to it, each with its version and
+    /// rules.
     pub allowed_by: Vec<String>,
     /// The strictest rollout that a policy requires, and the name of that policy.
     pub waves: Option<(Waves, String)>,
@@ -374,7 +375,8 @@ pub struct PolicyRules {
     pub waves: Option<Waves>,
 }
 
-/// How a plan rolls out its changes at providers. The strictest sorts first.
+/// How a plan's changes to external schedulers are rolled out in successive groups (waves). The strictest setting sorts
+/// first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Waves {
     /// Changes in the first wave.

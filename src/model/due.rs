@@ -1,36 +1,36 @@
-//! Defines the entries of the due index, which lists everything that waits for a point in time. Entries are grouped
-//! into levels by how far ahead they are due; `store::due` defines their keys.
+//! Defines the entries of the *due index*, which stores a timer for everything that waits for a point in time. Entries
+//! are grouped into *levels* by how far ahead they are due; `store::due` defines their keys.
 //!
 //! Invariants:
 //! 1. An entry's level is chosen at insertion and never changes. The entry's owner stores a [`DueKey`], which together
 //!    with the owner's tenant, kind and id gives the whole key.
-//! 2. `at` is the later of the due time and the log time of the insertion, so no entry is inserted before log time. A
-//!    level's watermark may therefore be raised to any time up to the log time of a store view that had no earlier
-//!    entry.
+//! 2. No entry is inserted in the past: `at` is at least the time of insertion on the cluster's replicated clock. So
+//!    once a level is seen to be empty up to a time that has passed, it stays empty there, and scans can start at that
+//!    time (the level's *watermark*).
 
 use serde::{Deserialize, Serialize};
 
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 
-/// A level of the due index. Entries that are due further ahead go into levels with wider buckets.
+/// A section of the timer index. Timers that are due further ahead go into sections with wider time buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Level {
-    /// Within the hour; buckets of a minute.
+    /// Timers due within an hour, grouped by minute.
     Minute,
-    /// Within two days; buckets of an hour.
+    /// Timers due within two days, grouped by hour.
     Hour,
-    /// Within two months; buckets of a day.
+    /// Timers due within two months, grouped by day.
     Day,
-    /// Later; buckets of thirty days.
+    /// Timers due in more than two months, grouped into periods of thirty days.
     Far,
 }
 
 impl Level {
-    /// All levels, nearest first.
+    /// All sections of the timer index, from the nearest future to the furthest.
     pub const ALL: [Self; 4] = [Self::Minute, Self::Hour, Self::Day, Self::Far];
 
-    /// The level for an entry due `at`, inserted at log time `now`.
+    /// Chooses the section of the timer index for a timer that is set at `now` and due at `at`.
     #[must_use]
     pub fn choose(now: Timestamp, at: Timestamp) -> Self {
         let distance = at.since(now);
@@ -45,7 +45,7 @@ impl Level {
         }
     }
 
-    /// The time span of one bucket at this level.
+    /// The time span of one bucket of timers in this section of the index.
     #[must_use]
     pub const fn width(self) -> Millis {
         match self {
@@ -77,17 +77,17 @@ impl Level {
     }
 }
 
-/// The level and time of a due index entry. The entry's owner stores them so that it can find the entry again.
+/// Locates a timer in the timer index. The object that set the timer stores this key to find it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DueKey {
-    /// Level chosen at insert.
+    /// The section of the timer index, chosen by how far ahead the timer was due when it was set.
     pub level: Level,
-    /// The due time, or the log time of the insertion if that is later.
+    /// The due time, or the time when the timer was set if that is later, on the cluster's replicated clock.
     pub at: Timestamp,
 }
 
 impl DueKey {
-    /// The key for something due `due_at`, inserted at log time `now`.
+    /// The key for a timer that is set at `now` and due at `due_at`.
     #[must_use]
     pub fn new(now: Timestamp, due_at: Timestamp) -> Self {
         let at = due_at.max(now);
@@ -98,7 +98,7 @@ impl DueKey {
     }
 }
 
-/// The type of event that a due index entry triggers.
+/// The event that a stored timer triggers. Each variant says what the timer's id names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum DueKind {
@@ -141,13 +141,13 @@ impl DueKind {
     }
 }
 
-/// One entry of the due index.
+/// A stored timer: one entry of the index of everything that waits for a point in time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DueEntry {
     pub key: DueKey,
     pub tenant: TenantNo,
     pub kind: DueKind,
-    /// The id of the entry's owner; see [`DueKind`].
+    /// The id of the schedule, execution or other object that the timer is for; see [`DueKind`].
     pub id: String,
 }
 

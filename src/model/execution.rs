@@ -23,8 +23,8 @@ pub use punctual_base::vocabulary::{AttemptOutcome, Cause, ExecutionState, Final
 
 /// Maximum number of attempts stored with an execution. The first attempt and the latest ones are kept.
 pub const ATTEMPTS_KEPT_MAX: usize = punctual_base::limits::ATTEMPTS_KEPT.longest();
-/// Number of times that an execution can be released without a delay before it has to back off. Releases never use up
-/// an attempt.
+/// Number of times that workers can give an execution back without a delay before it has to back off. Giving it back
+/// never uses up an attempt.
 pub const RELEASES_AT_ONCE_MAX: u32 = 100;
 /// Payloads up to this many bytes are stored inside an open execution's row. A finished execution's row always contains
 /// its payload.
@@ -55,9 +55,9 @@ pub struct Attempt {
     pub attempt: u32,
     pub fencing_token: u64,
     pub worker: WorkerId,
-    /// Log time of the grant.
+    /// When the lease was granted, on the cluster's replicated clock.
     pub leased_at: Timestamp,
-    /// Log time of the end.
+    /// End time, on the cluster's replicated clock.
     pub ended_at: Timestamp,
     pub outcome: AttemptOutcome,
     /// JSON text of the worker's error or release reason, cut to 16 KiB; empty: none.
@@ -74,7 +74,7 @@ pub struct Attempt {
 /// A request to cancel an execution.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelRequest {
-    /// Log time of the request.
+    /// Time of the request, on the cluster's replicated clock.
     pub at: Timestamp,
     /// Who requested the cancellation.
     pub by: String,
@@ -116,21 +116,23 @@ pub struct Execution {
     pub traceparent: Option<String>,
     /// Hash of the submission. When a client-chosen id is reused, it distinguishes a repeated request from a conflict.
     pub fingerprint: u64,
-    /// Log time of creation.
+    /// Creation time, on the cluster's replicated clock.
     pub created_at: Timestamp,
     /// When the execution may first become ready.
     pub due_at: Timestamp,
     /// Waiting, ready or backing off. Only the lease row shows that the execution is leased.
     pub state: ExecutionState,
-    /// Log time of the last change of state that rewrote this row.
+    /// Time of the last change of state that rewrote this row, on the cluster's replicated clock.
     pub state_since: Timestamp,
-    /// End of backoff, when backing off; end of the delay, when waiting after a delayed release.
+    /// When the next attempt may start, if the job is backing off before a retry or its worker gave it back with a
+    /// delay.
     pub next_attempt_at: Option<Timestamp>,
-    /// The execution's only entry in the due index; `None` while leased. It is at the due time or the end of a backoff
-    /// or delay, or at `timeouts.total` if that comes first. While ready or buffered, it is at
-    /// [`Execution::ready_deadline`].
+    /// The execution's only stored timer; `None` while leased. It fires at the due time or the end of a backoff or
+    /// delay, or at `timeouts.total` if that comes first. While the execution is ready or waits for an overlapping run,
+    /// it fires at [`Execution::ready_deadline`].
     pub due_key: Option<DueKey>,
-    /// While the execution is ready, the timestamp in its key in the ready queue or parked list.
+    /// While the execution is ready, the timestamp that orders it in the ready queue or in its concurrency key's
+    /// waiting list.
     pub line_at: Option<Timestamp>,
     /// Whether the execution is ready but waits for a free slot of its concurrency key.
     pub parked: bool,
@@ -140,10 +142,10 @@ pub struct Execution {
     pub lease_losses: u32,
     /// Leases lost since a worker last reported (failure or release).
     pub lease_losses_in_row: u32,
-    /// Releases and undelivered grants.
+    /// Number of leases that a worker gave back, or that never reached their worker.
     pub releases: u32,
-    /// Log time of the first lease that reached its worker. It is written only when that lease ends; until then, use
-    /// the lease's `granted_at`.
+    /// Time of the first lease that reached its worker, on the cluster's replicated clock. It is written only when that
+    /// lease ends; until then, use the lease's `granted_at`.
     pub started_at: Option<Timestamp>,
     /// Last progress that a worker gave (JSON text, at most 16 KiB); empty: none.
     #[serde(with = "serde_bytes")]
@@ -167,8 +169,8 @@ pub struct Execution {
     pub dependents: Vec<ExecutionId>,
     /// Number of failures that used up no attempt because a circuit breaker was engaged.
     pub spared: u32,
-    /// If the due time was given as a calendar time, the clock offset that was added to get `due_at`. `None`: it was
-    /// given as a delay.
+    /// If the user gave an absolute time, the clock correction (in milliseconds) that was added to it to get `due_at`.
+    /// `None` if the user gave a delay.
     pub due_offset: Option<i64>,
     /// The value that an HTTP job sends as `Idempotency-Key` and `webhook-id`, unique across clusters and tenants. If
     /// `None`, an HTTP job sends its execution id.
@@ -228,16 +230,16 @@ impl Execution {
         true
     }
 
-    /// Log time at which `timeouts.total` ends the execution; `None` if there is no such timeout or no lease has ended
-    /// yet.
+    /// When `timeouts.total` ends the execution, on the cluster's replicated clock; `None` if there is no such timeout
+    /// or no lease has ended yet.
     #[must_use]
     pub fn total_deadline(&self) -> Option<Timestamp> {
         let total = self.template.timeouts.total?;
         self.started_at.map(|at| at.plus(total))
     }
 
-    /// Log time at which the execution times out if it is still ready: by `timeouts.start` before the first lease, and
-    /// by `timeouts.total` afterwards.
+    /// When the execution times out if no worker takes it: by `timeouts.start` before the first lease, and by
+    /// `timeouts.total` afterwards. The time is on the cluster's replicated clock.
     #[must_use]
     pub fn ready_deadline(&self) -> Option<Timestamp> {
         let held_until = self.links.as_ref().and_then(|links| links.held_until);
@@ -268,7 +270,7 @@ pub struct FinalExecution {
     /// The execution as it ended. `state` is final, and the payload is inline whatever its size.
     pub execution: Execution,
     pub reason: FinalReason,
-    /// Log time of the end.
+    /// End time, on the cluster's replicated clock.
     pub finished_at: Timestamp,
     /// JSON text that the worker returned (at most 64 KiB); empty: none.
     #[serde(with = "serde_bytes")]
@@ -277,8 +279,8 @@ pub struct FinalExecution {
     pub truncated: bool,
     /// The latest replay of this dead letter.
     pub replayed_as: Option<ExecutionId>,
-    /// The dead letter group ([`crate::history::DeadGroup`]) that counts this execution; `None` if it is not a dead
-    /// letter or predates groups.
+    /// Identifies the group of dead letters with similar errors ([`crate::history::DeadGroup`]) that counts this
+    /// execution; `None` if it is not a dead letter or predates grouping.
     pub error_group: Option<u64>,
 }
 

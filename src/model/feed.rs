@@ -16,7 +16,7 @@ use punctual_base::time::Millis;
 pub struct FeedState {
     /// How long events are kept at least; `None`: the feed is off.
     pub retention: Option<Millis>,
-    /// The log index after which `stretches` covers every event.
+    /// The feed has every event after this Raft log index.
     pub from: u64,
     /// The ranges of log entries with stored events, oldest first.
     pub stretches: Vec<FeedStretch>,

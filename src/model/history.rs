@@ -13,7 +13,7 @@ use punctual_base::time::Timestamp;
 pub enum LedgerRow {
     /// An execution that ended.
     Ran {
-        /// The scheduled time or, for a manual run, the log time of the trigger.
+        /// The scheduled time or, for a manual run, the time of the trigger on the cluster's replicated clock.
         nominal_at: Timestamp,
         /// Distinguishes the schedule from a deleted one with the same name.
         incarnation: u64,
@@ -23,10 +23,10 @@ pub enum LedgerRow {
         /// The execution's final state.
         state: ExecutionState,
         reason: FinalReason,
-        /// Log time at which the execution ended.
+        /// When the execution ended, on the cluster's replicated clock.
         finished_at: Timestamp,
     },
-    /// Nominal times that did not run.
+    /// Scheduled times that did not run.
     Skipped {
         /// Distinguishes the schedule from a deleted one with the same name.
         incarnation: u64,
@@ -62,7 +62,7 @@ impl Actor {
 /// One change by a person, or by the leader on a person's behalf (timed pauses, self-pauses).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// Log time of the change.
+    /// Time of the change, on the cluster's replicated clock.
     pub at: Timestamp,
     pub actor: Actor,
     /// The reason that the user gave.
@@ -71,10 +71,11 @@ pub struct AuditRecord {
     pub request_id: Option<String>,
     /// Verb and noun, such as `schedule.pause`.
     pub action: String,
-    /// Name of the object (`tenant/schedule`, `queue`, …). From feature level 3 on, `operation.create` appends a space and
-    /// [`OperationSpec::summary`](crate::operation::OperationSpec::summary).
+    /// Name of the object (`tenant/schedule`, `queue`, …). From data version (feature level) 3 on, `operation.create`
+    /// appends a space and [`OperationSpec::summary`](crate::operation::OperationSpec::summary).
     pub target: String,
-    /// Text that may quote a job or a provider. Only callers that see payloads get it, so it is not in the hash chain.
+    /// Text that may quote a job or an external scheduler. Only callers who may read payloads see it, so the audit
+    /// log's hash chain does not cover it.
     pub detail: Option<String>,
 }
 
@@ -91,7 +92,8 @@ pub struct ChainPoint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditLink {
     pub point: ChainPoint,
-    /// The tenant and slot of each record, in order. The rest of a record's key is the same as in the link's key.
+    /// Each audit record's tenant and position within the Raft log entry, in order. The rest of a record's key is the
+    /// same as in the link's key.
     pub records: Vec<(TenantNo, u32)>,
 }
 
@@ -107,21 +109,21 @@ pub struct DeletedTenant {
 pub struct ChosenId {
     /// Hash of the submission that used the id.
     pub fingerprint: u64,
-    /// Once the execution has finished, the retention class and bucket of its history row. When that bucket expires,
-    /// the id counts as unused.
+    /// Once the execution has finished, the retention period and time bucket of its history row. When that bucket
+    /// expires, the id counts as unused.
     pub history: Option<(u8, u32)>,
 }
 
 /// The execution that holds a unique key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UniqueHolder {
-    /// The open execution.
+    /// The unfinished execution that currently holds the unique key.
     pub execution: ExecutionId,
     /// The execution that waits for the holder to end, and then takes over the key.
     pub next: Option<ExecutionId>,
 }
 
-/// Summarises one tenant's dead letters with similar errors, within one history bucket.
+/// Summarises one tenant's dead letters that have similar errors and ended in the same time bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadGroup {
     /// The type of the last error, or the outcome of the last attempt.
@@ -130,9 +132,9 @@ pub struct DeadGroup {
     pub message: String,
     /// Number of dead letters in the group.
     pub count: u64,
-    /// Log time of the first dead letter.
+    /// Time of the first dead letter, on the cluster's replicated clock.
     pub first_at: Timestamp,
-    /// Log time of the latest dead letter.
+    /// Time of the latest dead letter, on the cluster's replicated clock.
     pub last_at: Timestamp,
     /// Start of the current streak of dead letters. A gap of one hour ends a streak.
     pub run_from: Timestamp,
@@ -145,6 +147,6 @@ pub struct DeadGroup {
     /// The number of groups that the tenant has in this bucket. Set only in the catch-all row for dead letters without
     /// their own group.
     pub groups: u32,
-    /// The dead letters' queue; 0 in the catch-all row.
+    /// The dead letters' queue; 0 in the row that collects dead letters without an error group of their own.
     pub queue: QueueNo,
 }

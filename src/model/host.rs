@@ -23,7 +23,8 @@ pub const START_WITHIN: Millis = Millis::minutes(5);
 pub struct EachHost {
     /// Maximum number of hosts that run the job at the same time; `None`: no limit.
     pub max_parallel: Option<u32>,
-    /// After this many hosts have failed, no further host starts. Missed hosts do not count.
+    /// After this many hosts have failed, no further host starts. Hosts that did not start the job in time do not
+    /// count.
     pub max_failures: Option<u32>,
 }
 
@@ -60,7 +61,8 @@ pub fn admits(
         let shown = labels.get(name);
         shown.is_some_and(|s| s == value || s == "*" || s.split(',').any(|one| one == value))
     };
-    // An application's own work of the kind `http-call` is not for HTTP workers.
+    // An application may use the kind `http-call` for its own jobs. Those lack the HTTP label, and HTTP workers must
+    // not take them.
     let is_own_work = kind.as_str() == http_job::KIND && !http_job::has_label(requires);
     kinds.is_none_or(|k| k.contains(kind))
         && requires.iter().all(has)
@@ -80,9 +82,10 @@ pub struct Host {
     /// The tenant that its workers serve; `None`: all tenants.
     pub tenant: Option<TenantNo>,
     pub name: String,
-    /// Log time at which the host was first recorded.
+    /// When the host was first recorded, on the cluster's replicated clock.
     pub first_seen_at: Timestamp,
-    /// The host's distinct worker configurations, each with the log time of its last report, oldest first.
+    /// The host's distinct worker configurations, oldest first, each with the time of its last report on the cluster's
+    /// replicated clock.
     pub workers: Vec<(HostWorker, Timestamp)>,
 }
 
@@ -100,7 +103,8 @@ impl Host {
         self.last_seen_at().plus(FORGET_AFTER) <= now
     }
 
-    /// Log time of the latest report, which can be a minute behind the latest request of its workers.
+    /// When a worker on this host was last recorded, on the cluster's replicated clock. This can be up to a minute
+    /// before the workers' latest request.
     #[must_use]
     pub fn last_seen_at(&self) -> Timestamp {
         self.workers.last().map_or(self.first_seen_at, |w| w.1)
@@ -115,7 +119,7 @@ impl Host {
 
 /// Records workers that the leader has seen. The outcome is `Processed`, with the number recorded.
 ///
-/// Without workers, it deletes the rows of the hosts that are forgotten.
+/// If `workers` is empty, the command deletes the hosts that have not been seen for [`FORGET_AFTER`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteHosts {
     /// The tenant that the workers serve; `None`: all tenants.

@@ -11,15 +11,16 @@ use punctual_base::ids::{TenantId, TenantNo};
 pub struct LabelIndex {
     /// The state of each index, by label name.
     pub labels: BTreeMap<String, LabelState>,
-    /// Whether the pass over existing executions has finished the open ones and reached history.
+    /// Whether the background scan that updates the indexes is done with unfinished executions and has reached finished
+    /// ones.
     pub in_history: bool,
-    /// The key at which the pass over existing executions continues; empty at the start of the open executions and of
-    /// history.
+    /// The storage key at which the background scan that updates the indexes continues. Empty when it starts on
+    /// unfinished executions, and again when it starts on finished ones.
     pub cursor: Vec<u8>,
 }
 
 impl LabelIndex {
-    /// Whether a pass over the existing executions is under way.
+    /// Whether any label's index is still being built or removed.
     #[must_use]
     pub fn is_changing(&self) -> bool {
         self.labels
@@ -31,11 +32,11 @@ impl LabelIndex {
 /// How much of one label's index exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LabelState {
-    /// New executions are indexed, and a pass is adding the older ones. Searches still scan.
+    /// New executions are indexed, and older ones are being added in the background. Searches do not use the index yet.
     Building,
     /// Every execution with the label is indexed.
     Ready,
-    /// A pass is removing the entries.
+    /// The label is no longer indexed, and its index entries are being removed in the background.
     Dropping,
 }
 
@@ -46,7 +47,7 @@ pub struct PutIndexedLabels {
     pub labels: BTreeSet<String>,
 }
 
-/// Takes one step of the pass that builds and drops a tenant's label indexes.
+/// Runs the next step of the background scan that builds and removes a tenant's label indexes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceLabelIndex {
     pub tenant: TenantNo,

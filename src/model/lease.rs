@@ -19,26 +19,27 @@ pub struct Lease {
     pub queue: QueueNo,
     /// Attempt number, from 1.
     pub attempt: u32,
-    /// Log index of the granting entry plus the index base.
+    /// Index of the Raft log entry that granted the lease, plus the offset that restoring a backup adds.
     pub fencing_token: u64,
     /// The worker that holds the lease.
     pub worker: WorkerId,
     /// The claim's request id, so that a repeated claim returns the same lease.
     pub request_id: Option<String>,
-    /// Concurrency key whose slot it uses.
+    /// The concurrency key against whose limit the lease counts.
     pub concurrency_key: Option<String>,
-    /// Log time of the grant.
+    /// When the lease was granted, on the cluster's replicated clock.
     pub granted_at: Timestamp,
     /// The requested lease duration. Each renewal grants at least this much again.
     pub duration: Millis,
-    /// Log time at which the lease ends unless renewed. The effective deadline is at least `duration` after the current
-    /// leader took over, so an election alone expires no lease.
+    /// When the lease ends unless renewed, on the cluster's replicated clock. The effective deadline is at least
+    /// `duration` after the current leader took over, so an election alone expires no lease.
     pub deadline_at: Timestamp,
-    /// Log time at which `timeouts.attempt` ends the lease; `None`: never.
+    /// When `timeouts.attempt` ends the lease, on the cluster's replicated clock; `None`: never.
     pub attempt_deadline_at: Option<Timestamp>,
-    /// Log time at which `timeouts.total` ends the lease; `None`: never.
+    /// When `timeouts.total` ends the lease, on the cluster's replicated clock; `None`: never.
     pub total_deadline_at: Option<Timestamp>,
-    /// Log time by which the worker must confirm the start (first renewal); `None`: confirmed or not asked for.
+    /// Time by which the worker must confirm the start (first renewal), on the cluster's replicated clock; `None`:
+    /// confirmed or not asked for.
     pub confirm_by_at: Option<Timestamp>,
     /// Whether cancellation was requested. The next renewal response informs the worker.
     pub cancel_requested: bool,
@@ -49,7 +50,8 @@ pub struct Lease {
     pub key_slots: Option<u32>,
     /// The state of the attempt's log; `None` until the worker sends output.
     pub log: Option<LogState>,
-    /// Log time at which the attempt next exceeds a `running_longer_than` notification threshold; `None`: never.
+    /// When the attempt next exceeds a `running_longer_than` notification threshold, on the cluster's replicated clock;
+    /// `None`: never.
     pub overdue_at: Option<Timestamp>,
 }
 

@@ -40,25 +40,25 @@ impl LogChunk {
     }
 }
 
-/// The log of a live lease.
+/// Tracks the stored output of a running attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogState {
     /// Bytes that the job has written, dropped ones included. It only grows.
     pub end: u64,
-    /// Total cost of the stored chunks.
+    /// Bytes that the stored chunks count against the log's size limit; see [`LogChunk::cost`].
     pub kept: u64,
-    /// Chunks that end after this position are the tail, of which the oldest is deleted when the log is full.
+    /// When the log is full, the oldest chunk that ends after this byte offset is deleted. Earlier output is kept.
     pub tail_from: u64,
 }
 
-/// Says when the logs of some leases of an execution are to be deleted.
+/// Says when to delete the output of a range of an execution's attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogExpiry {
     pub tenant: TenantNo,
     pub execution: ExecutionId,
     /// The first and last fencing token of the leases. A later execution with the same id has larger tokens.
     pub tokens: (u64, u64),
-    /// The retention class and history bucket with which the logs expire; `None`: delete them now.
+    /// The retention period and time bucket of the history with which the logs expire; `None`: delete them now.
     pub place: Option<(u8, u32)>,
 }
 

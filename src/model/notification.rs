@@ -81,7 +81,8 @@ pub const fn is_healthy(event: NoticeEvent) -> bool {
 /// Whether `event` reports another state than the latest notification did. Before the first one, the state is healthy.
 #[must_use]
 pub fn changes_state(memory: &NotificationHistory, event: NoticeEvent) -> bool {
-    // A problem wins a tie, because a later recovery would have cleared its time.
+    // If a problem and a recovery have the same time, the problem came last: a later recovery would have cleared the
+    // problem's time.
     let sent = memory
         .iter()
         .filter_map(|(event, told)| Some((told.at?, !is_healthy(*event))));
@@ -91,7 +92,7 @@ pub fn changes_state(memory: &NotificationHistory, event: NoticeEvent) -> bool {
 /// Tracks the notifications sent for one type of event, to limit their rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    /// Log time of the latest notification.
+    /// Time of the latest notification, on the cluster's replicated clock.
     pub at: Option<Timestamp>,
     /// Number of notifications suppressed since the latest one, because of `at_most_every` or a quota.
     pub left_out: u64,
@@ -104,6 +105,6 @@ pub struct Alarm {
     pub within: Millis,
     /// The time of the last success, or the time when monitoring began.
     pub since: Timestamp,
-    /// The timer's entry in the due index, at or before the deadline; `None` once the alarm has fired.
+    /// The key of the stored timer, which is due at or before the deadline; `None` once the alarm has fired.
     pub due_key: Option<DueKey>,
 }

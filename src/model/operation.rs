@@ -31,7 +31,7 @@ const FAILURE_SAMPLE_MIN: u64 = 10;
 /// The filter that selects a bulk operation's objects. `None` and an empty list match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
-    /// States of executions.
+    /// Matches executions in any of these states.
     pub states: Vec<ExecutionState>,
     /// The schedule that made the execution.
     pub schedule: Option<ScheduleId>,
@@ -41,7 +41,7 @@ pub struct Selection {
     pub kind: Option<String>,
     /// A label name and, optionally, the value that it must have.
     pub label: Option<(String, Option<String>)>,
-    /// The group of dead letters.
+    /// Matches the dead letters in this group of similar errors.
     pub group: Option<u64>,
     /// Matches executions due at or after this time.
     pub due_from: Option<Timestamp>,
@@ -62,12 +62,12 @@ pub struct BackfillRange {
     pub overlap: Option<Overlap>,
     /// Leave out the times that have a successful or an open execution.
     pub skip_succeeded: bool,
-    /// Also run the schedule's descendants, and any parent runs that they are missing.
+    /// Also run the schedules chained after this one, and any runs of their other parents that are missing.
     pub chain: bool,
 }
 
 impl BackfillRange {
-    /// The operation's cursor after the last time of the period.
+    /// The value of [`Operation::cursor`] once the backfill has processed the whole period.
     #[must_use]
     pub const fn end(&self) -> [u8; 8] {
         self.to.millis().to_be_bytes()
@@ -75,7 +75,7 @@ impl BackfillRange {
 }
 
 /// The settings that a bulk update changes in each schedule; `None` leaves a setting unchanged. None of them affects
-/// scheduled times, so no replanning is needed.
+/// scheduled times, so next runs need not be recomputed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleChanges {
     /// The new queue, which is created if it does not exist.
@@ -112,7 +112,7 @@ pub struct OperationSpec {
 impl OperationSpec {
     /// The action and its filter as one line for the audit log, such as `replay queue="mail" kind="welcome"`.
     ///
-    /// The state machine stores this text, so a change to it needs a new feature level.
+    /// The state machine stores this text, so a change to it needs a new data version (feature level).
     #[must_use]
     pub fn summary(&self) -> String {
         let filter = &self.selection;
@@ -170,12 +170,12 @@ pub enum OperationState {
     Paused(PauseInfo),
     /// All items have been processed.
     Done {
-        /// Log time of completion.
+        /// Time of completion, on the cluster's replicated clock.
         at: Timestamp,
     },
     /// A user aborted the operation. Processed items are not rolled back.
     Aborted {
-        /// Log time of the abort.
+        /// Time of the abort, on the cluster's replicated clock.
         at: Timestamp,
     },
 }
@@ -215,7 +215,7 @@ pub struct Operation {
     pub by: Actor,
     /// The reason that the user gave.
     pub reason: Option<String>,
-    /// Log time of creation.
+    /// Creation time, on the cluster's replicated clock.
     pub created_at: Timestamp,
     pub state: OperationState,
     /// Number of objects that matched when the operation was created.
@@ -224,7 +224,7 @@ pub struct Operation {
     pub at_least: bool,
     /// Number of steps applied so far.
     pub steps: u64,
-    /// The key suffix of the last item processed; empty before the first.
+    /// Where the operation continues: the end of the last processed item's storage key. Empty before the first item.
     #[serde(with = "serde_bytes")]
     pub cursor: Vec<u8>,
     /// Number of items that were changed or already had the requested state.
@@ -239,14 +239,14 @@ pub struct Operation {
     pub executions: Tally,
     /// The value of `executions` at the last resume.
     pub resumed_from: Tally,
-    /// Log time of the last resume.
+    /// Time of the last resume, on the cluster's replicated clock.
     pub resumed_at: Option<Timestamp>,
     /// Set if the operation deletes its tenant.
     pub deletion: Option<TenantDeletion>,
 }
 
 impl Operation {
-    /// Log time at which the operation finished or was aborted.
+    /// When the operation finished or was aborted, on the cluster's replicated clock.
     #[must_use]
     pub const fn ended_at(&self) -> Option<Timestamp> {
         match self.state {
@@ -271,7 +271,7 @@ impl Operation {
         grown.map_or(rate, |grown| grown.min(rate)).max(1)
     }
 
-    /// Whether the operation is running at `now` and is not in a tenant deletion's hold period.
+    /// Whether the operation is running at `now`, and is not waiting out the grace period before a tenant is deleted.
     #[must_use]
     pub fn is_active_at(&self, now: Timestamp) -> bool {
         let is_held = self
@@ -281,8 +281,8 @@ impl Operation {
         self.state == OperationState::Running && !is_held
     }
 
-    /// Whether this is a chain backfill that is waiting for all its runs to end. It waits after its canary times and
-    /// after its last time.
+    /// Whether this is a backfill of chained schedules that is waiting for all its runs to end. It waits after the
+    /// first `canary` scheduled times, which serve as a trial, and again after the last one.
     #[must_use]
     pub fn awaits_chain(&self) -> bool {
         let Some(range) = self.spec.range.filter(|range| range.chain) else {

@@ -112,18 +112,18 @@ pub struct Timeouts {
 pub struct Preference {
     /// The labels of the preferred workers.
     pub labels: Labels,
-    /// Time after the execution's ready queue timestamp at which any worker may claim it.
+    /// How long the execution waits in the ready queue before any worker may claim it.
     pub wait: Millis,
 }
 
-/// The misfire policy of a schedule.
+/// How a schedule handles runs that were missed, for example in an outage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MisfirePolicy {
     /// Which missed occurrences run.
     pub policy: Misfire,
-    /// The policy applies once the oldest unhandled occurrence is later than this.
+    /// Runs count as missed once the oldest unhandled one is overdue by more than this.
     pub threshold: Millis,
-    /// How far back misfires still run; `None`: the policy's own default.
+    /// Maximum age of a missed run that is still caught up; `None`: the policy's own default.
     pub catch_up_window: Option<Millis>,
     /// Maximum number of executions that `fire_all` creates for one series of missed times.
     pub catch_up_max: u32,
@@ -162,7 +162,7 @@ pub enum Overlap {
     CancelRunning,
 }
 
-/// The overlap policy of a schedule.
+/// How a schedule handles a run that becomes due while an earlier one is unfinished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlapPolicy {
     pub policy: Overlap,
@@ -192,29 +192,30 @@ pub struct PauseInfo {
     pub by: String,
     /// The reason that the user gave.
     pub reason: Option<String>,
-    /// Log time of the pause.
+    /// Time of the pause, on the cluster's replicated clock.
     pub since: Timestamp,
-    /// Log time at which the pause ends automatically; `None`: only a resume ends it.
+    /// When the pause ends automatically, on the cluster's replicated clock; `None`: only a resume ends it.
     pub until: Option<Timestamp>,
 }
 
 impl PauseInfo {
-    /// Whether the pause is in effect at log time `now`. A timed pause ends at `until`, even if it is still stored.
+    /// Whether the pause is in effect at `now`, on the cluster's replicated clock. A timed pause ends at `until`, even
+    /// if it is still stored.
     #[must_use]
     pub fn is_active_at(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }
 }
 
-/// A rate limit of `count` grants in each period `per`, with bursts of up to `burst`. It is enforced in log time with
-/// the generic cell rate algorithm (GCRA).
+/// A rate limit of `count` job starts in each period `per`, with bursts of up to `burst`. It is enforced on the
+/// cluster's replicated clock with the generic cell rate algorithm (GCRA).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimit {
-    /// Grants allowed in `per`, 1 or more.
+    /// Job starts allowed in each period `per`, 1 or more.
     pub count: u32,
     /// The period, at least 1 ms.
     pub per: Millis,
-    /// Grants allowed at once after an idle period, 1 or more (default 1).
+    /// Job starts allowed at once after an idle period, 1 or more (default 1).
     pub burst: u32,
 }
 

@@ -1,8 +1,8 @@
 //! Defines the stored state of schedules that run in external schedulers: their providers, their observed jobs, and the
 //! operations that change them. None of it is kept in memory.
 //!
-//! Timestamps are log time unless stated otherwise. Fields with a counterpart of the same name in `wire` are documented
-//! there.
+//! Timestamps are on the cluster's replicated clock (*log time*) unless stated otherwise. Fields with a counterpart of
+//! the same name in `wire` are documented there.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ pub struct ProviderInstance {
     pub resolved_total_ms: u64,
 }
 
-/// A job as read from a provider. Its timestamps are calendar time, from the provider's clock.
+/// A job as read from an external scheduler. Its timestamps come from that scheduler's wall clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedJob {
     /// The job's definition as canonical JSON.
@@ -77,7 +77,7 @@ pub struct ObservedJob {
 pub struct RunProblem {
     /// `true`: its latest run failed. `false`: a run that was due did not start.
     pub has_failed: bool,
-    /// Calendar time at which the failed run ended, or the missing run was due.
+    /// Wall-clock time at which the failed run ended, or the missing run was due.
     pub at: Timestamp,
     /// The provider's error. It may quote the job's definition.
     pub error: Option<String>,
@@ -91,14 +91,14 @@ pub struct ExternalName {
     pub unmanaged: Option<ObservedJob>,
 }
 
-/// The state of a resource's job at one provider. During a move, that provider can be Punctual itself.
+/// The state of a managed job in one scheduler. While the job moves between schedulers, that can be Punctual itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSite {
     pub desired: DesiredState,
     /// The highest fencing number of any request that may have reached the provider, or still may.
     pub fenced: u64,
-    /// Whether the job has been seen with our ownership marker. If so, losing the marker is drift rather than a
-    /// conflict.
+    /// Whether the external job has been seen with Punctual's ownership marker. If so, a missing marker means that our
+    /// job was edited, not that someone else owns it.
     pub is_ours: bool,
     /// Whether a user has chosen to take over the job, regardless of its ownership marker.
     pub takes_over: bool,
@@ -142,12 +142,12 @@ pub struct ResourceOperation {
     pub prior_version: u64,
     /// The action under which policies evaluate this operation.
     pub action: ChangeAction,
-    /// The policy evaluation, reduced to one finding per effect.
+    /// The result of checking the policies, reduced to one finding of each type: deny, wait or require approval.
     pub evaluation: Evaluation,
     pub author: String,
     pub approvals: Vec<Signed>,
     pub created_at: Timestamp,
-    /// Length of a deletion's hold period, or of a move's soak period.
+    /// How long a job stays disabled before its deletion, or how long a moved job runs before its old copy is deleted.
     pub pause: Millis,
     pub steps: Vec<StepKind>,
     /// Index of the current step. The following fields, up to `setbacks`, describe this step.
@@ -158,20 +158,21 @@ pub struct ResourceOperation {
     pub attempt: u32,
     /// When the step's idempotency token was first used.
     pub token_at: Option<Timestamp>,
-    /// Calendar time of the step's last request to the provider.
+    /// Wall-clock time of the step's last request to the provider.
     pub sent_at: Option<Timestamp>,
     pub blocked: Option<BlockedBy>,
     /// Number of times that the step has backed off without making progress.
     pub setbacks: u32,
     /// The operation's final status; `None` while it is in progress.
     pub ended: Option<StepStatus>,
-    /// Whether to undo the move as soon as the outcomes of all requests are known.
+    /// Whether to move the job back to its old scheduler as soon as the outcomes of all requests are known.
     pub wants_undo: bool,
     pub source: Option<String>,
-    /// The cutover of a move, in calendar time. The old provider runs the times up to it, and the new provider runs
-    /// later ones.
+    /// The wall-clock time at which a moved job switches schedulers. The old one runs the times up to it, and the new
+    /// one runs later times.
     pub cut_at: Option<Timestamp>,
-    /// Whether an undo keeps `cut_at`, because the job that it disables was never seen enabled and so has never run.
+    /// Whether undoing a move between schedulers keeps the switchover time `cut_at`, because the new job was never seen
+    /// enabled and so has never run.
     pub keeps_cut: bool,
     pub missed: u32,
     /// When a repair or retry was requested without a plan. Such an operation is checked against the policies directly.
@@ -183,7 +184,7 @@ pub struct ReconciliationCheckpoint {
     pub observed_version: u64,
     pub observed: Option<ObservedJob>,
     pub updated_at: Option<Timestamp>,
-    /// When a step was last verified: reads may be stale for a while after that.
+    /// When a change to the external job was last verified. Its scheduler may return stale data for a while after that.
     pub verified_at: Timestamp,
     pub adapter_version: Option<String>,
     pub last_error: Option<String>,
@@ -210,7 +211,7 @@ pub struct Reconciliation {
     pub owner: String,
     /// The job at the provider where the resource should run.
     pub site: JobSite,
-    /// During a move, the job at the old provider.
+    /// While the job moves between schedulers, its copy in the old one.
     pub source: Option<JobSite>,
     /// The latest operation on the resource.
     pub operation: ResourceOperation,
@@ -218,7 +219,7 @@ pub struct Reconciliation {
     pub may_have_applied: Option<SentMutation>,
     pub checkpoint: ReconciliationCheckpoint,
     pub drift: Option<(DriftKind, DriftClass, Timestamp)>,
-    /// The times of the latest automatic drift repairs.
+    /// The latest times at which the external job was automatically reset to its manifest.
     pub repairs: Vec<Timestamp>,
     pub quarantine: Option<QuarantineCause>,
     pub paused_until: Option<Timestamp>,
@@ -249,7 +250,7 @@ impl Reconciliation {
         )
     }
 
-    /// The job that the current step acts on: the source or the target.
+    /// The job that the current step acts on. In a move between schedulers, it is either the old copy or the new one.
     #[must_use]
     pub fn subject(&self) -> &JobSite {
         self.source
@@ -274,8 +275,8 @@ impl Reconciliation {
             .filter_map(JobSite::address)
     }
 
-    /// The external job that a worker should observe now. If the current step acts on Punctual itself, this is the
-    /// other job of the move.
+    /// The external job that a worker should observe now. In a move to or from Punctual, this is always the external
+    /// copy, even if the current step acts on Punctual's.
     #[must_use]
     pub fn watched(&self) -> Option<(&str, &str)> {
         self.subject().address().or_else(|| self.addresses().next())
@@ -286,7 +287,8 @@ impl Reconciliation {
 /// hash of its scope.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallsInFlight {
-    /// Each request's latest possible end and the limits that it counts against, by ownership marker.
+    /// For each request in flight: its latest possible end, and the limits that it counts against. The key identifies
+    /// the managed job ([`Reconciliation::owner`]).
     pub calls: BTreeMap<String, (Timestamp, Vec<u64>)>,
     /// For each limit, the retry time of the last step that it blocked.
     pub turns: BTreeMap<u64, Timestamp>,

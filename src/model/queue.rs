@@ -17,7 +17,7 @@ pub struct QueueSpec {
     pub max_pending: Option<u64>,
     /// Maximum number of live leases; `None`: no limit.
     pub max_leased: Option<u64>,
-    /// Rate limit on lease grants.
+    /// Limits how fast jobs are handed to workers.
     pub rate: Option<RateLimit>,
     /// Whether fairness between tenants or priority takes precedence.
     pub order: QueueOrder,
@@ -61,18 +61,21 @@ pub struct Queue {
     pub spec: QueueSpec,
     /// Set while the queue is paused and grants no leases.
     pub paused: Option<PauseInfo>,
-    /// Log time of creation.
+    /// Creation time, on the cluster's replicated clock.
     pub created_at: Timestamp,
     /// Revision of the last change by a user.
     pub revision: Revision,
-    /// GCRA state of `rate`: theoretical arrival time in nanoseconds since the epoch.
+    /// Rate limiter state for `spec.rate`: the GCRA algorithm's theoretical arrival time in nanoseconds since the
+    /// epoch.
     pub rate_tat_ns: u64,
-    /// Its dead letter limit and removal counts. Outside `spec`, so that a client that does not know the limit cannot erase it.
+    /// The queue's dead letter limit and removal counts. They are outside `spec`, so that an older client cannot erase
+    /// them.
     pub dead_letters: Option<DeadLetterState>,
     /// The tenant whose job implicitly created the queue, and against whose share of queues it counts; `None` if an
     /// operator created it.
     pub created_by: Option<TenantNo>,
-    /// Bytes that each log keeps; `None`: the default. Outside `spec`, like the dead letter limit.
+    /// Bytes of output kept per attempt; `None`: the default. It is outside `spec`, so that an older client cannot
+    /// erase it.
     pub log_max_bytes: Option<u64>,
     /// Notification settings for all jobs in the queue. They are outside `spec`, so that an older client cannot erase
     /// them.
@@ -88,7 +91,7 @@ pub struct DeadLetterState {
     pub expired: u64,
     /// Number of dead letters removed because of `max`.
     pub dropped: u64,
-    /// Log time of the latest removal of either kind.
+    /// When a dead letter was last removed because of retention or `max`, on the cluster's replicated clock.
     pub last_removed_at: Option<Timestamp>,
 }
 
@@ -97,7 +100,7 @@ pub struct DeadLetterState {
 pub struct DeletedQueue {
     /// The queue's name. A new queue may reuse it, under a different number.
     pub id: QueueId,
-    /// Log time of the deletion.
+    /// Time of the deletion, on the cluster's replicated clock.
     pub deleted_at: Timestamp,
 }
 
@@ -133,17 +136,18 @@ impl LineCounts {
 /// A concurrency key's limits and usage. A key belongs to one tenant and applies across all queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
-    /// Maximum number of live leases. With `None` there is no limit, and nothing is parked.
+    /// Maximum number of leases that jobs with this key can hold at once; `None`: no limit, so the key has no waiting
+    /// list.
     pub max_leased: Option<u32>,
-    /// Rate limit on lease grants.
+    /// Limits how fast jobs are handed to workers.
     pub rate: Option<RateLimit>,
     /// Rate limiter state for `rate`: the theoretical arrival time of the GCRA algorithm.
     pub rate_tat_ns: u64,
-    /// Executions parked. (Leases of the key are counted from the live leases, not here.)
+    /// Number of executions that wait for a free slot of this key. Running ones are counted from their leases instead.
     pub parked: u64,
     /// Set while the key is paused and its executions get no leases.
     pub paused: Option<Box<PauseInfo>>,
-    /// Slots reserved for an execution that did not fit. No lease starts until this many are free; otherwise jobs that
-    /// need fewer slots would starve it.
+    /// Slots reserved for an execution that needs more of them than were free. No lease starts until this many are
+    /// free; otherwise jobs that need fewer slots would starve it.
     pub reserved: u32,
 }

@@ -11,7 +11,7 @@ use punctual_base::time::{Millis, Timestamp};
 pub struct RetentionClass(pub u8);
 
 impl RetentionClass {
-    /// The spans, shortest first: 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d, 400 d.
+    /// The available retention periods, shortest first: 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d, 400 d.
     pub const SPANS: [Millis; 10] = [
         Millis::hours(1),
         Millis::hours(6),
@@ -25,19 +25,19 @@ impl RetentionClass {
         Millis::days(400),
     ];
 
-    /// The shortest class that keeps rows for at least `span`, or the longest class if none does.
+    /// The shortest retention period that is at least `span`, or the longest one if none is.
     #[must_use]
     pub fn for_span(span: Millis) -> Self {
         let found = Self::SPANS.iter().position(|s| *s >= span);
         Self(u8::try_from(found.unwrap_or(Self::SPANS.len() - 1)).unwrap_or(0))
     }
 
-    /// All classes.
+    /// All retention periods, shortest first.
     pub fn all() -> impl DoubleEndedIterator<Item = Self> {
         (0..Self::SPANS.len()).filter_map(|i| u8::try_from(i).ok().map(Self))
     }
 
-    /// How long rows of this class are kept.
+    /// The length of this retention period.
     #[must_use]
     pub fn span(self) -> Millis {
         Self::SPANS
@@ -46,7 +46,7 @@ impl RetentionClass {
             .unwrap_or(Millis::days(400))
     }
 
-    /// The time span of one bucket of this class.
+    /// The time span of one bucket, a group of history rows that expire together.
     #[must_use]
     pub fn width(self) -> Millis {
         Millis(self.span().0 / 30)
@@ -58,7 +58,7 @@ impl RetentionClass {
         u32::try_from(at.since(Timestamp::MIN).0 / self.width().0).unwrap_or(u32::MAX)
     }
 
-    /// The first bucket that is still kept at log time `now`: every row of an earlier one is older than the span.
+    /// The oldest time bucket that is still kept at `now`. All rows in earlier buckets are past the retention period.
     #[must_use]
     pub fn first_kept(self, now: Timestamp) -> u32 {
         self.bucket(now.minus(self.span()))

@@ -11,7 +11,7 @@ use punctual_base::record::{self, Format};
 pub trait StoredRow: Serialize + DeserializeOwned + Clone + 'static {
     /// The type's kind number, which is never reused.
     const KIND: u16;
-    /// Version of its layout.
+    /// The version of the type's stored layout.
     const VERSION: u8;
 }
 

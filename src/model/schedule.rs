@@ -2,7 +2,7 @@
 //! separate so that firing rewrites only the smaller one.
 //!
 //! Invariant: `ScheduleStatus::next` is `Some` exactly when the schedule is active and has a future occurrence.
-//! `due_key` is then its only entry in the due index.
+//! `due_key` is then the only stored timer for that occurrence.
 
 use std::collections::BTreeMap;
 
@@ -114,8 +114,8 @@ pub struct Schedule {
     pub tenant: TenantNo,
     /// Name, unique in the tenant.
     pub id: ScheduleId,
-    /// The log index (including the index base) of the entry that created the schedule. It distinguishes the schedule
-    /// from earlier ones with the same name.
+    /// Index of the Raft log entry that created the schedule, plus the offset that restoring a backup adds. It
+    /// distinguishes the schedule from earlier ones with the same name.
     pub incarnation: u64,
     /// Version number of the definition, starting at 1.
     pub generation: u64,
@@ -123,9 +123,9 @@ pub struct Schedule {
     pub revision: Revision,
     /// Queue of its executions.
     pub queue: QueueNo,
-    /// Log time of creation. Nothing before it is ever caught up.
+    /// Creation time, on the cluster's replicated clock. Earlier scheduled times never count as missed runs.
     pub created_at: Timestamp,
-    /// Log time of the last change of definition.
+    /// Time of the last change of definition, on the cluster's replicated clock.
     pub updated_at: Timestamp,
     pub spec: ScheduleSpec,
 }
@@ -140,7 +140,7 @@ pub enum ScheduleState {
     Paused(PauseInfo),
     /// The schedule will never fire again, and is deleted after `keep_for`.
     Completed {
-        /// Log time of completion.
+        /// Time of completion, on the cluster's replicated clock.
         at: Timestamp,
     },
 }
@@ -150,7 +150,7 @@ pub enum ScheduleState {
 pub struct Planned {
     /// The scheduled time according to the rule.
     pub nominal_at: Timestamp,
-    /// Nominal time plus jitter.
+    /// Scheduled time plus jitter.
     pub due_at: Timestamp,
 }
 
@@ -162,7 +162,7 @@ pub struct RecentOutcome {
     pub execution: ExecutionId,
     /// Final state.
     pub state: ExecutionState,
-    /// Log time at which the execution finished.
+    /// When the execution finished, on the cluster's replicated clock.
     pub finished_at: Timestamp,
 }
 
@@ -171,18 +171,18 @@ pub struct RecentOutcome {
 pub struct ScheduleStatus {
     pub state: ScheduleState,
     /// Every scheduled time up to and including this one has been run or skipped. The log entry that handles a time
-    /// also moves the cursor.
+    /// also advances this field.
     pub cursor: Timestamp,
     /// The next occurrence, as planned by the leader. `None` if the schedule is paused or completed, or has no future
     /// occurrence.
     pub next: Option<Planned>,
-    /// The schedule's entry in the due index: for `next`, for the end of a timed pause, or for the removal of a
-    /// completed schedule.
+    /// The schedule's stored timer: for `next`, for the end of a timed pause, or for the removal of a completed
+    /// schedule.
     pub due_key: Option<DueKey>,
     /// Executions created by the rule (not manual ones, not backfill); counts to `max_occurrences`.
     pub created_count: u64,
-    /// Open executions, including manual ones, oldest first. There are at most `max_open` (1,000), plus the buffered
-    /// ones.
+    /// Unfinished executions, including manual ones, oldest first. There are at most `max_open` (1,000), plus those
+    /// that the overlap policy holds back.
     pub open: Vec<ExecutionId>,
     /// Dead letters since the last success or resume.
     pub failures_in_row: u32,
@@ -196,7 +196,7 @@ pub struct ScheduleStatus {
     pub cancelled: u64,
     /// Executions that ended `expired`.
     pub expired: u64,
-    /// Skipped nominal times by reason.
+    /// Skipped scheduled times by reason.
     pub skipped: BTreeMap<SkipReason, u64>,
     /// The latest skip record, which is extended in place by consecutive skips with the same reason. `None` once the
     /// rule has created a later execution.
@@ -204,7 +204,7 @@ pub struct ScheduleStatus {
     /// The executions in `open` that wait for the others to end, oldest first. If there are any, at least one other
     /// execution is open.
     pub buffered: Vec<ExecutionId>,
-    /// The progress of catching up missed times. It is ignored once the cursor has reached the last of them.
+    /// The progress of catching up missed times. It is ignored once the last of them has been handled.
     pub catching_up: Option<CatchingUp>,
     /// The latest notification sent for each event.
     pub told: BTreeMap<NoticeEvent, Told>,
@@ -212,15 +212,15 @@ pub struct ScheduleStatus {
     pub alarm: Option<Alarm>,
     /// Outcome counts for the last [`DayTally::DAYS`] days, keyed by the day of the due time ([`DayTally::day_of`]).
     pub days: BTreeMap<i64, DayTally>,
-    /// Log time of the latest success.
+    /// Time of the latest success, on the cluster's replicated clock.
     pub succeeded_at: Option<Timestamp>,
-    /// The clock offset of `cursor` and the planned times, which are calendar time (log time minus this offset). It
-    /// equals the cluster's offset, except briefly after a correction.
+    /// The clock correction that `cursor` and `next` assume: adding these milliseconds converts them to the cluster's
+    /// replicated clock. It equals the cluster's offset, except briefly after a correction.
     pub offset: i64,
     /// Ranges of consecutive scheduled times that have run, as (first, last) in ascending order; at most [`RAN_MAX`].
-    /// These times do not run again if a clock correction moves the cursor back.
+    /// These times do not run again if the clock is set back.
     pub ran: Vec<(Timestamp, Timestamp)>,
-    /// The revision of the calendars and time zone data with which the schedule is planned; see [`crate::calendars`].
+    /// The revision of the calendars and time zone data from which the next run was computed; see [`crate::calendars`].
     pub basis: Revision,
     /// Number of scheduled times skipped because of a parent schedule. They are not counted in `skipped`.
     pub parent_skips: u64,
@@ -284,8 +284,8 @@ impl ScheduleStatus {
             .map(|(_, last)| last)
     }
 
-    /// The implied range for a schedule that fired before [`ScheduleStatus::ran`] existed: all times up to the cursor
-    /// count as run.
+    /// The range of times assumed to have run, for a schedule that fired before [`ScheduleStatus::ran`] existed: all
+    /// times handled so far.
     #[must_use]
     pub fn unlisted_run(&self) -> Option<(Timestamp, Timestamp)> {
         (self.ran.is_empty() && self.created_count > 0).then_some((Timestamp::MIN, self.cursor))
@@ -307,7 +307,7 @@ impl ScheduleStatus {
         }
     }
 
-    /// Creates an active status with the given cursor and no planned occurrence.
+    /// Creates the status of an active schedule whose times up to `cursor` count as handled, with no next run yet.
     #[must_use]
     pub const fn new(cursor: Timestamp) -> Self {
         Self {
@@ -374,12 +374,13 @@ pub struct SkipRecord {
     pub blocker: Option<ExecutionId>,
     /// For `dst_gap`, the local time that did not exist. Several times are written as `first/last`.
     pub local: Option<String>,
-    /// The parent that caused the skip. `reason` is then `Superseded` and has no meaning: released clients know no other reasons.
+    /// The parent schedule that caused the skip. `reason` is then the placeholder `Superseded`, because older clients
+    /// cannot parse new reasons.
     pub parent: Option<Box<ParentSkip>>,
 }
 
 impl SkipRecord {
-    /// A skip of one nominal time.
+    /// A skip of one scheduled time.
     #[must_use]
     pub const fn single(
         nominal_at: Timestamp,

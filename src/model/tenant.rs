@@ -16,7 +16,7 @@ pub struct TenantSpec {
     pub weight: u32,
     /// Maximum number of live leases; `None`: no limit.
     pub max_leased: Option<u64>,
-    /// Rate limit on lease grants.
+    /// Limits how fast jobs are handed to workers.
     pub rate: Option<RateLimit>,
     /// Maximum number of schedules; `None`: no limit.
     pub schedules_max: Option<u64>,
@@ -46,7 +46,7 @@ pub struct Tenant {
     pub spec: TenantSpec,
     /// Set while the tenant is paused: its schedules do not fire, and its executions get no leases.
     pub paused: Option<PauseInfo>,
-    /// Log time of creation.
+    /// Creation time, on the cluster's replicated clock.
     pub created_at: Timestamp,
     /// Revision of the last change by a user.
     pub revision: Revision,

@@ -1,7 +1,8 @@
 //! Defines throttles: extra limits on top of the configured ones, which last until an end time or until they are
 //! removed. Every node keeps all throttles in memory.
 //!
-//! Invariant: a throttle's effect depends only on its row and log time, so it expires without a command or timer.
+//! Invariant: a throttle's effect depends only on its row and the cluster's replicated clock, so it expires without a
+//! command or timer.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +16,9 @@ use punctual_base::time::{Millis, Timestamp};
 pub struct ThrottleSpec {
     /// Maximum number of live leases. It has no effect on a job kind, because leases are not counted per kind.
     pub max_leased: Option<u64>,
-    /// Rate limit on lease grants.
+    /// Limits how fast jobs are handed to workers.
     pub rate: Option<RateLimit>,
-    /// Log time at which the throttle expires.
+    /// When the throttle expires, on the cluster's replicated clock.
     pub until: Option<Timestamp>,
 }
 
@@ -31,7 +32,7 @@ pub struct Ramp {
 }
 
 impl Ramp {
-    /// The limit on the grant rate at `now`; `None`: unlimited.
+    /// The limit on how fast jobs are handed to workers at `now`; `None`: unlimited.
     #[must_use]
     pub fn rate(&self, now: Timestamp) -> Option<RateLimit> {
         let passed = now.since(self.from).0.saturating_mul(STEPS.into());
@@ -53,12 +54,12 @@ pub struct Throttle {
     /// Rate limiter state for the rate in `spec`: the theoretical arrival time of the GCRA algorithm.
     pub rate_tat_ns: u64,
     pub ramp: Option<Ramp>,
-    /// Rate limiter state for the ramp, like `rate_tat_ns`.
+    /// Rate limiter state for the gradual speed-up after a pause, like `rate_tat_ns`.
     pub ramp_tat_ns: u64,
 }
 
 impl Throttle {
-    /// Creates a throttle without limits or a ramp.
+    /// Creates a throttle that does not limit anything yet.
     #[must_use]
     pub const fn new(scope: PauseScope) -> Self {
         Self {
@@ -77,13 +78,13 @@ impl Throttle {
             .filter(|spec| spec.until.is_none_or(|until| now < until))
     }
 
-    /// The throttle's ramp, unless it has ended at `now`.
+    /// The gradual speed-up after a pause, unless it has ended at `now`.
     #[must_use]
     pub fn ramp_at(&self, now: Timestamp) -> Option<Ramp> {
         self.ramp.filter(|ramp| now < ramp.until)
     }
 
-    /// Whether both the limits and the ramp have ended.
+    /// Whether both the throttle's limits and any gradual speed-up after a pause have ended.
     #[must_use]
     pub fn is_over(&self, now: Timestamp) -> bool {
         self.spec_at(now).is_none() && self.ramp_at(now).is_none()

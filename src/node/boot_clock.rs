@@ -1,5 +1,5 @@
-//! Saves the trusted time in the data directory, so that a wrong clock is detected after the process restarts. On
-//! systems without a boot id nothing is saved, and every restart is treated as a reboot.
+//! Saves the last time known to be correct in the data directory, so that a wrong clock is detected after the process
+//! restarts. On systems without a boot id nothing is saved, and every restart is treated as a reboot.
 
 use std::path::{Path, PathBuf};
 

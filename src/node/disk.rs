@@ -16,14 +16,15 @@ use punctual_config::ServeConfig;
 use punctual_raft::Consensus;
 use punctual_rocks::RocksMemory;
 
-/// Size of table files on the smallest disks.
+/// Minimum size of RocksDB's table files, which is used on the smallest disks.
 const FILE_BYTES_MIN: u64 = 2 << 20;
 /// Number of files that the Raft log may write at once: two preallocated write-ahead logs, two flushes, and one spare.
 const LOG_FILES: u64 = 5;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often a warning is repeated.
+/// How often the warning about low disk space is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(300);
-/// How often a node that is low on space replaces its snapshot, even if the free space has not decreased.
+/// How often a node that is low on disk space takes a new snapshot to release old files, even if the free space has not
+/// decreased.
 const RELEASE_EVERY: Duration = Duration::from_secs(15);
 
 /// Size of the disk of `path`. Some network file systems report none.
@@ -41,7 +42,8 @@ fn file_bytes_on(disk: u64) -> u64 {
     (disk / 128).clamp(FILE_BYTES_MIN, width::to_u64(RocksMemory::FILE_BYTES))
 }
 
-/// Fills in `disk_reserve`, and lowers the sizes that are at their defaults and too large for the disk of `path`.
+/// Adapts the configuration to the disk that contains `path`. Sets `disk_reserve` if it is unset, and lowers any
+/// default buffer and log sizes that are too large.
 pub(super) fn fit(config: &mut ServeConfig, path: &Path) {
     if let Some(disk) = size_of_disk(path) {
         fit_to(config, disk);
@@ -68,8 +70,8 @@ fn fit_to(config: &mut ServeConfig, disk: u64) {
             *value = default.min(most.max(FILE_BYTES_MIN));
         }
     }
-    // On a small disk, reserve half of the space, which is more than its smaller table files need. A finished
-    // execution's payload is copied into history before a compaction frees the first copy.
+    // On a small disk, reserve half of the space. Flushes and compactions there need less, but finishing a job also
+    // takes space: its payload is copied into history before a compaction frees the first copy.
     let buffer = store.write_buffer_bytes;
     let full_size = burst(
         width::to_u64(RocksMemory::FILE_BYTES),
@@ -94,8 +96,8 @@ pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consen
             continue;
         };
         let space = DiskSpace::of(free, reserve);
-        // Log a worse level immediately, but delay other messages, so that a disk near a threshold does not flood the
-        // log.
+        // Log at once when free space falls below another threshold. Delay all other messages, so that a disk near a
+        // threshold does not flood the log.
         let is_due = logged != DiskSpace::Enough && logged_at.elapsed() >= WARN_EVERY;
         if space > logged || is_due {
             match space.warning(free, reserve) {

@@ -25,8 +25,8 @@ pub(super) fn memory_limit() -> Option<u64> {
     (limit < nix::sys::sysinfo::sysinfo().ok()?.ram_total()).then_some(limit)
 }
 
-/// The lowest limit from the process's cgroup up to `root`. A container sees its own cgroup at `root`, whatever path `groups`
-/// names, and a systemd service may be limited by its slice.
+/// The lowest memory limit of the process's cgroup and its ancestors, up to `root`. A container sees its own cgroup at
+/// `root`, whatever path `groups` names, and a systemd service may be limited by its slice.
 fn lowest_limit(groups: &str, root: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;

@@ -18,7 +18,7 @@ use punctual_config::ServeConfig;
 
 /// Environment variable that tells the re-executed process to wait for free space.
 const WAIT_ENV_VAR: &str = "_PUNCTUAL_WAITS_FOR_ROOM";
-/// Minimum number of free bytes for trying to start again.
+/// After its disk was full, the node waits for this many free bytes before it starts again.
 const MIN_FREE_BYTES: u64 = 16 << 20;
 /// If this many bytes are free after a failed write, either the disk was just enlarged or something else ran out, such
 /// as inodes.

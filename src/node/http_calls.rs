@@ -43,15 +43,17 @@ use punctual_wire::{
 const IN_PROCESS_URL: &str = "http://this-node";
 /// How long running jobs may take to finish when the node stops. After that, their leases are released.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an idle worker may take to sign off.
+/// How long the built-in worker may take to deregister at shutdown, if it has no running jobs.
 const SIGN_OFF_TIMEOUT: Duration = Duration::from_millis(500);
-/// Number of attempts at a claim before an error is reported, so that an ordinary election causes no warnings.
+/// How many times a request for jobs is tried before an error is reported, so that an ordinary election causes no
+/// warnings.
 const QUIET_TRIES: u32 = 10;
-/// Pause between two attempts at a claim.
+/// Pause before a failed request for jobs is retried.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Delay before restarting after the leader rejected a claim. By then, the leader may run another version.
+/// Delay before the built-in worker restarts after the leader rejected its request for jobs. By then, the leader may
+/// run another version.
 const RESTART_DELAY: Duration = Duration::from_secs(30);
-/// Delay before restarting after a drain.
+/// Delay before the built-in worker restarts after an operator has drained it.
 const AFTER_DRAIN: Duration = Duration::from_millis(100);
 
 /// A handle to the node's built-in HTTP worker.
@@ -139,7 +141,7 @@ impl BuiltInHttpWorker {
             .get_or_insert_default()
             .push(channel::KIND.to_owned());
         let (node, random) = (config.node_id, Arc::clone(rt));
-        // The leader remembers which ids were drained, so each start has a new one.
+        // Use a new worker id for each start, because the leader gives no more jobs to an id that was drained.
         let settings = move || Settings {
             worker_id: format!("node-{node}-{:08x}", random.random_u64() >> 32),
             ..settings.clone()
@@ -166,7 +168,7 @@ impl BuiltInHttpWorker {
 
     /// Waits, for a limited time, until all running jobs have finished and been reported.
     pub(super) async fn ended(self) {
-        // An idle worker only needs to sign off. Wait briefly, because there may be no leader.
+        // An idle worker only needs to deregister. Wait only briefly for that, because there may be no leader.
         let free = width::to_u64(self.making.places.available_permits());
         let patience = match free < u64::from(self.slots) {
             true => 2 * DRAIN_TIMEOUT,
@@ -198,7 +200,8 @@ async fn work(
     loop {
         let own = Arc::clone(&making);
         let run = move |work| Arc::clone(&own).call(work);
-        // A request takes a network round trip, so prefetching would gain little.
+        // Do not claim jobs ahead of free slots. Each HTTP job takes a network round trip anyway, so that would gain
+        // little.
         let worker = Worker::new(settings(), calls.clone(), run)
             .without_prefetch()
             .health_listen(None);

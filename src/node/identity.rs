@@ -50,7 +50,8 @@ pub(super) async fn identify(
                 &members(&config),
             )
             .await;
-            // One peer's report is enough, because using a generated id is always safe.
+            // Generate a new Raft id if any peer says that this `node_id` belongs to a lost data directory. One peer is
+            // enough, because a generated id is always safe.
             if refusals
                 .lock()
                 .values()
@@ -181,7 +182,7 @@ async fn join_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
     }
 }
 
-/// Returns only if the restart fails.
+/// Records `id` as this node's Raft id, and re-executes the process. Returns an error message only if that fails.
 fn restart_as(config: &ServeConfig, id: u64) -> String {
     let identity = NodeIdentity {
         cluster: config.cluster_name.clone(),

@@ -83,7 +83,7 @@ pub enum NodeError {
 /// Callback that shows the operator a secret that must not be logged, such as the first admin token.
 pub type Tell = Box<dyn Fn(&str) + Send + Sync>;
 
-/// Starts a task that a higher layer runs beside the API for as long as the node serves.
+/// Creates an extra task, such as scheduled backups, that runs beside the API for as long as the node serves.
 pub type Background =
     fn(std::sync::Arc<punctual_api::Api>, &ServeConfig) -> futures::future::BoxFuture<'static, ()>;
 
@@ -109,7 +109,8 @@ fn run_node(mut config: ServeConfig, tell: Tell, background: Background) -> Resu
     disk::fit(&mut config, data.path());
     punctual_store::log::divergence_marker::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    // Use one thread: each entry passes through about six tasks in sequence, and every step would wake a second thread.
+    // Run Raft on one thread. Each log entry passes through about six tasks in sequence, so with more threads every
+    // handover would cost a wake-up.
     let raft_threads = runtime("raft", 1)?;
     // Leave one core for Raft and the log. Another API thread would mostly wake up just to steal tasks.
     let api_threads = runtime("api", (threads - 1).clamp(1, 8))?;

@@ -227,7 +227,7 @@ fn open_state(
     let store = RocksStore::open(data.path(), &memory)?;
     let unreadable = Arc::new(ReadFailureHandler::default());
     let met = Arc::clone(&unreadable);
-    // Keep the buffer small, because the state machine waits while a full buffer is written.
+    // Keep the write-back buffer small, because the state machine waits while a full buffer is written to RocksDB.
     let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
     let read_ahead = size(config.store.cache_bytes / 3).min(64 << 20);
     let store = WriteBack::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
@@ -239,7 +239,8 @@ fn open_state(
 fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore> {
     match config.clock {
         ClockMode::System => Arc::new(BootClock::new(data.path())),
-        // A manual clock restarts with each process and never jumps, so no trusted time is saved.
+        // The last known time is saved only to detect clock jumps. A manual clock restarts with each process and never
+        // jumps, so save nothing.
         ClockMode::Manual => Arc::new(NoTrustedTimeStore),
     }
 }
@@ -320,7 +321,8 @@ async fn start_raft(
     })
 }
 
-/// Resets the log to continue after the last applied entry. Fails if other voters could rely on the lost entries.
+/// Implements `--accept-data-loss`: resets the Raft log to continue after the last applied entry. Fails if other voters
+/// could rely on the lost entries.
 fn accept_loss(
     config: &ServeConfig,
     data: &DataDir,
@@ -378,8 +380,7 @@ fn announce_joining(config: &ServeConfig) {
     );
 }
 
-/// A handler for forwarded requests that is set later. They can arrive as soon as Raft runs, before the API has
-/// started.
+/// Passes forwarded requests to the API once it has started. Such requests can arrive earlier, as soon as Raft runs.
 #[derive(Default)]
 struct DeferredForwardHandler(OnceLock<ForwardReceiver>);
 

@@ -17,8 +17,8 @@ use punctual_state::replica::Replica;
 use punctual_store::log::identity::NodeIdentity;
 use punctual_store::log::{LogBody, LogStore};
 
-/// Creates the configured clock. A manual clock starts at the time at which it last stopped. Setting it later would
-/// make the leader count the difference as elapsed time, in addition to the time in the log.
+/// Creates the configured clock. A manual clock must start directly at the time at which it last stopped. If it were
+/// moved there after startup, the leader would count that move as elapsed time, on top of the time in the Raft log.
 pub(super) fn clock_of(
     config: &ServeConfig,
     data: &DataDir,
@@ -29,7 +29,7 @@ pub(super) fn clock_of(
     }
     let state = replica.memory();
     let mut stood = state.applied.now;
-    // After a crash the state is older than the log.
+    // Also check the time of the last Raft entry, because after a crash the stored state is older than the log.
     if NodeIdentity::read(data.path())?.is_some() && !config.accept_data_loss {
         stood = stood.max(last_entry_timestamp(&RocksLog::open(data.path())?)?);
     }
@@ -58,7 +58,7 @@ struct ManualClock {
 
 impl ManualClock {
     fn new(start: Timestamp) -> Self {
-        // Start monotonic time above zero, which would look like a machine that has just booted.
+        // Start monotonic time at one day, because zero would look like a machine that has just booted.
         Self {
             now: Mutex::new((start, Millis::days(1))),
         }

@@ -28,7 +28,7 @@ const CONNECTIONS_MIN: u32 = 16;
 /// Advice for the operator when the limit on open files is too low.
 const RAISE: &str = "raise the limit (`ulimit -n`; LimitNOFILE= in a systemd unit)";
 
-/// The division of the process's limit on open files.
+/// How the process's limit on open files is divided between the store and API connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OpenFileBudget {
     /// Maximum open files of one state store. There are two stores while a snapshot is installed.
@@ -88,7 +88,7 @@ fn share(limit: u64, wanted: u32, peers: bool) -> Option<OpenFileBudget> {
         return None;
     }
     let rest = limit.saturating_sub(fixed(peers));
-    // Each store gets a quarter, because two are open while a snapshot is installed.
+    // A state store gets a quarter of the remaining files, because two stores are open while a snapshot is installed.
     let store = u16::try_from(rest / 4).unwrap_or(u16::MAX);
     let store = store.clamp(STORE_MIN, RocksMemory::OPEN_FILES);
     let left = rest.saturating_sub(2 * u64::from(store));

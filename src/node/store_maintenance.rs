@@ -17,14 +17,16 @@ use punctual_state::digest::below_watermarks;
 use punctual_state::replica::Replica;
 use punctual_state::state_machine::ReplicatedStateMachine;
 
-/// Age of unflushed work at which it is flushed.
+/// Applied changes are flushed to disk at least this often.
 pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
-/// Amount of unflushed work at which it is flushed. A batch of a hundred leases counts as a hundred.
+/// The state is also flushed to disk after this many applied changes. A command with a hundred leases counts as a
+/// hundred.
 pub(super) const FLUSH_WEIGHT: u64 = 120_000;
-/// How often the files of expired history (below the watermarks) are deleted.
+/// How often the files of expired history are deleted.
 const DISCARD_EVERY: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Number of bytes that each maintenance round reads for a state digest.
+/// Number of bytes that each maintenance round reads while computing a digest, the checksum with which nodes compare
+/// their state.
 const DIGEST_BYTES: usize = 4 << 20;
 
 /// Callback for a fault. In production, it ends the process.
@@ -71,12 +73,12 @@ fn report(done: Option<Result<(), Fault>>, on_fault: &FaultCallback) {
     }
 }
 
-/// Deletes the files of expired history. It reads the watermarks and then flushes before deleting, because otherwise a
-/// crash could restore an older watermark whose rows are gone.
+/// Deletes the files of expired history. It first reads the expiry cutoffs (watermarks) and flushes them to disk.
+/// Otherwise a crash could bring back an older cutoff whose rows are already gone.
 fn discard(replica: &Replica) -> Result<(), Fault> {
     let cluster = replica.memory().cluster.clone();
-    // Check this after reading the watermarks, so that any digest that starts later sees these watermarks or higher
-    // ones.
+    // Delete nothing while a checksum of the state is being computed. Check this after reading the history's expiry
+    // cutoffs, so that a checksum that starts later sees the same cutoffs or higher ones.
     if replica.digests.is_reading() {
         return Ok(());
     }

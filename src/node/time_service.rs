@@ -55,7 +55,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn startup_waits_for_clock_sync_only_just_after_boot() {
-        // Seconds of uptime, the time service, when it sets the clock, and how long the start waits.
+        // Each case has the uptime, whether NTP is enabled, the time until the clock is synchronised, and the expected
+        // wait. Times are in seconds.
         for (uptime, service, set_after, waits) in [
             (10, Some("yes"), 0, 0),
             (10, Some("yes"), 4, 4),

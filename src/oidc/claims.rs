@@ -11,7 +11,7 @@ const LEEWAY: f64 = 60.0;
 #[derive(Clone, Debug)]
 pub(crate) struct Claims(pub(crate) Value);
 
-/// Finds a dotted path. Names can contain dots too, as in `kubernetes.io.namespace`.
+/// Looks up a nested JSON field by its dotted path. Field names can contain dots too, as in `kubernetes.io.namespace`.
 fn find<'v>(value: &'v Value, path: &str) -> Option<&'v Value> {
     value.get(path).or_else(|| {
         path.match_indices('.').find_map(|(at, _)| {
@@ -48,7 +48,8 @@ impl Claims {
     /// The groups that a claim names. Zitadel sends them as the keys of an object.
     pub(crate) fn groups(&self, path: &str) -> Vec<String> {
         let names = |value: &Value| -> Vec<String> {
-            // Other values, as in `{"admin": false}` or `{"name": "sre"}`, do not make their key a group.
+            // A key names a group only if its value is an object, `true` or a non-empty list. So `{"admin": false}` and
+            // `{"name": "sre"}` name none.
             let is_held = |value: &Value| {
                 value.is_object()
                     || value.as_bool() == Some(true)

@@ -18,13 +18,14 @@ use crate::{Error, http};
 use punctual_base::limits;
 use punctual_base::time::Timestamp;
 
-/// How long keys are used before they are read again. A withdrawn key stops working after this time.
+/// How long an issuer's signing keys are cached. A withdrawn key stops working after this time.
 const FRESH: Duration = Duration::from_secs(300);
 /// How long known keys stay in use while the issuer is down, so that workers can renew their tokens.
 const STALE: Duration = Duration::from_secs(24 * 3_600);
-/// The pause after a failed refresh, while known keys are in use.
+/// Delay before fetching the issuer's signing keys again after a failure. The cached keys are used meanwhile.
 const RETRY: Duration = Duration::from_secs(30);
-/// The shortest time between two refreshes, because anyone can cause one by sending an unknown key id.
+/// Minimum time between two fetches of the issuer's signing keys, because anyone can cause one by sending an unknown
+/// key id.
 const PACE: Duration = Duration::from_secs(1);
 const KEYS_MAX: usize = 100;
 
@@ -240,7 +241,7 @@ fn signing_key(json: &Value) -> Option<(Option<String>, DecodingKey)> {
 }
 
 impl IssuerMetadata {
-    /// `None` if none of these keys signed the JWT.
+    /// Verifies a JWT with the issuer's keys, and returns its claims. Returns `None` if none of the keys signed it.
     fn decode(
         &self,
         jwt: &str,

@@ -30,7 +30,7 @@ pub struct Identity {
     /// The name in the audit log and in approvals.
     pub name: TokenId,
     pub grant: Grant,
-    /// How long its token is valid.
+    /// How long the token issued to this person or machine is valid.
     pub lifetime: Duration,
 }
 
@@ -54,9 +54,9 @@ pub enum Error {
 /// The issuers that a node trusts.
 #[derive(Default)]
 pub struct Sso {
-    /// `None` if `oidc.issuer` is not set.
+    /// Handles sign-in for people. `None` if `oidc.issuer` is not set.
     pub people: Option<UserSignIn>,
-    /// `None` if `oidc.machines` is empty.
+    /// Handles sign-in for machines. `None` if `oidc.machines` is empty.
     pub machines: Option<MachineSignIn>,
 }
 

@@ -11,7 +11,7 @@ use crate::{Error, Identity, MachineRule, Settings, http};
 use punctual_base::ids::TokenId;
 use punctual_base::time::Timestamp;
 
-/// The rules for machines, each with its issuer.
+/// Signs machines in. It holds each rule of `oidc.machines` with the issuer that the rule trusts.
 pub struct MachineSignIn {
     rules: Vec<(MachineRule, Arc<Issuer>)>,
     lifetime: Duration,

@@ -60,12 +60,12 @@ pub struct Grant {
     pub tenants: Option<Vec<String>>,
     pub queues: Option<Vec<String>>,
     pub payloads: bool,
-    /// Manifest collections and external providers that a token with `tenants` may use.
+    /// The collections (named sets of manifests) and external schedulers that a token limited to `tenants` may manage.
     pub collections: Vec<String>,
     pub providers: Vec<String>,
 }
 
-/// An entry of `oidc.groups`.
+/// An entry of `oidc.groups`: the permissions that the members of one group get.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GroupRule {
@@ -79,7 +79,7 @@ pub struct GroupRule {
     pub providers: Option<Vec<String>>,
 }
 
-/// An entry of `oidc.machines`.
+/// An entry of `oidc.machines`: which JWTs it accepts, and the permissions that they get.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MachineRule {
@@ -98,7 +98,7 @@ pub struct MachineRule {
     /// URL of the issuer's signing keys. If it is set, OpenID discovery is skipped.
     pub jwks_url: Option<String>,
     pub ca_file: Option<PathBuf>,
-    /// A bearer token for reading the keys, which Kubernetes requires by default.
+    /// The file with a bearer token for fetching the issuer's signing keys. Kubernetes requires one by default.
     pub bearer_file: Option<PathBuf>,
 }
 
@@ -244,7 +244,7 @@ impl Settings {
         url.host_str().map(str::to_owned)
     }
 
-    /// Every mistake, with its configuration key.
+    /// Validates the settings, and returns each error with its configuration key.
     #[must_use]
     pub fn check(&self) -> Vec<(&'static str, String)> {
         let mut found = Vec::new();

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
 
-/// The secret of one attempt. The browser or CLI that started the attempt keeps it.
+/// The PKCE verifier of one sign-in attempt. The browser or CLI that started the attempt keeps it secret.
 pub struct SignInAttempt {
     verifier: String,
 }
@@ -42,12 +42,13 @@ impl SignInAttempt {
         }
     }
 
-    /// Ties the ID token to the verifier, even at a provider that ignores PKCE.
+    /// The OpenID Connect nonce. It ties the ID token to the PKCE verifier, even at an identity provider that ignores
+    /// PKCE.
     pub(crate) fn nonce(&self) -> String {
         digest("nonce:", &self.verifier)
     }
 
-    /// Completes the `authorization_url` of `GET /v1/sso`.
+    /// Adds this attempt's state, nonce and PKCE challenge to the `authorization_url` that `GET /v1/sso` returns.
     #[must_use]
     pub fn url(&self, authorization_url: &str, port: Option<u16>) -> String {
         format!(
@@ -59,7 +60,7 @@ impl SignInAttempt {
     }
 }
 
-/// The port of the CLI that a `state` parameter names, if any.
+/// If `punctual login` started the sign-in, extracts the CLI's local port from the OAuth `state` parameter.
 #[must_use]
 pub fn loopback_port(state: &str) -> Option<u16> {
     let (_, port) = state.split_once('.')?;

@@ -136,7 +136,8 @@ impl UserSignIn {
             methods.is_none_or(|all| all.iter().any(|it| it == "client_secret_basic"));
         match &secret {
             Some(secret) if takes_basic => {
-                // RFC 6749, section 2.3.1: both parts are form-encoded first.
+                // RFC 6749, section 2.3.1: the client id and secret are form-encoded before they are used for Basic
+                // authentication.
                 let encode =
                     |text: &str| http::form(&[("", text)]).trim_start_matches('=').to_owned();
                 request = request.basic_auth(encode(&self.client_id), Some(encode(secret)));
@@ -225,7 +226,8 @@ pub(crate) fn identify(settings: &Settings, claims: &Claims) -> Result<Identity,
             "the provider has not verified your e-mail address; verify it and sign in again".into(),
         ));
     }
-    // Machines' names start with the name of their rule and a colon, so a person's can never equal one.
+    // A person's name must never equal a machine's, which has the form `RULE:SUBJECT`. So anything but an e-mail
+    // address without a colon gets a reserved prefix.
     let text = match text.contains('@') && !text.contains(':') {
         true => text.to_ascii_lowercase(),
         false => format!("{PERSON_PREFIX}:{text}"),

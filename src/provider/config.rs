@@ -1,5 +1,5 @@
-//! Parses the configuration file of `punctual provider run`. It has one TOML table for each provider, named after the
-//! provider's manifest.
+//! Parses the configuration file of `punctual provider run`. It has one TOML table for each provider (an external
+//! scheduler), named after the provider's manifest.
 //!
 //! Invariant: parsing never contacts a provider.
 

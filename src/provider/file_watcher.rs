@@ -1,5 +1,5 @@
-//! Requests a scan when a file in a provider's directory changes, so that drift is found within seconds. If an event is
-//! lost, the periodic scan finds the change.
+//! Watches an external scheduler's directory, and requests a scan of its jobs when a file changes. So differences from
+//! the manifests are found within seconds. If an event is lost, the periodic scan finds the change.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,10 +11,12 @@ use tokio::sync::Notify;
 
 use punctual_client::Client;
 
-/// Changes within this time share one scan. It also lets an editor finish replacing a file.
+/// File changes within this time cause only one scan of the jobs. The delay also lets an editor finish replacing a
+/// file.
 const DEBOUNCE: Duration = Duration::from_secs(1);
 
-/// Reads are not changes: a scan would otherwise cause the next one. Cron ignores hidden files.
+/// Whether a file event should cause a scan of the jobs. Reads do not, or each scan would cause the next. Hidden files
+/// do not, because cron ignores them.
 fn is_change(event: &Event) -> bool {
     let is_hidden = |path: &std::path::PathBuf| {
         path.file_name()
@@ -23,7 +25,7 @@ fn is_change(event: &Event) -> bool {
     !event.kind.is_access() && (event.paths.is_empty() || !event.paths.iter().all(is_hidden))
 }
 
-/// Returns only if the directory cannot be watched.
+/// Requests a scan of the jobs whenever a file in `directory` changes. Returns only if the directory cannot be watched.
 pub(super) async fn watch(directory: &Path, client: &Client, queue: &str) -> notify::Error {
     let changed = Arc::new(Notify::new());
     let signal = Arc::clone(&changed);

@@ -35,7 +35,8 @@ pub(super) struct HttpAdapter {
     transport: HttpTransport,
 }
 
-/// A job in a service's response. A service may already use the name `runs` for something else, which is ignored.
+/// A job in the external service's response. Its field `runs` is ignored unless it is a run history, because a service
+/// may use that name for something else.
 #[derive(Deserialize)]
 #[serde(try_from = "BTreeMap<String, Json>")]
 struct Job(ProviderJob);

@@ -1,5 +1,6 @@
-//! Handles one lease of a provider worker: a scan, or one attempt at a step. A step reads the job, asks the server what
-//! to do, writes once, reads again and reports.
+//! Handles one lease of the worker for an external scheduler. The lease is either a scan, which lists all jobs there,
+//! or a step, which updates one job. A step reads the job, asks the server what to do, writes once, reads again and
+//! reports.
 //!
 //! Invariant: the server ends the lease when it accepts the final report. If reporting fails, the worker releases the
 //! lease.
@@ -19,7 +20,8 @@ use punctual_wire::{
     Fields, Mutation, ScanAnswer, SendOutcome, SendResult, StepAnswer, StepPayload, system,
 };
 
-/// The timeout of a scan as a multiple of the read timeout, because a scan may read many pages.
+/// The timeout for listing all jobs of an external scheduler, as a multiple of the read timeout. The list may have many
+/// pages.
 const READS_IN_A_SCAN: u32 = 6;
 
 pub(super) struct ProviderLeaseHandler {

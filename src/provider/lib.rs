@@ -39,12 +39,13 @@ mod pg_cron;
 
 pub use config::read;
 
-/// Maximum number of jobs at one provider. The server accepts no more in a scan.
+/// Maximum number of jobs in one external scheduler. The server rejects a longer list.
 const JOBS_MAX: usize = 10_000;
 
-/// Reads and writes the jobs of one type of provider. The returned futures are dropped when they time out.
+/// Reads and writes the jobs of one type of external scheduler, such as pg_cron. The returned futures are dropped when
+/// they time out.
 trait ProviderAdapter: Send + Sync {
-    /// Returns the adapter's name and version, which are recorded with each observation.
+    /// Returns the adapter's name and version, which the server records with each job state that the worker reports.
     fn version(&self) -> &'static str;
 
     /// Reads the named job if it exists, or all jobs if `name` is `None`.
@@ -53,7 +54,7 @@ trait ProviderAdapter: Send + Sync {
 
     fn write<'a>(&'a self, call: &'a Mutation, deadline: Instant) -> BoxFuture<'a, SendResult>;
 
-    /// The directory whose file changes should start a scan.
+    /// The directory to watch, if any. A file change there causes a scan of the external scheduler's jobs.
     fn watched(&self) -> Option<&Path> {
         None
     }
@@ -76,7 +77,7 @@ fn excerpt(text: &str) -> String {
     beginning.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A provider, as configured by one table of the configuration file.
+/// An external scheduler, as configured by one table of the configuration file.
 pub struct Provider {
     name: String,
     settings: Settings,
@@ -85,7 +86,7 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// Runs the provider's steps and scans until the worker is drained.
+    /// Updates and scans the external scheduler's jobs as the server instructs, until the worker is drained.
     ///
     /// # Errors
     /// As [`Worker::run`].

@@ -189,7 +189,8 @@ pub(super) async fn add_learner<R: NodeRuntime>(
     shared.change(ChangeMembers::AddNodes(nodes), true).await
 }
 
-/// Adding a member again succeeds only if the node at its address really is that member, not an emptied one.
+/// When an existing member is added again, checks that the node at its address really is that member, and has not lost
+/// its data.
 async fn check_member<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     id: u64,

@@ -16,7 +16,8 @@ fn counterpart(own: &Digest, theirs: &[Digest]) -> Option<u64> {
     theirs.iter().find(same_place).map(|other| other.sum)
 }
 
-/// Whether any digests with the same index and scope differ, or `None` if there are none to compare.
+/// Whether two nodes' state hashes differ for the same log index and set of rows. Returns `None` if no hashes are
+/// comparable.
 pub(super) fn differs(own: &[Digest], theirs: &[Digest]) -> Option<bool> {
     own.iter()
         .filter_map(|own| Some(counterpart(own, theirs)? != own.sum))

@@ -167,7 +167,7 @@ pub struct ConsensusStatus {
     pub committed: Option<u64>,
     /// Last index applied here.
     pub applied: Option<u64>,
-    /// Last index of the snapshot kept for sending.
+    /// Last log index in the snapshot that this node keeps for lagging nodes.
     pub snapshot: Option<u64>,
     /// Milliseconds since this node first saw its current snapshot, or `None` if it has none.
     pub snapshot_age_ms: Option<u64>,
@@ -184,8 +184,8 @@ pub struct ConsensusStatus {
     /// Milliseconds since a majority last acknowledged this leader. `None` on other nodes, and before the first
     /// acknowledgement.
     pub quorum_ack_age_ms: Option<u64>,
-    /// Whether this node has applied everything that it may have served before its last restart. No read is served
-    /// before.
+    /// Whether this node has applied everything that it may have served before its last restart. Until then, it serves
+    /// no reads.
     pub recovered: bool,
 }
 
@@ -246,7 +246,8 @@ pub trait Consensus: Send + Sync + 'static {
         })
     }
 
-    /// Resolves to the new revision once it is above `seen` (at once if it already is), and when Raft stops.
+    /// Waits until [`ConsensusStatus::revision`] exceeds `seen`, or Raft stops, and returns the revision. Returns
+    /// immediately if it is already higher.
     fn changed(&self, seen: u64) -> BoxFuture<'static, u64>;
 
     /// Resolves to the applied index once it is at least `index`.

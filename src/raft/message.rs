@@ -40,7 +40,7 @@ pub(super) enum Request {
         to: u64,
         last: Option<Position>,
     },
-    /// A follower asks for a read index.
+    /// A follower asks the leader which log index it must apply before it can serve an up-to-date read.
     ReadIndex,
     /// Starts a snapshot transfer.
     SnapshotBegin {
@@ -77,11 +77,11 @@ pub(super) enum Request {
 /// A response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// Appended up to the end of the request, or to the given entry.
+    /// The entries were appended: all of them if `None`, or else only those up to the given position.
     Appended(Option<Option<Position>>),
     /// The receiver's log lacks the entry that precedes those in the request.
     Conflict,
-    /// The sender's vote is too old.
+    /// The request was rejected, because the receiver has seen this newer Raft vote (term and candidate).
     HigherVote(LogVote),
     /// Response to a vote request.
     Voted {
@@ -111,14 +111,14 @@ pub(super) enum Reply {
         own: Witnessed,
         /// The highest vote and log index that the responder has seen from the requester.
         yours: Witnessed,
-        /// Recent digests of the responder's state.
+        /// Recent hashes of the responder's state, used to detect divergence.
         digests: Vec<Digest>,
     },
     /// The request failed with this message.
     Failed(String),
     /// Response to a node that asks to join or to replace a voter.
     Replacing(super::replace::Progress),
-    /// The invitation was meant for this node.
+    /// Confirms a [`Request::Invite`]: this node has the `node_id` of the voter to be replaced.
     Invited,
 }
 

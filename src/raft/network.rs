@@ -176,9 +176,10 @@ impl<R: NodeRuntime> PeerClient<R> {
         }
     }
 
-    /// The library checks that it still leads and only then reads the commit index for an append. If this node lost and
-    /// regained leadership in between, the append pairs the old term with a newer commit index, and a follower could
-    /// apply an entry that was overwritten. The later term is saved before that index exists, so this check catches it.
+    /// Fails if this node has saved a term later than `term`. This works around a race: openraft checks that it still
+    /// leads and only then reads the commit index for an append. If this node lost and regained leadership in between,
+    /// the append pairs the old term with a newer commit index, and a follower could apply an entry that was
+    /// overwritten. The later term is saved before that index exists, so this check catches it.
     fn check_term(&self, term: u64) -> Result<(), RpcFailure<R>> {
         let error = |why: String| RPCError::Network(NetworkError::from_string(why));
         let status = self.log.status().map_err(|f| error(f.to_string()))?;

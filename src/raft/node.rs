@@ -36,7 +36,7 @@ use punctual_store::log::{LogStore, LogVote, Position};
 
 /// The dependencies and settings for [`RaftNode::start`].
 pub struct RaftDependencies {
-    /// This node's id: never 0, never used by another node, also not after its removal.
+    /// This node's id. It must not be 0, and no other node may ever use it, even after this node is removed.
     pub id: u64,
     /// The cluster's name, used in log messages.
     pub cluster: String,
@@ -73,7 +73,7 @@ pub(super) struct SharedRaftState<R: NodeRuntime> {
     pub(super) clocks: super::peer_polling::PeerClockTable,
     /// The leader that this node follows, and when it was last heard.
     pub(super) leader_contact: Mutex<Option<(u64, tokio::time::Instant)>>,
-    /// The latest invitation that this node has not acted on.
+    /// The leader's latest invitation to replace a dead voter, if this node has not acted on it yet.
     pub(super) invitation: Mutex<Option<super::Invitation>>,
     /// The log size and snapshot age, as last measured for metrics.
     pub(super) sizes: super::compaction::LogMetrics,
@@ -112,11 +112,13 @@ fn library_config(cluster: &str, s: &RaftSettings, elects: bool) -> Result<Arc<C
         // The `compaction` module triggers snapshots and purges itself, by size, and purges only flushed entries.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Decides only when a blocking `add_learner` returns, which is not used; promotion has its own check.
+        // This only affects openraft's blocking `add_learner`, which we do not use. Promotion to voter checks the lag
+        // itself.
         replication_lag_threshold: u64::MAX,
         enable_pre_vote: Some(true),
         enable_elect: elects,
-        // A leader that lost its unsynced tail must not go on in the same term: see `RaftSettings::leader_restore`.
+        // A restarted leader may have lost its unsynced entries, so it must not resume its term. See
+        // `RaftSettings::leader_restore`.
         enable_leader_restore: Some(s.leader_restore),
         ..Config::default()
     };

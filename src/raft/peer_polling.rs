@@ -34,7 +34,7 @@ pub struct PeerClock {
     pub wall: Timestamp,
     /// When the reading was taken, on this node's monotonic clock.
     pub at: Millis,
-    /// How far off `at` may be, either way.
+    /// Maximum error of the reading's time (`at`), in either direction.
     pub uncertainty: Millis,
     /// The highest feature level that the node supports.
     pub supported_level: u16,

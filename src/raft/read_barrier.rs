@@ -21,7 +21,7 @@ use punctual_base::rt::TaskHandle;
 
 type BarrierResult = Result<u64, BarrierError>;
 
-/// Pause before a round is tried again while no leader is known.
+/// Delay before retrying a read barrier while no leader is known.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Handle for requesting a read barrier. Clones share the same background task.
@@ -82,7 +82,7 @@ async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) -> BarrierResult {
     }
 }
 
-/// The read index, from this node if it leads, else from the leader.
+/// Returns the log index that must be applied before an up-to-date read. A follower asks the leader for it.
 async fn ask_index<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     within: Duration,

@@ -16,7 +16,8 @@ pub struct RaftSettings {
     /// Maximum wait between elections. It is also the leader's lease: a leader that is silent for this long is
     /// replaced.
     pub election_max_ms: u64,
-    /// Deadline of one append with entries; generous, because a deadline that a slow disk exceeds repeats the work.
+    /// Timeout for sending log entries to a follower. It is generous, because a timeout caused by a slow disk makes the
+    /// leader send them again.
     pub append_ms: u64,
     /// Idle timeout of a snapshot transfer.
     pub snapshot_idle_ms: u64,
@@ -28,9 +29,9 @@ pub struct RaftSettings {
     pub snapshot_log_bytes: u64,
     /// A snapshot is also built after this interval, if anything was applied since the last one.
     pub snapshot_interval_ms: u64,
-    /// Log kept behind the applied index, so that a node that was away for a while needs no snapshot.
+    /// Bytes of already applied log to keep, so that a node that was briefly down can catch up without a snapshot.
     pub log_tail_bytes: u64,
-    /// How often snapshot and purge are considered.
+    /// How often to check whether to build a snapshot and purge the log.
     pub upkeep_ms: u64,
     /// Maximum number of entries in one append request.
     pub append_entries_max: u64,
@@ -40,7 +41,7 @@ pub struct RaftSettings {
     pub proposal_bytes_max: usize,
     /// A follower with more unapplied committed entries than this delays its responses to the leader.
     pub apply_lag_max: u64,
-    /// Deadline of a read barrier.
+    /// How long a read may wait to confirm that this node's state is up to date (the read barrier).
     pub barrier_ms: u64,
     /// A warning is logged if a member's wall clock differs from this node's by more than this.
     pub clock_skew_max_ms: u64,
@@ -151,7 +152,8 @@ impl RaftSettings {
         self.succession_step().saturating_mul(steps)
     }
 
-    /// Shortest time between two early elections.
+    /// Minimum interval between elections that skip the usual timeout because the leader's process seems to have
+    /// exited.
     pub(super) fn early_election_pause(&self) -> Duration {
         Duration::from_millis(self.election_max_ms.saturating_mul(5))
     }

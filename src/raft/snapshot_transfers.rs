@@ -74,7 +74,7 @@ impl SnapshotTransfers {
 mod tests {
     use super::*;
 
-    /// Calls `needed_after` for a log of one-byte entries with a ten-byte tail.
+    /// Calls `needed_after` for a log of one-byte entries that normally keeps its last ten bytes.
     fn needed(transfers: &SnapshotTransfers, has: Option<u64>, last: u64) -> Option<u64> {
         let replicated = [(2, has)].into();
         transfers

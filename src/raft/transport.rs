@@ -19,7 +19,7 @@ pub enum ConnectionKind {
     /// Heartbeats, votes, read-index, transfer of leadership: small and urgent.
     Control,
     Snapshot,
-    /// Requests forwarded between APIs.
+    /// API requests that one node forwards to another.
     Forward,
 }
 

@@ -141,9 +141,9 @@ impl Checkpoint for RocksCheckpoint {
     }
 }
 
-/// A checkpoint being received into the directory of the next generation.
+/// A checkpoint that is being received into a new numbered database directory.
 pub(super) struct RocksStaging {
-    /// The generation number that this checkpoint gets when it is installed.
+    /// The number of the database directory (its generation), which `CURRENT` names once this checkpoint is installed.
     pub(super) number: u64,
     /// The opened database, once all files are received and verified.
     pub(super) sealed: Option<Arc<RocksInstance>>,

@@ -93,7 +93,7 @@ impl StateDirLayout {
         Ok(path)
     }
 
-    /// Renames the newly created and closed database to generation `number`.
+    /// Renames the newly created and closed database's directory to `state/<number>`.
     pub(super) fn created(&self, number: u64) -> Result<(), Fault> {
         let from = self.root.join(CREATING);
         sync_dir(&from)?;
@@ -101,11 +101,11 @@ impl StateDirLayout {
         sync_dir(&self.root)
     }
 
-    /// The generation that CURRENT names; `None` without a CURRENT.
+    /// Returns the number of the live database directory from the `CURRENT` file, or `None` if that file does not
+    /// exist.
     ///
     /// # Errors
-    /// [`Fault::UnknownFormat`] for a layout of another build, [`Fault::Corrupt`] for a
-    /// damaged file.
+    /// [`Fault::UnknownFormat`] for a layout of another build, [`Fault::Corrupt`] for a damaged file.
     pub(super) fn current(&self) -> Result<Option<u64>, Fault> {
         let path = self.root.join(POINTER);
         match fs::read(&path) {
@@ -115,7 +115,7 @@ impl StateDirLayout {
         }
     }
 
-    /// Every numbered directory, ascending.
+    /// Lists the numbers of all database directories, in ascending order.
     pub(super) fn generations(&self) -> Result<Vec<u64>, Fault> {
         let names = self.names()?;
         let mut found: Vec<u64> = names.iter().filter_map(|name| number(name)).collect();
@@ -123,7 +123,7 @@ impl StateDirLayout {
         Ok(found)
     }
 
-    /// First step of switching generations: writes and syncs `CURRENT.tmp`.
+    /// First step of switching to another database directory: writes and syncs `CURRENT.tmp`.
     pub(super) fn write_pointer_aside(&self, generation: u64) -> Result<(), Fault> {
         let path = self.root.join(POINTER_ASIDE);
         let write = || {
@@ -134,14 +134,15 @@ impl StateDirLayout {
         write().map_err(|e| io_fault("write", &path, e))
     }
 
-    /// Second step of switching generations: durably renames `CURRENT.tmp` to `CURRENT`.
+    /// Second step of switching to another database directory: durably renames `CURRENT.tmp` to `CURRENT`.
     pub(super) fn switch_pointer(&self) -> Result<(), Fault> {
         let aside = self.root.join(POINTER_ASIDE);
         fs::rename(&aside, self.root.join(POINTER)).map_err(|e| io_fault("rename", &aside, e))?;
         sync_dir(&self.root)
     }
 
-    /// Removes old generations, checkpoints and temporary files. Keeps generation `current` and any unrecognised files.
+    /// Removes old database directories, checkpoints and temporary files. Keeps the database numbered `current` and any
+    /// unrecognised files.
     pub(super) fn remove_leftovers(&self, current: u64) -> Result<(), Fault> {
         for name in self.names()? {
             let leftover = match number(&name) {
@@ -194,7 +195,7 @@ fn remove_tree(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Parses a generation's directory name. Rejects non-canonical forms such as `07`.
+/// Parses a database directory's name as its number. Rejects non-canonical forms such as `07`.
 fn number(name: &str) -> Option<u64> {
     let number: u64 = name.parse().ok()?;
     (number.to_string() == name).then_some(number)

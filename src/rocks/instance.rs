@@ -221,8 +221,8 @@ impl View for RocksInstance {
 
 type BorrowedSnapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
-// RocksDB's snapshot borrows its instance, and a view must own both. This is the one self-reference
-// of the crate; the macro's unsafe code is `self_cell`'s, reviewed there.
+// A RocksDB snapshot borrows its database, and our view must own both. This is the crate's only self-referential
+// struct. The unsafe code that it needs comes from the `self_cell` crate, and is reviewed there.
 self_cell!(
     struct Owned {
         owner: Arc<RocksInstance>,

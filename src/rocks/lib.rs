@@ -55,7 +55,7 @@ pub struct RocksStore {
 
 /// Counters for directory names. A process never uses a number twice.
 struct DirectoryCounters {
-    /// The last generation number assigned, to a staged snapshot or to the live database.
+    /// The last number given to a database directory, whether for a received snapshot or the live database.
     generation: u64,
     /// The last checkpoint number assigned.
     checkpoint: u64,
@@ -111,8 +111,8 @@ pub fn read_image(path: &Path, memory: &RocksMemory) -> Result<Arc<dyn View>, Fa
     Ok(Arc::new(RocksInstance::open_read_only(directory, memory)?))
 }
 
-/// Chooses the generation when `CURRENT` is missing, and writes that file. Creates an empty database, or adopts the
-/// only existing one, which is complete if a crash happened just before `CURRENT` was written.
+/// Chooses the database directory when `CURRENT` is missing, and writes that file. Creates an empty database, or adopts
+/// the only existing one, which is complete if a crash happened just before `CURRENT` was written.
 fn first_generation(layout: &StateDirLayout, memory: &RocksMemory) -> Result<u64, Fault> {
     let number = match layout.generations()?.as_slice() {
         [] => {
@@ -209,18 +209,19 @@ impl StateStore for RocksStore {
                 "only the store's last staging is installed",
             ));
         }
-        // Once CURRENT is renamed, a restart opens the new generation. So keep its directory even if this call fails.
+        // Once CURRENT is renamed, a restart opens the new database. So keep its directory even if this call fails.
         next.directory().set_remove(false);
         self.layout.write_pointer_aside(number)?;
         self.layout.switch_pointer()?;
         let old = std::mem::replace(&mut *self.live.write(), next);
-        // The old generation is deleted when its last snapshot is dropped.
+        // The old database is deleted when its last snapshot is dropped.
         old.directory().set_remove(true);
         drop(numbers);
         Ok(())
     }
 
-    /// Keeps files that are in level 0 or extend beyond the range. Does nothing if the range has no end.
+    /// Deletes the table files that lie entirely within `range`, except those in RocksDB's level 0. Does nothing if the
+    /// range has no end.
     fn discard_files(&self, family: Family, range: &KeyRange) -> Result<(), Fault> {
         let Some(last) = range.to.as_deref().and_then(last_below) else {
             return Ok(());

@@ -30,8 +30,9 @@ mod writer;
 
 /// Bytes of synced entries kept in memory.
 const TAIL_BYTES: u64 = 16 * 1024 * 1024;
-/// Maximum size of an append that the calling thread may write itself. That saves two wake-ups, but Raft's thread
-/// applies nothing during the sync. Above about twenty commands, applying the previous entry meanwhile is worth more.
+/// Maximum size of an append that the calling thread may write itself. That saves two thread wake-ups, but blocks
+/// Raft's thread during the sync. Above about twenty commands, it is faster to sync in the background and apply the
+/// previous entry meanwhile.
 const IN_PLACE_BYTES: u64 = 4 * 1024;
 const ENTRIES: &str = "entries";
 const META: &str = "meta";
@@ -55,7 +56,8 @@ fn family<'a>(db: &'a DB, name: &str) -> Result<Arc<rocksdb::BoundColumnFamily<'
 }
 
 struct RocksLogState {
-    /// Vote, purge watermark and the newest entries; older ones are on disk only.
+    /// The in-memory part of the log: the vote, the last purged position and the newest entries. Older entries are only
+    /// on disk.
     tail: LogContents,
     /// Bytes of the entries in `tail`.
     tail_bytes: u64,
@@ -98,7 +100,7 @@ impl RocksLog {
     pub const OPEN_FILES: u16 = 64;
 
     /// Opens the log in `data_dir`, creating an empty one if needed. Verifies the newest entries, and checks that the
-    /// log reaches its saved high-water mark. Blocks.
+    /// log reaches the position last saved in the `witness` file. Blocks.
     ///
     /// # Errors
     /// [`Fault::Lost`], with recovery instructions, if the log is damaged or has lost entries; [`Fault::Storage`].

@@ -13,7 +13,7 @@ use rocksdb::{
 use punctual_store::{Family, KeyRange};
 
 const MIB: usize = 1 << 20;
-/// Table files up to this size mean a disk of at most 1 GiB.
+/// A table file size at or below this indicates a tiny disk, of at most 1 GiB.
 const TINY_FILE_BYTES: usize = 8 * MIB;
 
 /// The memory budgets that a process's RocksDB instances share, and each instance's limit on open files.
@@ -132,7 +132,7 @@ enum AccessPattern {
     Lookup,
     /// Mostly cold data, read by range or by keys that nearly always exist.
     Archive,
-    /// Inserted, scanned from a watermark, deleted; never looked up by key.
+    /// Rows are inserted, scanned in key order and deleted, but never looked up by key.
     Queue,
 }
 
@@ -187,8 +187,8 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
                 options.add_compact_on_deletion_collector_factory(128, 64, 0.25);
             }
         }
-        // Compact files that are half tombstones early. Scans start at a watermark and skip them, but the tombstones
-        // and their deleted keys use space.
+        // Compact files that are half tombstones early. Scans start after the deleted rows, but the tombstones and
+        // their deleted keys use space.
         AccessPattern::Queue => {
             options.add_compact_on_deletion_collector_factory(4_096, 2_048, 0.5)
         }

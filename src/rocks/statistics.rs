@@ -38,7 +38,7 @@ pub struct RocksStatistics {
     pub write_stopped: bool,
     /// The rate in bytes per second to which writes are throttled, or 0 if they are not.
     pub write_delay_rate: u64,
-    /// Errors in the background since the start.
+    /// Number of errors in RocksDB's background flushes and compactions since the database was opened.
     pub background_error_count: u64,
     /// Open snapshots.
     pub snapshot_count: u64,

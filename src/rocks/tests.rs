@@ -83,7 +83,7 @@ fn set(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-/// Modifies the database of generation 1 directly, bypassing the store.
+/// Modifies the database in `state/1` directly, bypassing the store.
 fn tamper(dir: &TempDir, change: impl FnOnce(&mut instance::Db)) {
     let path = dir.path().join("state/1");
     let settings = options::instance(&memory());
@@ -335,7 +335,7 @@ fn a_flipped_byte_never_returns_wrong_data() {
     assert!(errors > 20, "only {errors} of 40 flips were seen");
 }
 
-/// Simulates a faulty disk by flipping a bit in each large table file of generation 1.
+/// Simulates a faulty disk by flipping a bit in each large table file in `state/1`.
 fn flip(dir: &TempDir) {
     use std::os::unix::fs::FileExt;
     for entry in fs::read_dir(dir.path().join("state/1")).unwrap() {

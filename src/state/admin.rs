@@ -1,8 +1,9 @@
-//! Applies cluster-wide commands: leadership changes, clock corrections, watermarks, retention and settings. Submodules
+//! Applies cluster-wide commands: leadership changes, clock corrections, expiry of old rows and settings. Submodules
 //! handle tenants, queues, concurrency keys, pauses and tokens.
 //!
 //! Invariants:
-//! 1. The term, the watermarks, the index base and the feature level never decrease.
+//! 1. These never decrease: the Raft term, the watermarks (cutoffs below which rows count as deleted), the index base
+//!    (an offset added to log indexes) and the feature level (the version of the stored data).
 //! 2. Every change by a user writes an audit record. The leader's own housekeeping does not.
 
 mod cluster_events;
@@ -34,9 +35,10 @@ use punctual_store::{Family, keys};
 
 /// Maximum number of client-chosen execution ids that one [`AdvanceRetention`] deletes. Further ids are ignored.
 const FORGET_MAX: usize = 900;
-/// Number of idempotency buckets kept before the current one, so that stored outcomes last at least 24 hours.
+/// Number of past 12-hour buckets of idempotency records to keep, so that each record lasts at least 24 hours.
 const IDEMPOTENCY_KEPT: u32 = 2;
-/// The index base must be a multiple of this step, so that new fencing tokens exceed all earlier ones.
+/// The index base, an offset added to Raft log indexes to form fencing tokens, must be a multiple of this step. New
+/// tokens then exceed all earlier ones.
 const INDEX_BASE_STEP: u64 = 1 << 40;
 /// Exclusive upper limit for integers in API responses, so that JSON clients can represent them exactly.
 const INTEGER_END: u64 = 1 << 53;
@@ -82,7 +84,8 @@ impl Apply for CorrectClock {
     }
 }
 
-/// Raises watermarks of the due index, never above log time.
+/// Advances the cutoff times before which stored timers count as deleted. A cutoff never passes the cluster's current
+/// time.
 impl Apply for AdvanceWatermarks {
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
@@ -105,8 +108,8 @@ impl Apply for AdvanceWatermarks {
     }
 }
 
-/// Advances the oldest retained history and idempotency buckets, as far as log time allows. Also deletes pointers to
-/// expired rows.
+/// Expires old history and idempotency records, but none whose retention period is still running. Also deletes the rows
+/// that map client-chosen ids to expired executions.
 impl Apply for AdvanceRetention {
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
@@ -140,7 +143,8 @@ impl Apply for AdvanceRetention {
     }
 }
 
-/// Deletes the pointer row of a client-chosen execution id if the history row that it points to has expired.
+/// Deletes the row that maps a client-chosen id to its finished execution, if that execution has expired from the
+/// history.
 fn delete_expired_pointer(
     context: &mut Context<'_>,
     tenant: &TenantId,
@@ -159,8 +163,8 @@ fn delete_expired_pointer(
     Ok(())
 }
 
-/// Sets the time zone data release or the index base. An index base is ignored unless it is a multiple of 2^40, larger
-/// than the current base, and below 2^53.
+/// Sets the time zone data release or the index base, the offset added to Raft log indexes to form fencing tokens. An
+/// index base is ignored unless it is a multiple of 2^40, larger than the current base, and below 2^53.
 impl Apply for PutSettings {
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
@@ -202,8 +206,8 @@ impl Apply for RaiseLevel {
 
     fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
-    /// Raises the feature level. The level never decreases, because data written at the higher level must stay
-    /// readable.
+    /// Raises the feature level, the version of the cluster's stored data. The level never decreases, because data
+    /// written at the higher level must stay readable.
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         if self.to > context.state.cluster.level() {
             ClusterState::check_level(self.to)?;

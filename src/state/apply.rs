@@ -2,8 +2,8 @@
 //! trait, checks the leader's term, and handles idempotency keys.
 //!
 //! Invariants:
-//! 1. An entry whose term is not the current leader's only advances log time. Its commands are rejected with
-//!    `NotInOffice`.
+//! 1. An entry whose term is not the current leader's only advances the replicated clock. Its commands are rejected
+//!    with `NotInOffice`.
 //! 2. The outcome of a command with an idempotency key is stored in the same entry, unless the command was rejected.
 
 use crate::context::Context;
@@ -38,7 +38,7 @@ pub struct AppliedBatch {
     pub effects: Vec<Effect>,
     /// The changes that the caller must write to the store.
     pub writes: WriteBatch,
-    /// Log time after the batch.
+    /// The replicated clock's time after the batch.
     pub now: Timestamp,
 }
 
@@ -118,8 +118,8 @@ pub(super) trait Apply {
     /// for commands without a tenant, and for commands on the tenant itself, which may create it.
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo>;
 
-    /// Lists the rows that the command will read, so that an entry's rows can be fetched together. This is only a hint;
-    /// see [`prefetch`].
+    /// Lists the rows that the command will read, so that the rows for a whole log entry can be fetched together. This
+    /// is only a hint; see [`prefetch`].
     fn reads(&self, rows: &mut PrefetchKeys<'_>);
 
     /// Applies the command to the state.

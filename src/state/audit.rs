@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! 1. From feature level 2 on, every record belongs to a link.
-//! 2. Each bucket with links has an anchor: the state of the chain before its first link. Pruning removes whole
-//!    buckets, so the remaining chain runs from an anchor to the head.
+//! 2. Each time bucket of the history that has links has an anchor: the state of the chain before its first link.
+//!    Pruning removes whole buckets, so the remaining chain runs from an anchor to the head.
 //! 3. The hash covers a record's fields, not its stored bytes, so an export can be verified without this program.
 
 mod check;
@@ -24,7 +24,7 @@ use punctual_model::history::{AuditLink, AuditRecord, ChainPoint};
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, KeyRange, keys};
 
-/// The retention class of audit records.
+/// Returns the retention class that determines how long audit records are kept.
 pub(crate) fn class() -> RetentionClass {
     RetentionClass::for_span(Millis(limits::AUDIT_RETENTION_MS.max))
 }
@@ -74,7 +74,7 @@ impl Context<'_> {
         self.write_audit(tenant, self.audit_record(action.to_owned(), target))
     }
 
-    /// As [`Context::audit`], with the server's own `reason` in place of the caller's.
+    /// Like [`Context::audit`], but records the given `reason` instead of the one that the client sent.
     pub(crate) fn audit_note(
         &mut self,
         tenant: TenantNo,
@@ -101,7 +101,8 @@ impl Context<'_> {
             slot,
         );
         self.put(Family::History, key, &record)?;
-        // The change feed and the hash chain are also read by callers that may not see payloads.
+        // Drop the detail, which may quote a payload. Callers that may not see payloads can read the change feed and
+        // the hash chain.
         record.detail = None;
         self.feed_audited(&record);
         self.audited.push(((tenant, slot), record));

@@ -3,8 +3,8 @@
 //! Invariants:
 //! 1. Creating or ending a member writes the member's row and the batch's row. Executions outside batches cause no
 //!    extra writes.
-//! 2. The end of a member only updates the counts. Any resulting work happens in a later [`step`], scheduled through
-//!    the due index.
+//! 2. The end of a member only updates the counts. Any resulting work happens in a later [`step`], which a timer
+//!    triggers.
 //! 3. Creating or ending a member rewrites the batch's row, so callers must not keep a copy of that row across such a
 //!    call.
 
@@ -48,7 +48,7 @@ pub(crate) fn find(
     Ok(found.filter(|batch| !batch.has_task(BatchTask::Remove)))
 }
 
-/// Writes a batch, and updates its entries in the due index and the index of blocked batches.
+/// Writes a batch, and updates its timer and its entry in the index of blocked batches.
 fn store(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
     let is_blocked = batch.blocked.is_some() && context.has(feature::BLOCKED_BATCHES);
     if is_blocked != batch.blocked_since.is_some() {
@@ -95,7 +95,8 @@ fn rows_of(
     Ok(Some((found, member)))
 }
 
-/// Checks that the batch accepts a new member. Returns the links for the new execution, or the reason for rejection.
+/// Checks that the batch accepts a new member. Returns the new execution's link to the batch, or the reason for
+/// rejection.
 ///
 /// # Errors
 /// A [`Fault`] if the store cannot be read.
@@ -131,8 +132,8 @@ pub(crate) fn admit(
     Ok(quota_check.map(|()| links_of(member)))
 }
 
-/// Checks that `holder`, an existing execution returned in place of a new member, is already in the batch. Otherwise
-/// the batch would not wait for it.
+/// When a submission to a batch duplicates the existing execution `holder`, checks that `holder` is already in the
+/// batch. Otherwise the batch would not wait for it.
 ///
 /// # Errors
 /// A [`Fault`] if the store cannot be read.
@@ -178,7 +179,8 @@ fn closed_error(batch: &JobBatch) -> Refusal {
     Refusal::BatchClosed { state }
 }
 
-/// Closes a batch that was not sealed in time.
+/// Marks a batch as expired if its deadline has passed and the client has not sealed it (declared that all jobs are
+/// added).
 fn expire(context: &Context<'_>, batch: &mut JobBatch) {
     if batch.state() == BatchState::Open && batch.expires_at <= context.now {
         batch.intake = Intake::Expired;
@@ -223,7 +225,8 @@ pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Re
     store(context, batch)
 }
 
-/// Updates the batch when a member ends. If a run on every host ends before its batch, the batch is cancelled.
+/// Updates a batch when one of its members ends. If `execution` represents a whole run on every host, cancels that
+/// run's unfinished batch.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.

@@ -32,19 +32,21 @@ use punctual_model::chain::{ChainRun, Join, ParentState};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::schedule::{Schedule, ScheduleStatus, SkipReason, SkipRecord};
 
-/// How long a join waits for a parent to start, and how long a skipped join is kept in case a parent runs after all.
+/// How long a chained schedule waits for a parent schedule to start. A skipped run is also remembered for this long, in
+/// case the parent runs after all.
 const WAIT: Millis = Millis(CHAIN_WAIT_MS.max);
 
-/// Selects the followers for which a parent's report creates a join if none exists.
+/// Selects which chained schedules start tracking a scheduled time, by creating a `Join` row, when their parent
+/// schedule reports that time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum JoinCreation {
     All,
-    /// Only followers that list this parent first, and so take their scheduled times from it.
+    /// Only schedules that list this parent first, and so take their scheduled times from it.
     IfFirstParent,
     None,
 }
 
-/// Returns the execution's schedule if that schedule has followers.
+/// Returns the execution's schedule if other schedules are chained after it.
 fn followed<'e>(context: &Context<'_>, execution: &'e Execution) -> Option<&'e ScheduleId> {
     let all = &context.state.followers;
     let id = &execution.run_of().filter(|_| !all.is_empty())?.schedule;
@@ -59,7 +61,8 @@ pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Op
     if let Some(links) = &mut links {
         links.held_until = None;
     }
-    // A claim reads the original's dependencies only if the replay has links, so other replays cost no extra reads.
+    // Give the replay an empty `links` value as a marker. A worker's claim looks up the original's dependencies only if
+    // the marker is present, so other replays cost no extra reads.
     if original.cause == Cause::Dependency && context.has(feature::GROUPS) {
         links.get_or_insert_default();
     }
@@ -71,7 +74,7 @@ pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Op
     links
 }
 
-/// Reports a new execution to the followers of its schedule.
+/// Reports a new execution to the schedules that are chained after its schedule.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -93,7 +96,7 @@ pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Re
     )
 }
 
-/// Reports the end of an execution to the followers of its schedule.
+/// Reports the end of an execution to the schedules that are chained after its schedule.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -111,7 +114,7 @@ pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Resu
     )
 }
 
-/// Reports skipped scheduled times to the followers of a schedule.
+/// Reports skipped scheduled times to the schedules that are chained after `schedule`.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -154,7 +157,7 @@ pub(crate) fn report_skip(
     )
 }
 
-/// Whether the reported parent state `new` replaces the state `known` that the join has stored.
+/// Whether the newly reported state of a parent's run should overwrite the stored state `known`.
 fn replaces(new: &ParentState, known: &ParentState) -> bool {
     use ParentState::{Ended, Running};
     match (new, known) {
@@ -189,7 +192,7 @@ fn report(
     Ok(())
 }
 
-/// A parent's report, as one follower receives it.
+/// Tells a chained schedule that a run of its parent schedule has started, ended or been skipped.
 struct ParentReport<'a> {
     parent: &'a ScheduleId,
     run: ChainRun,
@@ -240,8 +243,8 @@ fn report_to_follower(
     if has_lookups && position == 0 {
         let is_awaited = |(id, state): &(_, _)| id == news.parent && *state == ParentState::Awaited;
         if !opens && !join.is_inherited && join.parents.iter().any(is_awaited) {
-            // Another parent created the join, perhaps for a time that is already decided. A replay must not complete
-            // the join.
+            // Only a different parent has reported this scheduled time, and the chained schedule may already have run
+            // or skipped it. So a replay must not trigger a run.
             return Ok(());
         }
         join.is_inherited |= opens;
@@ -256,7 +259,7 @@ fn report_to_follower(
     }
     match join.parents.iter_mut().find(|(id, _)| id == news.parent) {
         Some((_, known)) if replaces(&news.state, known) => *known = news.state,
-        // The parent was added to the rule after the join was opened.
+        // The parent was added to the schedule's rule after this run began waiting.
         None => join.parents.push((news.parent.clone(), news.state)),
         Some(_) if has_lookups && opens && position == 0 => {}
         Some(_) => return Ok(()),

@@ -94,9 +94,9 @@ fn owner(state: &MemoryState, scope: &BrakeScope) -> Option<TenantNo> {
     }
 }
 
-/// Tries to take one grant from a circuit breaker's rate limit, after `under_way` pending grants. `spent_ns` is a
-/// minimum for the limiter's theoretical arrival time. Returns the new arrival time, or when to retry, or `None` if the
-/// breaker is released.
+/// Checks whether a circuit breaker's rate limit allows one more lease, after `under_way` pending ones. Returns the
+/// limiter's new state (its GCRA theoretical arrival time), or when to retry, or `None` if the breaker is not engaged.
+/// `spent_ns` is used instead of the stored state if it is later.
 #[must_use]
 pub fn take(
     brake: &Brake,
@@ -119,7 +119,7 @@ fn spend_one(brake: &mut Brake, now: Timestamp) {
     }
 }
 
-/// Charges a permitted grant to the rate limit of each active circuit breaker that covers the execution.
+/// Counts a new lease against the rate limit of each active circuit breaker that covers the execution.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
     for condition in GrantCondition::BREAKERS {
         let brake = condition.breaker(context.state, GrantSubject::of(execution));

@@ -1,5 +1,5 @@
 //! Defines [`Context`], through which commands read and change the state while one log entry is applied. It covers
-//! stored rows, the in-memory state, the due index, ready queues and effects.
+//! stored rows, the in-memory state, timers, ready queues and hints for the leader.
 //!
 //! Invariants:
 //! 1. [`Context::finish`] writes every change of the [`MemoryState`] to the store, once per entry.
@@ -51,7 +51,8 @@ pub struct Context<'a> {
     pub now: Timestamp,
     /// The term of the leader that proposed this entry.
     pub term: u64,
-    /// The Raft log index plus the index base. Fencing tokens and incarnations created by this entry have this value.
+    /// The Raft log index plus the cluster's offset (`index_base`). It is the fencing token of leases that this entry
+    /// grants, and distinguishes schedules that it creates from deleted ones with the same name.
     pub log_index: u64,
     /// The sender of the current command.
     pub caller: Caller,
@@ -63,7 +64,7 @@ pub struct Context<'a> {
     pub granted: BTreeSet<ExecutionId>,
     /// The entry's change feed events. Empty while the feed is disabled.
     pub(crate) events: Vec<FeedEvent>,
-    /// The entry's audit records, each with its tenant and slot, to be added to the hash chain.
+    /// The entry's audit records, each with its tenant and sequence number, to be added to the hash chain.
     pub(crate) audited: Vec<((TenantNo, u32), AuditRecord)>,
     /// History buckets in which this entry found finished executions, most recent first. The next lookup tries them
     /// first.
@@ -121,7 +122,7 @@ impl<'a> Context<'a> {
         Revision::new(self.log_index, self.place)
     }
 
-    /// Whether the cluster's feature level includes a feature.
+    /// Whether the cluster has been upgraded far enough to use `feature`.
     #[must_use]
     pub fn has(&self, feature: Feature) -> bool {
         self.state.cluster.has(feature)
@@ -140,8 +141,8 @@ impl<'a> Context<'a> {
         ExecutionId::mint(self.log_index, slot, tenant)
     }
 
-    /// Writes the changed in-memory rows and the applied position. Returns the store's write batch and the leader's
-    /// effects.
+    /// Writes the changed in-memory rows and the applied position. Returns the store's write batch and hints for the
+    /// leader, such as timers to set.
     ///
     /// # Errors
     /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.

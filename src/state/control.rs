@@ -1,5 +1,6 @@
-//! Applies the control plane's commands: storing and executing plans, deleting resources after their hold period, and
-//! managing schedules at external providers. It also protects managed objects from direct edits.
+//! Applies the commands of the control plane, which manages objects from manifest files. They store and execute change
+//! plans, delete resources after a grace period, and manage schedules at external schedulers (providers). This module
+//! also protects managed objects from direct edits.
 //!
 //! Invariants:
 //! 1. A managed object's definition changes only through a plan step, or through a forced write, which is recorded as

@@ -19,7 +19,7 @@ use punctual_model::execution::{ExecutionState, FinalExecution};
 use punctual_model::history::DeadGroup;
 use punctual_store::{Family, keys};
 
-/// Maximum number of groups for one tenant in one history bucket.
+/// Maximum number of error groups for one tenant in one time bucket of the history.
 pub(crate) const GROUPS_MAX: u32 = 1_000;
 /// The group for all dead letters whose own group would exceed [`GROUPS_MAX`].
 pub(crate) const OVERFLOW_GROUP: u64 = 0;
@@ -61,7 +61,8 @@ pub(super) fn add_to_group(
 
 fn add(row: &mut DeadGroup, done: &FinalExecution) {
     let now = done.finished_at;
-    // Only dead letters from before feature level 2 are counted out of order.
+    // A dead letter is counted out of order only if it was created before the upgrade that introduced grouping (feature
+    // level 2).
     if row.count > 0 && now < row.last_at {
         row.count = row.count.saturating_add(1);
         row.run_count = row.run_count.saturating_add(u64::from(now >= row.run_from));
@@ -143,12 +144,12 @@ fn write(
     context.put(Family::History, key(place, tenant, group), row)
 }
 
-/// Adds a group's row from a later bucket to `sum`. A burst of failures that crosses a bucket boundary counts as one
-/// burst.
+/// Merges `later`, the same error group's counts from a later time bucket, into `sum`. A burst of failures that spans
+/// both buckets counts as one burst.
 pub(super) fn join(sum: &mut DeadGroup, later: DeadGroup) {
     let goes_on = later.run_from.since(sum.last_at) <= BURST_GAP_MAX && sum.count > 0;
     let (run_from, run_count) = match goes_on {
-        // Buckets of different retention classes overlap in time.
+        // `later` can start before `sum`, because time buckets with different retention periods overlap.
         true => (
             sum.run_from.min(later.run_from),
             sum.run_count.saturating_add(later.run_count),

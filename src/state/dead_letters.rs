@@ -1,4 +1,5 @@
-//! Applies the commands that set a queue's dead letter limit, and with which the leader trims and groups dead letters.
+//! Applies the commands that set a queue's dead letter limit, delete excess dead letters, and group dead letters by
+//! error.
 //!
 //! The leader selects the dead letters, and the state machine checks each one again. So a repeated or outdated command
 //! removes nothing by mistake.

@@ -1,12 +1,12 @@
 //! Tracks executions that wait for other executions to end, and releases them when those dependencies have ended.
 //!
 //! Invariants:
-//! 1. An execution that waits for dependencies is in neither the due index nor a ready queue. Each open dependency
-//!    lists it in `dependents`, so ending an execution without dependents reads nothing.
+//! 1. An execution that waits for dependencies has no timer and is in no ready queue. Each open dependency lists it in
+//!    `dependents`, so ending an execution without dependents reads nothing.
 //! 2. The log entry that ends the last dependency makes the dependent due.
-//! 3. Ending an execution never ends a dependent in the same command. A dependent that can never run gets an immediate
-//!    due entry instead. So a failure spreads one link at a time, and one end rewrites at most [`limits::DEPENDENTS`]
-//!    rows.
+//! 3. Ending an execution never ends a dependent in the same command. A dependent that can never run gets a timer that
+//!    fires immediately instead. So a failure spreads one link at a time, and one end rewrites at most
+//!    [`limits::DEPENDENTS`] rows.
 
 use crate::context::Context;
 use crate::finishing::{self, ExecutionEnd};

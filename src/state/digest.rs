@@ -2,10 +2,11 @@
 //! itself only compares logs. The weekly digest reads every row, so it also finds corruption in rarely read files.
 //!
 //! Invariants:
-//! 1. A digest is taken at the first entry of each interval of log time, so its position depends only on the log.
-//! 2. Equal states have equal digests, regardless of rows below watermarks and of the format in which a row was
-//!    written.
-//! 3. The rows and hash function of a scope never change, because nodes of different versions compare digests.
+//! 1. A digest is taken at the first entry of each interval on the replicated clock, so its position depends only on
+//!    the log.
+//! 2. Equal states have equal digests, regardless of expired rows that are still on disk and of the format in which a
+//!    row was written.
+//! 3. The rows and hash function of each [`Scope`] never change, because nodes of different versions compare digests.
 //! 4. Each scope holds at most one store snapshot. Applying entries never waits for hashing.
 
 pub mod compare;
@@ -26,7 +27,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_store::{Family, StateStore};
 use rows::RowScanner;
 
-/// Number of digests kept for each scope, so that a slightly lagging node still finds one to compare with.
+/// Number of digests kept of each kind ([`Scope`]), so that a slightly lagging node still finds one to compare with.
 const KEPT: usize = 3;
 /// Digest intervals are aligned to a Sunday at 03:37:23 UTC, when few jobs are due.
 const FIRST_SPAN: Timestamp = Timestamp::from_millis(272_243_000);
@@ -34,9 +35,9 @@ const FIRST_SPAN: Timestamp = Timestamp::from_millis(272_243_000);
 /// The set of rows that a digest covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Scope {
-    /// Settings, limits and all counts; once a minute.
+    /// Settings, limits and all counts. They are hashed once a minute.
     Meta,
-    /// Every row; once a week.
+    /// All rows. They are hashed once a week.
     Whole,
 }
 
@@ -79,8 +80,8 @@ impl Digests {
         }
     }
 
-    /// Starts a digest for each scope whose interval has changed since log time `before`. Call it after an entry, while
-    /// nothing else writes to `store`.
+    /// Starts each digest for which a new interval has begun since `before`, the previous log entry's time. Call it
+    /// after applying an entry, while nothing else writes to `store`.
     pub(crate) fn mark(&self, before: Timestamp, state: &MemoryState, store: &dyn StateStore) {
         for (scope, span) in self.spans {
             let number = |at: Timestamp| at.since(FIRST_SPAN).0.checked_div(span.0);

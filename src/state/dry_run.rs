@@ -2,7 +2,7 @@
 //! their results without changing anything.
 //!
 //! Invariants:
-//! 1. The copy cannot write to the store or the log, or send effects to the leader. Dropping it discards all changes.
+//! 1. The copy cannot write to the store or the log, or notify the leader. Dropping it discards all changes.
 //! 2. Fencing tokens, generated ids and revisions from a dry run are valid only inside the copy.
 
 use std::fmt;

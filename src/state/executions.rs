@@ -2,11 +2,11 @@
 //! due.
 //!
 //! Invariants:
-//! 1. [`create`] writes the execution's row and one entry in a ready queue or the due index. A client-chosen id, a
-//!    unique key, a payload over [`INLINE_PAYLOAD_MAX`] and a start deadline each add one row.
-//! 2. An open, unleased execution has exactly one next event: a due entry, or a place in a ready queue or parked list.
-//!    A buffered execution waits for another to end, with its start deadline as its due entry. An execution with
-//!    [`dependencies`] waits for them to end.
+//! 1. [`create`] writes the execution's row and either a ready queue entry or a timer. A client-chosen id, a unique
+//!    key, a payload over [`INLINE_PAYLOAD_MAX`] and a start deadline each add one row.
+//! 2. An open, unleased execution has exactly one next event: a timer, or a place in a ready queue or a concurrency
+//!    key's waiting list. An execution that an overlap policy holds back waits for another to end, with a timer only
+//!    for its start deadline. An execution with [`dependencies`] waits for them to end.
 
 mod due;
 pub(crate) mod replay;
@@ -54,17 +54,17 @@ pub(super) struct NewExecution {
     pub(super) id: Option<ExecutionId>,
     /// The schedule occurrence that the execution runs, if any.
     pub(super) occurrence: Option<OccurrenceRef>,
-    /// The reason for creating the execution.
     pub(super) cause: Cause,
     /// The job to run, with its payload inline regardless of size.
     pub(super) template: JobTemplate,
-    /// When the execution becomes ready. A time at or before log time means immediately.
+    /// When the execution becomes ready. If this time is not in the future, it is ready immediately.
     pub(super) due_at: Timestamp,
-    /// The unique key. The caller has checked that it is free, or held by the execution that this one waits for.
+    /// The key that prevents duplicate jobs. The caller has checked that it is unused, or held by the execution that
+    /// this one waits for.
     pub(super) unique_key: Option<String>,
     /// W3C trace context of the creator.
     pub(super) traceparent: Option<String>,
-    /// Hash of the submitted request, or 0 if it is never compared.
+    /// Hash of the submitted request, used to tell a repeated submission from a conflicting one. It is 0 if not needed.
     pub(super) fingerprint: u64,
     /// The finished execution that this one replays.
     pub(super) replay_of: Option<ExecutionId>,
@@ -74,7 +74,7 @@ pub(super) struct NewExecution {
     pub(super) awaited: Option<Box<Awaited>>,
 }
 
-/// Creates an execution, adds it to its ready queue or the due index, and counts it in the tenant's usage. The caller
+/// Creates an execution, adds it to its ready queue or sets its timer, and counts it in the tenant's usage. The caller
 /// must add the id to the schedule's `open` list.
 ///
 /// If [`check_quota`] rejects the execution, nothing is changed.
@@ -137,8 +137,9 @@ pub(super) fn insert(
     Ok(id)
 }
 
-/// Adds a never-leased execution to its ready queue if it is due, or else to the due index. It must not be in either
-/// yet. A buffered execution only gets a timer for its start deadline. The caller writes the row.
+/// Adds a never-leased execution to its ready queue if it is due, or else sets its timer. It must not be queued or have
+/// a timer yet. An execution that an overlap policy holds back only gets a timer for its start deadline. The caller
+/// writes the row.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.

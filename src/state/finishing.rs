@@ -4,10 +4,11 @@
 //! Invariants:
 //! 1. A history row is written once, and later only annotated, for example with its replay. It contains the payload
 //!    regardless of size, so nothing is left behind when its bucket expires.
-//! 2. Finishing writes the live row and the history row, besides removing the lease, queue entry or due entry. These
-//!    add one write each: a separately stored payload, a client-chosen id, a unique key, a dead letter's group, and
+//! 2. Finishing writes the live row and the history row, besides removing the lease, queue entry or timer. These add
+//!    one write each: a separately stored payload, a client-chosen id, a unique key, a dead letter's group, and
 //!    creating that group. These add two each: the schedule's status and occurrence history; completing, replanning or
-//!    pausing the schedule; a notification; a dependent. Promoting a parked execution adds three.
+//!    pausing the schedule; a notification; a dependent. Releasing an execution that waited for the concurrency key
+//!    adds three.
 //! 3. The same log entry updates the schedule's open list, totals and recent outcomes, and pauses or completes the
 //!    schedule if needed.
 
@@ -46,7 +47,7 @@ pub(super) struct ExecutionEnd {
 }
 
 impl ExecutionEnd {
-    /// Creates an end without a result.
+    /// Creates an `ExecutionEnd` with no result from a worker.
     pub(super) const fn plain(state: ExecutionState, reason: FinalReason) -> Self {
         Self {
             state,
@@ -57,7 +58,7 @@ impl ExecutionEnd {
     }
 }
 
-/// The retention class and bucket that contain a history row.
+/// Locates a history row by its retention period (class) and time bucket.
 #[derive(Clone, Copy)]
 struct HistoryLocation {
     class: RetentionClass,
@@ -71,8 +72,8 @@ pub(super) struct ArchivedExecution {
     was_offered: bool,
 }
 
-/// Ends an open, unleased execution: removes it from its queue or the due index, moves it to the history, and releases
-/// the executions that it blocked. This rewrites the schedule's status row, so callers must not keep a copy of that row
+/// Ends an open, unleased execution: removes its queue entry or timer, moves it to the history, and releases the
+/// executions that it blocked. This rewrites the schedule's status row, so callers must not keep a copy of that row
 /// across the call.
 ///
 /// # Errors
@@ -83,7 +84,8 @@ pub(super) fn finish(
     end: ExecutionEnd,
 ) -> Result<(), Fault> {
     let ended = move_to_history(context, execution, end)?;
-    // A run on every host has one outcome and one notification, when its batch ends.
+    // A single host's job does not update the schedule. A run on every host has one outcome and one notification, after
+    // all its hosts have ended.
     if ended.done.execution.host().is_none() {
         update_schedule(context, &ended)?;
     }
@@ -154,7 +156,8 @@ pub(super) fn move_to_history(
     })
 }
 
-/// Removes an open, unleased execution from its ready queue, parked list or the due index, and from its queue's counts.
+/// Removes an unfinished, unleased execution's timer and its entry in a ready queue or concurrency key's waiting list.
+/// Also subtracts it from its queue's counts.
 ///
 /// # Errors
 /// Any [`Fault`]; [`Fault::Invariant`] if the execution is leased or already finished.
@@ -254,8 +257,8 @@ fn release_keys(
     Ok(())
 }
 
-/// Notifies the leader that an execution has finished. If it was in the ready queue, promotes a parked execution of its
-/// concurrency key.
+/// Notifies the leader that an execution has finished. If it was in the ready queue, releases the next execution that
+/// waits for its concurrency key.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.

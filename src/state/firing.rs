@@ -1,12 +1,12 @@
 //! Fires schedules: creates or skips the occurrences that are due, and applies manual triggers.
 //!
-//! To create n executions, [`FireOccurrences`] writes 3 + 2n rows: the status, the old and new due entries, and a row
-//! and a queue entry for each execution. Each range of skips adds one row, as do large payloads and start deadlines.
-//! Counters are written once per log entry.
+//! To create n executions, [`FireOccurrences`] writes 3 + 2n rows: the status, the old and new timers, and a row and a
+//! queue entry for each execution. Each range of skips adds one row, as do large payloads and start deadlines. Counters
+//! are written once per log entry.
 //!
 //! Invariants:
-//! 1. The entry that decides an occurrence moves the cursor past it, with a compare-and-swap on the cursor that the
-//!    leader read.
+//! 1. A schedule's cursor is the time up to which all occurrences are handled. The log entry that runs or skips an
+//!    occurrence moves the cursor past it, with a compare-and-swap on the cursor that the leader read.
 //! 2. Every scheduled time in a command results in an execution or a skip record.
 
 pub(super) mod backfill;
@@ -30,7 +30,7 @@ use punctual_model::policy::OverlapPolicy;
 use punctual_model::schedule::{Schedule, ScheduleState};
 use punctual_store::{Family, keys};
 
-/// Decides the occurrences of one schedule up to the plan's cursor.
+/// Runs or skips each of a schedule's due occurrences, as the leader planned.
 impl Apply for FireOccurrences {
     fn weight(&self) -> usize {
         1 + self.steps.len()

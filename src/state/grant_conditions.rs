@@ -2,8 +2,8 @@
 //! The state machine, the leader and `explain` all use them, so they cannot disagree.
 //!
 //! Invariants:
-//! 1. A condition depends only on the in-memory state and log time.
-//! 2. A condition passes if it concerns a field that the subject leaves unset.
+//! 1. A condition depends only on the in-memory state and the replicated clock.
+//! 2. A condition passes if the [`GrantSubject`] field that it checks is `None`.
 
 use crate::circuit_breakers;
 use crate::limits;
@@ -20,7 +20,7 @@ use punctual_model::execution::Execution;
 use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_model::throttle::Throttle;
 
-/// The job, queue or tenant that grant conditions are checked for. Conditions on unset fields are skipped.
+/// The job, queue or tenant to check pauses and limits for. Conditions on unset fields are skipped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GrantSubject<'a> {
     pub tenant: Option<TenantNo>,
@@ -42,7 +42,7 @@ impl<'a> GrantSubject<'a> {
     }
 }
 
-/// The reason why a grant condition blocks a job.
+/// The reason why a job cannot be leased now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockReason<'a> {
     /// A pause is in effect.
@@ -55,15 +55,16 @@ pub enum BlockReason<'a> {
         limit: u64,
         /// Current number of leases.
         used: u64,
-        /// Log time at which the limit ends.
+        /// When the limit expires, on the replicated clock; `None` if it has no end time.
         until: Option<Timestamp>,
     },
-    /// A rate limit allows the next grant at this log time.
+    /// A rate limit allows no further lease until this time on the replicated clock.
     Until(Timestamp),
 }
 
 impl BlockReason<'_> {
-    /// Returns the log time at which the block ends, or `None` if it lasts until a lease ends or a setting changes.
+    /// Returns when the block ends, on the replicated clock, or `None` if it lasts until a lease ends or a setting
+    /// changes.
     #[must_use]
     pub const fn until(&self) -> Option<Timestamp> {
         match self {
@@ -177,9 +178,10 @@ impl GrantCondition {
         Self::QueueBreaker,
         Self::KindBreaker,
     ];
-    /// The conditions that limit a concurrency key's slots.
+    /// The conditions that limit how many jobs with the same concurrency key run at once.
     pub const OF_SLOTS: &'static [Self] = &[Self::KeyLimit, Self::QueueKeyLimit, Self::KeyThrottle];
-    /// The conditions for throttles and ramps.
+    /// The conditions for throttles (extra, usually temporary limits) and ramps (rate limits that rise gradually after
+    /// a pause).
     pub const THROTTLES: &'static [Self] = &[
         Self::ClusterThrottle,
         Self::TenantThrottle,
@@ -219,13 +221,13 @@ impl GrantCondition {
         }
     }
 
-    /// Whether the condition is a rate limit, which each grant consumes.
+    /// Whether the condition is a rate limit, which each new lease counts against.
     #[must_use]
     pub const fn is_rate(self) -> bool {
         matches!(self, Self::QueueRate | Self::TenantRate | Self::KeyRate)
     }
 
-    /// Returns the circuit breaker that this condition applies to `subject`, even if it is released.
+    /// Returns the circuit breaker that this condition applies to `subject`, even if it is not engaged.
     #[must_use]
     pub fn breaker<'a>(
         self,
@@ -296,8 +298,8 @@ impl GrantCondition {
         (used.saturating_add(wanted) > limit).then_some(BlockReason::Full { limit, used, until })
     }
 
-    /// Returns why this condition blocks `subject` at log time `now`, or `None` if it allows another grant. `under_way`
-    /// is the number of grants that are proposed but not yet applied.
+    /// Returns why this condition blocks `subject` at `now`, or `None` if it allows another lease. `under_way` is the
+    /// number of leases that are proposed but not yet applied.
     #[must_use]
     pub fn check<'a>(
         self,
@@ -383,7 +385,8 @@ pub fn first_blocking<'a>(
     conditions.iter().find_map(look)
 }
 
-/// Deliveries to channels are exempt, so that an alarm can report a forgotten pause. A deletion's pause stops them too.
+/// Checks whether a tenant's pause blocks the job. Notifications to channels are exempt, so that an alarm can report a
+/// forgotten pause, unless the tenant is paused because it is being deleted.
 fn tenant_paused<'a>(
     state: &'a MemoryState,
     subject: GrantSubject<'_>,

@@ -7,8 +7,8 @@
 //! 3. Workers identify a lease by execution, attempt and fencing token, without the tenant. Two tenants can choose the
 //!    same execution id, so one entry never grants two executions with the same id.
 //! 4. A grant writes the lease's row and deletes the ready queue entry. The execution's row is rewritten only if it was
-//!    parked or had a deadline timer (`timeouts.start`, or `timeouts.total` after a retry), whose due entry is also
-//!    deleted.
+//!    in a concurrency key's waiting list or had a deadline timer (`timeouts.start`, or `timeouts.total` after a
+//!    retry), which is also deleted.
 
 use std::sync::Arc;
 
@@ -135,12 +135,12 @@ fn check_ready(
     if execution.state != ExecutionState::Ready || execution.queue != item.queue {
         return Err(GrantRefusal::NotReady);
     }
-    // From feature level 2 on, a parked execution may take any free slot, because the key's first execution may be in a
-    // queue without workers.
+    // From feature level 2 on, any execution in a concurrency key's waiting list may take a free slot, because the
+    // first one may be in a queue without workers.
     if execution.parked && !context.has(feature::PARKED_GRANTS) {
         return Err(GrantRefusal::KeyFull);
     }
-    // The execution's deadline is due, and a later entry will process it.
+    // The execution's deadline has passed, and a later log entry will handle that.
     if execution.due_key.is_some_and(|key| key.at <= context.now) {
         return Err(GrantRefusal::NotReady);
     }

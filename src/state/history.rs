@@ -1,7 +1,8 @@
-//! Chooses the retention class for finished executions, and finds their rows in the history buckets. The state machine
-//! and readers share these rules.
+//! Chooses how long finished executions are kept, and finds them in the history. History rows are grouped by retention
+//! period (class), then into buckets by end time. The state machine and readers share these rules.
 //!
-//! Invariant: a row in a bucket below its class's watermark counts as deleted, even if it is still on disk.
+//! Invariant: a row in a bucket older than its class's expiry cutoff (watermark) counts as deleted, even if it is still
+//! on disk.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -28,7 +29,8 @@ pub const KEEP_OTHER: Millis = Millis::days(30);
 /// Default retention of dead letters.
 pub const KEEP_DEAD: Millis = Millis::days(90);
 
-/// The retention class of an execution that ends in `state`: by its queue, else by its tenant, else the default.
+/// Returns how long to keep an execution that ends in `state`. The queue's setting takes precedence, then the tenant's,
+/// then the default.
 #[must_use]
 pub fn class_for(
     memory: &MemoryState,
@@ -56,7 +58,7 @@ const fn span_of(retention: QueueRetention, state: ExecutionState) -> Option<Mil
     }
 }
 
-/// Returns the key range of a retention class's unexpired buckets.
+/// Returns the key range of the unexpired history rows with the retention period `class`.
 pub(crate) fn kept_range(cluster: &ClusterState, class: RetentionClass) -> KeyRange {
     KeyRange {
         from: keys::history_bucket(class, watermark(cluster, class)),
@@ -64,7 +66,7 @@ pub(crate) fn kept_range(cluster: &ClusterState, class: RetentionClass) -> KeyRa
     }
 }
 
-/// Returns the oldest unexpired bucket of a retention class.
+/// Returns the oldest unexpired time bucket of the history with the retention period `class`.
 pub(crate) fn watermark(cluster: &ClusterState, class: RetentionClass) -> u32 {
     cluster
         .history_from
@@ -108,7 +110,7 @@ pub(crate) fn first_rows<T: value::StoredRow>(
     rows.into_iter().collect()
 }
 
-/// Returns the first key after all rows with the same bucket, tenant and tag as `key`.
+/// Returns the first key after all rows with the same time bucket, tenant and row type (tag) as `key`.
 pub(crate) fn past_its_tag(key: &[u8]) -> Vec<u8> {
     let prefix = key.get(..keys::HistoryKey::PREFIX_LEN);
     let past = prefix.and_then(|prefix| KeyRange::prefix(prefix).to);
@@ -124,24 +126,25 @@ pub fn is_kept(cluster: &ClusterState, class: RetentionClass, bucket: u32) -> bo
         .is_none_or(|from| bucket >= *from)
 }
 
-/// The buckets of a class that may hold rows at `now`, newest first; at most 32.
+/// Returns the time buckets that may hold history with the retention period `class` at `now`, newest first. There are
+/// at most 32.
 pub fn kept_buckets(
     cluster: &ClusterState,
     class: RetentionClass,
     now: Timestamp,
 ) -> impl Iterator<Item = u32> + use<> {
     let first = watermark(cluster, class);
-    // Limit the number of buckets even if the watermark lags, for example after a long time without a leader.
+    // Limit the number of buckets even if expiry has fallen behind, for example after a long time without a leader.
     let newest = class.bucket(now);
     let oldest = first.max(newest.saturating_sub(31));
     (oldest..=newest).rev()
 }
 
-/// A retention class and a bucket number, which together locate history rows.
+/// A retention period (class) and the number of a time interval (bucket), which together locate history rows.
 pub type HistoryBucket = (RetentionClass, u32);
 
-/// Lists all unexpired buckets in search order: the default retention classes first, and newer buckets before older
-/// ones.
+/// Lists the history's unexpired time buckets in search order: those with a default retention period first, and newer
+/// ones before older ones.
 fn buckets_to_search(cluster: &ClusterState, now: Timestamp) -> Vec<HistoryBucket> {
     let usual = [KEEP_SUCCEEDED, KEEP_DEAD, KEEP_OTHER].map(RetentionClass::for_span);
     let of = |class| kept_buckets(cluster, class, now).map(move |bucket| (class, bucket));
@@ -207,14 +210,14 @@ pub fn classes_in_use(memory: &MemoryState) -> BTreeSet<RetentionClass> {
 pub struct RecentHistory<'a> {
     /// The retention classes to search.
     pub classes: &'a BTreeSet<RetentionClass>,
-    /// The current log time.
+    /// The current time on the replicated clock.
     pub now: Timestamp,
     /// How far back from `now` to search.
     pub back: Millis,
 }
 
-/// Like [`find_final`], but searches only recent buckets for a generated id, with a few reads per class. A
-/// client-chosen id is always found.
+/// Like [`find_final`], but searches only recent buckets for a generated id, with a few reads for each retention
+/// period. A client-chosen id is always found.
 ///
 /// # Errors
 /// Any [`Fault`] from `get` or from decoding.

@@ -1,7 +1,7 @@
 //! Maintains the replicated list of hosts on which workers have been seen.
 //!
-//! A host counts as absent as soon as its last worker is forgotten. The leader's next cleanup deletes its row and
-//! writes an audit record.
+//! A host counts as absent as soon as all its workers have gone unseen for too long. The leader's next cleanup deletes
+//! its row and writes an audit record.
 
 use std::ops::ControlFlow;
 
@@ -111,7 +111,8 @@ fn remember(host: &mut Host, worker: &HostWorker, now: Timestamp) -> Result<(), 
     Ok(())
 }
 
-/// Returns how many more hosts can be stored. If half of the limit is used, first deletes the forgotten hosts.
+/// Returns how many more hosts can be stored. If half of the limit is used, first deletes the hosts that have not been
+/// seen for too long.
 fn free_rows(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<usize, Fault> {
     let (all, mut used) = (KeyRange::prefix(&keys::host(tenant, "")), 0);
     View::scan(
@@ -130,7 +131,7 @@ fn free_rows(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<usiz
     Ok(HOSTS.longest().saturating_sub(used))
 }
 
-/// Deletes the rows of the hosts that are forgotten. Returns their number.
+/// Deletes the hosts that have not been seen for too long, and returns how many there were.
 fn forget_silent(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<usize, Fault> {
     let mut silent = stored(&context.txn, tenant)?;
     silent.retain(|host| host.is_forgotten(context.now));
@@ -141,7 +142,8 @@ fn forget_silent(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<
     Ok(silent.len())
 }
 
-/// Audits that a silent host was forgotten, because runs on every host then stop reporting it as missed.
+/// Writes an audit record when an inactive host is dropped, because runs on every host then stop reporting it as
+/// missed.
 fn audit_forgotten(context: &mut Context<'_>, host: &Host) -> Result<(), Fault> {
     if !context.has(feature::AUDITED_HOST_EXPIRY) {
         return Ok(());

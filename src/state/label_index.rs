@@ -1,8 +1,8 @@
 //! Maintains the label index as executions change, and builds or drops it for existing executions.
 //!
 //! An index entry is stored with its execution: in `live` while the execution is open, then in the same `history`
-//! bucket, so both expire together. A rebuild pass visits open executions before the history. [`remove`] and [`add`]
-//! handle executions that end during the pass.
+//! bucket, so both expire together. A rebuild visits open executions before the history. [`remove`] and [`add`] handle
+//! executions that end during the rebuild.
 
 use std::ops::ControlFlow;
 
@@ -32,7 +32,8 @@ const STEP_BYTES: usize = 2 << 20;
 /// once.
 pub(crate) const LISTED_MAX: u64 = 2 * INDEXED_LABELS.max;
 
-/// The keys of `execution`'s entries for the labels whose state is `wanted`. `place` is `None` for an open execution.
+/// Returns `execution`'s label index keys, for the labels whose indexing state passes `wanted`. `place` is its location
+/// in the history, or `None` if it has not finished.
 pub(crate) fn entries(
     state: &MemoryState,
     execution: &Execution,
@@ -115,7 +116,7 @@ impl Apply for PutIndexedLabels {
         let others = width::to_u64(labels.len().saturating_sub(1));
         quotas::within(Quota::IndexedLabels, LISTED_MAX, others)?;
         if let Some(row) = context.tenant_mut(tenant) {
-            // The pass starts again, because the executions that it has visited lack this change.
+            // Restart the index rebuild, because the executions visited so far were indexed with the old set of labels.
             row.label_index = Some(LabelIndex {
                 labels,
                 ..LabelIndex::default()
@@ -170,8 +171,7 @@ impl Apply for AdvanceLabelIndex {
     }
 }
 
-/// One step of the pass that rebuilds a tenant's label index. Each `visit` method returns whether it reached the end of
-/// its range.
+/// One step of rebuilding a tenant's label index. Each `visit` method returns whether it reached the end of its range.
 struct IndexingStep {
     tenant: TenantNo,
     cursor: Vec<u8>,
@@ -185,7 +185,8 @@ impl IndexingStep {
         self.visit(context, &prefix, None)
     }
 
-    /// Jumps over other tenants' rows and empty buckets, with a few seeks for each bucket that has any row.
+    /// Continues the index rebuild through the tenant's finished executions. It skips other tenants' rows and empty
+    /// time buckets, with a few seeks for each non-empty bucket.
     fn visit_history(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
         for class in RetentionClass::all() {
             let mut range = kept_range(&context.state.cluster, class);

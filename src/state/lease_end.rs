@@ -2,7 +2,8 @@
 //! delays or requeues the execution.
 //!
 //! Invariants:
-//! 1. The entry that ends a lease also frees its concurrency key's slot and promotes a parked execution.
+//! 1. The entry that ends a lease also frees its concurrency key's slot and releases the next execution that waits for
+//!    that key.
 //! 2. Ending a lease writes the lease's row, the execution's row, and one row in the history, the due index or a ready
 //!    queue. [`crate::finishing`] lists the cases that write more.
 
@@ -40,7 +41,7 @@ pub(super) struct LeaseEnd {
 }
 
 impl LeaseEnd {
-    /// Creates an end without an error or result, which is retried according to the retry policy.
+    /// Creates a `LeaseEnd` without an error or result. The retry policy decides whether the job runs again.
     pub(super) const fn plain(outcome: AttemptOutcome, draw: u32) -> Self {
         Self {
             outcome,
@@ -64,7 +65,7 @@ pub(super) fn encode_reason(words: Option<&str>) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StateAfterLease {
     pub(super) state: ExecutionState,
-    /// End of backoff or delay.
+    /// When the execution may run again, if it is backing off or delayed.
     pub(super) next_attempt_at: Option<Timestamp>,
     /// The reason why the execution finished, if it did.
     pub(super) reason: Option<FinalReason>,
@@ -143,7 +144,8 @@ pub(super) fn end(
             }
         }
         RetryDecision::Ready => {
-            // The execution takes back the slot that it freed, so no parked execution is promoted.
+            // The execution takes back the concurrency key slot that it freed, so no other waiting execution is
+            // released.
             return requeue(context, execution);
         }
         RetryDecision::Later { state, delay } => {

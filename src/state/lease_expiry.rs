@@ -1,6 +1,6 @@
 //! Ends leases without a report from the worker, because they expired or were revoked.
 //!
-//! Invariant: an item is ignored if its lease has already ended or been replaced. A lease that was renewed in the
+//! Invariant: a command ignores a lease that has already ended or been replaced. A lease that was renewed in the
 //! meantime does not expire.
 
 use crate::apply::{Apply, ApplyResult};

@@ -1,5 +1,5 @@
 //! Implements the replicated state machine, which turns committed log entries into stored state, command outcomes and
-//! effects for the leader. This crate also reads and verifies that state.
+//! hints for the leader (effects), such as timers to set. This crate also reads and verifies that state.
 //!
 //! Invariant: applying an entry is a pure function of the state and the entry, so it gives the same result on every
 //! node. It uses no clock, randomness, time zone data, floats or hash-map order.

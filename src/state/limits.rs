@@ -4,7 +4,7 @@
 //! Invariants:
 //! 1. All conditions are checked before any rate is charged, so a rejection changes nothing.
 //! 2. Concurrency usage comes from the live leases and their counts. There is no separate counter.
-//! 3. Rate limits depend only on log time. Each stores a single `u64` of nanoseconds.
+//! 3. Rate limits depend only on the replicated clock. Each stores a single `u64` of nanoseconds.
 
 use crate::context::Context;
 use crate::grant_conditions::{self, GrantCondition, GrantSubject};
@@ -15,11 +15,12 @@ use punctual_model::execution::Execution;
 use punctual_model::policy::RateLimit;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
-/// A grant that is late by up to this much does not delay the following grants. Log time only advances with entries,
+/// How far a rate limit may catch up when leases are granted late. The replicated clock only advances with log entries,
 /// and slow commits must not lower the rate. Older unused capacity is lost.
 const LATENESS_NS: u64 = 100 * NANOS_PER_MILLI;
 
-/// The new theoretical arrival times of the queue, tenant and key rate limiters after a grant.
+/// The new states of the queue's, tenant's and concurrency key's rate limiters after a lease is granted. Each is a GCRA
+/// theoretical arrival time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RateLimitCharge {
     queue: Option<u64>,
@@ -27,7 +28,7 @@ pub(super) struct RateLimitCharge {
     key: Option<u64>,
 }
 
-/// Checks all grant conditions for `execution`, but not the execution's own state.
+/// Checks all pauses and limits that apply to `execution`, but not the execution's own state.
 ///
 /// # Errors
 /// The first condition that blocks the grant. For rate limits, the error has the time at which all of them allow it.
@@ -120,7 +121,7 @@ fn admit_rates(
     Ok(RateLimitCharge { queue, tenant, key })
 }
 
-/// Charges a grant to the rate limits, using the values that [`admit`] computed.
+/// Counts a new lease against the rate limits, using the values that [`admit`] computed.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: RateLimitCharge) {
     circuit_breakers::spend(context, execution);
     throttles::spend(context, execution);
@@ -148,7 +149,7 @@ pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: 
 /// constant demand, a late entry may catch up on the grants missed within [`LATENESS_NS`].
 ///
 /// # Errors
-/// The earliest log time at which another grant is allowed.
+/// The earliest time at which another grant is allowed.
 pub(super) fn take(rate: &RateLimit, tat_ns: u64, now: Timestamp) -> Result<u64, Timestamp> {
     take_behind(rate, tat_ns, 0, now)
 }

@@ -31,7 +31,7 @@ use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 const DELETE_BYTES: usize = 800 * DELETE_ROW_MIN;
 const DELETE_ROW_MIN: usize = 512;
 
-/// How many bytes of each log a queue keeps.
+/// Returns the maximum number of bytes kept of each job log in this queue.
 #[must_use]
 pub fn max_bytes(memory: &MemoryState, queue: QueueNo) -> u64 {
     let own = memory.queues.get(&queue).and_then(|q| q.log_max_bytes);
@@ -91,7 +91,7 @@ pub(crate) fn append(
     Ok(result)
 }
 
-/// Deletes the oldest chunk of the tail. Returns whether there was one.
+/// Deletes the oldest chunk after the log's preserved beginning. Returns whether there was one.
 fn trim(
     context: &mut Context<'_>,
     (id, tenant): &LeaseKey,

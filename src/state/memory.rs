@@ -43,8 +43,8 @@ use punctual_store::{Direction, Family, KeyRange, View};
 /// Sums over the tenants of a queue, for limits that concern the whole queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueTotals {
-    /// Number of waiting, ready and parked executions, which `max_pending` limits. Executions in backoff are excluded,
-    /// because retries are never rejected.
+    /// Number of executions that are ready or waiting, including those that wait for a concurrency key. `max_pending`
+    /// limits it. Executions in backoff are excluded, because retries are never rejected.
     pub pending: u64,
     /// Number of live leases, which `max_leased` limits.
     pub leased: u64,
@@ -55,7 +55,7 @@ pub type LeaseKey = (ExecutionId, TenantNo);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryState {
-    /// The position and log time of the last applied entry.
+    /// The position and timestamp of the last applied log entry.
     pub applied: AppliedRow,
     /// The encoded Raft membership, with the position of its log entry.
     pub membership: Option<(Position, Bytes)>,
@@ -77,7 +77,7 @@ pub struct MemoryState {
     pub tokens: BTreeMap<TokenId, Token>,
     /// Running and ended bulk operations, in order of creation.
     pub operations: BTreeMap<OperationId, Operation>,
-    /// All configured circuit breakers, including released ones.
+    /// All configured circuit breakers, including those that are not engaged.
     pub breakers: BTreeMap<BrakeScope, Brake>,
     /// Channels by tenant and name.
     pub channels: BTreeMap<ChannelKey, Channel>,
@@ -87,21 +87,22 @@ pub struct MemoryState {
     pub tokens_by_hash: BTreeMap<u64, TokenId>,
     /// Execution and schedule counts by queue and tenant.
     pub counts: BTreeMap<(QueueNo, TenantNo), LineCounts>,
-    /// Concurrency keys that have a limit, a pause or parked executions.
+    /// Concurrency keys that have a limit, a pause or executions waiting for a slot.
     pub keys: BTreeMap<(TenantNo, String), KeyState>,
-    /// Throttles and ramps, including expired ones that have not been removed yet.
+    /// Throttles (extra limits) and ramps (rate limits that rise after a pause), including expired ones that have not
+    /// been removed yet.
     pub throttles: BTreeMap<PauseScope, Throttle>,
     /// Derived: queues that have `defaults`.
     pub with_defaults: BTreeSet<QueueNo>,
-    /// Derived: how many queues each tenant has created, without zeros.
+    /// Derived: how many queues each tenant has created. Tenants with none have no entry.
     pub queues_created: BTreeMap<TenantNo, u64>,
     /// Live leases.
     pub leases: BTreeMap<LeaseKey, Arc<Lease>>,
-    /// Derived: sums of `counts` by queue, without those that are all zero.
+    /// Derived: the sums of `counts` for each queue. Queues whose sums are all zero have no entry.
     pub queue_totals: BTreeMap<QueueNo, QueueTotals>,
-    /// Derived: slots in use by concurrency key.
+    /// Derived: the number of live leases for each concurrency key.
     pub key_leased: BTreeMap<(TenantNo, String), u32>,
-    /// Derived: live leases by the worker and request id of the claim that was granted them.
+    /// Derived: the live leases that each claim request obtained, keyed by worker and request id.
     pub claims: BTreeMap<(WorkerId, String), BTreeSet<LeaseKey>>,
     /// Derived: live leases by worker.
     pub leases_by_worker: BTreeMap<WorkerId, BTreeSet<LeaseKey>>,
@@ -370,13 +371,14 @@ impl MemoryState {
         from.map_while(move |(key, lease)| (key.0 == *id).then_some(&**lease))
     }
 
-    /// Log time at which `lease` expires or times out.
+    /// Returns when `lease` expires or times out, on the replicated clock.
     #[must_use]
     pub fn lease_ends_at(&self, lease: &Lease) -> Timestamp {
         lease.ends_at(self.cluster.took_office_at)
     }
 
-    /// Log time at which the leader has to look at `lease`: when it ends or becomes overdue.
+    /// Returns when the leader must next check `lease`: when it ends, or earlier if a long-running job notification is
+    /// due.
     #[must_use]
     pub fn lease_wakes_at(&self, lease: &Lease) -> Timestamp {
         let ends_at = self.lease_ends_at(lease);
@@ -405,13 +407,14 @@ impl MemoryState {
         self.queue_totals.get(&queue).map_or(0, |t| t.leased)
     }
 
-    /// Number of waiting, ready and parked executions in a queue, across all tenants.
+    /// Number of a queue's executions that are ready or waiting, across all tenants. It includes those that wait for a
+    /// concurrency key, but not those in backoff.
     #[must_use]
     pub fn queue_pending(&self, queue: QueueNo) -> u64 {
         self.queue_totals.get(&queue).map_or(0, |t| t.pending)
     }
 
-    /// Counts of every tenant in a queue.
+    /// Returns each tenant's execution and schedule counts in a queue.
     pub fn tenant_counts(&self, queue: QueueNo) -> impl Iterator<Item = (TenantNo, &LineCounts)> {
         let range = (queue, TenantNo(0))..=(queue, TenantNo(u32::MAX));
         self.counts

@@ -89,7 +89,7 @@ pub(crate) fn on_skip(
     }
 }
 
-/// Reports an event of a schedule.
+/// Sends the notifications for an event that concerns a schedule.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -135,8 +135,8 @@ pub(crate) fn on_breaker_change(
     notify(context, &occasion, own, Some(&mut brake.told))
 }
 
-/// Notifies the worker or URL in the subject's own settings, and then the channels. `memory` records earlier
-/// notifications to that worker or URL.
+/// Notifies the worker or URL in `own`, the settings of the job, schedule or circuit breaker concerned, and then the
+/// channels. `memory` records earlier notifications to that worker or URL.
 fn notify(
     context: &mut Context<'_>,
     occasion: &NotificationTrigger<'_>,
@@ -164,8 +164,8 @@ fn notify(
     }
 }
 
-/// Returns the first of the trigger's events that `notify` subscribes to and that applies now. With
-/// `rate_limit_at`, a recovery that is too early at that time does not apply.
+/// Returns the first of the trigger's events that `notify` subscribes to and that applies now. If `rate_limit_at` is
+/// set, `recovered` is left out when sending it at that time would exceed the notification rate limit.
 fn choose(
     notify: &Notify,
     occasion: &NotificationTrigger<'_>,
@@ -173,8 +173,8 @@ fn choose(
     rate_limit_at: Option<Timestamp>,
 ) -> Option<NoticeEvent> {
     let applies = |event: &NoticeEvent| match (*event, occasion.details) {
-        // A recovery too soon after the last one waits for a later success. This limits notifications about a flapping
-        // job.
+        // If the last `recovered` notification was too recent, leave this one to a later success. This limits
+        // notifications about a flapping job.
         (NoticeEvent::Recovered, _) => memory.is_some_and(|sent| {
             has_problem(sent)
                 && rate_limit_at.is_none_or(|now| !is_early(notify, sent, *event, now))

@@ -236,7 +236,7 @@ impl Apply for StepOperation {
     }
 }
 
-/// The command inside an item.
+/// Returns the command that a bulk operation runs for this item.
 fn body(item: &OperationItem) -> &dyn Apply {
     match item {
         OperationItem::Replay(body) => body,

@@ -21,7 +21,7 @@ use punctual_model::lease::Lease;
 use punctual_store::{Direction, Family, KeyRange, View, keys};
 
 impl Context<'_> {
-    /// Slots of a concurrency key that no live lease uses; `u32::MAX` without a limit.
+    /// Returns the number of unused slots of a concurrency key, or `u32::MAX` if the key has no limit.
     #[must_use]
     pub fn free_slots(&self, tenant: TenantNo, key: &str) -> u32 {
         let name = (tenant, key.to_owned());
@@ -33,11 +33,12 @@ impl Context<'_> {
     }
 }
 
-/// Maximum number of executions blocked by their queue or kind that are promoted while filling one slot.
+/// When a concurrency key's slot is freed, waiting executions that are blocked by their queue or kind are moved aside
+/// to their ready queues. This limits how many move for one slot.
 const BLOCKED_PROMOTIONS_MAX: u32 = 4;
 
-/// Whether all key slots that the execution needs are free; the grant conditions only check for one. If not, reserves
-/// them. An execution that needs more slots than the key's limit runs alone.
+/// Whether the execution's concurrency key has all the slots that it needs; the other limit checks only test for one.
+/// If not, reserves the slots. An execution that needs more slots than the key's limit runs alone.
 pub(super) fn take_or_reserve(context: &mut Context<'_>, execution: &Execution) -> bool {
     let Some(key) = &execution.template.concurrency_key else {
         return true;
@@ -59,8 +60,8 @@ pub(super) fn take_or_reserve(context: &mut Context<'_>, execution: &Execution) 
     reserved == 0
 }
 
-/// Returns how many of an ended lease's slots parked executions may take, which is none during a reservation. The key's
-/// last lease also clears the reservation.
+/// Returns how many concurrency key slots an ended lease frees for waiting executions. That is 0 while slots are
+/// reserved for a job that needs several. The end of the key's last lease clears the reservation.
 pub(super) fn release_slots(context: &mut Context<'_>, ended: &Lease) -> u32 {
     let Some(key) = &ended.concurrency_key else {
         return 0;
@@ -80,8 +81,8 @@ pub(super) fn release_slots(context: &mut Context<'_>, ended: &Lease) -> u32 {
     0
 }
 
-/// Promotes the first runnable parked executions of a key into `slots` freed slots. Called when a lease ends, or when
-/// an execution leaves the ready queue without a lease.
+/// Fills `slots` freed slots of a concurrency key, by moving the first runnable executions from its waiting list to
+/// their ready queues. Called when a lease ends, or when an execution leaves the ready queue without a lease.
 ///
 /// # Errors
 /// As [`promote_heads`].
@@ -93,18 +94,19 @@ pub(super) fn fill_slot(
 ) -> Result<(), Fault> {
     let wanted = context.free_slots(tenant, key).min(slots);
     if !promote_heads(context, tenant, key, wanted, 1 + BLOCKED_PROMOTIONS_MAX)? {
-        // One command can end many leases, so only a few parked executions are examined. The leader promotes the rest.
+        // One command can end many leases, so only the start of the key's waiting list is examined here. Ask the leader
+        // to release the rest.
         context.effects.push(Effect::ReviewAdmission);
     }
     Ok(())
 }
 
-/// Moves a key's parked executions to their ready queues, in order, until `wanted` runnable ones or `most` in total
-/// have moved. Executions blocked by their queue or kind move too, so that they do not block the rest. Returns whether
-/// `wanted` was reached or none remain parked.
+/// Moves executions from a concurrency key's waiting list to their ready queues, in order, until `wanted` runnable ones
+/// or `most` in total have moved. Executions blocked by their queue or kind move too, so that they do not block the
+/// rest. Returns whether `wanted` was reached or the list is empty.
 ///
 /// # Errors
-/// Any [`Fault`]; [`Fault::Invariant`] when a parked execution has no row.
+/// Any [`Fault`]; [`Fault::Invariant`] when a listed execution has no row.
 pub(super) fn promote_heads(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -135,7 +137,7 @@ pub(super) fn promote_heads(
     Ok(left == 0 || parked(context) == 0)
 }
 
-/// Returns the ids of the first `most` executions parked at a key.
+/// Returns the ids of the first `most` executions that wait for a concurrency key.
 fn heads(
     context: &Context<'_>,
     tenant: TenantNo,

@@ -46,14 +46,14 @@ impl PrefetchKeys<'_> {
         self.keys.push((family, key));
     }
 
-    /// Adds an open execution's row. Does nothing if the tenant does not exist.
+    /// Adds an unfinished execution's row to the rows to prefetch. Does nothing if the tenant does not exist.
     pub(super) fn execution(&mut self, tenant: impl Into<Option<TenantNo>>, id: &ExecutionId) {
         if let Some(tenant) = tenant.into() {
             self.add(Family::Live, keys::execution(tenant, id));
         }
     }
 
-    /// Adds a schedule's definition and status rows. Does nothing if the tenant does not exist.
+    /// Adds a schedule's definition and status to the rows to prefetch. Does nothing if the tenant does not exist.
     pub(super) fn schedule(&mut self, tenant: Option<TenantNo>, id: &ScheduleId) {
         if let Some(tenant) = tenant {
             self.add(Family::Live, keys::schedule(tenant, id));

@@ -77,7 +77,8 @@ pub(super) fn within_share(quota: Quota, limit: u64, own: u64, others: u64) -> R
     within(quota, tenant_share(limit, others), own)
 }
 
-/// [`within_share`] for a new row, given the tenants of the existing rows. A row without a tenant has no share.
+/// Like [`within_share`], but counts the usage from `rows`, which yields the tenant of each existing row. Always
+/// succeeds if the new row has no tenant.
 pub(super) fn within_share_of<'a, T: PartialEq + ?Sized + 'a>(
     quota: Quota,
     limit: u64,
@@ -112,7 +113,8 @@ pub(super) fn check_key_quota(
     let next = TenantNo(tenant.0.saturating_add(1));
     let before = state.keys.range(..(tenant, String::new()));
     let (mut own, mut others) = (total, 0);
-    // Keys with parked executions also have rows, in unlimited number. Those rows count only against their own tenant.
+    // A concurrency key without settings also has a row while executions wait for it. The number of such rows is
+    // unlimited, so they count only against their own tenant.
     for (_, row) in before.chain(state.keys.range((next, String::new())..)) {
         own -= 1;
         others += u64::from(is_set(row));

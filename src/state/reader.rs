@@ -27,7 +27,8 @@ use punctual_model::lease::Lease;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Direction, Family, KeyRange, View, due_keys, keys, value};
 
-/// A row of a ready queue or parked list: the time it was queued, the execution's id, and the encoded value.
+/// A row of a ready queue or a concurrency key's waiting list: the time it was queued, the execution's id, and the
+/// encoded value.
 type QueuedRow = (Timestamp, ExecutionId, Vec<u8>);
 
 /// Maximum number of tenant and priority combinations read to find a queue's oldest ready execution.
@@ -42,7 +43,7 @@ pub struct StateReader<'a> {
 /// An execution read from the store, either open or finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredExecution {
-    /// Open, with its live lease if it has one.
+    /// An unfinished execution, with its live lease if it has one.
     Open(Box<Execution>, Option<Box<Lease>>),
     Final(Box<FinalExecution>),
 }
@@ -66,7 +67,8 @@ impl StoredExecution {
         }
     }
 
-    /// Reconstructs an open execution's state at log time `at` from its retained attempts.
+    /// Reconstructs, from its retained attempts, the state that an unfinished execution had at `at` on the replicated
+    /// clock.
     #[must_use]
     pub fn state_at(&self, at: Timestamp) -> ExecutionState {
         let row = self.execution();
@@ -101,7 +103,7 @@ impl<'a> StateReader<'a> {
         Self { memory, store }
     }
 
-    /// Replicated time.
+    /// The replicated clock's time: the largest timestamp of any applied log entry.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.memory.applied.now
@@ -136,7 +138,7 @@ impl<'a> StateReader<'a> {
         Ok(Some((schedule, status)))
     }
 
-    /// Reads an earlier definition of a schedule. Returns `None` if that generation is no longer retained.
+    /// Reads an earlier definition of a schedule. Returns `None` if that version (`generation`) is no longer retained.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -277,8 +279,8 @@ impl<'a> StateReader<'a> {
         Ok(oldest)
     }
 
-    /// Returns the next time after `now` in the due index. This seeks in every shard of every level, so use it only for
-    /// the development clock.
+    /// Returns when the first stored timer after `now` is due. This seeks in every partition of the timer index, so use
+    /// it only for the manual clock in development.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -286,8 +288,8 @@ impl<'a> StateReader<'a> {
         let mut next = None;
         for level in Level::ALL {
             let mut from = now.plus(Millis(1));
-            // Keys sort by bucket, shard and time, so a bucket's earliest entry is the first entry of one of its
-            // shards.
+            // Timer keys sort by time bucket, then shard, then time. So to find a bucket's earliest timer, compare the
+            // first timer of each shard.
             loop {
                 let bucket = level.bucket(from);
                 let mut first = None;
@@ -314,7 +316,7 @@ impl<'a> StateReader<'a> {
         Ok(next)
     }
 
-    /// Returns the start of the first non-empty bucket after the one that contains `at`.
+    /// Returns the start of the next time bucket that has any timers, after the bucket that contains `at`.
     fn next_bucket(&self, level: Level, at: Timestamp) -> Result<Option<Timestamp>, Fault> {
         let later = KeyRange::new(
             due_keys::bucket_start(level.bucket(at).saturating_add(1)),
@@ -355,7 +357,7 @@ impl<'a> StateReader<'a> {
         decoded.collect()
     }
 
-    /// Returns the first `max` executions parked at a concurrency key, from any queue, each with the time it was
+    /// Returns the first `max` executions that wait for a concurrency key, from any queue, each with the time it was
     /// queued.
     ///
     /// # Errors
@@ -376,7 +378,7 @@ impl<'a> StateReader<'a> {
         Ok(found)
     }
 
-    /// Reads the first `max` rows of a ready queue or parked list.
+    /// Reads the first `max` rows of a ready queue or a concurrency key's waiting list.
     fn head(&self, prefix: &[u8], max: usize) -> Result<Vec<QueuedRow>, Fault> {
         let mut rows = Vec::new();
         let range = KeyRange::prefix(prefix);

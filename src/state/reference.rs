@@ -78,13 +78,13 @@ use punctual_model::throttle::Throttle;
 
 type CommandResult = Result<Outcome, Refusal>;
 
-/// Milliseconds between the earliest instant and the epoch.
+/// Milliseconds from the earliest supported timestamp (the start of 1900) to the Unix epoch.
 const BEFORE_EPOCH: i64 = 2_208_988_800_000;
 const HOUR: i64 = 3_600_000;
-/// Retention period of each class, in hours.
+/// The available retention periods in hours. An index into this array is called a retention class.
 const CLASS_HOURS: [i64; 10] = [1, 6, 24, 72, 168, 336, 720, 2_160, 4_320, 9_600];
-/// The default retention classes: 3 days for successes, 90 days for dead letters and audit records, and 30 days
-/// otherwise.
+/// The default retention periods, as indexes into `CLASS_HOURS`: 3 days for successes, 90 days for dead letters and
+/// audit records, and 30 days otherwise.
 const DAYS_3: u8 = 3;
 const DAYS_30: u8 = 6;
 const DAYS_90: u8 = 7;
@@ -117,15 +117,15 @@ struct KeyLimits {
     reserved: u32,
 }
 
-/// A row of history.
 #[derive(Clone, Debug, PartialEq)]
 enum HistoryRow {
     Final(Box<FinalExecution>),
     Occurrence(LedgerRow),
     Audit(AuditRecord),
-    /// A group's number of dead letters and, for the overflow group, the number of groups.
+    /// The number of dead letters in an error group. The second field is the number of groups, and is set only in the
+    /// catch-all group 0.
     Group(u64, u32),
-    /// Action and target of each event of an entry, sorted.
+    /// The change feed events of one log entry, as sorted pairs of action and target.
     Events(Vec<(String, String)>),
     /// An audit chain link's sequence number and record count.
     Link(u64, usize),
@@ -141,7 +141,8 @@ struct Caller {
     received_at: Timestamp,
 }
 
-/// The record for a client-chosen id: the submission's fingerprint and, once finished, its history bucket.
+/// The record for a client-chosen execution id: a hash of the submitted request and, once the execution has finished,
+/// its location in the history.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct ChosenIdRecord {
     fingerprint: u64,
@@ -515,13 +516,14 @@ fn half_days(at: Timestamp) -> u32 {
     u32::try_from(since_start(at) / (12 * HOUR)).expect("fits")
 }
 
-/// Returns the bucket that contains `at`. Each bucket covers a thirtieth of its class's retention period.
+/// Returns the history's time bucket that contains `at`. Each bucket covers a thirtieth of the retention period that
+/// `class` stands for.
 fn class_bucket(class: u8, at: Timestamp) -> u32 {
     let width = CLASS_HOURS[usize::from(class)] * HOUR / 30;
     u32::try_from(since_start(at) / width).expect("fits")
 }
 
-/// The shortest class that keeps rows for `ms`.
+/// Returns the index of the shortest retention period that lasts at least `ms` milliseconds.
 fn class_keeping(ms: u64) -> u8 {
     let hour = u64::try_from(HOUR).expect("fits");
     let mut class = 0;

@@ -1,5 +1,6 @@
 //! Holds one node's copy of the replicated state, in memory and in the store. It implements [`ReplicatedStateMachine`]
-//! for Raft, returns outcomes to the proposer, sends effects to the leader, and serves reads.
+//! for Raft, returns outcomes to the proposer, sends the leader hints (effects) such as timers to set, and serves
+//! reads.
 //!
 //! Invariants:
 //! 1. Memory and store change together under the write lock, so a [`StateReader`] sees both at the same entry.
@@ -31,24 +32,25 @@ use punctual_store::{Checkpoint, Family, StagingArea, StateStore, View, WriteBat
 /// The result of a batch of commands, which the proposer receives inside [`EntryResult`].
 #[derive(Debug)]
 pub struct CommandBatchResult {
-    /// Log index of the entry plus the index base.
+    /// The entry's log index as clients see it: the Raft index plus the cluster's offset (`index_base`).
     pub log_index: u64,
-    /// Log time after the entry.
+    /// The replicated clock's time after the log entry.
     pub now: Timestamp,
     /// One outcome for each command, in command order.
     pub outcomes: Vec<Outcome>,
 }
 
-/// Receives effects after their log entry is in the store. It is called on the apply thread, and must not block.
+/// Receives the state machine's hints for the leader (effects), such as timers to set, after their log entry is in the
+/// store. It is called on the apply thread, and must not block.
 pub trait EffectSink: Send + Sync + 'static {
-    /// Delivers the effects of one log entry. They are only hints, so the sink may drop them.
+    /// Delivers one log entry's hints for the leader, such as timers to set. The sink may drop them.
     fn deliver(&self, entry: Position, effects: Vec<Effect>);
 
     /// Reports that a snapshot has replaced the whole state, so everything cached from the old state is stale.
     fn replaced(&self);
 }
 
-/// A sink for nodes (and tests) without a leader loop.
+/// Discards the state machine's hints for the leader. Used by nodes and tests without a leader loop.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoEffects;
 
@@ -66,9 +68,10 @@ pub struct Replica {
     /// Whether any queue has defaults. If none has, submissions need not wait for the state lock to look them up.
     has_defaults: AtomicBool,
     unflushed_weight: AtomicU64,
-    /// The log time of the last applied entry, for readers that must not wait for apply.
+    /// The replicated clock's time at the last applied entry, for readers that must not wait for the state lock.
     applied_time: AtomicI64,
-    /// The state digests. The node must call [`Digests::step`] regularly to compute them.
+    /// Hashes of the state, which nodes compare to detect divergence. The node must call [`Digests::step`] regularly to
+    /// compute them.
     pub digests: Digests,
 }
 
@@ -92,12 +95,13 @@ impl Replica {
         })
     }
 
-    /// Sends effects to `sink` from now on.
+    /// Sends the state machine's hints for the leader, such as timers to set, to `sink` from now on.
     pub fn set_sink(&self, sink: Arc<dyn EffectSink>) {
         *self.sink.write() = sink;
     }
 
-    /// The log time of the last applied entry. It does not wait for an entry that is being applied.
+    /// Returns the replicated clock's time at the last applied entry. It does not wait for an entry that is being
+    /// applied.
     #[must_use]
     pub fn applied_time(&self) -> Timestamp {
         Timestamp::from_millis(self.applied_time.load(Ordering::Acquire))
@@ -125,7 +129,7 @@ impl Replica {
         MemoryReadGuard::take(&self.memory)
     }
 
-    /// Takes a cheap snapshot of the store for scans, and returns it with its log time and log index.
+    /// Takes a cheap snapshot of the store for scans, and returns it with the time and index of its last log entry.
     #[must_use]
     #[track_caller]
     pub fn view(&self) -> (Arc<dyn View>, Timestamp, u64) {
@@ -150,7 +154,7 @@ impl Replica {
             .clone()
     }
 
-    /// The [`weight`] of the commands applied since the last flush.
+    /// The estimated work ([`weight`]) of the commands applied since the last flush to disk.
     #[must_use]
     pub fn unflushed_weight(&self) -> u64 {
         self.unflushed_weight.load(Ordering::Relaxed)
@@ -255,7 +259,7 @@ fn check_order(memory: &MemoryState, position: Position) -> Result<(), Fault> {
     }
 }
 
-/// The public log index of the last applied entry: the Raft index plus the index base.
+/// The public log index of the last applied entry: the Raft index plus the cluster's offset (`index_base`).
 #[must_use]
 pub fn log_index_of(memory: &MemoryState) -> u64 {
     let index = memory.applied.position.map_or(0, |p| p.index);

@@ -20,7 +20,7 @@ pub(super) struct RetryHint {
     /// Whether `retry_in` comes from an HTTP `Retry-After` header. It may then lengthen the backoff, even beyond
     /// `max_backoff`, but never shortens it.
     pub(super) is_retry_after: bool,
-    /// The delay that the worker requested after a release, or zero for none.
+    /// The delay that the worker requested when it gave the job back unfinished, or zero for none.
     pub(super) delay: Millis,
     /// A uniformly distributed random number for jitter.
     pub(super) draw: u32,
@@ -48,14 +48,15 @@ pub(super) enum RetryDecision {
     Ready,
     /// The execution may be leased again after a delay.
     Later {
-        /// Backing off after a failure or loss, waiting after a release.
+        /// The state during the delay: `BackingOff` after a failure or lost lease, or `Waiting` if the worker gave the
+        /// job back.
         state: ExecutionState,
         delay: Millis,
     },
 }
 
 impl RetryDecision {
-    /// The delay before the next attempt; `None` when there is none.
+    /// Returns the delay before the next attempt, or `None` if the execution has finished.
     pub(super) const fn delay(self) -> Option<Millis> {
         match self {
             Self::Final(..) => None,
@@ -81,8 +82,8 @@ pub(super) const fn is_loss(outcome: AttemptOutcome) -> bool {
     )
 }
 
-/// Whether the job was released or never started. This uses no attempt and never counts as a failure, however often it
-/// happens.
+/// Whether the worker gave the job back or never started it. This uses no attempt and never counts as a failure,
+/// however often it happens.
 const fn is_release(outcome: AttemptOutcome) -> bool {
     matches!(
         outcome,
@@ -115,8 +116,8 @@ pub(super) fn count_attempt(execution: &mut Execution, lease: &Lease, outcome: A
     }
 }
 
-/// Returns the delay after a release, which is the worker's if it requested one. Otherwise the first
-/// [`RELEASES_AT_ONCE_MAX`] releases have no delay, and later ones back off to prevent a busy loop.
+/// Returns the delay after a worker gives a job back (a release). A delay that the worker requested takes precedence.
+/// Otherwise the first [`RELEASES_AT_ONCE_MAX`] releases have no delay, and later ones back off to prevent a busy loop.
 fn delay_after_release(execution: &Execution, wish: RetryHint) -> Millis {
     let over = execution.releases.saturating_sub(RELEASES_AT_ONCE_MAX);
     if wish.delay > Millis::ZERO || over == 0 {
@@ -125,7 +126,7 @@ fn delay_after_release(execution: &Execution, wish: RetryHint) -> Millis {
     execution.template.retry.jittered_backoff(over, wish.draw)
 }
 
-/// Decides the next step after an attempt that ended with `outcome` at log time `now`. Call [`count_attempt`] first.
+/// Decides the next step after an attempt that ended with `outcome` at `now`. Call [`count_attempt`] first.
 pub(super) fn next(
     execution: &Execution,
     outcome: AttemptOutcome,

@@ -1,9 +1,9 @@
-//! Applies the commands that define, pause and remove schedules, and maintains each schedule's cursor and next
-//! occurrence.
+//! Applies the commands that define, pause and remove schedules, and maintains each schedule's next occurrence and its
+//! cursor: the time up to which all occurrences have run or been skipped.
 //!
 //! Invariants:
-//! 1. Apart from its alarm, a schedule has at most one due index entry, `due_key`: its next occurrence if active, the
-//!    end of its pause if paused, or its removal if completed. `next` is `Some` only while it is active.
+//! 1. Apart from its alarm, a schedule has at most one timer, `due_key`: its next occurrence if active, the end of its
+//!    pause if paused, or its removal if completed. `next` is `Some` only while it is active.
 //! 2. The cursor never moves back, and no plan has an occurrence at or before it, so each occurrence is decided once.
 //!    The exception is a clock that is set back (`clock_correction`), and even then no run is created again.
 //! 3. An active schedule with no future occurrence completes in the entry that ends its last open execution.
@@ -76,7 +76,8 @@ pub(super) fn store_status(
     context.put(Family::Live, key, status)
 }
 
-/// Returns the schedule's current versions and cursor. A plan is valid only if it was made from these values.
+/// Returns the schedule's current versions and the time up to which its occurrences are handled. A command that plans
+/// occurrences is valid only if it was computed from these values.
 pub(super) const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     Seen {
         incarnation: schedule.incarnation,
@@ -86,14 +87,14 @@ pub(super) const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
     }
 }
 
-/// Whether `plan` keeps or advances the cursor in `seen`, and its next occurrence is after its cursor.
+/// Whether `plan` repeats no occurrence. Its cursor (the time up to which occurrences are handled) must not be before
+/// the one in `seen`, and its next occurrence must be after that cursor.
 pub(super) fn moves_forward(plan: &Plan, seen: Option<Seen>) -> bool {
     let ahead = plan.next.is_none_or(|next| next.nominal_at > plan.cursor);
     ahead && seen.is_none_or(|seen| plan.cursor >= seen.cursor)
 }
 
-/// Removes the schedule's entry from the due index. Call this before changing `state`, which determines the entry's
-/// kind.
+/// Removes the schedule's timer. Call this before changing `status.state`, which determines the timer's kind.
 pub(super) fn disarm(context: &mut Context<'_>, schedule: &Schedule, status: &mut ScheduleStatus) {
     let Some(key) = status.due_key.take() else {
         return;
@@ -106,7 +107,7 @@ pub(super) fn disarm(context: &mut Context<'_>, schedule: &Schedule, status: &mu
     context.disarm(schedule.tenant, kind, schedule.id.as_str(), key);
 }
 
-/// Adds the due index entry for the schedule's current state. The previous entry must already be removed.
+/// Sets the timer that the schedule's current state needs. The previous timer must already be removed.
 pub(super) fn arm(context: &mut Context<'_>, schedule: &Schedule, status: &mut ScheduleStatus) {
     let (kind, at) = match &status.state {
         ScheduleState::Active => (
@@ -121,8 +122,8 @@ pub(super) fn arm(context: &mut Context<'_>, schedule: &Schedule, status: &mut S
     status.due_key = at.map(|at| context.arm(schedule.tenant, kind, schedule.id.as_str(), at));
 }
 
-/// Moves the cursor and next occurrence to those of `plan`, completes the schedule if it has nothing left to run, and
-/// sets its timer. The previous due entry must already be removed.
+/// Copies from `plan` the next occurrence and the time up to which occurrences are handled. Then completes the schedule
+/// if it has nothing left to run, and sets its timer. The previous timer must already be removed.
 pub(super) fn apply_plan(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -158,7 +159,7 @@ fn reactivate_with_plan(
     apply_plan(context, schedule, status, plan);
 }
 
-/// Returns the next occurrence under `plan`. `status` must already have the plan's cursor.
+/// Returns the next occurrence under `plan`. The caller must already have copied `plan.cursor` to `status`.
 fn upcoming(
     context: &Context<'_>,
     schedule: &Schedule,

@@ -50,7 +50,8 @@ pub trait ReplicatedStateMachine: Send + Sync + 'static {
     /// [`Fault::Storage`] or [`Fault::Corrupt`]; the state stays as it is.
     fn checkpoint(&self) -> Result<(AppliedPosition, Arc<dyn Checkpoint>), Fault>;
 
-    /// Returns the latest state digests, for comparison with other nodes. Any task may call this, and it never blocks.
+    /// Returns the latest hashes of the state, for comparison with other nodes. Any task may call this, and it never
+    /// blocks.
     fn digests(&self) -> Vec<Digest> {
         Vec::new()
     }

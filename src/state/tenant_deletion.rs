@@ -143,7 +143,7 @@ pub(crate) fn operation(command: &DeleteTenant, matched: u64) -> CreateOperation
     }
 }
 
-/// Closes a tenant for `deletion`, or opens it again.
+/// Marks a tenant as being deleted by the bulk operation `deletion`, or clears that mark if it is `None`.
 pub(crate) fn mark(
     context: &mut Context<'_>,
     no: TenantNo,
@@ -215,8 +215,8 @@ fn remove_next(
     Ok(true)
 }
 
-/// Returns the tenant's next row with this tag, which must exist. The search wraps around, because a notification may
-/// have been created before the cursor.
+/// Returns the tenant's next row of type `tag` from the key `cursor` on. Such a row must exist. The search wraps
+/// around, because a new notification may sort before `cursor`.
 fn next_live<T: StoredRow>(
     context: &Context<'_>,
     tag: u8,
@@ -240,7 +240,8 @@ fn next_live<T: StoredRow>(
     )))
 }
 
-/// Removes a member, batch, join or host, if there is one.
+/// Removes one of the tenant's batch members, batches, hosts, or rows that track a chained run. Returns whether there
+/// was one.
 fn remove_group(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -249,7 +250,7 @@ fn remove_group(
     const TAGS: [u8; 3] = [keys::BATCH, keys::HOST, keys::JOIN];
     let from = match cursor.first() {
         Some(tag) if TAGS.contains(tag) => cursor.clone(),
-        // The cursor has reached history, which comes last.
+        // The deletion has already reached the history rows, which are deleted last.
         Some(tag) if !tag.is_ascii_alphabetic() => return Ok(false),
         _ => Vec::new(),
     };

@@ -41,7 +41,7 @@ pub(crate) use batches_and_chains::{a_batch, a_follower, a_host};
 pub(crate) use invariants::is_sound;
 pub(crate) use schedules::{a_put, create, minute, plan, skip};
 
-/// Log time of a new [`StateFixture`].
+/// The time at which a new [`StateFixture`] starts.
 pub(crate) const START: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 pub(crate) const TENANT: TenantNo = TenantNo::DEFAULT;
 /// Duration of the leases that [`StateFixture::grant`] grants.
@@ -55,7 +55,7 @@ pub(crate) struct StateFixture {
     pub(crate) now: Timestamp,
     /// Term of the next entry.
     pub(crate) term: u64,
-    /// Effects of the last entry.
+    /// The hints for the leader, such as timers to set, that the last log entry produced.
     pub(crate) effects: Vec<Effect>,
     /// The writes of the last entry.
     pub(crate) writes: WriteBatch,
@@ -63,7 +63,7 @@ pub(crate) struct StateFixture {
     earlier: invariants::EarlierState,
 }
 
-/// The rows of a grant, as copies that a test may change.
+/// Copies of a newly granted lease and its execution, which a test may change.
 pub(crate) struct GrantedRows {
     pub(crate) lease: Lease,
     pub(crate) execution: Execution,
@@ -323,7 +323,7 @@ impl StateFixture {
         rows.into_values().map(action).collect()
     }
 
-    /// Returns all entries of the due index, level by level.
+    /// Returns all stored timers.
     pub(crate) fn due_entries(&self) -> Vec<DueEntry> {
         let mut found = Vec::new();
         for level in Level::ALL {

@@ -1,5 +1,5 @@
-//! Applies throttles (temporary limits) and ramps (rates that rise after a pause). Users set them, grants are charged
-//! to them, and they expire by log time.
+//! Applies throttles (temporary limits) and ramps (rates that rise after a pause). Users set them, each new lease
+//! counts against them, and they expire by the replicated clock.
 //!
 //! Invariant: an expired row counts as absent. It is deleted by the next grant in its scope, or the next change to any
 //! throttle.
@@ -97,7 +97,8 @@ const fn tenant_of(scope: &PauseScope) -> Option<&TenantId> {
     }
 }
 
-/// Returns the time until which the throttle's rate or ramp blocks a grant, after `under_way` pending grants.
+/// Returns the time until which the throttle's fixed or rising rate limit blocks another lease, counting `under_way`
+/// pending leases.
 pub(super) fn blocked_until(row: &Throttle, under_way: u64, now: Timestamp) -> Option<Timestamp> {
     let by_rate = row.spec_at(now).and_then(|spec| {
         let at = limits::take_behind(&spec.rate?, row.rate_tat_ns, under_way, now).err()?;
@@ -110,7 +111,7 @@ pub(super) fn blocked_until(row: &Throttle, under_way: u64, now: Timestamp) -> O
     by_rate.max(by_ramp)
 }
 
-/// Charges a permitted grant to every throttle and ramp that covers the execution.
+/// Counts a new lease against every throttle and post-pause rate ramp that covers the execution.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
     let now = context.now;
     for condition in GrantCondition::THROTTLES {

@@ -2,13 +2,13 @@
 //! in pages. It keeps a [`MemoryState`], a recount of similar size, and the first [`PROBLEMS_MAX`] problems in memory.
 //!
 //! Invariants checked:
-//! 1. Each active schedule with a future occurrence has exactly one due entry for it. Timed pauses and completed
-//!    schedules have their entries too, and the due index has no unowned entries.
-//! 2. Each open execution has a live lease, one entry in a ready queue or parked list, or one due entry. Start
-//!    deadlines match their timers.
+//! 1. Each active schedule with a future occurrence has exactly one timer for it. Timed pauses and completed schedules
+//!    have timers too, and every timer has an owner.
+//! 2. Each open execution has a live lease, one entry in a ready queue or a concurrency key's waiting list, or one
+//!    timer. Start deadlines match their timers.
 //! 3. Every lease, queue entry, payload, unique key, id pointer and earlier definition has an owner.
 //! 4. Counters equal a recount. Schedules and their open executions refer to each other.
-//! 5. No live entry is below its watermark, and no watermark is above log time.
+//! 5. No live entry is below its deletion cutoff (watermark), and no cutoff is in the future.
 //! 6. The audit log matches its hash chain.
 
 mod batches_and_chains;
@@ -55,7 +55,7 @@ pub struct Problem {
 pub struct VerifyReport {
     /// Index of the last applied entry; 0 for an empty state.
     pub applied_index: u64,
-    /// Index of the last applied entry, or `None` for an empty state.
+    /// The same as `applied_index`, but `None` instead of 0 for an empty state.
     pub applied: Option<u64>,
     /// Number of rows checked, by kind.
     pub checked: BTreeMap<&'static str, u64>,
@@ -165,7 +165,8 @@ impl StateVerifier<'_> {
         }
     }
 
-    /// Calls `visit` for every row of a family, page by page, so that `visit` may read.
+    /// Calls `visit` for every row of a column family. Rows are fetched in pages, so that `visit` can read the store
+    /// too.
     fn each(
         &mut self,
         family: Family,
@@ -209,7 +210,7 @@ impl StateVerifier<'_> {
         Ok(page)
     }
 
-    /// Whether `entry` is in the due index and not below its level's watermark.
+    /// Whether the timer `entry` is stored, and is not before the cutoff below which timers count as deleted.
     fn has_due(&self, entry: &DueEntry) -> Result<bool, Fault> {
         let from = self.memory.cluster.due_from.get(entry.key.level.index());
         let above = from.is_none_or(|from| entry.key.at >= *from);

@@ -169,7 +169,8 @@ fn leases(measured: &mut WriteCounts) {
     let granted = world.grant("w", &first);
     let parked = [world.submit(keyed.clone()), world.submit(keyed)];
     world.report("w", &granted.lease, complete());
-    // The first parked execution got the free slot, but no worker claims it. Grant the second instead.
+    // The first waiting execution got the concurrency key's free slot, but no worker claims it. Grant the second
+    // instead.
     world.grant("w", &parked[1]);
     measured.note("grant, parked at its key", &world);
 }

@@ -6,24 +6,24 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Family {
-    /// Singletons: applied position, membership, cluster settings, watermarks, tenants, queues,
+    /// Small cluster-wide rows: the applied log position, membership, settings, expiry cutoffs, tenants, queues and
     /// counters.
     Meta = 0,
     /// Hot records: schedules, open executions, live leases.
     Live = 1,
     /// Payloads too large to store inline, and job logs.
     Body = 2,
-    /// Ready queues, and the lists of jobs parked at concurrency keys.
+    /// Ready queues, and the lists of jobs that wait for a concurrency key.
     Queues = 3,
-    /// Due index entries that were due within an hour when written, in one-minute buckets.
+    /// Timers that were due within an hour when written, in one-minute buckets.
     DueMinute = 4,
-    /// Due index entries that were due within two days when written, in one-hour buckets.
+    /// Timers that were due within two days when written, in one-hour buckets.
     DueHour = 5,
-    /// Due index entries that were due within two months when written, in one-day buckets.
+    /// Timers that were due within two months when written, in one-day buckets.
     DueDay = 6,
-    /// All later due index entries, in thirty-day buckets.
+    /// Timers that were more than two months ahead when written, in thirty-day buckets.
     DueFar = 7,
-    /// Finished executions and occurrence history, by retention class and time bucket.
+    /// Finished executions and occurrence history, by retention period and time bucket.
     History = 8,
     /// Idempotency records, the index of client-chosen execution ids, and unique keys.
     Keys = 9,

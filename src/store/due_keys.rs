@@ -7,10 +7,10 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 
-/// Number of shards in each time bucket.
+/// Number of shards into which each time bucket of timers is divided, by tenant.
 pub const SHARDS: u8 = 64;
 
-/// The column family that stores a level of the due index.
+/// Returns the column family for timers of `level`, which reflects how far ahead they were set.
 #[must_use]
 pub const fn family(level: Level) -> Family {
     match level {
@@ -21,7 +21,7 @@ pub const fn family(level: Level) -> Family {
     }
 }
 
-/// The stored key of an entry: bucket u32, shard u8, time u64, tenant u32, kind u8, id; big-endian.
+/// The stored key of a timer: bucket u32, shard u8, time u64, tenant u32, kind u8, id; big-endian.
 #[must_use]
 pub fn encode(entry: &DueEntry) -> Vec<u8> {
     let mut key = seek(entry.key.level, shard(entry.tenant), entry.key.at);
@@ -52,7 +52,7 @@ pub fn decode(level: Level, key: &[u8]) -> Option<DueEntry> {
     })
 }
 
-/// The shard of a tenant.
+/// Returns the shard that holds a tenant's timers within each time bucket.
 #[must_use]
 pub fn shard(tenant: TenantNo) -> u8 {
     u8::try_from(tenant.0 % u32::from(SHARDS)).unwrap_or(0)

@@ -19,7 +19,7 @@ pub struct InlineKey {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum KeyStorage {
-    /// The length of a key that fits into the head.
+    /// The whole key fits in `InlineKey::head`, and has this length.
     Inline(usize),
     Long(Box<[u8]>),
 }

@@ -1,5 +1,5 @@
-//! Builds every stored key outside the due index. `STORAGE.md` documents the same layout. Names such as `meta` and
-//! `live` in the comments are column families.
+//! Builds every stored key except those of timers (see `due_keys`). `STORAGE.md` documents the same layout. Names such
+//! as `meta` and `live` in the comments are column families.
 //!
 //! Invariants:
 //! 1. Numbers are big-endian, so keys sort in the order of their parts.
@@ -21,7 +21,7 @@ use punctual_model::command::admin::PauseScope;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::SkipReason;
 
-/// Key of the applied position and log time, in the `meta` column family.
+/// Key of the last applied log entry's position and timestamp, in the `meta` column family.
 pub const APPLIED: &[u8] = b"A";
 /// Key of the encoded Raft membership, in the `meta` column family.
 pub const MEMBERSHIP: &[u8] = b"M";
@@ -62,13 +62,13 @@ pub const EXECUTION: u8 = b'E';
 pub const LEASE: u8 = b'L';
 /// First key byte for a ready job, in the `lines` column family.
 pub const READY: u8 = b'R';
-/// First key byte for a parked job, in the `lines` column family.
+/// First key byte for a job that waits for its concurrency key, in the `lines` column family.
 pub const PARKED: u8 = b'P';
 /// First key byte for an idempotency record, in the `keys` column family.
 pub const IDEMPOTENCY: u8 = b'I';
 /// First key byte for a client-chosen execution id, in the `keys` column family.
 pub const POINTER: u8 = b'X';
-/// First key byte for a unique key's holder, in the `keys` column family.
+/// First key byte for the row that names the execution holding a unique key, in the `keys` column family.
 pub const UNIQUE: u8 = b'U';
 /// Time span of one bucket of idempotency records.
 const IDEMPOTENCY_SPAN: Millis = Millis::hours(12);
@@ -78,7 +78,7 @@ pub const FINAL: u8 = b'E';
 pub const OCCURRENCE: u8 = b'O';
 /// Key tag for an audit record, in the `history` column family.
 pub const AUDIT: u8 = b'A';
-/// Key tag for a group of dead letters, in the `history` column family.
+/// Key tag for the count of dead letters with the same error, in the `history` column family.
 pub const DEAD_GROUP: u8 = b'G';
 
 /// Marks a manually started run in an occurrence history key, in the byte where a skip record has its reason.
@@ -226,7 +226,8 @@ pub fn ready_prefix(queue: QueueNo, tenant: TenantNo) -> Vec<u8> {
     key
 }
 
-/// Encodes the suffix that orders ready and parked jobs: priority descending, then time, then id.
+/// Encodes the suffix that orders jobs in a ready queue or a concurrency key's waiting list: priority descending, then
+/// time, then id.
 #[must_use]
 pub fn queue_order(priority: u8, at: Timestamp, id: &ExecutionId) -> Vec<u8> {
     let mut key = Vec::with_capacity(9 + id.as_str().len());
@@ -264,7 +265,7 @@ pub fn ready(
     key
 }
 
-/// Key prefix of the jobs parked at one concurrency key, in the `lines` column family.
+/// Key prefix of the jobs that wait for one concurrency key, in the `lines` column family.
 #[must_use]
 pub fn parked_prefix(tenant: TenantNo, concurrency_key: &str) -> Vec<u8> {
     let mut key = named(PARKED, tenant, concurrency_key);
@@ -272,7 +273,7 @@ pub fn parked_prefix(tenant: TenantNo, concurrency_key: &str) -> Vec<u8> {
     key
 }
 
-/// Key of one parked execution, in the `lines` column family.
+/// Key of one execution that waits for its concurrency key, in the `lines` column family.
 #[must_use]
 pub fn parked(
     tenant: TenantNo,
@@ -348,7 +349,7 @@ fn history(class: RetentionClass, bucket: u32, tenant: TenantNo, tag: u8) -> Vec
     key
 }
 
-/// Key prefix of one bucket of a retention class, in the `history` column family.
+/// Key prefix of one time bucket of the rows with retention period `class`, in the `history` column family.
 #[must_use]
 pub fn history_bucket(class: RetentionClass, bucket: u32) -> Vec<u8> {
     let mut key = vec![class.0];
@@ -447,13 +448,13 @@ pub fn skipped_occurrence(
     key
 }
 
-/// Key prefix of the groups of a tenant's dead letters in one bucket, in the `history` column family.
+/// Key prefix of a tenant's dead letter counts by error in one time bucket, in the `history` column family.
 #[must_use]
 pub fn dead_groups(class: RetentionClass, bucket: u32, tenant: TenantNo) -> Vec<u8> {
     history(class, bucket, tenant, DEAD_GROUP)
 }
 
-/// Key of one group of dead letters, in the `history` column family.
+/// Key of the count of dead letters with the same error, in the `history` column family.
 #[must_use]
 pub fn dead_group(class: RetentionClass, bucket: u32, tenant: TenantNo, group: u64) -> Vec<u8> {
     let mut key = dead_groups(class, bucket, tenant);

@@ -265,7 +265,7 @@ pub trait StateStore: View + 'static {
         Ok(())
     }
 
-    /// The first read that failed, if the store is [`ErrorReportingStore`].
+    /// Returns the store's first read error. Only [`ErrorReportingStore`] records one.
     fn damage(&self) -> Option<Fault> {
         None
     }
@@ -292,8 +292,8 @@ pub trait StateStore: View + 'static {
     /// [`Fault::Storage`].
     fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault>;
 
-    /// Hints that files which lie entirely within `range` may be deleted. A replicated and flushed watermark must
-    /// already hide those keys from every reader. The store may ignore the hint.
+    /// Hints that files which lie entirely within `range` may be deleted. Those keys must already count as deleted for
+    /// every reader, through an expiry cutoff that is replicated and flushed. The store may ignore the hint.
     ///
     /// # Errors
     /// [`Fault::Storage`].

@@ -41,7 +41,7 @@ pub enum FailPoint {
     Append,
     /// [`StagingArea::seal`].
     Seal,
-    /// [`StateStore::install`] before the switch: the old content stays.
+    /// [`StateStore::install`] fails before it switches to the new content, so the old content stays.
     Install,
     /// [`StateStore::install`] after the switch to the new content, but before the sync. The switch counts as one
     /// pending write, so a crash may keep either the old or the new content.
@@ -79,7 +79,7 @@ struct SimulatedDisk {
 }
 
 impl SimulatedDisk {
-    /// Fails if an injected fault of `step` is due; otherwise counts the step.
+    /// Fails if an injected fault is due at this call of `step`. Otherwise counts the call towards later faults.
     fn check_fail_point(&mut self, step: FailPoint) -> Result<(), Fault> {
         let mut due = None;
         for (place, (kind, left)) in self.faults.iter_mut().enumerate() {

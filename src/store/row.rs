@@ -149,7 +149,7 @@ fn decoded_bytes<T: HotRow>(row: &T) -> Option<u16> {
 
 impl From<Vec<u8>> for Row {
     fn from(bytes: Vec<u8>) -> Self {
-        // The default needs no allocation, and all rows of the due index are empty.
+        // Avoid allocating for empty values, which are common because every timer's row is empty.
         Self(RowContent::Encoded(match bytes.is_empty() {
             true => Arc::default(),
             false => bytes.into(),

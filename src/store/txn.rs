@@ -27,7 +27,7 @@ type PendingWrites = BTreeMap<InlineKey, PendingWrite>;
 struct PendingWrite {
     /// `None` is a delete.
     value: Option<Row>,
-    /// The base is known not to have the key.
+    /// Whether the key is known not to exist in the underlying store.
     is_new: bool,
 }
 
@@ -169,7 +169,7 @@ impl<'a> Txn<'a> {
         Ok(self.row(family, key)?.is_some())
     }
 
-    /// Sets `key` to `value`. The base is not read.
+    /// Sets `key` to `value`. The underlying store is not read.
     pub fn put(&mut self, family: Family, key: Vec<u8>, value: impl Into<Row>) {
         self.set(family, key.into(), Some(value.into()), false);
     }
@@ -181,8 +181,7 @@ impl<'a> Txn<'a> {
         self.set(family, key.into(), Some(value.into()), true);
     }
 
-    /// Removes `key`, present or not. The base is not read, so a delete of an absent key is written
-    /// too.
+    /// Removes `key`. The underlying store is not read, so the delete is written even if the key does not exist.
     pub fn delete(&mut self, family: Family, key: Vec<u8>) {
         self.set(family, key.into(), None, false);
     }

@@ -33,14 +33,15 @@ struct CachedRows {
     buffer: RowBuffer,
     /// Rows that were read ahead from the store. Rows in `buffer` take precedence.
     ahead: RowBuffer,
-    /// Flushes until `ahead` is emptied.
+    /// Number of flushes left until the prefetched rows in `ahead` are dropped.
     ahead_flushes: u32,
     /// Incremented whenever the underlying store changes.
     version: u64,
 }
 
 impl CachedRows {
-    /// `None` if the store must be read.
+    /// Looks up a key in memory. Returns `None` if the store must be read, and `Some(None)` if the key is known not to
+    /// exist.
     fn get(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
         let buffered = self.buffer.get(family, &key);
@@ -188,7 +189,7 @@ impl<S: StateStore> StateStore for WriteBack<S> {
         keys.dedup();
         for keys in keys.chunks(READ_AHEAD_KEYS) {
             let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-            // The disk is read without the lock, so that apply does not wait for it.
+            // The disk is read without the lock, so that the state machine does not wait for it.
             let version = self.memory.read().version;
             if !self.keep_ahead(version, family, &keys, self.store.rows(family, &keys)?) {
                 break;

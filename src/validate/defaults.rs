@@ -33,7 +33,7 @@ pub const CLAIM_LEASES: u32 = 1;
 pub const CLAIM_BYTES: u64 = 1_048_576;
 /// How long a claim waits for work.
 pub const CLAIM_WAIT_MS: u64 = 20_000;
-/// How long a read waits for a result.
+/// Default `wait_ms` of a read: how long it waits for a job's result, or for new output or events.
 pub const READ_WAIT_MS: u64 = 0;
 /// Default duration of a lease.
 pub const LEASE_MS: u64 = 30_000;
@@ -43,7 +43,7 @@ pub const RELEASE_DELAY_MS: u64 = 0;
 pub const RETRYABLE: bool = true;
 /// Default number of leases that a rate limit allows at once.
 pub const BURST: u32 = 1;
-/// Occurrences that the overlap policy `buffer` keeps.
+/// Default number of runs that the overlap policy `buffer` queues while an earlier run is unfinished.
 pub(crate) const OVERLAP_BUFFER: u32 = 10;
 /// Default kind (handler name) of notification jobs.
 pub(crate) const NOTIFICATION_KIND: &str = "notice";

@@ -288,7 +288,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for StrictVisitor<'_, V> {
             place: &self.place,
             known: self.known,
             owner: self.owner,
-            // A struct has a fixed set of fields, so there is no need to look up its limit.
+            // A struct has a fixed set of fields, so only maps need their limit on entries looked up.
             bound: match self.known.is_empty() {
                 false => &limits::BATCH_ITEMS,
                 true => self.place.bound(),
@@ -348,8 +348,8 @@ struct StrictMapAccess<'p, 'de, A> {
     known: &'static [&'static str],
     owner: &'static str,
     bound: &'static Bound,
-    /// The keys of a map so far, to detect duplicates, of which a map would silently keep the last. For structs,
-    /// serde's derived code detects duplicates.
+    /// The map's keys so far, to detect duplicates. Otherwise the last value would silently win. For structs, serde's
+    /// derived code detects duplicates.
     seen: BTreeSet<String>,
     name: ObjectKey<'de>,
     notes: &'p ParseErrors,

@@ -58,12 +58,12 @@ object! {
 }
 
 impl ResourceHealth {
-    /// Classifies [`Self::state`].
+    /// How urgently the resource needs attention, based on [`Self::state`].
     #[must_use]
     pub fn severity(&self) -> Severity {
         let is_ignored = (self.drift.as_ref()).is_some_and(|it| it.class == DriftClass::Ignore);
         let is_waiting = self.operation.as_ref().is_none_or(|it| {
-            // The new job of a move is already running during its last two steps.
+            // During the last two steps of a move between schedulers, the job already runs in the new one.
             let is_in_effect = matches!(
                 it.present_step(),
                 None | Some(StepKind::Soak | StepKind::DeleteSource)
@@ -84,7 +84,8 @@ impl ResourceHealth {
         }
     }
 
-    /// The field `health`, or the sync state if the server is too old to send it.
+    /// The field `health`, or `sync` (whether the resource matches its manifest) if the server is too old to send
+    /// `health`.
     #[must_use]
     pub fn state(&self) -> &str {
         match self.health.as_str() {

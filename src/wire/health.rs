@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// The values of [`ResourceHealth::health`](crate::v1::ResourceHealth::health) that are not sync states.
+/// The values of [`ResourceHealth::health`](crate::v1::ResourceHealth::health) for a job that matches its manifest, but
+/// fails, does not run or is paused.
 pub mod health_state {
     /// The job matches its manifest, and its latest run failed.
     pub const FAILING: &str = "failing";
@@ -29,7 +30,8 @@ pub enum Severity {
     NotWorking,
     /// The resource is still being updated at its provider.
     Updating,
-    /// Nothing needs attention. This includes ignored drift, a pause, and the waiting period of a deletion or a move.
+    /// Nothing needs attention. This includes an ignored difference from the manifest, a pause, and the waiting period
+    /// of a deletion or of a move between schedulers.
     Fine,
 }
 

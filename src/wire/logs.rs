@@ -32,7 +32,7 @@ pub struct LogItem {
 }
 
 impl LogItem {
-    /// An item without `text` or `data`.
+    /// Creates an empty piece of a job's output at byte `offset`. Set `text` or `data` to fill it.
     #[must_use]
     pub fn new(lease: &LeaseRef, offset: u64) -> Self {
         Self {

@@ -1,4 +1,5 @@
-//! Supports manifests of kinds that the released [`ResourceKind`](crate::ResourceKind) lacks.
+//! Supports manifests of kinds that cannot be added to the public enum [`ResourceKind`](crate::ResourceKind) without
+//! breaking its users.
 //!
 //! Such a manifest has no `kind`, and its name starts with the kind: `Channel/billing/ops`. Older clients can read that
 //! form. Files and requests may also use `kind: Channel` with the plain name.
@@ -23,7 +24,7 @@ impl Manifest {
         }
     }
 
-    /// The kind and name of its resource; `None` if the kind is missing.
+    /// The kind and name of the resource that the manifest describes; `None` if the kind is missing.
     #[doc(hidden)]
     #[must_use]
     pub fn resource(&self) -> Option<(ResourceKind, &str)> {

@@ -26,7 +26,8 @@ pub struct Notify {
     pub queue: Option<String>,
     /// The kind of the notification executions. Default: `notice`.
     pub kind: Option<String>,
-    /// An HTTP request for a node to send with the event as its body, instead of `kind`. Omitted in the basic view.
+    /// Delivers each notification as this HTTP request, with the event as its body, instead of to a worker for `kind`.
+    /// Responses omit it with `view=basic`.
     pub http: Option<HttpCall>,
     /// Minimum time between two notifications about the same event of a schedule.
     pub at_most_every: Option<Span>,

@@ -129,7 +129,7 @@ object! {
 }
 
 impl Backfill {
-    /// A backfill of this range, with default settings.
+    /// Creates a request to run a schedule for the past period `from..to`, with default settings.
     #[must_use]
     pub fn new(from: Instant, to: Instant) -> Self {
         Self {

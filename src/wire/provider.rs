@@ -111,7 +111,7 @@ object! {
     }
 }
 
-/// The payload of an execution of kind `sys.step`.
+/// The payload of the internal job (`sys.step`) that reads or changes one job in an external scheduler.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepPayload {

@@ -16,8 +16,8 @@ use punctual_base::time::{Millis, Timestamp, duration, instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub Timestamp);
 
-/// On a server, converts log time to calendar time. Use `Instant(at)` for a value that is already in calendar time,
-/// such as a scheduled time or a rule's start and end.
+/// On a server, applies the cluster's clock corrections to get the time that users see. Use `Instant(at)` for a value
+/// that needs no correction, such as a scheduled time or a rule's start and end.
 impl From<Timestamp> for Instant {
     fn from(at: Timestamp) -> Self {
         Self(at.shown())

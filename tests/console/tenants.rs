@@ -180,7 +180,7 @@ fn executions_are_found_by_label_and_time_and_failures_are_readable() {
         &[],
     );
 
-    // Cancelling applies exactly the filters of the list.
+    // The list's bulk cancel action uses exactly the list's current filters.
     admin.shows(
         "/t/default/executions?state=ready&label=customer%3D7",
         &["/filter/state=ready"],

@@ -96,7 +96,7 @@ struct CpuCost {
     compaction: f64,
 }
 
-/// Measures each cost once. The results are in the order of [`SERIES`].
+/// Measures the CPU cost of firing, granting and renewing once each, in the order of [`SERIES`].
 async fn sample(cluster: &Cluster) -> Result<[CpuCost; 3], String> {
     let api = cluster.api()?;
     let cost = |metrics: Value| {

@@ -25,7 +25,8 @@ const WINDOWS: [&str; 5] = [
     "bulk replay",
 ];
 const WINDOW_S: usize = 20;
-/// For each load: its queue, the number of executions per window, and the interval between due times in milliseconds.
+/// For each load: its queue, the number of executions per measured disruption, and the interval between due times in
+/// milliseconds.
 const LOADS: [(&str, usize, usize); 3] = [
     ("steady", 200 * WINDOW_S, 5),
     ("every_second", 1_000 * WINDOW_S, 1_000),

@@ -20,15 +20,15 @@ use crate::cluster::Cluster;
 use crate::procfs;
 use crate::wait::TIMEOUT;
 
-/// Steady jobs are measured if they are due within this many seconds after the burst. A longer window would hide the
-/// jobs that the burst delays.
+/// The other tenants' jobs are measured if they are due within this many seconds after the burst. A longer window would
+/// hide the jobs that the burst delays.
 const WINDOW_S: usize = 10;
 /// Time to run the jobs that became due while no node was running.
 const CATCH_UP_MS: u64 = 90_000;
 const KILL_AFTER_MS: u64 = 300;
 
-/// Loads `population`, restarts the nodes, and measures the next burst. In a cluster, the leader is killed during the burst.
-/// A single node keeps its data in `keep`, and reuses what an earlier run loaded there.
+/// Creates the schedules in `population`, restarts the nodes, and measures the next burst. In a cluster, the leader is
+/// killed during the burst. A single node keeps its data in `keep`, and reuses what an earlier run loaded there.
 ///
 /// # Errors
 /// The first failed request, or a directory that cannot be reused.
@@ -72,7 +72,7 @@ pub async fn run(
     Ok((format!("Mission: {population}"), metrics))
 }
 
-/// Checks the result of a single node against the project's limits.
+/// Checks a single node's lateness and peak memory against the project's targets.
 ///
 /// # Errors
 /// The first limit that was exceeded.
@@ -92,7 +92,7 @@ pub fn check(metrics: &Value) -> Result<(), String> {
 
 async fn load(cluster: &Cluster, population: ScheduleSet) -> Result<Value, String> {
     let (api, meter) = (cluster.api()?, UsageMeter::start(cluster));
-    // The first schedules fire while the later ones are loaded.
+    // Run workers while creating the schedules, because the first ones already fire meanwhile.
     let endless = StopCondition::Completed(usize::MAX);
     tokio::select! {
         loaded = population.load(&api) => loaded?,
@@ -103,7 +103,8 @@ async fn load(cluster: &Cluster, population: ScheduleSet) -> Result<Value, Strin
     Ok(metrics)
 }
 
-/// Loads into `dir` unless an earlier run did. Returns the measurements of the load, or null.
+/// Creates the benchmark's schedules in the data directory under `dir`, and returns the measurements. Returns null if
+/// an earlier run already created them.
 async fn load_once(
     cluster: &mut Cluster,
     population: ScheduleSet,

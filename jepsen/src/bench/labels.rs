@@ -22,7 +22,7 @@ pub async fn search(cluster: &Cluster, count: usize) -> Result<(String, Value), 
     let (api, customers) = (cluster.api()?, count / RUNS_OF_A_CUSTOMER);
     let indexed = json!({"labels": ["customer"]});
     api.put(INDEXED, &indexed).await?.success()?;
-    // Until the index is built, a search scans.
+    // Wait until the label index is built, because a search would otherwise scan all executions.
     let is_built = || async {
         let labels = api.get(INDEXED).await.ok()?.success().ok()?;
         (labels["building"] == json!([])).then_some(())

@@ -53,7 +53,7 @@ pub async fn failover(
     let claim = json!({"worker_id": "probe", "wait_ms": 0, "lease_ms": 3_600_000});
     let mut gaps = Vec::new();
     for _ in 0..rounds {
-        // Wait longer than a node's minimum interval between two early elections.
+        // Wait, because a node limits how often it starts an immediate election when the leader's process exits.
         sleep(Duration::from_millis(2_100)).await;
         let leader = cluster.leader(TIMEOUT).await?;
         let ended = Instant::now();
@@ -284,7 +284,7 @@ async fn run_bulk_operations(
     action: &str,
     count: usize,
 ) -> Result<(String, Value), String> {
-    /// The highest rate that an operation may have.
+    /// The rate to which the bulk operation is limited, in items per second.
     const PACED: u32 = 1_000;
     const BESIDE_S: usize = 20;
     let api = cluster.api()?;

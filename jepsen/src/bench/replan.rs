@@ -14,7 +14,7 @@ use crate::http::Api;
 use crate::wait;
 
 const CALENDAR: &str = "/v1/tenants/default/calendars/bank";
-/// A TZif file of a zone without an offset.
+/// A base64-encoded time zone file (TZif) for UTC.
 const UTC: &str = "VFppZjIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAQAAAAQAAAAAAABVVEMAVFppZjIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAQAAAAQAAAAAAABVVEMAClVUQzAK";
 const DAY_MS: u64 = 86_400_000;
 /// How long [`steady`] waits before its first execution.
@@ -37,7 +37,7 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
     api.put(CALENDAR, &json!({})).await?.success()?;
     let rule = json!({"cron": "0 12 * * *", "time_zone": "Asia/Tokyo", "calendars": ["bank"], "start_at": format!("{holiday}T00:00:00Z")});
     put_schedules(&api, "moved", count, move |_| rule.clone()).await?;
-    // Run the steady load for as long as the replanning may take.
+    // Run the steady load for as long as recomputing the schedules may take.
     let seconds = (count * 60 / 100_000).max(2);
     let mut metrics =
         json!({"lateness_quiet_ms": steady(cluster, 200, seconds).await?.1["lateness_ms"]});
@@ -60,7 +60,8 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
         let dry_run_ms = millis(began.elapsed());
         let (beside, replan_ms) =
             tokio::try_join!(steady(cluster, 200, seconds), change(&api, path, &body))?;
-        // Both changes move runs later, so checking the earliest run shows that all schedules moved.
+        // The holiday and the time zone update both move runs later, so checking the earliest run shows that all
+        // schedules moved.
         let first = api.get("/v1/upcoming?count=1").await?.success()?;
         if listed != count
             || first["occurrences"][0]["next"]["nominal_at"] != format!("{day}T{hour}:00:00.000Z")

@@ -29,37 +29,40 @@ struct Options {
     /// Nodes: 1 or 3.
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15;
-    /// disturbances w16; an hour of full load w17; replan; replay (w10 with dead letters); hot (w13 with schedules); logs (a flood of job output);
-    /// labels (a search among ten million executions); mission (a burst among 50 million schedules).
+    /// Benchmarks to run, separated by commas: w1 (create, with w2: complete), w3 (burst), w4 (steady load), w5 (idle
+    /// schedules), w6 (every-minute schedules), w7 to w10 (failover and maintenance), w11 (console), w12 to w14 (high
+    /// concurrency), w15 (data growth), w16 (disruptions), w17 (an hour of full load), replan (calendar and time zone
+    /// changes), replay (w10 with dead letters), hot (w13 with schedules), logs (a flood of job output), labels (a
+    /// search among ten million executions), mission (a burst among 50 million schedules).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
     #[arg(long)]
     quick: bool,
-    /// Also the large sizes: 100,000 due at one instant and 5,000,000 resting schedules.
+    /// Also run the large sizes: 100,000 jobs due at one instant, and 5,000,000 idle schedules.
     #[arg(long)]
     full: bool,
     /// How many schedules to load; each million takes 200 to 300 MB of disk. The default is 500,000 for w5,
     /// and for mission 50 million on one node or five million on three.
     #[arg(long)]
     resting: Option<usize>,
-    /// For mission: how many schedules are due at once, from 1 to 5,000,000.
+    /// For the `mission` benchmark: how many schedules are due at once, from 1 to 5,000,000.
     #[arg(long, default_value_t = 50_000)]
     burst: usize,
-    /// For mission: the minutes between bursts, a divisor of 60. The run waits for the next burst.
+    /// For the `mission` benchmark: the minutes between bursts, a divisor of 60. The run waits for the next burst.
     #[arg(long, default_value_t = 60)]
     minutes: usize,
-    /// For mission: keep the loaded data in this directory, and reuse it in later runs.
+    /// For the `mission` benchmark: keep the loaded data in this directory, and reuse it in later runs.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// More configuration for the nodes, as TOML; not for w8 to w10.
+    /// Extra node configuration, as TOML. Benchmarks w8 to w10 ignore it.
     #[arg(long, default_value = "")]
     settings: String,
-    /// The SVG file for the chart of w15.
+    /// Write the chart of the data growth benchmark (w15) to this SVG file.
     #[arg(long)]
     plot: Option<PathBuf>,
-    /// Fail if a measurement in this file is exceeded 1.5 times, in each of five tries.
+    /// Compare with the baseline in this file. Fail if a measurement is over 1.5 times its baseline in all of five
+    /// tries.
     #[arg(long)]
     check: Option<PathBuf>,
 }

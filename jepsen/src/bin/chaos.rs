@@ -31,11 +31,11 @@ struct ChaosArgs {
 enum ChaosCommand {
     /// Check the history of an earlier run again, and write its report anew
     Check { dir: PathBuf },
-    /// Six runs of 60 s side by side, as in scripts/test
+    /// Run the six 60-second chaos tests of scripts/test in parallel
     Ci,
-    /// Many runs, recorded in a ledger
+    /// Run many chaos tests, and append each result to a results file
     Soak(soak::SoakOptions),
-    /// Print the totals of a ledger
+    /// Print the totals of a results file written by `soak`
     Ledger {
         #[arg(default_value = "jepsen/ledger.jsonl")]
         file: PathBuf,

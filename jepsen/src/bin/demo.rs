@@ -25,13 +25,13 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-/// Shows a cluster running a crontab through the death of its leader.
+/// Demonstrates that a cluster keeps running a crontab's jobs when its leader is killed.
 #[derive(Debug, Parser)]
 struct Options {
-    /// The crontab.
+    /// The crontab file to import and run.
     #[arg(long, default_value = "config/examples/crontab")]
     crontab: PathBuf,
-    /// How long it runs, in seconds; at least two whole minutes, so that cron lines fire.
+    /// How long the demo runs, in seconds. Allow at least two minutes, so that the cron jobs fire.
     #[arg(long, default_value_t = 150)]
     seconds: u64,
 }
@@ -287,7 +287,7 @@ async fn settle(
     Ok(())
 }
 
-/// Final executions by occurrence.
+/// Groups the finished executions by schedule and scheduled time.
 fn ran(show: &FinishedRuns) -> BTreeMap<(String, String), Vec<&Value>> {
     let mut found: BTreeMap<_, Vec<&Value>> = BTreeMap::new();
     for one in show.done.values() {

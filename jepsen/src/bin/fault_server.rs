@@ -1,4 +1,4 @@
-//! Runs an HTTP provider with injected faults, for testing the control plane.
+//! Runs a fake external scheduler with injected faults, to test how Punctual manages other schedulers' jobs over HTTP.
 
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 
@@ -8,13 +8,13 @@ use jepsen::fault_server::{FaultConfig, FaultServer};
 /// Serves the HTTP contract of docs/reference/providers.md from memory until Ctrl-C. Fails if its callers broke the contract.
 #[derive(Parser)]
 struct Arguments {
-    /// On loopback.
+    /// The port to listen on, on the loopback interface.
     #[arg(long, default_value_t = 7080)]
     port: u16,
     /// Decides which writes get which fault.
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Share of the writes that get a fault.
+    /// Percentage of writes that get a fault.
     #[arg(long, default_value_t = 30)]
     percent: usize,
 }

@@ -22,7 +22,8 @@ use super::{ChaosResult, WAIT_TIMEOUT, compile, execute, require};
 use crate::cluster::{TOKEN, binary};
 use crate::process::NodeProcess;
 
-/// The nodes' `max_clock_leap` setting. It is below the default, so that a one-minute run can detect a violation.
+/// The largest clock jump that a leader accepts on its own (`max_clock_leap`). It is below the default, so that a
+/// one-minute run can detect a violation.
 pub(super) const CLOCK_LEAP_MS: i64 = 10_000;
 /// Node settings that keep the log short, so that snapshots happen.
 const SETTINGS: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"20s\"\nlog_tail_bytes = \"1MiB\"\n\
@@ -52,7 +53,7 @@ pub(super) struct Node {
     pub(super) machine: PathBuf,
     /// Whether an injected fault may legitimately make this process exit.
     pub(super) may_exit: Cell<bool>,
-    /// The `--rehearse-upgrade` value for the node's next start: `before` or `after`.
+    /// Which release the node imitates at its next start (`--rehearse-upgrade`): `before` or `after` the upgrade.
     pub(super) version: Cell<Option<&'static str>>,
     pub(super) process: NodeProcess,
     control_file: File,
@@ -209,7 +210,7 @@ impl Nodes {
         }
     }
 
-    /// Stops all nodes, and has `store verify` compare each one's rows with those of the next.
+    /// Stops all nodes, and has `store verify` compare each one's rows with those of the next node.
     pub(super) async fn verify(&self, history: &History) -> ChaosResult {
         futures::future::try_join_all(self.all.iter().map(|n| n.stop(Signal::SIGTERM))).await?;
         for (place, node) in self.all.iter().enumerate() {

@@ -39,13 +39,13 @@ pub fn seconds(text: &str) -> Result<i64, &'static str> {
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// What clients do; several with commas, side by side
+    /// The client workloads to run in parallel, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "targets,lease,register")]
     pub workload: Vec<Workload>,
-    /// What goes wrong; several with commas
+    /// The faults to inject, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "all")]
     pub nemesis: Vec<Nemesis>,
-    /// How long there are faults
+    /// How long to inject faults
     #[arg(long, default_value = "60s", value_parser = seconds)]
     pub time: i64,
     /// Decides the faults and the clients' choices
@@ -54,16 +54,16 @@ pub struct Options {
     /// Size of the cluster that is started
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
     pub nodes: u8,
-    /// Use the running cluster with these nodes instead, with the admin token in PUNCTUAL_TOKEN
+    /// Test the running cluster at these URLs instead of starting one; needs its admin token in PUNCTUAL_TOKEN
     #[arg(long, value_delimiter = ',', value_name = "URL", conflicts_with_all = ["nodes", "proxy"])]
     pub servers: Vec<String>,
     /// Shell command that breaks node $NODE (1, 2, …) at $NODE_URL
     #[arg(long, requires = "heal", value_name = "COMMAND")]
     pub r#break: Option<String>,
-    /// Shell command that undoes it
+    /// Shell command that undoes the --break command
     #[arg(long, requires = "break", value_name = "COMMAND")]
     pub heal: Option<String>,
-    /// Multiplies the clients' rates
+    /// Factor by which to multiply the clients' request rates
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i64).range(1..=100))]
     pub speed: i64,
     /// Also judge lateness, availability and the time to recover; needs an idle machine
@@ -148,7 +148,7 @@ impl Options {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Faults,
-    /// Faults have stopped. Clients continue until each workload has seen its required events.
+    /// Faults have stopped. Clients continue until each workload has done enough to be a meaningful test.
     Healing,
     /// Only the workers continue, and they no longer misbehave.
     Draining,
@@ -165,7 +165,7 @@ pub(super) struct ChaosRun {
     pub(super) leader: Cell<usize>,
     /// Number of leases that workers have mishandled during the current `workers` fault, or `None` outside that fault.
     pub(super) mishandled: Cell<Option<u32>>,
-    /// The wall clock at time 0 of the history.
+    /// The wall-clock time at which the run's history begins, in Unix milliseconds.
     pub(super) epoch_ms: i64,
     phase: watch::Sender<Phase>,
     processes: Cell<i64>,
@@ -446,7 +446,7 @@ pub async fn run(options: Options) -> ChaosResult<(Verdict, String)> {
     check_run(&dir)
 }
 
-/// Checks the history in `dir`, and writes report, summary and EDN beside it.
+/// Checks the history in `dir`, and writes the report, the summary and an export for Jepsen's checkers there.
 ///
 /// # Errors
 /// When files cannot be read or written.

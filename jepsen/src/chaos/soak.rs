@@ -45,25 +45,25 @@ pub(super) const COUNTS: [(&str, &str); 8] = [
 
 #[derive(Debug, Args)]
 pub struct SoakOptions {
-    /// How many runs
+    /// Number of chaos runs
     #[arg(long, default_value_t = 60)]
     runs: u64,
-    /// How long each has faults
+    /// How long to inject faults in each run
     #[arg(long, default_value = "2m", value_parser = seconds)]
     time: i64,
-    /// The seed of the first; a run's seed also chooses its workloads, nemeses and nodes
+    /// The first run's seed. A run's seed also chooses its workloads, faults and cluster size
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Workloads to leave out, such as those that the binary is too old for
     #[arg(long, value_delimiter = ',', hide_possible_values = true)]
     without: Vec<Workload>,
-    /// How many run side by side
+    /// Number of runs to perform in parallel
     #[arg(long, default_value_t = 4)]
     jobs: usize,
-    /// Gets a line for each run
+    /// The results file, to which each run appends a line
     #[arg(long, default_value = "jepsen/ledger.jsonl")]
     ledger: PathBuf,
-    /// What the ledger calls the binary, such as its commit
+    /// A name for the tested binary in the results file, such as its commit
     #[arg(long)]
     build: Option<String>,
 }
@@ -195,7 +195,7 @@ fn random_arguments(seed: u64, mut others: Vec<Workload>) -> String {
     let mut dice = SeededRng::new(seed, "soak");
     let mut workloads = vec![others.remove(usize::try_from(seed).unwrap_or(0) % others.len())];
     others.retain(|workload| workload.nemesis().is_none());
-    // `misfire` must run alone, because outages move the clocks forward only then.
+    // The `misfire` workload must run alone, because only then does the `outage` fault move the clocks forward.
     if workloads[0] != Workload::Misfire {
         workloads.extend(dice.shuffled(others).iter().take(2));
     }

@@ -11,18 +11,18 @@ use serde_json::{Value, json};
 
 use super::{BATCHES, claim, get, kill_leader, list, post, post_once, report, text};
 
-/// Number of members that result from one request. This includes one member that the first job adds while it runs.
+/// Number of jobs that one request adds to the batch, including one that the request's first job adds while it runs.
 const REQUEST_ITEMS: u64 = 500;
 /// Timeout for each stage of the batch, allowing for a busy machine.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// `BATCH_SIZE` selects a smaller batch, for an unoptimised binary.
+/// The number of jobs in the batch. Set `BATCH_SIZE` to use fewer with an unoptimised binary.
 fn size() -> u64 {
     let size = std::env::var_os("BATCH_SIZE");
     size.map_or(100_000, |n| n.to_string_lossy().parse().expect("a number"))
 }
 
-/// Adds members until all are accepted. They have their own ids, so a repeated request adds none twice.
+/// Adds jobs to the batch, retrying until all are accepted. They have fixed ids, so a retry adds none twice.
 async fn add(api: &Api, batch: &str, ids: &[String], by: Option<&str>) {
     let item = |id| json!({"execution_id": id, "kind": "part"});
     let body = json!({"items": ids.iter().map(item).collect::<Vec<_>>()});
@@ -55,7 +55,7 @@ async fn fill(api: &Api, batch: &str) {
     post_once(api, &format!("{batch}:seal"), None).await;
 }
 
-/// Runs members until the batch has ended. Returns how many it ran.
+/// Runs the batch's jobs until the batch has ended. Returns how many it ran.
 async fn work(api: &Api, batch: &str) -> u64 {
     let mut ran = 0;
     loop {

@@ -99,7 +99,8 @@ impl ChainWorker {
         }
     }
 
-    /// Replays `left` once `bottom` has been skipped because of it.
+    /// Replays the failed run of the schedule `left`, once the dependent schedule `bottom` has been skipped because of
+    /// it.
     async fn replay(&self, day: u64) {
         let is_skipped = || async { self.outcomes("bottom").await.remove(&day) };
         let (outcomes, _) = wait::until("a skip", TIMEOUT, is_skipped)

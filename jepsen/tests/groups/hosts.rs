@@ -56,7 +56,7 @@ async fn wait_for_items(api: &Api, path: &str, count: usize) {
         .expect("items");
 }
 
-/// Starts a run, and waits until it has listed its hosts. Returns its id.
+/// Triggers a run on every host, and waits until the server has determined its hosts. Returns the run's id.
 async fn start_run(api: &Api, hosts: usize) -> String {
     wait_for_items(api, "/v1/tenants/default/hosts?page_size=100", hosts).await;
     let run = post_once(api, &format!("{SCHEDULES}/rotate-logs:trigger"), None).await;

@@ -35,7 +35,8 @@ async fn five_versions_arrive_in_order_although_three_writes_in_ten_go_wrong() {
     let began = Instant::now();
     for version in 1..=5 {
         fixture.apply(&jobs("web", count, version)).await;
-        // Apply the next version while some of this version's writes are still unresolved.
+        // Apply the manifests' next version while some writes of this version to the external scheduler are still
+        // unresolved.
         until("most have it", true, async || {
             server
                 .jobs()

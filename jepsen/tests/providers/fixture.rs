@@ -78,7 +78,8 @@ pub(super) fn provider(name: &str, kind: &str, more: Value) -> Value {
     json!({"kind": "Provider", "name": name, "spec": with(spec, more)})
 }
 
-/// A schedule of the tenant `default`, with the same name at its provider.
+/// Builds the manifest of a schedule in the tenant `default` that runs in the external scheduler `provider`, under the
+/// same name.
 pub(super) fn job(provider: &str, name: &str, spec: Value) -> Value {
     let mut job = json!({"kind": "Schedule", "name": format!("default/{name}"), "provider": provider, "external_name": name});
     job["spec"] = spec;
@@ -340,12 +341,13 @@ impl ProviderFixture {
         .await
     }
 
-    /// The first provider by name.
+    /// Returns the status of the external scheduler whose name sorts first.
     pub(super) async fn provider(&self) -> Value {
         self.get("/v1/providers").await["items"][0].take()
     }
 
-    /// Counts the audit records of plan steps that contain `words` when formatted as `action name: reason`.
+    /// Counts the audit records of changes to external jobs that contain `words` when formatted as
+    /// `action name: reason`.
     pub(super) async fn evidence(&self, words: &str) -> usize {
         let line = |record: &Value| {
             let [action, id, reason] =

@@ -42,7 +42,7 @@ fn line(name: &str, user: &str) -> Value {
     )
 }
 
-/// Periodic scans are an hour apart, so only file events can find the changes.
+/// Periodic scans are an hour apart here, so only file system events can reveal the edits to the crontab.
 #[tokio::test(flavor = "multi_thread")]
 async fn diff_and_apply_report_what_is_wrong_at_a_crontab_provider() {
     const DIFF: &str = "diff jobs.json -c c";

@@ -70,8 +70,8 @@ impl<F: Fn() -> Vec<i64>> RunTracker<F> {
         );
     }
 
-    /// Performs a move, killing the provider's worker in each step. While neither side is enabled, the worker stays
-    /// down past a due time. `trap` blocks the read that begins every attempt.
+    /// Moves a job between schedulers, and kills the provider's worker in each step. While the job is disabled in both,
+    /// the worker stays down past a due time. `trap` blocks the read that begins every attempt.
     async fn crash_through(
         &self,
         fixture: &mut ProviderFixture,

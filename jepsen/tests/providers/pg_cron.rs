@@ -186,7 +186,8 @@ async fn three_hundred_are_approved_applied_within_the_quota_and_fire() {
     eprintln!(
         "300 planned in {planned:.2?}; in sync after {applied:.1?}; at most {most} writes in 10 s at 5 a second"
     );
-    // The rate limits when writes start, and four may already be in progress when the ten-second window opens.
+    // The rate limit applies to the start of each write, and four writes may already be in progress when the ten-second
+    // window opens.
     assert!(most.parse::<u32>().unwrap() <= 51 + 4);
     let twice = "select count(*) from (select from cron.job_run_details where status = 'succeeded' group by jobid having count(*) > 1) x";
     until("each has run twice", "200", async || postgres.sql(twice)).await;

@@ -85,7 +85,7 @@ impl SimDisk {
         self.log.crash(keep, torn);
     }
 
-    /// Returns the sync device for the node process identified by `scope`.
+    /// Returns the handle through which the node process identified by `scope` syncs this disk.
     #[must_use]
     pub fn device(&self, scope: TaskScope) -> Arc<dyn SyncDevice> {
         Arc::new(SimSyncDevice {

@@ -23,13 +23,13 @@ use super::options::Options;
 use super::seed::Seed;
 use super::world::World;
 
-/// How long a node may take to find out that it has to stop.
+/// How long a node may take to detect its corrupt, outdated or wiped data, and to stop.
 const DETECTION_TIME: Duration = Duration::from_secs(12);
 
 /// A special fault that a simulation run can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FaultScenario {
-    /// A node's store gets a row that no entry wrote. It must stop.
+    /// A node's store is corrupted with a row that no log entry wrote. The node must stop.
     Rot,
     /// A node is started from an old copy of its disk. It must stop.
     OldCopy,
@@ -37,23 +37,26 @@ pub enum FaultScenario {
     UnwitnessedCopy,
     /// A node comes back under its id with an empty disk. It must be refused, and stop.
     WipedDisk,
-    /// All nodes run an older build, and get the new one in turn. Nothing new may be written before the last one has it.
+    /// A rolling upgrade. No data in the new format may be written until every node runs the new build.
     Upgrade,
-    /// The leader dies while the others' clocks are months ahead, each differently. Time must not follow them.
+    /// The leader dies while the other nodes' clocks are months ahead, each by a different amount. The cluster's time
+    /// must not jump.
     SkewedElection,
-    /// Leaders are cut off, one after the other. Unless messages get lost, the next is elected when the lease has ended.
+    /// One leader after another is cut off. Unless messages are lost, a successor must be elected once the old leader's
+    /// Raft lease ends.
     VanishedLeader,
-    /// All clocks are set back by two hours or 40 seconds, and forward again in the end. Time must keep its speed.
+    /// All clocks are set back by two hours or 40 seconds, and corrected at the end. The cluster's time must keep
+    /// advancing normally.
     ClocksSetBack,
-    /// An empty node asks for the name of a living one, and must be refused. Then that one loses its disk, and another empty one
-    /// must get its vote, although a leader crashes on the way.
+    /// An empty node tries to replace a live member, and must be rejected. Then that member loses its disk, and another
+    /// empty node must replace it as a voter, although a leader crashes meanwhile.
     LostDisk,
     /// An unknown peer sends whole or truncated requests with random terms and positions. No node may stop, and the
     /// term may not jump.
     HostilePeer,
     /// For some seconds every disk rejects writes.
     FullDisks,
-    /// Background reads deliver up to three seconds after they have read, while the leader changes again and again.
+    /// The results of background reads arrive up to three seconds late, while the leader changes repeatedly.
     LateReads,
 }
 
@@ -66,7 +69,8 @@ pub(super) fn draw(seed: Seed, options: &mut Options) {
     }
     match options.scenario {
         Some(FaultScenario::LateReads) => options.reads_late = true,
-        // Avoid sending snapshots: one sent before the next digest could spread the corrupt row to a majority.
+        // Avoid sending snapshots: one sent before the nodes next compare checksums could spread the corrupt row to a
+        // majority.
         Some(FaultScenario::Rot) => options.raft.log_tail_bytes = 1 << 30,
         Some(FaultScenario::Upgrade) => options.raft.supported_level = FIRST_LEVEL,
         _ => {}
@@ -79,7 +83,8 @@ pub(super) async fn inject(world: &World, fault: FaultScenario) {
     let workload = &world.inner.workload;
     wait_for_writes(world, rng.random_range(30..60)).await;
     if fault != FaultScenario::Upgrade {
-        // Once the feature level has risen, the nodes have exchanged handshakes and clock corrections can be written.
+        // Wait until the cluster raises its data version (feature level). By then the nodes have exchanged handshakes,
+        // and clock corrections can be written.
         level_rises(world).await;
     }
     world.trace().event("ill", node, &[]);

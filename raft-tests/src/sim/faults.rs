@@ -93,7 +93,7 @@ impl FaultEvent {
     }
 }
 
-/// An event and its virtual time.
+/// A fault, and the simulated time at which to inject it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlannedFault {
     /// Milliseconds since the start.

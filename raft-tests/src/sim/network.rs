@@ -318,7 +318,7 @@ impl PeerTransport for SimTransport {
         };
         Box::pin(async move {
             let (tx, rx) = oneshot::channel();
-            // Deliver in the harness's scope, so that a sent message still arrives if its sender crashes.
+            // Deliver in a task that belongs to no node, so that a sent message still arrives if its sender crashes.
             drop(spawn_in(
                 TaskScope::HARNESS,
                 deliver(

@@ -21,7 +21,7 @@ pub struct Options {
     pub fault_pause_ms: u64,
     /// Settings of every node.
     pub raft: RaftSettings,
-    /// Usual quality of every link.
+    /// The delay and message loss of every network link while no fault affects it.
     pub link: LinkQuality,
     /// Whether the network reports a process's exit to its peers.
     pub ends: ExitReporting,

@@ -38,7 +38,7 @@ pub struct TaskScope {
 }
 
 impl TaskScope {
-    /// The scope of the test harness's own tasks.
+    /// Identifies the test harness as the owner of a task, so that no node crash ends it.
     pub const HARNESS: Self = Self {
         node: 0,
         start_count: 0,
@@ -50,9 +50,9 @@ struct ThreadState {
     trace: Trace,
     scope: TaskScope,
     streams: BTreeMap<TaskScope, SmallRng>,
-    /// The abort handles of each running scope's tasks.
+    /// The abort handles of each running simulated process's tasks.
     living: BTreeMap<TaskScope, Vec<tokio::task::AbortHandle>>,
-    /// The paused scopes, each with the tasks to wake when it resumes.
+    /// The suspended simulated processes, each with the tasks to wake when it resumes.
     paused: BTreeMap<TaskScope, Vec<Waker>>,
     tasks: u64,
     wakes: SmallRng,
@@ -93,12 +93,12 @@ pub fn leave() {
     drop(old);
 }
 
-/// Registers a new scope, so that tasks can be spawned into it.
+/// Registers a new simulated process, so that tasks can be spawned in it.
 pub fn begin_scope(scope: TaskScope) {
     with(|l| l.living.insert(scope, Vec::new()));
 }
 
-/// Ends a scope. Its tasks are dropped without being polled again.
+/// Ends a simulated process. Its tasks are dropped without being polled again.
 pub fn end_scope(scope: TaskScope) {
     let tasks = with(|l| {
         l.paused.remove(&scope);
@@ -110,13 +110,13 @@ pub fn end_scope(scope: TaskScope) {
     }
 }
 
-/// Whether the scope has begun and not yet ended.
+/// Whether the simulated process has started and not yet ended.
 #[must_use]
 pub fn is_alive(scope: TaskScope) -> bool {
     with(|l| l.living.contains_key(&scope))
 }
 
-/// Suspends a scope's tasks until [`resume`], as SIGSTOP suspends a process.
+/// Suspends a simulated process's tasks until [`resume`], like SIGSTOP.
 pub fn pause(scope: TaskScope) {
     with(|l| {
         if l.living.contains_key(&scope) {
@@ -125,7 +125,7 @@ pub fn pause(scope: TaskScope) {
     });
 }
 
-/// Resumes a paused scope's tasks.
+/// Resumes the tasks of a suspended simulated process.
 pub fn resume(scope: TaskScope) {
     let waiting = with(|l| l.paused.remove(&scope)).unwrap_or_default();
     for waker in waiting {
@@ -150,7 +150,7 @@ pub fn shuffle<T>(items: &mut [T]) {
     });
 }
 
-/// A future that runs in a scope.
+/// A future that runs as part of one simulated process.
 struct ScopedFuture<F> {
     scope: TaskScope,
     task: u64,
@@ -181,7 +181,7 @@ impl<F: Future> Future for ScopedFuture<F> {
     }
 }
 
-/// Runs `future` in `scope` on the caller's task.
+/// Runs `future` on the caller's task, but as part of the simulated process `scope`.
 pub fn scoped<F: Future>(scope: TaskScope, future: F) -> impl Future<Output = F::Output> {
     let task = with(|l| {
         l.tasks += 1;
@@ -194,7 +194,7 @@ pub fn scoped<F: Future>(scope: TaskScope, future: F) -> impl Future<Output = F:
     }
 }
 
-/// Spawns into `scope`. In a dead scope the task is dropped at once.
+/// Spawns a task in the simulated process `scope`. If that process has crashed, the task is dropped at once.
 pub fn spawn_in<F>(scope: TaskScope, future: F) -> tokio::task::JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -324,7 +324,7 @@ impl NodeRuntime for SimRuntime {
     }
 }
 
-/// Returns the next number from `scope`'s seeded random generator.
+/// Returns the next number from the seeded random generator of the simulated process `scope`.
 pub fn random_u64(scope: TaskScope) -> u64 {
     with(|l| {
         let seed = l.seed;
@@ -342,9 +342,8 @@ pub fn random_u64(scope: TaskScope) -> u64 {
 /// The [`Runtime`] given to one simulated node process.
 #[derive(Clone)]
 pub struct ScopedRuntime {
-    /// The scope that owns the spawned tasks.
+    /// The simulated process that owns the spawned tasks.
     pub scope: TaskScope,
-    /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Whether to delay the results of background reads, sometimes by seconds.
     pub reads_late: bool,

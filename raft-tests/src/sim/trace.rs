@@ -23,7 +23,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Starts at the current virtual instant; keeps lines if `verbose`.
+    /// Starts a trace at the current simulated time. With `verbose`, it also keeps each event as a line of text.
     #[must_use]
     pub fn new(verbose: bool) -> Self {
         Self {
@@ -70,20 +70,20 @@ impl Trace {
         }
     }
 
-    /// Adds one poll of task number `task`.
+    /// Records that task number `task` was polled, so that the trace's hash covers the order in which tasks run.
     pub fn poll(&self, task: u64) {
         let mut inner = self.inner.lock();
         inner.polls = xxh3_64_with_seed(&task.to_le_bytes(), inner.polls);
     }
 
-    /// Hash of the events and of the order of polls.
+    /// Hash of the run's events and of the order in which tasks were polled.
     #[must_use]
     pub fn hash(&self) -> u64 {
         let inner = self.inner.lock();
         xxh3_64_with_seed(&inner.polls.to_le_bytes(), inner.events)
     }
 
-    /// The lines kept so far.
+    /// The events so far, as lines of text. Empty unless the trace is verbose.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         self.inner.lock().lines.clone().unwrap_or_default()

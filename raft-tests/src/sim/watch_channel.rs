@@ -43,10 +43,8 @@ impl<T> SharedChannel<T> {
 /// The simulation's implementation of openraft's `Watch` trait.
 pub struct SimWatch;
 
-/// Sending side.
 pub struct SimSender<T>(Arc<SharedChannel<T>>);
 
-/// Receiving side.
 pub struct SimReceiver<T> {
     shared: Arc<SharedChannel<T>>,
     seen: u64,

@@ -53,13 +53,14 @@ pub trait Workload: Send + Sync + 'static {
     /// Deletes the node's store permanently.
     fn wipe(&self, node: u64);
 
-    /// Whether the workload implements the next four methods, which [fault scenarios](super::fault_scenarios) need.
+    /// Whether the workload implements `cluster_id`, `corrupt`, `back_up` and `restore`, which [fault
+    /// scenarios](super::fault_scenarios) need.
     fn supports_scenarios(&self) -> bool {
         false
     }
 
-    /// The cluster id known to a running node, or 0 if it has none yet. The id is generated when the feature level is
-    /// raised.
+    /// The cluster id known to a running node, or 0 if it has none yet. The id is generated when the cluster first
+    /// raises its data version (feature level).
     fn cluster_id(&self, _node: u64) -> u64 {
         0
     }
@@ -121,7 +122,7 @@ pub(super) struct SimNode {
     pub(super) directory_ids: Arc<DirectoryIds>,
     /// The node's saved record of its peers' log positions, which it reads at its next start.
     pub(super) remembered: PeerLogPositions,
-    /// The highest feature level that the node's build can read.
+    /// The newest data version (feature level) that the node's build can read.
     pub(super) reads: u16,
     /// Set when a disk error is injected, so that the node's next stop is not a violation.
     pub(super) may_stop: bool,
@@ -228,7 +229,7 @@ impl World {
         &self.inner.observer
     }
 
-    /// The trace; add events that show what the workload did.
+    /// The run's event trace, to which a workload can add its own events.
     #[must_use]
     pub fn trace(&self) -> &Trace {
         &self.inner.trace
@@ -250,7 +251,7 @@ impl World {
         SimClock::new(self.inner.start).true_time()
     }
 
-    /// The highest feature level that every node can read.
+    /// The newest data version (feature level) that every node can read.
     #[must_use]
     pub fn oldest_build(&self) -> u16 {
         let nodes = self.inner.nodes.lock();

@@ -28,7 +28,7 @@ use crate::sim::{NodeContext, Workload, World};
 
 /// Number of recent rows to keep, so that snapshots have content and deletions are tested.
 const ROWS: u64 = 200;
-/// Writes between two flushes.
+/// Number of writes after which the store is flushed to the simulated disk.
 const FLUSH_EVERY: u64 = 40;
 
 const HEAD: &[u8] = b"head";
@@ -299,7 +299,7 @@ async fn write(world: &World, payload: Bytes) {
     }
 }
 
-/// Runs read barriers on random nodes, and checks that each covers all previously acknowledged writes.
+/// Starts linearizable reads on random nodes, and checks that each sees all previously acknowledged writes.
 async fn run_reader(world: World) {
     let mut rng = world.rng("reader", 0);
     while !world.is_chaos_over() {

@@ -50,7 +50,7 @@ use crate::sim::{NodeContext, Workload, World};
 use clients::ClientExpectations;
 use entry_checker::EntryChecker;
 
-/// Entries between two flushes.
+/// Number of applied log entries after which the store is flushed to the simulated disk.
 const FLUSH_EVERY: u64 = 60;
 
 /// The replica and leader loop of a running node.
@@ -68,7 +68,7 @@ struct WorkloadState {
     members: Mutex<BTreeMap<u64, SchedulerNode>>,
     witness: EntryChecker,
     stranded: starvation::StarvationChecker,
-    /// The first digest that any node reported for each log index and digest scope.
+    /// The first state checksum that any node reported, by log index and the part of the state that it covers.
     digests: Mutex<BTreeMap<(u64, Scope), u64>>,
     promises: ClientExpectations,
     batches: Mutex<groups::AcknowledgedBatches>,
@@ -87,7 +87,8 @@ impl Workload for SchedulerWorkload {
     fn open(&self, node: &NodeContext) -> Result<Arc<dyn ReplicatedStateMachine>, Fault> {
         let id = node.scope.node;
         let store = Arc::clone(self.shared.stores.lock().entry(id).or_default());
-        // Only some nodes buffer their writes, so the digests compare both kinds. The others check each inserted key.
+        // Only some nodes buffer their writes, so comparing the nodes' checksums tests buffered against unbuffered
+        // stores. The unbuffered ones also check that each inserted key is new.
         let mut replica = match id % 2 {
             0 => Replica::open(Arc::new(WriteBack::new(store, 16 << 10)))?,
             _ => Replica::open(store)?,
@@ -238,7 +239,7 @@ impl Workload for SchedulerWorkload {
 }
 
 impl SchedulerWorkload {
-    /// The `groups` workload.
+    /// Creates the workload that tests chained schedules, batches and runs on every host.
     #[must_use]
     pub fn with_groups() -> Self {
         Self {
@@ -279,10 +280,11 @@ fn steady(n: u64) -> String {
     format!("steady-{n}")
 }
 
-/// How many steady schedules there are.
+/// Number of schedules that are never edited, so that their runs can be counted.
 const STEADY: u64 = 3;
 
-/// Reports each steady schedule whose created and skipped occurrences do not add up to the number that its rule yields.
+/// Reports each unedited schedule whose created and skipped occurrences do not add up to the number that its rule
+/// yields.
 fn check_occurrence_counts(replica: &Replica, promises: &ClientExpectations) -> Vec<String> {
     let mut wrong = Vec::new();
     for n in 0..STEADY {
@@ -324,7 +326,7 @@ fn check_occurrence_counts(replica: &Replica, promises: &ClientExpectations) -> 
     wrong
 }
 
-/// The name of the schedule with an `after_end` rule.
+/// The name of the schedule that runs a fixed delay after its previous execution ends (`after_end`).
 const CHAINED: &str = "chained";
 /// The delay from the end of one `after_end` execution to the next occurrence.
 const CHAIN_DELAY: Millis = Millis::secs(1);
@@ -346,7 +348,7 @@ fn check_after_end(replica: &Replica) -> Option<String> {
         ));
     }
     if replica.memory().cluster.corrections.latest().is_some() {
-        // After a clock correction, end times (log time) and scheduled times (calendar time) are not comparable.
+        // After a clock correction, end times and scheduled times are on different clocks, and cannot be compared.
         return None;
     }
     let mut links = status.recent.windows(2);

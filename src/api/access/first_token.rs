@@ -19,7 +19,7 @@ use punctual_model::command::{Command, Envelope, Expect};
 
 /// Interval between checks while the cluster has no admin token.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval at which recorded token uses and denials are written to the log.
+/// Interval at which the buffered records of token uses and denied requests are written to the Raft log.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between checks that an admin token still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,8 +40,8 @@ pub fn new_secret(runtime: &dyn Runtime) -> Option<String> {
     Some(format!("{PREFIX}{digits}"))
 }
 
-/// Background task that ensures that an admin token exists, and writes token uses and denials to the log. Never
-/// returns.
+/// Background task that ensures that an admin token exists, and writes the buffered records of token uses and denied
+/// requests to the Raft log. Never returns.
 pub async fn maintain_access(api: Arc<Api>, first: FirstToken) {
     let mut made = None;
     let mut since_notes = Duration::ZERO;
@@ -76,7 +76,7 @@ pub fn has_admin(api: &Api) -> bool {
     let memory = api.replica.memory();
     let mut tokens = memory.tokens.values();
     tokens.any(|row| {
-        // Single sign-on depends on the issuer, so it does not replace an admin token.
+        // Single sign-on fails while the identity provider is down, so its tokens do not count as admin tokens.
         let is_standing = row.spec.parent.is_none() && !row.id.is_identity();
         row.is_valid_at(now) && is_standing && row.spec.roles.contains(&Role::Admin)
     })

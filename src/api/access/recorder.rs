@@ -24,7 +24,7 @@ use punctual_model::command::admin::{AdminCommand, NoteAccess};
 use punctual_model::command::{Actor, Command, Envelope};
 use punctual_validate::problem::{Code, Error};
 
-/// The resolution of `last_used_at`.
+/// A token's `last_used_at` is updated at most this often.
 const USE_STEP: Millis = Millis::hours(1);
 /// Maximum number of token uses in the buffer.
 const USED_MAX: usize = 100;
@@ -136,7 +136,7 @@ pub fn note_denial(api: &Api, route: &Route, actor: &Actor, code: Code) {
     }
 }
 
-/// Writes the buffered records to the log, or forwards them to the leader.
+/// Writes the buffered token uses and denied requests to the Raft log, or forwards them to the leader.
 pub(super) async fn flush_records(api: &Api) {
     let Some(pending) = api.access.take() else {
         return;
@@ -164,7 +164,7 @@ async fn write_records(api: &Api, pending: PendingRecords) {
     let _lost_with_leadership = api.leader.submit(pending.into_commands()).await;
 }
 
-/// Writes the records that another node forwarded to the log.
+/// Receives the token uses and denied requests that a follower recorded, and writes them to the Raft log.
 pub(crate) async fn receive_records(api: &Arc<Api>, body: &Bytes) -> Reply {
     match serde_json::from_slice::<ForwardedAuditNote>(body) {
         Ok(sent) if api.leader.is_leading() => {

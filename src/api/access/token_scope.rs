@@ -72,7 +72,8 @@ impl Rights {
         meant.all(|lease| self.allows_lease(memory, lease))
     }
 
-    /// The owner of the workers that use this token.
+    /// The token's tenant and queue limits. They are recorded as the owner of each worker that uses the token, and
+    /// decide who can see that worker.
     #[must_use]
     pub fn owner(&self) -> WorkerOwner {
         let spec = &self.token.as_ref()?.spec;
@@ -83,7 +84,8 @@ impl Rights {
         }))
     }
 
-    /// A worker belongs to the tenants of its token. A node's built-in worker has no token and belongs to the whole cluster.
+    /// Whether the caller can access a worker of `owner`. A worker belongs to the tenants of its token. A node's
+    /// built-in worker has no token and belongs to the whole cluster.
     fn allows_owner(&self, owner: &WorkerOwner) -> bool {
         let own = self.token.as_ref().and_then(|t| t.spec.tenants.as_deref());
         match owner {
@@ -111,7 +113,7 @@ impl Rights {
         }
     }
 
-    /// Removes the names of tenants that the caller cannot access from a queue.
+    /// Prepares a queue's settings for a response, by hiding the tenants that the caller cannot access.
     #[must_use]
     pub fn redact_queue(&self, mut queue: wire::Queue) -> wire::Queue {
         if let Some(weights) = &mut queue.weights {

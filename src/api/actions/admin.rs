@@ -40,7 +40,7 @@ pub(crate) fn defaults_of(api: &Api, queue: Option<&str>) -> Option<wire::QueueD
 pub struct PauseEnd {
     /// When the pause ends automatically.
     pub until: Option<Timestamp>,
-    /// The length of the ramp-up after the pause.
+    /// The period after the pause over which jobs gradually return to their full rate.
     pub ramp: Option<Millis>,
 }
 

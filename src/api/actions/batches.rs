@@ -17,7 +17,7 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
 
-/// The batch that a request's submissions join.
+/// The batch to which a request adds its submitted executions.
 pub(super) struct TargetBatch {
     /// The default queue of the batch's members.
     queue: QueueId,
@@ -39,7 +39,8 @@ pub fn visible_batch(
     Ok(row.ok_or(Refusal::BatchNotFound)?)
 }
 
-/// Reads the parameters `batch` and `added_by`. The state machine decides whether the batch accepts members.
+/// Reads the batch to add executions to, from the query parameters `batch` and `added_by`. The state machine decides
+/// whether that batch still accepts them.
 pub(super) fn target(
     api: &Api,
     call: &Call,
@@ -69,7 +70,8 @@ pub(super) struct Destination<'a> {
     pub(super) target: Option<&'a TargetBatch>,
 }
 
-/// Like `submission`. With a `target`, the execution becomes a member of that batch.
+/// Validates a submitted execution and builds its command. With a `target`, the command also adds the execution to that
+/// batch.
 pub(super) fn submission_to(
     api: &Api,
     call: &Call,
@@ -130,7 +132,8 @@ pub async fn create_batch(
     api.submit_or_fail(call, purpose, command.into()).await
 }
 
-/// Validates a follow-up like a submission, without the fields that say when or whether it runs.
+/// Validates a follow-up, which is a job that runs when its batch ends. Rejects the fields that say when or whether a
+/// job runs.
 fn follow_up(
     api: &Api,
     call: &Call,

@@ -37,7 +37,8 @@ pub fn submission(
     now: Timestamp,
 ) -> Result<SubmitExecution, Error> {
     let content = match body.execution_id {
-        // The fingerprint is compared only if the client chose the execution id.
+        // This hash of the body tells a retry from a different job with the same id. It is needed only if the client
+        // chose the id.
         Some(_) => fingerprint(&canonical(&serde_json::to_vec(&body).unwrap_or_default())),
         None => 0,
     };
@@ -92,7 +93,8 @@ pub async fn submit_execution(
     body: wire::SubmitExecution,
     purpose: WriteContext,
 ) -> Result<WriteResult, Error> {
-    // Replay a retried request first. Otherwise `past: reject` could reject it because its due time has since passed.
+    // If this is a retry, return the stored outcome before validating. Otherwise `past: reject` could reject the retry
+    // because its due time has since passed.
     if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
         return Ok(WriteResult::of(answer)?);
     }
@@ -169,7 +171,8 @@ pub async fn submit_executions(
     for ((i, key), answer) in places.into_iter().zip(answers) {
         if let Some(slot) = results.get_mut(i) {
             *slot = answer.map(Some).map_err(|refusal| match refusal {
-                // The stored record says which request used the key first.
+                // The outcome stored under the idempotency key gives a more detailed error, which describes the first
+                // request.
                 Refusal::IdempotencyConflict => {
                     let detailed = api.stored_outcome(key, tenant.as_str()).err();
                     detailed.unwrap_or_else(|| refusal.into())
@@ -217,7 +220,8 @@ pub async fn replay_execution(
     api.submit_or_fail(call, purpose, command).await
 }
 
-/// The current clock offset, which marks a due time as calendar time. `None` until all nodes support clock corrections.
+/// The offset between the cluster's internal time and the wall clock. It is stored with a due time that was given as a
+/// date and time, rather than as a delay. `None` until all nodes support clock corrections.
 pub fn due_offset(api: &Api) -> Option<i64> {
     let cluster = &api.replica.memory().cluster;
     cluster

@@ -22,7 +22,8 @@ pub struct RevokeResult {
     pub index: u64,
 }
 
-/// Returns the results that a worker's report would get. Real reports take a faster path to the leader.
+/// Dry-runs a worker's reports on its leases, and returns the result of each. Real reports take a faster path to the
+/// leader.
 pub async fn dry_run_reports(
     api: &Arc<Api>,
     call: &Call,

@@ -32,7 +32,8 @@ use punctual_state::reader::StateReader;
 use punctual_state::replica::CommandBatchResult;
 use punctual_validate::problem::{Code, Error};
 
-/// Maximum number of times that an action plans its command when concurrent writes keep changing the state.
+/// Maximum number of times that a request rereads the state and builds its command, when concurrent writes keep
+/// changing that state.
 pub const ROUNDS: usize = 4;
 
 /// The audit reason and idempotency key that a request's commands carry.
@@ -84,7 +85,7 @@ pub struct WriteResult {
 }
 
 impl WriteResult {
-    /// Converts the state machine's response, unwrapping a replayed outcome.
+    /// Converts the state machine's response. For a retried request, extracts the stored outcome of the first request.
     ///
     /// # Errors
     /// The reason why the command was rejected.
@@ -204,7 +205,8 @@ impl Api {
         let envelope = self.envelope(call, purpose, forced(call, command)?);
         let answer = self.submit_all(call, vec![envelope]).await?.pop();
         if let Some(Err(Refusal::IdempotencyConflict)) = answer {
-            // The stored record gives a more detailed conflict error. It is stored under the tenant or under no tenant.
+            // Look up the outcome stored under the idempotency key, to give a more detailed conflict error. It is
+            // stored either under the request's tenant or under no tenant.
             self.stored_outcome(purpose.key, call.part("tenant"))?;
             self.stored_outcome(purpose.key, "")?;
         }

@@ -50,7 +50,8 @@ impl SchedulePatch {
         let merged = body::merge_patch(&base, &self.text)?;
         body::read::<v1::Schedule>(&body::removals(&self.text, OBJECTS))?;
         let mut body: v1::Schedule = body::read(&merged)?;
-        // A patch keeps the fields that it omits, so it may come from the basic view, which omits payloads.
+        // Accept a patch that was copied from a `view=basic` response. That view omits payloads, but a patch leaves
+        // omitted fields unchanged.
         body.view = None;
         let payload = body::member(&self.text, "payload").filter(|_| self.replaces_payload);
         if let Some(text) = payload {
@@ -109,7 +110,8 @@ fn notify_call(schedule: &v1::Schedule) -> Option<&wire::HttpCall> {
     schedule.notify.as_ref()?.http.as_ref()
 }
 
-/// The parts of an HTTP request that its receiver gets to see.
+/// Copies only the headers, body and signing settings of an HTTP request. These are the parts that would leak if its
+/// URL were changed.
 fn sent(call: Option<&wire::HttpCall>) -> wire::HttpCall {
     let call = call.cloned().unwrap_or_default();
     wire::HttpCall {
@@ -120,7 +122,7 @@ fn sent(call: Option<&wire::HttpCall>) -> wire::HttpCall {
     }
 }
 
-/// Removes the member names and values of a payload from an error.
+/// Removes any field names and values of the payload from a validation error, for callers that may not read payloads.
 #[must_use]
 pub fn without_payload_text(error: Error) -> Error {
     let is_inside = |field: &wire::FieldError| field.pointer.starts_with("/payload");

@@ -32,7 +32,7 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
-/// Maximum number of dropped occurrences that are counted.
+/// When an edit discards a schedule's due occurrences, counting them stops at this number.
 const DROPPED_COUNT_MAX: u64 = 1_000_000;
 
 /// A request to create or replace a schedule.
@@ -41,7 +41,7 @@ pub struct PutRequest {
     pub tenant: TenantId,
     pub id: ScheduleId,
     pub body: ScheduleBody,
-    /// The precondition on the stored schedule.
+    /// The client's precondition on the stored schedule, such as `If-Match`.
     pub expect: Expect,
     /// Whether `expect` comes from the body's `revision`. That revision only prevents lost updates, so it is ignored if
     /// nothing changes, or if the schedule does not exist (as when copying from another cluster).
@@ -50,8 +50,8 @@ pub struct PutRequest {
     pub drops_pending: bool,
     /// The audit reason and idempotency key.
     pub purpose: WriteContext,
-    /// The names of all schedules in the request, which may be parents before they exist. `None`: any parent may be missing,
-    /// because a plan has checked them.
+    /// The names of all schedules in the same request. `after_schedules` may name these before they exist. `None` when
+    /// manifests are applied: their plan has already checked `after_schedules`, so it may name any schedule.
     pub together: Option<Arc<BTreeSet<String>>>,
 }
 
@@ -86,7 +86,7 @@ pub(super) fn read_existing(
 }
 
 /// Whether a due occurrence must be fired or skipped before the schedule changes. Always `false` in a dry run, where
-/// nothing fires; the new plan still starts after that occurrence.
+/// nothing fires; the edited schedule's next time is still later than that occurrence.
 pub fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
     call.dry_run.is_none() && status.next.is_some_and(|next| next.due_at <= now)
 }
@@ -193,7 +193,7 @@ pub(super) fn plan_over(
     build_command(api, call, put, Draft { definition, basis }, present, now).map(Some)
 }
 
-/// Checks the queues and parents that a definition names.
+/// Checks the queues and parent schedules (`after_schedules`) that a schedule's definition names.
 fn check_references(
     api: &Api,
     call: &Call,
@@ -210,7 +210,7 @@ fn check_references(
         return Ok(());
     }
     let (rule, former) = (&definition.spec.rule, former.map(|row| &row.spec.rule));
-    // A schedule that names itself is rejected later, as a cycle.
+    // A schedule that names itself as a parent passes here. The state machine rejects it as a cycle.
     let is_coming = |id: &ScheduleId| {
         *id == put.id
             || put
@@ -281,7 +281,8 @@ fn build_command(
             next: status.next,
         },
         Some((row, status, false)) => {
-            // A manifest outlives the last run of its schedule, so its other fields must stay editable.
+            // An edit is normally rejected if the rule has no future times. Allow it from a manifest that keeps the
+            // rule, because a manifest stays in use after its schedule's last run.
             let is_of_plan = put.together.is_none();
             let has_ended =
                 is_of_plan && status.next.is_none() && row.spec.rule == definition.spec.rule;
@@ -363,8 +364,9 @@ fn dropped_record(
     }))
 }
 
-/// The skip record for a child that an edit removes from a chain whose root schedule is paused. It covers the times
-/// missed in the pause. The root reports those only when it resumes, which is too late for this child.
+/// Builds the record of skipped times for a schedule that an edit removes from a chain while the chain's first schedule
+/// is paused. That schedule reports the times missed in the pause only when it resumes, which is too late for the
+/// removed one.
 fn paused_upstream(
     api: &Api,
     call: &Call,
@@ -416,7 +418,8 @@ fn keeps_plan(
 
 /// Rejects a rule that would never fire.
 fn check_future(definition: &ValidatedSchedule, plan: &Plan, now: Timestamp) -> Result<(), Error> {
-    // An `after_end` rule has no next occurrence while an execution is open.
+    // An `after_end` rule counts from the end of the previous run, so it has no next occurrence while a run is
+    // unfinished.
     let compiled = &definition.compiled;
     let waits = compiled.after_end().is_some() && compiled.next(now).is_some();
     if plan.next.is_some() || waits || definition.spec.rule.parents().is_some() {
@@ -446,7 +449,8 @@ pub(super) fn in_the_past(pointer: &str, at: Timestamp, now: Timestamp) -> Error
     }
 }
 
-/// Lists up to `count` occurrences, starting with `next`. For an `after_end` rule, only `next` is known.
+/// Lists up to `count` occurrences, starting with `next`. An `after_end` rule counts from the end of each run, so only
+/// `next` is known.
 #[must_use]
 pub fn upcoming(
     mut next: Option<Planned>,

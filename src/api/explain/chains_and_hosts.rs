@@ -1,4 +1,5 @@
-//! Explains which parents a chained schedule waits for, and which hosts a run on every host waits for.
+//! Explains which parent schedules a chained schedule waits for. For a job that runs on every host, explains which
+//! hosts have not finished.
 
 use super::{BLOCKERS_SHOWN, Explainer, failing, passing};
 use crate::Api;
@@ -26,7 +27,7 @@ fn run_name(run: &ChainRun) -> String {
     }
 }
 
-/// The `parents` condition of a chained run: the parents that it still waits for.
+/// Describes the parent schedules that one run of a chained schedule still waits for.
 fn awaiting(join: &Join) -> wire::ExplainedGate {
     let (mut parents, mut blockers) = (Vec::new(), Vec::new());
     for (parent, state) in join.awaited() {
@@ -54,7 +55,7 @@ fn awaiting(join: &Join) -> wire::ExplainedGate {
     }
 }
 
-/// Says how a skipped run can still continue.
+/// For a chained run that was skipped because of a parent schedule, tells the user how to continue the chain.
 fn replay_note(join: &Join) -> Option<String> {
     let cause = join
         .parents
@@ -116,7 +117,8 @@ pub(super) fn chain_notes(
 }
 
 impl Explainer<'_> {
-    /// The `parents` condition of a chained schedule, or `None` for other schedules. Also adds notes about the parents.
+    /// Explains whether a chained schedule is waiting for its parent schedules, and adds notes about them. Returns
+    /// `None` if it has no parents.
     pub(super) fn parents_condition(
         &mut self,
         row: &Schedule,
@@ -155,7 +157,8 @@ impl Explainer<'_> {
         }))
     }
 
-    /// The `hosts` condition of the placeholder execution for a run on every host.
+    /// Explains how many hosts have not finished a job that runs on every host. `run` is the placeholder execution that
+    /// stands for all of them.
     pub(super) fn hosts_condition(&self, run: &Execution) -> Result<wire::ExplainedGate, Fault> {
         let Some(batch) = self.reader.batch(run.tenant, &run.id)? else {
             return Ok(passing("hosts"));

@@ -50,7 +50,8 @@ impl Explainer<'_> {
         Ok(conditions)
     }
 
-    /// The unmet `worker` condition while the execution is reserved for workers with its preferred labels.
+    /// Explains that the execution is still reserved for workers with its preferred labels. Returns `None` if it is
+    /// not.
     fn reservation(&self, execution: &Execution) -> Option<wire::ExplainedGate> {
         let prefers = execution.template.prefers.as_ref()?;
         let until = execution.line_at?.plus(prefers.wait);
@@ -96,7 +97,7 @@ impl Explainer<'_> {
         failing_until("due", detail, next)
     }
 
-    /// The `overlap` condition of an execution that waits for earlier runs of its schedule.
+    /// Explains that the overlap policy makes an execution wait for earlier runs of its schedule.
     fn overlap_wait(&self, execution: &Execution) -> Result<wire::ExplainedGate, Fault> {
         let occurrence = execution.occurrence.as_ref();
         let schedule = match occurrence {
@@ -131,7 +132,8 @@ impl Explainer<'_> {
         })
     }
 
-    /// Names the executions whose leases fill a limit. Only those that the caller can read in the same tenant are named.
+    /// Adds to `condition` the running executions that use up its concurrency limit. Names only those of the same
+    /// tenant that the caller can read.
     fn name_holders(&self, condition: &mut wire::ExplainedGate, subject: GrantSubject<'_>) {
         let is_one_of = |conditions: &[GrantCondition]| {
             conditions.iter().any(|one| condition.gate == one.as_str())
@@ -192,7 +194,7 @@ impl Explainer<'_> {
     }
 }
 
-/// The `after` condition: whether the execution's dependencies have ended as required.
+/// Explains whether the executions that this one depends on (its field `after`) have ended as required.
 fn after(execution: &Execution) -> wire::ExplainedGate {
     let Some(awaited) = &execution.awaited else {
         return passing("after");

@@ -163,8 +163,8 @@ impl QueueScan<'_> {
         Ok(())
     }
 
-    /// Adds a tenant's jobs that wait for concurrency keys to `groups`. This queue has `parked` such jobs, but other
-    /// queues share the keys. Returns `false` if none of the first `most` waiting jobs belongs to this queue.
+    /// Adds to `groups` the tenant's jobs that wait for a concurrency key. `parked` is their number in this queue. Keys
+    /// are shared between queues, so this returns `false` if the first `most` waiting jobs all belong to other queues.
     fn parked(
         &self,
         tenant: TenantNo,
@@ -201,7 +201,8 @@ impl QueueScan<'_> {
         Ok(is_found)
     }
 
-    /// Describes jobs whose concurrency keys were not found, because too many jobs of other queues wait ahead of them.
+    /// Describes `count` jobs that wait for concurrency keys, without naming the keys. Used when the scan hit its limit
+    /// on other queues' jobs before it reached these.
     fn with_unknown_keys(&self, tenant: TenantNo, count: u64) -> wire::WaitingWork {
         let detail = "these executions wait for concurrency keys that have no free slot; other queues use the same keys";
         wire::WaitingWork {

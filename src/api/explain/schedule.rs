@@ -14,12 +14,12 @@ use punctual_state::{overlap, quotas};
 use punctual_validate::problem::Error;
 use punctual_wire as wire;
 
-/// Maximum number of open executions that an explanation lists.
+/// Maximum number of a schedule's unfinished executions that an explanation lists.
 const OPEN_SHOWN: usize = 10;
 
 impl Explainer<'_> {
-    /// The conditions for a schedule's next execution. Those after `due` are checked against the current state, which
-    /// may change by then.
+    /// Lists the conditions that a schedule's next execution must meet to run. Those listed after its due time are
+    /// checked against the current state, which may change before that time.
     fn schedule_conditions(
         &self,
         schedule: &Schedule,
@@ -149,7 +149,7 @@ fn last_skip(status: &ScheduleStatus) -> Option<String> {
     })
 }
 
-/// Why a schedule fires or does not, and what its open executions wait for.
+/// Explains why a schedule does or does not fire, and what its unfinished executions wait for.
 pub fn explain_schedule(
     api: &Api,
     rights: &Rights,

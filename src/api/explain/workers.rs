@@ -52,7 +52,7 @@ impl<'a> QueueWorkers<'a> {
         }
     }
 
-    /// The `worker` condition for the whole queue.
+    /// Explains whether any active worker asks for this queue's jobs.
     pub(super) fn queue_condition(&self) -> wire::ExplainedGate {
         // Ignore workers that poll all queues for specific kinds, such as the built-in HTTP workers.
         let comes_for_it = |w: &&KnownWorker| !w.queues.is_empty() || w.filter.kinds.is_none();
@@ -68,7 +68,7 @@ impl<'a> QueueWorkers<'a> {
         failing("worker", detail)
     }
 
-    /// The `worker` condition for one job.
+    /// Explains whether any active worker can run a job with the requirements `wanted`.
     pub(super) fn job_condition(&self, wanted: &WorkerRequirements<'_>) -> wire::ExplainedGate {
         let takes_kind = |w: &&KnownWorker| w.filter.admits(wanted.kind, &Labels::new());
         let is_own = |w: &&KnownWorker| !w.queues.is_empty();

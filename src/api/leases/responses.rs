@@ -10,7 +10,7 @@ use punctual_state::memory::MemoryState;
 use punctual_wire::http_call::DELIVERY_ID_LABEL;
 use punctual_wire::{self as wire, Json, v1};
 
-/// Builds the response to a claim.
+/// Builds the response to a worker's request for jobs.
 #[must_use]
 pub fn claimed_out(
     claimed: &ClaimOutcome,

@@ -12,7 +12,8 @@ use punctual_base::width::to_u64;
 use punctual_wire::limits::{LOG_CLUSTER_RATE, LOG_TENANT_RATE};
 
 const MICROS: u64 = 1_000_000;
-/// The burst allowance, in microseconds at the tenant's rate. It is large enough for a job's whole log.
+/// How much output a tenant may write in one burst, expressed as microseconds' worth of its rate limit. It is enough
+/// for a job's whole log.
 const BURST: u64 = 4 * MICROS;
 /// Interval at which idle tenants are removed, in microseconds.
 const FORGET_EVERY: u64 = 100_000;
@@ -21,7 +22,8 @@ const FORGET_EVERY: u64 = 100_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteClass {
     Bulk,
-    /// A few lines, or the end of a log. These still pass while another job of the tenant floods.
+    /// A few lines, or the end of a log. These are still accepted while another job of the tenant uses up the rate
+    /// limit.
     Small,
 }
 
@@ -41,7 +43,8 @@ pub(crate) struct LogRateLimiter {
 }
 
 impl LogRateLimiter {
-    /// Takes up to `wanted` bytes, and returns how many it got.
+    /// Charges up to `wanted` bytes to the tenant's and the cluster's rate limits. Returns how many bytes may be
+    /// stored.
     pub(crate) fn take(
         &mut self,
         now: Millis,
@@ -81,7 +84,7 @@ impl LogRateLimiter {
 mod tests {
     use super::*;
 
-    /// Bytes per second that each of `tenants` flooding tenants stores.
+    /// Simulates `tenants` tenants that write as fast as they can. Returns the bytes per second that each one stores.
     fn flood(rates: &mut LogRateLimiter, tenants: u32) -> Vec<u64> {
         let mut taken = vec![0; tenants as usize];
         for now in (0..=400_000).step_by(100) {

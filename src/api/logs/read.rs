@@ -52,7 +52,7 @@ pub struct RawLogPage {
     /// The output segments, each with the lease that wrote it.
     pub segments: Vec<(LeaseLog, LogSlice)>,
     more: bool,
-    /// No lease can add to the selected attempts.
+    /// Whether the selected attempts have ended, so that their logs cannot grow.
     is_complete: bool,
 }
 
@@ -130,7 +130,8 @@ impl LogReader {
         let rights = Arc::clone(&self.call.rights);
         let part = self.api.long_read(move |api| {
             let found = api.replica.read().execution(tenant, &id)?;
-            // The id may have been used again since the request began, in a queue that the caller cannot access.
+            // Check access again. Since the request began, the execution id may have been reused in a queue that the
+            // caller cannot access.
             let found =
                 found.filter(|f| rights.allows_work_in(&api.replica.memory(), f.execution().queue));
             let (spans, is_complete) = select(&found.ok_or(Refusal::ExecutionNotFound)?, attempts);
@@ -167,7 +168,8 @@ impl LogReader {
         Ok(part)
     }
 
-    /// The next page. It is empty only after `wait`, or if the log is finished.
+    /// Returns the next page of the log, waiting up to `wait` for output. The page is empty only if that wait times out
+    /// or the log is finished.
     pub async fn page(&mut self, wait: Duration) -> Result<wire::LogPage, Error> {
         let deadline = Instant::now() + wait;
         loop {
@@ -231,7 +233,7 @@ fn select(found: &StoredExecution, attempts: AttemptFilter) -> (Vec<LeaseLog>, b
     (spans, is_complete)
 }
 
-/// Where a reader without a cursor begins.
+/// The position in the log at which reading starts if the request has no pagination cursor.
 fn start(spans: &[LeaseLog], attempts: AttemptFilter, tail: Option<u64>) -> LogCursor {
     let latest = spans.last().map(|span| span.attempt);
     let is_wanted =

@@ -31,12 +31,12 @@ use punctual_wire::{self as wire, limits};
 
 /// Maximum uncompressed bytes of output, over all requests, that are submitted but not yet applied.
 pub(super) const IN_FLIGHT_BYTES: usize = 2 * COMMAND_BYTES;
-/// Maximum total cost of the chunks in one command, in bytes. This keeps the rows deleted by log trimming within a
-/// command's limit.
+/// Maximum bytes of log chunks in one command, counting each chunk as at least [`CHUNK_COST_MIN`]. New chunks push old
+/// ones out of a full log, so this also limits the rows that one command deletes.
 const COMMAND_BYTES: usize = 32 * 1024;
-/// A chunk counts at least this much against the rates and [`COMMAND_BYTES`].
+/// Even a tiny chunk of output counts as this many bytes against the rate limits and [`COMMAND_BYTES`].
 const CHUNK_COST_MIN: usize = 256;
-/// Output up to this size is [`WriteClass::Small`].
+/// Output up to this size counts as [`WriteClass::Small`], which the rate limiter favours over bulk output.
 const SMALL_BYTES: usize = 4 * 1024;
 /// How long a request waits for its bulk output to be stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -194,7 +194,8 @@ fn log_allowance(api: &Api, target: TargetLog, len: usize, class: WriteClass) ->
         .map_or(0, |taken| taken.min(len))
 }
 
-/// Proposes chunks in order until `deadline`, and returns the results of those that were applied by then.
+/// Submits chunks of job output to the Raft log, in order, until `deadline`. Returns the results of those that were
+/// applied by then.
 async fn store_logs(
     api: &Api,
     worker: &WorkerId,
@@ -283,8 +284,8 @@ pub async fn append_logs(
     Ok(answer)
 }
 
-/// Stores most of the output that came with final reports, and returns the last chunks of each log. The caller puts
-/// those before the reports in the same Raft entry, so a short job's output needs no extra entry.
+/// Stores most of the output that a worker sent with its reports of ended jobs, and returns the last chunks of each
+/// log. The caller puts those before the reports in the same Raft entry, so a short job's output needs no extra entry.
 pub async fn last_logs(
     api: &Api,
     call: &Call,
@@ -332,7 +333,7 @@ pub async fn last_logs(
     ends
 }
 
-/// The result of an item before any of it is stored.
+/// Builds the initial response entry for one piece of job output, before any of its bytes are stored.
 fn first_result(output: &JobOutput, target: Option<TargetLog>) -> wire::LogItemResult {
     let mut result = wire::LogItemResult::default();
     result.execution_id = output.lease.execution.to_string();

@@ -21,7 +21,8 @@ impl PathSegment {
         match self {
             Self::Literal(text) => text == segment,
             Self::Named(name, action) => segment.strip_suffix(action).is_some_and(|value| {
-                // Only keys, kinds and workers may contain a colon. In any other name, it starts an unknown action.
+                // Only the names of concurrency keys, job kinds and workers may contain a colon. In any other name, a
+                // colon starts an unknown `:action` suffix.
                 !value.is_empty()
                     && (!value.contains(':') || matches!(name, "key" | "kind" | "worker"))
                     && (!value.contains('%') || percent_decode(value).is_some())

@@ -4,12 +4,12 @@
 //! Invariant: a row is never changed or removed, even after all nodes are upgraded, because old data is decoded with
 //! it.
 
-/// The feature level of everything that has no row in [`ADDED`].
+/// The data version (feature level) of the first release. It covers all types and fields not listed in [`ADDED`].
 pub const FIRST_LEVEL: u16 = 1;
-/// The highest feature level that this build reads and writes.
+/// The newest version of stored data (feature level) that this build reads and writes.
 pub const LEVEL: u16 = highest(ADDED);
 
-/// One addition: new fields, a new variant, or a new type.
+/// An extension of the stored data since the first release: new fields, a new variant, or a new type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Added {
     /// The struct or enum, by its Rust name.
@@ -18,11 +18,11 @@ pub struct Added {
     pub variant: &'static str,
     /// Index of the first new field; 0 if the whole struct or variant is new.
     pub from: u8,
-    /// Minimum cluster feature level at which the addition may be written.
+    /// The data version (feature level) that the cluster must reach before this addition may be written.
     pub level: u16,
 }
 
-/// Every addition, in any order.
+/// All fields, variants and types added to stored data since the first release, in any order.
 pub const ADDED: &[Added] = &[
     row("ClusterState", "", 13, 2),
     row("RaiseLevel", "", 0, 2),
@@ -351,7 +351,7 @@ pub const ADDED: &[Added] = &[
     row("OperationItem", "Update", 0, 2),
     row("OperationSpec", "", 7, 2),
     row("Operation", "", 17, 2),
-    // Level 3.
+    // Added in version 3 of the stored data (feature level 3).
     row("Execution", "", 35, 3),
     row("PlannedChange", "", 7, 3),
     row("Evaluation", "", 4, 3),
@@ -477,7 +477,7 @@ pub const ADDED: &[Added] = &[
     row("Quota", "FollowedSchedules", 0, 3),
     row("DueKind", "Batch", 0, 3),
     row("DueKind", "Join", 0, 3),
-    // Level 4.
+    // Added in version 4 of the stored data (feature level 4).
     row("When", "After", 2, 4),
     row("ScheduleStatus", "", 24, 4),
     row("Join", "", 8, 4),
@@ -518,7 +518,7 @@ const fn highest(mut rows: &[Added]) -> u16 {
     level
 }
 
-/// The rows of one struct or variant.
+/// The entries of `rows` that extend the struct or enum variant named by `to` and `variant`.
 #[inline]
 pub(super) fn of<'a>(
     rows: &'a [Added],
@@ -529,7 +529,7 @@ pub(super) fn of<'a>(
         .filter(move |row| row.to == to && row.variant == variant)
 }
 
-/// The level that `count` fields of a struct or variant need.
+/// The data version (feature level) needed to read the first `count` fields of a struct or variant.
 #[inline(never)]
 pub(super) fn level(rows: &[Added], to: &str, variant: &str, count: u8) -> u16 {
     of(rows, to, variant)
@@ -537,7 +537,7 @@ pub(super) fn level(rows: &[Added], to: &str, variant: &str, count: u8) -> u16 {
         .fold(FIRST_LEVEL, |level, row| level.max(row.level))
 }
 
-/// How many of its `known` fields a struct or variant had in format 1.
+/// How many fields a struct or variant had in the first storage format. `known` is its current number of fields.
 #[inline]
 pub(super) fn fields_in_format_1(rows: &[Added], to: &str, variant: &str, known: usize) -> usize {
     of(rows, to, variant).fold(known, |known, row| known.min(usize::from(row.from)))

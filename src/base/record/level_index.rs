@@ -60,8 +60,8 @@ impl<'a> LevelIndex<'a> {
         self.rows
     }
 
-    /// The feature level that `count` fields of a struct or variant need. Inlining makes the bucket a compile-time
-    /// constant.
+    /// The data version (feature level) needed to read the first `count` fields of a struct or variant. Inlining makes
+    /// the hash bucket a compile-time constant.
     #[inline(always)]
     pub(super) fn level(self, to: &str, variant: &str, count: u8) -> u16 {
         let bucket = bucket(to, variant);

@@ -88,7 +88,8 @@ impl Format {
     }
 }
 
-/// Appends `value` to `out`, encoded in [`FORMAT`]. Returns the feature level that a reader needs.
+/// Appends `value` to `out`, encoded in [`FORMAT`]. Returns the data version (feature level) that a node must support
+/// to read it.
 ///
 /// # Errors
 /// [`Error`] if the type breaks this module's rules for types; `out` then ends with a partial value.
@@ -96,7 +97,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<u16
     write::encode(value, out, rehearsal::added())
 }
 
-/// [`encode`] without the cost of finding the feature level.
+/// Like [`encode`], but faster, because it does not compute which data version a reader must support.
 ///
 /// # Errors
 /// As [`encode`].

@@ -13,7 +13,8 @@ use super::added::{self, Added};
 use super::{DEPTH_MAX, Error, Format, rehearsal, varint};
 use serde_access::{FieldReader, ItemReader, Variant, newer_variant};
 
-/// The input from which a struct's omitted fields are decoded. A number uses one byte, and an array one byte per item.
+/// Stand-in input for a struct's trailing zero fields, which the encoding omits. A number uses one byte, and an array
+/// one byte per item.
 static ZEROS: [u8; 4_096] = [0; 4_096];
 
 pub(super) fn decode<T: DeserializeOwned>(
@@ -96,7 +97,7 @@ impl<'de> RecordReader<'de, '_> {
         }
     }
 
-    /// Reads an integer, which takes `N` bytes in format 1.
+    /// Reads an integer: `N` bytes in the old fixed-width format, or a varint in the current one.
     #[inline(always)]
     fn number<const N: usize>(&mut self) -> Result<u64, Error> {
         if self.format == Format::Fixed {

@@ -45,7 +45,8 @@ pub fn play(build: Build) {
     let _only_the_first_counts = SIMULATED_BUILD.set(build);
 }
 
-/// The highest feature level that this process reads and writes: [`LEVEL`], unless it simulates the next release.
+/// The newest data version (feature level) that this process reads and writes: [`LEVEL`], unless it simulates the next
+/// release.
 #[must_use]
 pub fn level() -> u16 {
     match SIMULATED_BUILD.get() {

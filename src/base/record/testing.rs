@@ -23,7 +23,7 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visit
 use super::added::{self, Added, FIRST_LEVEL};
 use super::{Error, Format, RecordErrorKind, read};
 
-/// Decodes format 1 as if every field had existed since the first release.
+/// Decodes the old fixed-width format as if every field had existed since the first release.
 ///
 /// # Errors
 /// The same as [`super::decode`].

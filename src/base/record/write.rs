@@ -20,8 +20,8 @@ pub(super) fn encode<T: Serialize + ?Sized>(
     encode_from(FIRST_LEVEL, value, out, added)
 }
 
-/// Encodes `value` and returns the feature level that it needs, but at least `level`. Passing `u16::MAX` skips the
-/// level lookups.
+/// Encodes `value` and returns the data version (feature level) needed to read it, but at least `level`. Passing
+/// `u16::MAX` skips the level lookups.
 pub(super) fn encode_from<T: Serialize + ?Sized>(
     level: u16,
     value: &T,
@@ -41,7 +41,7 @@ pub(super) fn encode_from<T: Serialize + ?Sized>(
 struct RecordWriter<'a> {
     out: &'a mut Vec<u8>,
     added: LevelIndex<'a>,
-    /// The highest feature level needed so far.
+    /// The data version (feature level) needed to read everything written so far.
     level: u16,
     depth: u8,
 }

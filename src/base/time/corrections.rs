@@ -1,5 +1,6 @@
-//! Converts between *log time*, which never goes back and measures durations, and *calendar time*, which users see.
-//! Correcting the wall clock changes only the offset between the two.
+//! Converts between the cluster's two clocks. *Log time* is the replicated clock: the largest timestamp in the applied
+//! Raft log. It never goes back, and measures durations. *Calendar time* is the time that users see and that schedules
+//! follow. Correcting the wall clock changes only the offset between the two.
 //!
 //! The API installs the cluster's [`Corrections`] around each handler ([`Corrections::during`]), so code that builds a
 //! response can call [`Timestamp::shown`].
@@ -19,29 +20,30 @@ thread_local! {
     static IN_FORCE: RefCell<Option<Arc<Corrections>>> = const { RefCell::new(None) };
 }
 
-/// The history of clock corrections, oldest first. Each entry has the log time at which it took effect, and the offset
-/// (log time minus calendar time) in milliseconds.
+/// The history of clock corrections, oldest first. Each entry has the time on the cluster's replicated clock at which
+/// it took effect, and how many milliseconds that clock was then ahead of the time shown to users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Corrections(Vec<(Timestamp, i64)>);
 
 impl Corrections {
-    /// Maximum number of corrections kept. Log times before the oldest one are shown unchanged.
+    /// Maximum number of clock corrections kept. Timestamps before the oldest one are shown uncorrected.
     pub const MAX: usize = 64;
 
-    /// The current offset: log time minus calendar time, in milliseconds.
+    /// How many milliseconds the cluster's replicated clock is currently ahead of the time shown to users.
     #[must_use]
     pub fn offset(&self) -> i64 {
         self.0.last().map_or(0, |(_, offset)| *offset)
     }
 
-    /// Log time of the latest correction.
+    /// Time of the latest correction, on the cluster's replicated clock.
     #[must_use]
     pub fn latest(&self) -> Option<Timestamp> {
         self.0.last().map(|(from, _)| *from)
     }
 
-    /// Sets the offset from log time `now` on.
+    /// Records that from `now` on, the cluster's replicated clock is `offset` milliseconds ahead of the time shown to
+    /// users.
     pub fn push(&mut self, now: Timestamp, offset: i64) {
         if self.0.len() >= Self::MAX {
             self.0.remove(0);
@@ -49,15 +51,15 @@ impl Corrections {
         self.0.push((now, offset));
     }
 
-    /// Converts a log time to calendar time.
+    /// Converts a time on the cluster's replicated clock to the corrected time that users see.
     #[must_use]
     pub fn shown(&self, at: Timestamp) -> Timestamp {
         let then = self.0.iter().rfind(|(from, _)| *from <= at);
         then.map_or(at, |(_, offset)| at.shifted(offset.saturating_neg()))
     }
 
-    /// Converts a calendar time to log time. If the clock showed the time twice, returns the later moment. If a
-    /// correction skipped the time, returns the moment of that correction.
+    /// Converts a time as users see it to the cluster's replicated clock. If the clock showed the time twice, returns
+    /// the later moment. If a correction skipped the time, returns the moment of that correction.
     #[must_use]
     pub fn logged(&self, at: Timestamp) -> Timestamp {
         let mut end = Timestamp::MAX;
@@ -81,13 +83,15 @@ impl Corrections {
 }
 
 impl Timestamp {
-    /// Converts this log time to calendar time, using the current thread's corrections. See [`Corrections::shown`].
+    /// Converts this time from the cluster's replicated clock to the time that users see, using the current thread's
+    /// corrections. See [`Corrections::shown`].
     #[must_use]
     pub fn shown(self) -> Self {
         IN_FORCE.with_borrow(|these| these.as_ref().map_or(self, |these| these.shown(self)))
     }
 
-    /// Converts this calendar time to log time, using the current thread's corrections. See [`Corrections::logged`].
+    /// Converts this time, as users see it, to the cluster's replicated clock, using the current thread's corrections.
+    /// See [`Corrections::logged`].
     #[must_use]
     pub fn logged(self) -> Self {
         IN_FORCE.with_borrow(|these| these.as_ref().map_or(self, |these| these.logged(self)))

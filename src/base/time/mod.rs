@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 /// An instant in whole milliseconds since the Unix epoch, UTC.
 ///
 /// The range is 1900-01-01 to 9999-12-31, and constructors clamp to it. Each field of this type documents which clock
-/// it uses, such as log time or the leader's wall clock.
+/// it uses, such as the cluster's replicated clock (*log time*) or the leader's wall clock.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,7 +1,7 @@
 //! Defines the stored enum of managed resource kinds.
 //!
-//! The public [`super::ResourceKind`] is released and exhaustive, so newer kinds exist only here. The record format
-//! identifies types by name, so both enums have the same name.
+//! The public [`super::ResourceKind`] cannot gain variants without breaking its users, so newer kinds exist only here.
+//! The record format identifies types by name, so both enums have the same name.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

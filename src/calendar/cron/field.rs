@@ -24,7 +24,8 @@ pub(crate) const MONTHS: [&str; 12] = [
 pub(crate) const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 impl CronField {
-    /// The field's name in messages. It is also hashed to resolve `H`, so it must never change.
+    /// The field's name in messages. It is also hashed to choose the value that cron's `H` stands for, so it must never
+    /// change.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Second => "second",
@@ -46,7 +47,7 @@ impl CronField {
         }
     }
 
-    /// Largest value of `*`; a weekday may also be written 7.
+    /// The largest value that `*` covers. For weekdays it is 6, although Sunday may also be written as 7.
     pub(crate) const fn max(self) -> u16 {
         match self {
             Self::Second | Self::Minute => 59,
@@ -78,8 +79,8 @@ impl CronField {
 pub(crate) struct FieldExpr {
     /// The comma-separated items; never empty.
     pub(crate) items: Vec<CronItem>,
-    /// Whether the text starts with `*` or is `?`. In a time field this makes the rule a wildcard rule; in a day field
-    /// it makes both day fields combine with AND.
+    /// Whether the text starts with `*` or is `?`. In a time field this makes the rule follow elapsed time through
+    /// clock changes; in a day field it makes both day fields combine with AND.
     pub(crate) starts_with_star: bool,
     /// The text is exactly `*` or `?`: no restriction at all.
     pub(crate) is_bare: bool,

@@ -25,7 +25,7 @@ pub(crate) struct CronMatcher {
     /// The matching weekdays, as bits 0 to 6 starting with Sunday.
     weekdays: u64,
     day_rule: DayRule,
-    /// The items that depend on the month; most expressions have none.
+    /// The `L`, `W` and `#` items, whose days differ from month to month; most expressions have none.
     special: Option<Box<SpecialDays>>,
     /// The matching years, with bit 0 for 1970; `None` matches every year.
     years: Option<Box<[u64; 4]>>,
@@ -308,7 +308,7 @@ impl CronMatcher {
         Some(join_time(h, last_minute, last_second))
     }
 
-    /// How many times of a matching day lie before `time`.
+    /// How many of a day's matching times are earlier than `time`, in seconds since midnight.
     fn times_before(&self, time: i64) -> u64 {
         let (h, m, s) = split_time(time);
         let below = |bits: u64, n: u32| u64::from((bits & ((1 << n) - 1)).count_ones());
@@ -386,7 +386,8 @@ fn nearest_workday(day: u32, length: u32, starts_on: u32) -> u32 {
     }
 }
 
-/// Bits 1 to 35 of the days that fall on the given weekdays.
+/// A bit mask of the month's days that fall on the given weekdays. Bit 1 is the first day, and the mask covers five
+/// weeks.
 fn weekdays_of_month(weekdays: u64, starts_on: u32) -> u64 {
     let turned = (weekdays >> starts_on | weekdays << (7 - starts_on)) & 0x7f;
     // The multiplication repeats the seven-bit week five times.

@@ -15,7 +15,7 @@ use punctual_base::rule::{DayMatch, Dialect};
 
 use field::FieldExpr;
 
-/// A parsed cron expression, with `H` already resolved to a value.
+/// A parsed cron expression. Each `H` is already replaced with a value hashed from the schedule's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CronExpr {
     pub(crate) dialect: Dialect,
@@ -54,7 +54,8 @@ impl CronExpr {
             || self.hour.starts_with_star
     }
 
-    /// Whether both day fields restrict, so that the way they combine matters.
+    /// Whether both the day of the month and the weekday are restricted, so that it matters whether they combine with
+    /// AND or OR.
     pub(crate) const fn restricts_both_day_fields(&self) -> bool {
         !self.day_of_month.is_bare && !self.day_of_week.is_bare
     }

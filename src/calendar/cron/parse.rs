@@ -16,7 +16,7 @@ use punctual_base::rule::Dialect;
 /// The JSON pointer used in cron errors.
 pub(crate) const POINTER: &str = "/cron";
 
-/// Aliases of the Unix dialect.
+/// Shorthands of Unix cron, each with the expression that it stands for.
 pub(crate) const ALIASES: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
     ("@daily", "0 0 * * *"),
@@ -142,7 +142,7 @@ fn alias(text: &str) -> Result<&'static str, RuleError> {
     }
 }
 
-/// Aliases are defined in Unix numbering whatever the dialect of the rule.
+/// Shorthands such as `@weekly` expand to Unix cron, so they are parsed as Unix cron whatever the rule's dialect.
 const fn dialect_of_alias(_: Dialect) -> Dialect {
     Dialect::Unix
 }
@@ -220,7 +220,7 @@ fn split(text: &str, offset: usize) -> Vec<FieldText<'_>> {
         .collect()
 }
 
-/// The fields a dialect expects, in order, for a number of fields.
+/// Which fields, in order, an expression with `count` fields has in this cron dialect.
 fn layout(dialect: Dialect, count: usize) -> Result<&'static [CronField], RuleError> {
     use CronField::{DayOfMonth, DayOfWeek, Hour, Minute, Month, Second, Year};
     const ALL: &[CronField] = &[Second, Minute, Hour, DayOfMonth, Month, DayOfWeek, Year];

@@ -15,9 +15,8 @@ struct ItemParser<'t> {
     field: CronField,
     dialect: Dialect,
     seed: HashSeed,
-    /// Text of the item.
     text: &'t str,
-    /// Position of its first character.
+    /// Position of the item's first character in the whole expression, counted from 1.
     at: usize,
 }
 
@@ -28,7 +27,7 @@ struct FieldValue {
     named: bool,
 }
 
-/// Reads one field.
+/// Parses one cron field into its comma-separated items.
 pub(super) fn field(
     field: CronField,
     (text, at): FieldText<'_>,
@@ -187,7 +186,7 @@ impl<'t> ItemParser<'t> {
         if self.text.eq_ignore_ascii_case("L") {
             return match self.dialect {
                 Dialect::Unix => Err(self.error("L needs a weekday here: write SATL or 6L")),
-                // Quartz: the last day of the week.
+                // In Quartz, a lone `L` means the last day of the week, Saturday.
                 _ => Ok(Some(CronItem::value(6))),
             };
         }

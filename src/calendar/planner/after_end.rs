@@ -24,7 +24,8 @@ pub(super) fn fire(
     now: Timestamp,
     held: bool,
 ) -> FiringDecision {
-    // The state machine only adds the delay, so excluded dates must be checked here.
+    // The state machine computed this time by adding the rule's delay to the last run's end, so excluded dates must be
+    // checked here.
     let allowed = at_or_after(compiled, due.nominal_at);
     if allowed.is_none_or(|at| at > due.nominal_at) {
         let next = allowed.map(planned);

@@ -1,7 +1,7 @@
-//! Replans a schedule after a clock correction.
+//! Recomputes a schedule's next run after a clock correction.
 //!
-//! Invariant: a rule keeps either its interval or its times of day. Occurrences that a forward correction skips are
-//! left to the misfire policy.
+//! Invariant: a rule keeps either its interval or its times of day. Runs that a forward correction jumps over count as
+//! missed, and follow the schedule's misfire policy.
 
 use crate::CompiledRule;
 use crate::planner::{plan_after, seen};
@@ -39,8 +39,8 @@ pub fn plan_retime(
     })
 }
 
-/// The plan and time shift for a rule that keeps its interval. Returns `None` if the rule follows calendar time, which
-/// includes waiting for `start_at` or for the end of excluded dates.
+/// For a rule that keeps its interval across a clock correction, the next run and how far its times move. Returns
+/// `None` if the rule follows the wall clock, which includes waiting for `start_at` or for the end of excluded dates.
 fn by_interval(
     schedule: &Schedule,
     status: &ScheduleStatus,
@@ -73,7 +73,7 @@ fn by_interval(
         .end_at
         .zip(next)
         .is_some_and(|(end, next)| next.nominal_at > end);
-    // An edit after the correction has already planned with the corrected time.
+    // If the schedule was edited after the clock correction, its next run already uses the corrected time.
     let is_edited = status.cursor.shifted(by) > set_to;
     let cursor = status.cursor.shifted(shift);
     (has_begun && !is_over && !is_edited).then_some((Plan { cursor, next }, shift))

@@ -19,8 +19,8 @@ pub(super) struct DueOccurrences<'a> {
 }
 
 impl DueOccurrences<'_> {
-    /// Runs or skips the due occurrences, using the misfire policy if the oldest is late. `gap` is a catch-up in
-    /// progress. Also returns the part of a catch-up that remains.
+    /// Runs or skips the due occurrences. If the oldest is late, the policy for missed runs applies. `gap` is an
+    /// unfinished catch-up of missed runs, and the second result is what remains to catch up.
     pub(super) fn fire(
         &self,
         misfire: &MisfirePolicy,
@@ -103,7 +103,8 @@ impl DueOccurrences<'_> {
     /// than that.
     fn within(&self, threshold: Millis) -> Vec<Planned> {
         let edge = self.now.minus(threshold);
-        // Jitter ends before the next nominal time, so at most one occurrence before the edge is due after it.
+        // Jitter never delays a run past the next scheduled time, so at most one run scheduled before `edge` is due
+        // after it.
         let around = [
             self.compiled.prev(edge),
             self.compiled.next(edge.minus(Millis(1))),
@@ -122,7 +123,8 @@ impl DueOccurrences<'_> {
     /// The newest due occurrence; the oldest one when there is no other.
     fn last(&self) -> Planned {
         let mut before = self.now.plus(Millis(1));
-        // Jitter ends before the next nominal time, so at most one occurrence at or before now is not due yet.
+        // Jitter never delays a run past the next scheduled time, so at most one run scheduled up to now is not due
+        // yet.
         for _ in 0..2 {
             let Some(fire) = self.compiled.prev(before) else {
                 break;

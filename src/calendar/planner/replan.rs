@@ -14,8 +14,8 @@ use punctual_model::command::schedules::{Plan, Step};
 use punctual_model::execution::Cause;
 use punctual_model::schedule::{Planned, ScheduleStatus};
 
-/// Replans a schedule that is not paused. Its rule compiled to `former` until the time `changed`, and to `new`
-/// afterwards. The occurrences that were due by then must already be handled.
+/// Recomputes an unpaused schedule's next run after its calendars or time zone data changed at the time `changed`.
+/// `former` and `new` are its rule under the old and the new data. Runs that were due by then must already be handled.
 #[must_use]
 pub fn plan_change(
     status: &ScheduleStatus,
@@ -30,8 +30,8 @@ pub fn plan_change(
     let mut steps: Vec<Step> = remains.skipped.into_iter().map(Step::Skip).collect();
     let cause = Cause::Due;
     steps.extend(remains.kept.map(|planned| Step::Create { planned, cause }));
-    // Use the planned next time rather than the cursor, because an earlier replan may have passed over an occurrence
-    // that had already run.
+    // Use the stored next run rather than the last handled time, because an earlier recomputation may have passed over
+    // an occurrence that had already run.
     let edge = status
         .next
         .map_or(Timestamp::MAX, |next| next.nominal_at.max(soon));
@@ -57,8 +57,8 @@ pub fn plan_change(
     }
 }
 
-/// Whether handling the occurrence `reached` implies that `other` is handled too. Rolling moves all of a day's
-/// occurrences together.
+/// Whether handling the occurrence `reached` implies that `other` is handled too. The occurrences of an excluded date
+/// all move to another day together.
 fn covers(reached: &FireTime, other: &FireTime) -> bool {
     let rolls = [reached.reason, other.reason].contains(&FireReason::Rolled);
     other.wall == reached.wall || (rolls && other.wall < reached.wall)

@@ -209,8 +209,8 @@ fn skip_runs_the_occurrences_within_the_threshold_although_older_ones_were_misse
     );
 }
 
-/// Several decisions together create the newest `catch_up_max` runs, in order and at the catch-up rate. Normal firing
-/// then continues.
+/// After a long outage, several commands together create the newest `catch_up_max` missed runs, in order and at the
+/// catch-up rate. Normal firing then continues.
 #[test]
 fn a_large_gap_is_caught_up_in_bounded_steps_at_its_rate() {
     for (missed, cap) in [(250, 100), (90, 100), (3_000, 1_000)] {
@@ -257,7 +257,7 @@ fn a_large_gap_is_caught_up_in_bounded_steps_at_its_rate() {
 
 #[test]
 fn misfire_depends_on_the_oldest_pending_occurrence() {
-    // The newest occurrence is on time but the oldest is late, so the policy applies to both.
+    // The newest occurrence is on time but the oldest is late, so the policy for missed runs applies to both.
     let bench = PlannerFixture::new(cron("* * * * *"), at("2026-05-01T08:00:30Z"));
     assert_eq!(
         bench.shown(at("2026-05-01T08:02:01Z")),
@@ -435,7 +435,7 @@ fn an_edit_records_what_the_former_rule_leaves_undone() {
         shown(&bench),
         [excluded, "-05-03T12:00..05-03T12:00 x1 paused"]
     );
-    // So a later resume catches up only occurrences of the new rule.
+    // After the rule of a paused schedule is replaced, a resume catches up only occurrences of the new rule.
     let plan = plan_put(
         Some(&bench.status),
         &bench.schedule.spec,

@@ -39,7 +39,7 @@ pub(crate) struct DayFilter {
 }
 
 impl DayFilter {
-    /// Whether `day` matches all parts.
+    /// Whether `day` matches `BYMONTH`, `BYDAY` and the recurrence's other day filters.
     pub(crate) fn has(&self, day: i64) -> bool {
         let (year, month, dom) = civil_from_days(day);
         let from_either_end = |list: &[i64], position: i64, length: i64| {

@@ -43,7 +43,7 @@ impl TimesOfDay {
         Some(hour * 3_600 + minute * 60 + item(&self.seconds, index % seconds)?)
     }
 
-    /// How many times lie before `time`, which may be outside the day.
+    /// How many of these times of day are before `time`, in seconds since midnight. `time` may lie outside the day.
     fn before(&self, time: i64) -> i64 {
         let time = time.clamp(0, DAY);
         let (hours, has_hour) = rank(&self.hours, time / 3_600);
@@ -79,7 +79,7 @@ impl PeriodTimes<'_> {
         days * self.times.len() + in_day.unwrap_or(0)
     }
 
-    /// The `BYSETPOS` entry that is `offset` places after the first entry of at least `least`.
+    /// Finds the first `BYSETPOS` value that is `least` or greater, and returns the value `offset` places after it.
     fn position(&self, least: i64, offset: i64) -> Option<i64> {
         item(self.positions, rank(self.positions, least).0 + offset)
     }

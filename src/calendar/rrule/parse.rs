@@ -33,13 +33,13 @@ pub(crate) struct ParsedRrule {
 #[derive(Clone, Copy)]
 pub(crate) struct ParseContext<'a> {
     pub(crate) zones: &'a ZoneData,
-    /// The zone of `time_zone`.
+    /// The zone from the rule's `time_zone` field, if it is set.
     pub(crate) zone: Option<&'a Arc<Zone>>,
     /// `start_at` in seconds, which is used if there is no DTSTART.
     pub(crate) start: Option<i64>,
 }
 
-/// One content line: name, zone parameter, value.
+/// One line of iCalendar text, split into its property name, `TZID` parameter and value.
 struct ContentLine<'t> {
     name: String,
     zone: Option<&'t str>,
@@ -97,7 +97,7 @@ pub(crate) fn parse(text: &str, given: ParseContext<'_>) -> Result<ParsedRrule, 
 }
 
 /// The days on which the value of an `RRULE` recurs, from its start at `first` to `last` or the end of 2199. Days are
-/// counted from 1970. Unlike a schedule's rule, this one may start earlier.
+/// counted from 1970. Unlike a schedule's rule, this one may start before 1970.
 ///
 /// # Errors
 /// The rule is not valid.
@@ -120,8 +120,8 @@ fn unfold(text: &str) -> String {
         .replace("\n\t", "")
 }
 
-/// The text of a recurrence as it is stored. An `UNTIL` without a time gets the last second of its day, which means the
-/// same and which nodes of version 0.1 can read too.
+/// Returns a recurrence's text as it is stored. A date-only `UNTIL` becomes the last second of that day. The meaning is
+/// the same, but nodes of version 0.1 can parse only this form.
 #[must_use]
 pub fn stored_rrule(text: &str) -> String {
     const NAME: &str = "UNTIL=";

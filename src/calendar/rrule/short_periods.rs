@@ -9,11 +9,13 @@ use super::{END_DAY, Rrule, successors};
 use crate::excluded_days::{Exclusions, NONE};
 use crate::local_time::DAY;
 
-/// With this many steps per day or fewer, visiting them is faster than caching the result.
+/// If a recurrence repeats at most this many times a day, checking each repetition is faster than caching the day's
+/// result.
 const FEW_STEPS: i64 = 8;
 
 impl Rrule {
-    /// The first step that ends after `label`.
+    /// The number of the first hour, minute or second that `INTERVAL` selects and that ends after the local time
+    /// `label`.
     fn step_from(&self, label: i64) -> i64 {
         let before = self.step_upto(label.max(self.start));
         match before < label.div_euclid(self.freq.unit()) {
@@ -22,20 +24,21 @@ impl Rrule {
         }
     }
 
-    /// The last step that starts at or before `label`.
+    /// The number of the last hour, minute or second that `INTERVAL` selects and that starts at or before the local
+    /// time `label`.
     fn step_upto(&self, label: i64) -> i64 {
         let unit = self.freq.unit();
         let origin = self.start.div_euclid(unit);
         origin + (label.div_euclid(unit) - origin).div_euclid(self.interval) * self.interval
     }
 
-    /// The cache key shared by days with the same matching times; `None` if caching is not worthwhile. `label` is in
-    /// the day's first or last step.
+    /// The cache key shared by days with the same matching times; `None` if caching is not worthwhile. `label` is a
+    /// local time in the day's first or last period that `INTERVAL` selects.
     fn phase(&self, label: i64) -> Option<i64> {
         (self.interval * self.freq.unit() * FEW_STEPS < DAY).then_some(label.rem_euclid(DAY))
     }
 
-    /// The first second at or after `from` that lies in a step, on a day when the rule fires.
+    /// The first second at or after `from` that lies in a period that `INTERVAL` selects, on a day when the rule fires.
     fn start_from(&self, mut from: i64, excluded: &Exclusions) -> Option<i64> {
         loop {
             from = from.max(self.step_from(from) * self.freq.unit());
@@ -48,7 +51,7 @@ impl Rrule {
         }
     }
 
-    /// The last second at or before `from` that lies in a step, on a day when the rule fires.
+    /// The last second at or before `from` that lies in a period that `INTERVAL` selects, on a day when the rule fires.
     fn end_upto(&self, mut from: i64, excluded: &Exclusions) -> Option<i64> {
         loop {
             from = from.min((self.step_upto(from) + 1) * self.freq.unit() - 1);

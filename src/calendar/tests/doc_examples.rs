@@ -3,7 +3,8 @@
 use super::*;
 use punctual_base::rule::{DayMatch, Dialect, DstGap, DstOverlap};
 
-/// The rows of the page's table with these header cells, followed by the further examples for that table.
+/// The rows of the table in `schedules.md` that has these header cells, followed by its extra rows from
+/// `more_examples.txt`.
 fn table(header: &[&str]) -> Vec<Vec<String>> {
     let mut found = rows(include_str!("../../../docs/reference/schedules.md"), header);
     assert!(

@@ -136,7 +136,7 @@ fn a_zone_prefix_may_agree_but_not_conflict() {
     .unwrap();
     assert_eq!(alone.time_zone(), "Europe/Rome");
     assert!(!warnings(&alone).iter().any(|w| w.code == "no_time_zone"));
-    // An alias of the same zone agrees.
+    // The `TZ=` prefix may be an alias of the rule's time zone.
     let same = compiled("TZ=Europe/Kiev 0 9 * * *", "Europe/Kyiv");
     assert_eq!(same.time_zone(), "Europe/Kyiv");
     let (pointer, code, _) = first_error(&cron("TZ=Europe/Rome 0 9 * * *", "Europe/Kyiv"));

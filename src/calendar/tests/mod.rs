@@ -14,7 +14,7 @@ use super::{CODES, CompiledRule, RuleError, Warning, ZoneData};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::Timestamp;
 
-/// The schedule identity used in these tests.
+/// The `tenant/schedule` name that seeds jitter and hashed cron values in these tests.
 const IDENTITY: &str = "default/daily";
 
 fn at(text: &str) -> Timestamp {
@@ -40,7 +40,7 @@ fn warnings(rule: &CompiledRule) -> Vec<Warning> {
     rule.warnings_from(at("2026-01-01T00:00:00Z"))
 }
 
-/// The first `n` nominal times after an instant, as `2026-05-01T12:00:00Z`.
+/// The first `n` scheduled times after an instant, as `2026-05-01T12:00:00Z`.
 fn times(rule: &CompiledRule, after: Timestamp, n: usize) -> Vec<String> {
     let fires = std::iter::successors(rule.next(after), |f| rule.next(f.nominal));
     fires.take(n).map(|f| short(f.nominal)).collect()

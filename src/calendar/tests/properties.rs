@@ -136,7 +136,7 @@ impl GeneratedRule {
     }
 }
 
-/// Zones that differ from one another, each once.
+/// All time zones, leaving out those whose UTC offsets always equal an earlier one's.
 fn distinct_zones() -> Vec<Arc<Zone>> {
     let data = ZoneData::bundled();
     let mut seen: Vec<Arc<Zone>> = Vec::new();
@@ -219,7 +219,8 @@ fn walk(
             }
         }
     }
-    // Near the edges, only one pass of a repeated time may have been seen, so keep only the middle.
+    // Near the start and end of the scanned hours, a repeated local time may have been seen only once. So keep only the
+    // 24 hours around the clock change.
     let sure = change - 12 * 3_600..change + 12 * 3_600;
     fires.into_iter().filter(|t| sure.contains(t)).collect()
 }
@@ -341,11 +342,11 @@ proptest! {
         // 2010 to 2024, for which the older zone data of `chrono-tz` is still correct.
         after in 1_262_304_000i64..1_704_067_200,
     ) {
-        // The other library combines stepped day fields differently, so leave one of them unrestricted.
+        // The `croner` crate combines stepped day fields differently, so leave one of them unrestricted.
         if !rule.day.is_star() || rule.day.text != "*" {
             rule.weekday = GeneratedField { text: "*".into(), values: (0..=6).collect() };
         }
-        // The other library treats a list or range of times as an interval and drops times in a gap, so use a single
+        // The `croner` crate treats a list or range of times as an interval and drops times in a gap, so use a single
         // time.
         if !rule.is_wildcard() {
             for field in [&mut rule.minute, &mut rule.hour] {
@@ -439,7 +440,8 @@ fn next_advances_across_every_clock_change_of_every_zone() {
 
 #[test]
 fn no_zone_has_overlapping_clock_changes() {
-    // The search would still work with such a zone, but its behaviour would be hard to document.
+    // No zone may jump forward by more than its new offset then lasts. The search would still work with such a zone,
+    // but its behaviour would be hard to document.
     for zone in distinct_zones() {
         for span in zone.spans() {
             let lost = span.local_start() - span.seen_until;

@@ -81,7 +81,7 @@ fn a_week_number_alone_keeps_the_weekday_of_the_start() {
 #[test]
 fn positions_count_within_an_hour_a_minute_or_a_second() {
     for (rule, expected) in [
-        // The first period counts from its beginning, not from DTSTART.
+        // `BYSETPOS` counts from the beginning of the first hour, not from DTSTART.
         (
             "HOURLY;BYMINUTE=10,40;BYSECOND=5,6;BYSETPOS=1,-1",
             ["09:40:06", "10:10:05", "10:40:06"],

@@ -105,7 +105,7 @@ fn a_rule_for_every_second_of_a_year_stays_small() {
         joined(1..300),
     );
     let rule = rrule(&text).unwrap();
-    // 33 years of 300 times each, and 100 more.
+    // The last occurrence is number 10,000: 33 years with 300 each, plus 100.
     let last = rule.prev(at("2100-01-01T00:00:00Z")).unwrap();
     assert_eq!(short(last.nominal), "2003-01-01T00:01:39Z");
     let size = format!("{rule:?}").len();

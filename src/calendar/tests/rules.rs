@@ -246,13 +246,14 @@ fn lost_times_are_recorded_once_per_clock_change() {
         lost("0 2,3 * * *", DstGap::RunAfter),
         lost("0 2,3 * * *", DstGap::Shift)
     );
-    // A wildcard rule catches nothing up, but loses nothing if it matches every hour.
+    // A rule with `*` in its time fields does not make up for times that the clock skips. They count as lost, unless
+    // the rule matches every hour.
     assert_eq!(
         lost("0 */2 * * *", DstGap::RunAfter),
         ["2026-03-08T07:00:00Z 2026-03-08T02:00:00..2026-03-08T02:00:00 1"]
     );
     assert_eq!(lost("*/5 * * * *", DstGap::RunAfter), none);
-    // A whole lost day is not caught up.
+    // Samoa skipped a whole day, whose run is not made up.
     let apia = compiled("0 9 * * *", "Pacific/Apia");
     let lost = apia.lost_between(at("2011-12-01T00:00:00Z"), at("2012-01-31T00:00:00Z"));
     assert_eq!(

@@ -18,13 +18,13 @@ use punctual_state::audit::{extend_chain, hex};
 use punctual_state::verify::PROBLEMS_MAX;
 use punctual_wire::{AuditLink, LinkedRecord};
 
-/// What `audit verify` is given.
+/// The arguments of `punctual audit verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
     /// Check a file written by `audit export` instead of a server.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// A head hash that an earlier run printed. The check fails if the chain no longer contains it.
+    /// The head hash printed by an earlier `audit verify`. The check fails if the hash chain no longer contains it.
     #[arg(long, value_name = "HASH")]
     expect: Option<String>,
 }
@@ -35,7 +35,7 @@ struct Report {
     source: String,
     links: u64,
     records: usize,
-    /// Number of records that are older than the hash chain.
+    /// Number of audit records that were written before the hash chain began.
     unchained: usize,
     head: Option<String>,
     /// The problems found, up to [`PROBLEMS_MAX`].
@@ -43,8 +43,8 @@ struct Report {
     /// The hash from `--expect`, until it is found in the chain.
     #[serde(skip)]
     expected: Option<String>,
-    /// The log index from which every record must be in the hash chain. `last_unchained` is the highest index of a
-    /// record outside it.
+    /// The Raft log index from which every audit record must be in the hash chain. `last_unchained` is the highest
+    /// index of a record that is not in the chain.
     #[serde(skip)]
     chained_from: Option<u64>,
     #[serde(skip)]

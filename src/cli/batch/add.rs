@@ -39,7 +39,8 @@ pub(crate) struct AddJobsArgs {
     /// flags supply the fields that it omits. `-` is standard input.
     #[arg(long, value_name = "FILE", conflicts_with = "id")]
     lines: Option<PathBuf>,
-    /// Id of the batch's running job that adds these jobs, needed if the batch is sealed. `punctual worker` sets it.
+    /// Execution id of the running job that is adding to its own batch. Needed after `batch seal`. `punctual worker`
+    /// sets it.
     #[arg(long, env = "PUNCTUAL_EXECUTION_ID", value_name = "EXECUTION")]
     added_by: Option<String>,
     #[command(flatten)]

@@ -25,7 +25,7 @@ pub(super) enum RequestKind {
     Release,
     /// A report of any kind.
     Report,
-    /// Any report or claim. Either shows that the job has stopped running.
+    /// Any outcome report or request for new jobs. Either shows that the worker has stopped running the job.
     Freed,
     SignOff,
 }
@@ -52,9 +52,10 @@ impl fmt::Display for RequestKind {
 pub(super) enum ScriptedReply {
     /// Responds like a healthy server with no jobs to grant.
     Usual,
-    /// Grants the job, or as many of its copies as the claim asks for.
+    /// Grants up to [`TestJob::copies`] jobs, but no more than the worker asks for.
     Grant(TestJob),
-    /// Grants all copies of the job if the claim asks for that many. Otherwise grants one job that finishes at once.
+    /// Grants [`TestJob::copies`] jobs if the worker asks for at least that many, as when it prefetches. Otherwise
+    /// grants one job that finishes at once.
     GrantAhead(TestJob),
     /// Grants one job after delaying the claim for half a lease.
     GrantLate(TestJob),
@@ -136,25 +137,27 @@ pub(super) enum TestStep {
     Silence(RequestKind, u64),
     /// Sends this reply to every renewal from now on.
     Renewals(ScriptedReply),
-    /// The first value that the worker sends in this field of a lease is invalid. Every request with that value gets 422.
+    /// Treats the first value that the worker sends in this field, such as `progress`, as invalid. Every request with
+    /// that value gets 422.
     Rejects(&'static str),
     /// The node that received the latest request stops responding.
     NodeDies,
     /// Starts (`true`) or ends an outage, during which no request gets a response.
     Outage(bool),
-    /// The token stops being valid. The token file gets the new one after two requests were rejected.
+    /// Invalidates the worker's token. The new token is written to the token file after two requests were rejected.
     RotateToken,
-    /// Instant jobs are granted until the worker prefetches. It then gets this job's copies, and must release one.
+    /// Grants jobs that finish at once, until the worker claims more than it has free slots. Then grants copies of this
+    /// job, and expects the worker to release one.
     Prefetch(TestJob),
-    /// Every granted job is completed or released while its lease lasts.
+    /// Expects every granted job to be completed or released before its lease expires.
     AllFinish,
-    /// `/healthz` responds 200, and `/readyz` with this status.
+    /// Expects the worker's `/healthz` to respond with 200, and its `/readyz` with this status.
     Readiness(u16),
-    /// The worker gets SIGTERM.
+    /// Sends SIGTERM to the worker.
     Terminate,
-    /// The worker's process ends.
+    /// Expects the worker's process to exit.
     Exit,
-    /// The worker's process ends with a status other than 0.
+    /// Expects the worker's process to exit with a non-zero status.
     ExitWithError,
 }
 
@@ -164,7 +167,7 @@ use ScriptedReply::{
 };
 use TestStep::{Exit, ExitWithError, NodeDies, On, Rejects, Renewals, Silence, Terminate};
 
-/// A case: its name, what is expected of the worker, and the steps that show it.
+/// A conformance test: its name, the behaviour expected of the worker, and the steps that check it.
 pub(super) struct TestCase {
     pub name: &'static str,
     pub expected: &'static str,

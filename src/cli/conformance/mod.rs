@@ -27,7 +27,7 @@ mod strict;
 /// Number of cases that run concurrently. They spend most of their time waiting.
 const AT_A_TIME: usize = 4;
 
-/// What `worker test` is given.
+/// The arguments of `punctual worker test`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Your program is started once for each case, with PUNCTUAL_SERVER in its environment: two URLs separated by a comma. It must take jobs

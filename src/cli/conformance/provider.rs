@@ -1,5 +1,5 @@
-//! Implements `punctual provider test`, which checks a user's provider adapter. It creates, edits and deletes one job,
-//! including repeated and late writes.
+//! Implements `punctual provider test`, which checks a user's adapter for an external scheduler. It creates, edits and
+//! deletes one job there, including repeated and late writes.
 //!
 //! The test acts as the server, and checks the state that the adapter reports after each step. Each case depends on the
 //! previous ones.
@@ -27,10 +27,10 @@ const OWNER: &str = "conformance";
 Your program is started with PUNCTUAL_SERVER in its environment, and must act as one provider of any name. The test creates,
 enables and deletes one job, punctual-test-…, in your scheduler, so make sure that the job's command is harmless.")]
 pub(crate) struct ProviderTestArgs {
-    /// A job definition that the provider accepts, as JSON.
+    /// A job definition that your external scheduler accepts, as JSON. The test creates this job.
     #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 1 1 *"}"#)]
     spec: Value,
-    /// Fields to change for the job's second version, as JSON.
+    /// Fields of --spec to change when the test updates the job, as JSON.
     #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 2 1 *"}"#)]
     edit: Value,
     /// The worker program and its arguments.
@@ -50,7 +50,7 @@ enum TestJobState {
     Disabled,
 }
 
-/// The action that a test case requests from the provider. The numbers are fencing tokens.
+/// The action that a test case requests from the adapter under test. The numbers are fencing tokens.
 #[derive(Clone, Copy)]
 enum TestAction {
     Observe,
@@ -83,7 +83,7 @@ struct ProviderTestRunner<'a> {
     requests: mpsc::Receiver<Request>,
     id: String,
     lease: Lease,
-    /// The state that the job should now have at the provider.
+    /// The state that the test job should now have in the external scheduler.
     state: TestJobState,
     fence: u64,
 }
@@ -134,7 +134,8 @@ fn reply(request: Request, answer: FakeResponse) {
     let _gone = request.answer.send(answer);
 }
 
-/// The response to a claim. Workers reject one without `server_time`; its value is unused, as no lease has a deadline.
+/// Builds the response to a claim. Workers require the field `server_time`, but its value does not matter, because
+/// these leases have no deadline.
 fn claimed(leases: &[&Lease]) -> Value {
     json!({"leases": leases, "drain": false, "poll_after_ms": 0, "server_time": "2030-01-01T00:00:00.000Z"})
 }

@@ -30,9 +30,10 @@ use punctual_base::time::{Millis, Timestamp};
 const POLL: Duration = Duration::from_millis(200);
 /// Grace period for a claim that was already in flight when the worker was told to drain.
 const IN_FLIGHT_GRACE: Duration = Duration::from_millis(500);
-/// A worker that does not prefetch after this many instant jobs is taken not to prefetch at all.
+/// If a worker has not claimed jobs in advance after this many zero-length jobs, the test assumes that it never does.
 const WARM_UP_JOBS: usize = 40;
-/// Latency of the claims for warm-up jobs. Workers prefetch only if claims are slower than jobs.
+/// The delay added to claim responses while the test tries to make a worker prefetch. Workers prefetch only if claims
+/// are slower than jobs.
 const WARM_UP_CLAIM: Duration = Duration::from_millis(10);
 /// The fake cluster's time at the start of a case. It differs from the real time, to catch workers that compare it with
 /// their own clock.
@@ -57,7 +58,8 @@ struct CaseRunner {
     lost_claim: Option<(String, usize)>,
     answered: BTreeSet<String>,
     renewals: ScriptedReply,
-    /// The field whose first value is invalid, and that value once the worker has sent it.
+    /// The request field that [`TestStep::Rejects`] names, and the value to reject: the first one that the worker sends
+    /// in it.
     rejected: Option<(&'static str, Option<Value>)>,
     asked_last: usize,
     dead: Option<usize>,
@@ -353,7 +355,8 @@ impl CaseRunner {
         values.any(|value| rejected.get_or_insert_with(|| value.clone()) == value)
     }
 
-    /// Returns all the kinds that a request counts as. Reports on ended leases do not count.
+    /// Classifies a worker's request, which can count as several kinds, such as both a claim and a report. Reports on
+    /// ended leases do not count.
     fn request_kinds(&self, request: &Request) -> Vec<RequestKind> {
         let mut calls = Vec::new();
         for (action, item) in reports(request) {

@@ -1,6 +1,6 @@
-//! Waits until the providers have carried out an applied plan, and reports the result.
+//! Waits until an applied plan's changes have reached the external schedulers, and reports the result.
 //!
-//! Invariant: this module only reads. The operations continue whether or not the CLI waits.
+//! Invariant: this module only reads. The changes continue whether or not the CLI waits.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// How long to wait for providers to apply the changes. 0s does not wait.
+    /// How long to wait for the changes to reach external schedulers. 0s does not wait.
     #[arg(
         long,
         value_name = "DURATION",
@@ -39,11 +39,12 @@ pub(crate) struct WaitArgs {
 pub(super) enum ExitCodeScope {
     /// Only the resources that the plan changes.
     Plan,
-    /// All resources in the plan's collection, because success must mean that they all match their manifests.
+    /// All resources in the plan's collection (its named set of manifests), because success must mean that they all
+    /// match their manifests.
     Collection,
 }
 
-/// The progress of an operation at a provider, ordered from worst to best.
+/// The progress of a change to a job in an external scheduler, ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum OperationProgress {
     Failed,
@@ -53,8 +54,8 @@ enum OperationProgress {
     Verified,
 }
 
-/// Returns the progress of the resource's operation, or `None` if it has none from this plan. An empty plan covers all
-/// unfinished operations, so that repeating a command waits again.
+/// Returns the progress of this plan's change to a resource in an external scheduler, or `None` if there is no such
+/// change. For an empty plan, any unfinished change counts, so that repeating a command waits again.
 fn operation_progress(row: &ResourceHealth, plan: &Plan) -> Option<OperationProgress> {
     let it = row.operation.as_ref().filter(|it| match plan.status {
         PlanStatus::Empty => it.status != StepStatus::Succeeded,
@@ -107,7 +108,8 @@ fn sentence(row: &ResourceHealth) -> String {
 }
 
 impl WaitArgs {
-    /// Prints the plan. If it was applied, also waits for the providers and prints their results.
+    /// Prints the plan. If it was applied, also waits for its changes to reach the external schedulers, and prints the
+    /// results.
     pub(super) async fn report_plan(
         &self,
         plan: &Plan,
@@ -144,7 +146,8 @@ impl WaitArgs {
         code
     }
 
-    /// Waits for the providers, adds their results to `plan` and `context`, and returns the exit code.
+    /// Waits for the plan's changes to reach the external schedulers, adds the results to `plan` and `context`, and
+    /// returns the exit code.
     async fn conclude(
         &self,
         plan: &mut Plan,
@@ -188,7 +191,8 @@ impl WaitArgs {
             return Ok(code);
         }
         wait_until_settled(plan, wait, client, output).await?;
-        // Include resources that are in sync, because a move that was rolled back is in sync again.
+        // Include resources that match their manifests, because a schedule matches again after its move to another
+        // scheduler was rolled back.
         let rows = fetch_progress(plan, Some("all"), client).await?;
         let is_move =
             |row: &ResourceHealth| row.operation.as_ref().is_some_and(|it| it.cut_at.is_some());

@@ -1,6 +1,6 @@
 //! Implements `punctual export`, which writes a YAML manifest for each existing object.
 //!
-//! Invariant: adopting the exported manifests changes no object.
+//! Invariant: running `punctual adopt` on the exported manifests changes no object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -35,10 +35,11 @@ type OutdatedFields = BTreeMap<String, JsonFields>;
 pub(crate) struct ExportArgs {
     /// Output directory. Existing files are never overwritten.
     dir: PathBuf,
-    /// Export this collection's manifests instead of the unmanaged objects.
+    /// Export this collection's stored manifests, instead of the objects that have no manifest yet.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
-    /// Export the unmanaged jobs of these providers instead, as schedules of --tenant.
+    /// Export the jobs in these external schedulers that have no manifest yet, as schedules of --tenant. Punctual's own
+    /// objects are left out.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with_all = ["collection", "prefix"])]
     provider: Vec<String>,
     /// Only resources whose kind and name start with this prefix, such as Schedule/billing/.
@@ -246,7 +247,8 @@ impl ExportArgs {
     }
 }
 
-/// Whether the server has hidden a channel's secrets from this token. Otherwise every channel has a URL or a key.
+/// Whether the server has hidden a notification channel's secrets from this token. An unredacted channel always has a
+/// URL or a key.
 fn is_redacted_channel(name: &ResourceName, object: &Value) -> bool {
     name.kind == ResourceKind::Channel && object["url"].is_null() && object["key"].is_null()
 }

@@ -1,4 +1,5 @@
-//! Implements `punctual drift`, `punctual quarantine`, and the `resource` subcommands for health and operations.
+//! Implements `punctual drift`, `punctual quarantine` and parts of `punctual resource`. They show and repair resources
+//! that differ from their manifests.
 
 use clap::{Args, Subcommand};
 
@@ -35,10 +36,10 @@ pub(crate) struct ResourceActionArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ResourceFilterArgs {
-    /// Filter by collection.
+    /// Filter by collection (a named set of manifests).
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
-    /// Filter by provider.
+    /// Filter by provider (an external scheduler).
     #[arg(long, value_name = "NAME")]
     provider: Option<String>,
     #[command(flatten)]
@@ -58,7 +59,7 @@ pub(crate) enum DriftCommand {
     },
     /// Show how a resource differs from its manifest.
     Show(ResourceNameArg),
-    /// Restore jobs to match their manifests, or retry failed operations. Policies apply as they do to a plan.
+    /// Restore jobs to match their manifests, or retry failed changes. The same policies apply as for `punctual apply`.
     #[command(after_help = super::CODES)]
     Fix {
         #[command(flatten)]
@@ -66,7 +67,7 @@ pub(crate) enum DriftCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Create a plan that makes the observed state the resource's next version.
+    /// Create a plan that changes the resource's stored manifest to match its actual state.
     #[command(after_help = super::CODES)]
     Accept {
         #[command(flatten)]
@@ -78,7 +79,7 @@ pub(crate) enum DriftCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuarantineCommand {
-    /// List quarantined resources and the reasons.
+    /// List quarantined resources, which get no changes until an operator releases them, and the reasons.
     #[command(alias = "ls")]
     List(ResourceFilterArgs),
     /// Release a resource from quarantine and restore its job to match the manifest.
@@ -87,7 +88,7 @@ pub(crate) enum QuarantineCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum HealthCommand {
-    /// Show whether resources match their manifests and run.
+    /// Show whether resources match their manifests, and whether their jobs are running.
     #[command(name = "health")]
     Show {
         /// Resource kind and name, such as Schedule/billing/close-day.
@@ -96,23 +97,24 @@ pub(crate) enum HealthCommand {
         #[command(flatten)]
         selection: ResourceFilterArgs,
     },
-    /// List the requests sent to a resource's provider and their outcomes, newest first.
+    /// List the requests sent to a resource's external scheduler and their outcomes, newest first.
     Evidence {
         #[command(flatten)]
         which: ResourceNameArg,
         #[command(flatten)]
         page: PageArgs,
     },
-    /// List a resource's operations at its provider, newest first.
+    /// List the changes made or attempted to a resource in its external scheduler, newest first.
     Operations {
         #[command(flatten)]
         which: ResourceNameArg,
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Check the jobs of a resource, a collection or a provider now.
+    /// Compare jobs with their manifests now, for one resource, a collection or an external scheduler.
     Reconcile(RepairTargets),
-    /// Stop sending changes to a resource's provider. Its job keeps running, and drift is still recorded.
+    /// Stop sending a resource's changes to its external scheduler. Its job keeps running, and differences from its
+    /// manifest are still recorded.
     Pause {
         #[command(flatten)]
         steering: ResourceActionArgs,
@@ -120,13 +122,13 @@ pub(crate) enum HealthCommand {
         #[arg(long, value_name = "TIME", value_parser = crate::args::future)]
         until: Option<Instant>,
     },
-    /// Resume sending changes to a resource's provider.
+    /// Resume sending a resource's changes to its external scheduler.
     Resume(ResourceActionArgs),
-    /// Approve a repair or another operation that a policy holds.
+    /// Approve a repair or another change to a resource, when a policy requires approval.
     Approve(ResourceActionArgs),
-    /// Reverse a move that is in progress.
+    /// Reverse a schedule's unfinished move to another scheduler.
     Undo(ResourceActionArgs),
-    /// Abandon a resource's operation and leave the provider unchanged.
+    /// Abandon a resource's pending change, and leave its external scheduler as it is.
     Abandon(ResourceActionArgs),
 }
 

@@ -1,5 +1,5 @@
-//! Implements `punctual plans`, `punctual resource` and `punctual policy`, which mainly list and show control plane
-//! objects.
+//! Implements `punctual plans`, `punctual resource` and `punctual policy`. They mainly show saved plans, the resources
+//! that manifests manage, and the policies that plans must pass.
 
 use std::path::{Path, PathBuf};
 
@@ -33,7 +33,7 @@ pub(super) async fn fetch_all<T>(
 
 #[derive(Debug, Args)]
 pub(crate) struct CollectionListArgs {
-    /// Filter by collection.
+    /// Filter by collection (a named set of manifests).
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub(crate) enum PlansCommand {
     Get {
         /// Plan id or hash.
         plan: String,
-        /// Format of the plan.
+        /// Output format for the plan.
         #[arg(long, value_enum, default_value_t)]
         format: PlanFormat,
     },

@@ -145,10 +145,10 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
         let rule = checker
             .definition(name, &state.spec)
             .ok()
-            // Only the server knows which days a calendar excludes.
+            // Show no run times for a rule that uses calendars, because only the server knows which days they exclude.
             .filter(|defined| defined.spec.rule.calendars.is_empty())
             .map(|defined| defined.compiled);
-        // An external job gets its time zone from its provider's manifest.
+        // A job in an external scheduler gets its time zone from that scheduler's `Provider` manifest.
         let rule = rule.filter(|_| state.foreign.is_none()).or_else(|| {
             let (_, provider) =
                 all.get(&ResourceName::new(ResourceKind::Provider, &state.provider))?;

@@ -30,7 +30,7 @@ use punctual_client::{Client, Error};
 use punctual_wire::v1::Plan;
 use punctual_wire::{CreatePlan, CreateRollback, PlanDecision, PlanStatus, Span};
 
-/// Commands with the exit codes of [`CODES`].
+/// The commands whose exit codes report a plan's status, as listed in [`CODES`].
 pub(super) const PLAN_COMMANDS: [&str; 6] = ["plan", "diff", "apply", "adopt", "rollback", "move"];
 const CODES: &str = "Exit codes: 0 nothing to change, or applied; 1 failed; 2 changes are pending or resources are unhealthy; 3 the plan needs approval; 4 the plan was denied; 5 the plan is out of date.";
 const CHANGES: Code = Code::Usage;
@@ -82,7 +82,7 @@ pub(super) enum ControlCommand {
     /// --unpin.
     #[command(after_help = CODES)]
     Rollback(RollbackArgs),
-    /// Move a schedule to another provider. Rewrites its manifest and applies it.
+    /// Move a schedule between Punctual and external schedulers. Rewrites its manifest and applies it.
     #[command(after_help = CODES)]
     Move(move_schedule::MoveArgs),
     /// Write manifests for existing objects.
@@ -109,7 +109,7 @@ pub(super) struct PlanArgs {
     /// Manifest file, or a directory of YAML, JSON and TOML manifests.
     #[arg(requires = "collection")]
     dir: Option<PathBuf>,
-    /// Name of the collection that these manifests form.
+    /// Name of this set of manifests (a collection).
     #[arg(long, short, value_name = "NAME", requires = "dir")]
     collection: Option<String>,
     /// Delete resources of the collection that no longer have a manifest.
@@ -121,7 +121,7 @@ pub(super) struct PlanArgs {
     /// Grace period before a deletion becomes final [default: 24h].
     #[arg(long, value_name = "DURATION", requires = "prune")]
     hold: Option<Span>,
-    /// Take over existing objects that are not managed yet.
+    /// Take over existing objects that no manifest manages yet.
     #[arg(long, requires = "dir")]
     adopt: bool,
     /// Allow a version that was rolled back to be applied again.
@@ -130,7 +130,7 @@ pub(super) struct PlanArgs {
     /// Origin of the manifests, such as a commit id.
     #[arg(long, value_name = "TEXT", requires = "dir")]
     source: Option<String>,
-    /// Format of the plan.
+    /// Output format for the plan.
     #[arg(long, value_enum, default_value_t)]
     format: PlanFormat,
 }
@@ -324,7 +324,7 @@ impl PlanArgs {
     }
 }
 
-/// Applies a plan until it finishes, or until one rollout wave has taken longer than `wait`.
+/// Applies a plan until it finishes, or until one stage of a staged rollout has taken longer than `wait`.
 async fn apply_until_done(
     plan_hash: String,
     wait: &WaitArgs,
@@ -341,7 +341,8 @@ async fn apply_until_done(
         if has_advanced {
             (reached, since) = (plan.applied_count, tokio::time::Instant::now());
         }
-        // A plan can stay `approved` while it waits for a rollout wave of the earlier plan that it continues.
+        // Also keep trying while the plan is `approved`. It may be waiting for a stage of an earlier plan's rollout,
+        // which it continues.
         let goes_on = matches!(plan.status, PlanStatus::Applying | PlanStatus::Approved);
         if !goes_on || (!has_advanced && since.elapsed() >= wait.wait.0.to_duration()) {
             return Ok(plan);
@@ -352,8 +353,8 @@ async fn apply_until_done(
 /// Applies a new plan if its status allows that. Otherwise returns it unchanged.
 async fn apply_if_allowed(plan: Plan, wait: &WaitArgs, client: &Client) -> Result<Plan, Error> {
     match plan.status {
-        // Try to apply even outside the change window, so that the server reports the error. Only `apply` fails for
-        // this reason, not `plan`.
+        // Try to apply even outside the hours in which a policy allows changes, so that the server reports the error.
+        // Only `apply` fails for this reason, not `plan`.
         PlanStatus::Approved | PlanStatus::AwaitingWindow => {
             let mut done = apply_until_done(plan.plan_hash, wait, client).await?;
             (done.changes, done.kept) = (plan.changes, plan.kept);

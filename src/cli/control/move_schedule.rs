@@ -30,7 +30,7 @@ use punctual_wire::{
 pub(crate) struct MoveArgs {
     /// YAML file with the manifest of one managed schedule. Only the comments at the top of the file are kept.
     file: PathBuf,
-    /// Provider to move to. `native` is Punctual itself.
+    /// Name of the external scheduler to move to, or `native` for Punctual itself.
     #[arg(long, value_name = "PROVIDER")]
     to: String,
     /// Queue to use in Punctual [default: the name of the current provider].

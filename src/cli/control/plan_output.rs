@@ -47,7 +47,7 @@ fn verdict(plan: &Plan, context: &PlanPrintContext) -> String {
     }
 }
 
-/// Whether the change recreates a job that is missing at its provider.
+/// Whether the change recreates a job that is missing from its external scheduler.
 fn is_missing(change: &PlanChange) -> bool {
     change.action == ChangeAction::Update && change.fields.iter().any(|it| it.path == "exists")
 }
@@ -202,7 +202,8 @@ fn markdown(plan: &Plan, context: &PlanPrintContext) -> Vec<String> {
     lines
 }
 
-/// Prints the first part of the text output: the plan's changes, which are known before providers apply them.
+/// Prints the first part of the text output: the plan's changes, which are known before they reach any external
+/// scheduler.
 pub(super) fn print_changes(plan: &Plan, is_preview: bool, output: &Output) {
     let more = (1..plan.change_count as usize)
         .contains(&plan.changes.len())

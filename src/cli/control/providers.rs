@@ -1,5 +1,5 @@
-//! Implements `punctual provider list|scan|pause|resume`, and converts a provider's unmanaged jobs to manifests for
-//! `export`.
+//! Implements `punctual provider list|scan|pause|resume` for external schedulers. Also converts their jobs that have no
+//! manifest yet, for `export`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +30,7 @@ const HEADINGS: [&str; 7] = [
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProviderAdminCommand {
-    /// List providers and their health.
+    /// List providers (external schedulers) and their health.
     #[command(alias = "ls")]
     List(PageArgs),
     /// Read all jobs of a provider now and wait for the result.
@@ -80,7 +80,7 @@ pub(super) async fn named(client: &Client, name: &str) -> Result<ProviderInstanc
     })
 }
 
-/// Scans a provider, waits for the scan to finish, and returns the provider's status.
+/// Requests a scan of an external scheduler's jobs, waits for it to finish, and returns that scheduler's status.
 async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failure> {
     let failed = |why: &str| Err(Failure::other(format!("{name} was not scanned: {why}")));
     if named(client, name).await?.paused {
@@ -147,8 +147,8 @@ fn free_name(tenant: &str, text: &str, taken: &mut BTreeSet<String>) -> String {
     name
 }
 
-/// Builds manifests for the providers' unmanaged jobs. It scans first, because adopting outdated data would undo recent
-/// changes.
+/// Builds manifests for the external schedulers' jobs that have none yet. It rereads the jobs first, because applying
+/// outdated manifests would undo recent changes.
 pub(super) async fn unmanaged(
     providers: &[String],
     mut taken: BTreeSet<String>,
@@ -166,8 +166,8 @@ pub(super) async fn unmanaged(
         })
         .await?
         {
-            // Skip jobs with a duplicate name or another problem, because adopting one could start a job that does not
-            // run today.
+            // Skip jobs with a duplicate name or another problem, because applying a manifest for one could start a job
+            // that does not run today.
             let twin = (job.duplicate == Some(true)).then_some("another job has the same name");
             // Skip invalid jobs, because one invalid manifest makes the plan for the whole directory fail.
             let invalid = checker.job_at(kind, &job).err();

@@ -26,10 +26,10 @@ pub(crate) struct RepairTargets {
     /// Resource kind and name, such as Schedule/billing/close-day.
     #[arg(required_unless_present_any = ["collection", "provider"], conflicts_with_all = ["collection", "provider"])]
     resource: Option<String>,
-    /// All resources of this collection.
+    /// Select all resources of this collection (a named set of manifests).
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
-    /// All resources at this provider.
+    /// Select all resources in this external scheduler.
     #[arg(long, value_name = "NAME")]
     provider: Option<String>,
     /// Reason, recorded in the audit log.
@@ -73,8 +73,8 @@ impl RepairTargets {
         }
     }
 
-    /// Lists the selected resources. Fails if there are none, so that a misspelled name does not look like a collection
-    /// without drift.
+    /// Lists the selected resources. Fails if there are none, so that a misspelled name does not look as if nothing
+    /// needs repair.
     async fn selected(&self, client: &Client) -> Result<Vec<ResourceHealth>, Failure> {
         let filter = DriftFilter {
             collection: self.collection.as_deref(),
@@ -92,7 +92,8 @@ impl RepairTargets {
         }
     }
 
-    /// Makes one plan for each collection, so that approvers approve a mass repair once.
+    /// Restores the selected resources to match their manifests. It creates one plan per collection, so that a mass
+    /// repair need not be approved resource by resource.
     pub(super) async fn fix(
         &self,
         wait: &WaitArgs,

@@ -22,7 +22,8 @@ pub(super) async fn list(
     fetch_all(async |size, cursor| client.v1().list_drift(filter, size, cursor).await).await
 }
 
-/// The resources of a collection that are not healthy or have advice, most severe first.
+/// The resources of a set of manifests that are unhealthy, or for which the server suggests an action. The most severe
+/// come first.
 pub(super) struct UnhealthyResources(Vec<ResourceHealth>);
 
 impl UnhealthyResources {
@@ -68,7 +69,7 @@ impl UnhealthyResources {
     }
 }
 
-/// A warning for each provider that the plan prunes although schedules will remain there.
+/// Returns a warning for each external scheduler that the plan removes although schedules will remain in it.
 pub(super) async fn providers_in_use(plan: &Plan, client: &Client) -> Result<Vec<String>, Error> {
     let leaves = |resource: &str| {
         let mut own = plan.changes.iter().filter(|it| it.resource == resource);

@@ -52,7 +52,7 @@ pub(crate) struct JobArgs {
     /// Maximum number of attempts, including the first.
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
-    /// Allow only one open execution with this key.
+    /// Allow only one unfinished execution with this key.
     #[arg(long, value_name = "KEY")]
     unique_key: Option<String>,
     /// What to do if the unique key is taken: reject (default), return_existing, replace, or buffer_one to run once more

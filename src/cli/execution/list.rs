@@ -20,7 +20,7 @@ pub(crate) struct ListExecutionsArgs {
     /// Only dead letters in this group, as shown by `execution dead-letters`.
     #[arg(long)]
     group: Option<String>,
-    /// Only executions that this operation created.
+    /// Only executions that this bulk operation created.
     #[arg(long, value_name = "OPERATION")]
     made_by: Option<String>,
     /// Only executions due since this time: 12h (ago), 18:00 or a timestamp.

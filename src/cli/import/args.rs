@@ -11,7 +11,7 @@ use crate::compare::CronLibrary;
 use punctual_crontab::{self as crontab, Options};
 use punctual_import::Format;
 
-/// What can be imported. Each shows what would happen, unless --apply is given.
+/// The subcommands of `punctual import`. Each only shows what would happen, unless --apply is given.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImportCommand {
     /// Import crontabs. Each job line becomes a schedule (crontab -l | punctual import crontab -).
@@ -36,7 +36,7 @@ pub(crate) enum ImportCommand {
     Eventbridge(ImportFileArgs),
 }
 
-/// What every import is given.
+/// The arguments that all `import` subcommands share.
 #[derive(Debug, Args)]
 pub(crate) struct ImportFileArgs {
     /// Files or directories. `-` is standard input.
@@ -57,14 +57,14 @@ pub(crate) struct ImportFileArgs {
     pub(super) queue: String,
 }
 
-/// What imports of a machine's commands are given.
+/// The flags that `import crontab` and `import systemd` share.
 #[derive(Debug, Args)]
 pub(crate) struct SourceHostArgs {
     /// Time zone for jobs that do not specify one (default: this machine's).
     #[arg(long, value_name = "ZONE")]
     pub(super) time_zone: Option<String>,
-    /// Owner of the crontab or of the `systemctl --user` timers (default for a crontab on standard input without --origin:
-    /// you).
+    /// User who owns the crontab or the `systemctl --user` timers. For a crontab on standard input without --origin,
+    /// the default is the current user.
     #[arg(long, value_name = "USER", value_parser = NonEmptyStringValueParser::new())]
     pub(super) user: Option<String>,
     /// How long a run waits for a worker before it expires.
@@ -72,7 +72,7 @@ pub(crate) struct SourceHostArgs {
     pub(super) wait_for_worker: Duration,
 }
 
-/// What `import crontab` is given.
+/// The arguments of `punctual import crontab`.
 #[derive(Debug, Args)]
 pub(crate) struct CrontabArgs {
     #[command(flatten)]
@@ -114,7 +114,7 @@ impl ImportCommand {
     }
 }
 
-/// `crontab::UserColumn` for clap.
+/// The values of `--user-column`.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum UserColumn {
     /// Detect from the path and the content.
@@ -126,7 +126,7 @@ enum UserColumn {
     No,
 }
 
-/// `crontab::Flavour` for clap.
+/// The values of `--flavour`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Flavour {
     /// Debian, Ubuntu and their derivatives.
@@ -135,7 +135,7 @@ enum Flavour {
     Cronie,
 }
 
-/// `crontab::Dialect` for clap.
+/// The values of `--dialect`.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Dialect {
     /// The five standard fields.

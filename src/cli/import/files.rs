@@ -37,7 +37,8 @@ pub(super) struct InputFile {
 pub(super) struct SkippedFile {
     file: String,
     reason: &'static str,
-    /// Whether the file may contain jobs that run today. If so, skipping it counts as a rejection.
+    /// Whether the file may contain jobs that run today. If so, the import treats the skipped file like a rejected
+    /// line.
     pub(super) in_doubt: bool,
 }
 
@@ -52,7 +53,7 @@ impl SkippedFile {
 pub(super) struct InputFiles {
     pub(super) sources: Vec<InputFile>,
     pub(super) skipped: Vec<SkippedFile>,
-    /// The origins of all path arguments, including empty directories.
+    /// The `origin` label of each path argument, such as `host:/etc/cron.d`. Empty directories are included.
     pub(super) origins: Vec<String>,
 }
 
@@ -69,7 +70,8 @@ pub(super) fn read(what: &ImportCommand) -> Result<InputFiles, Failure> {
                 ImportCommand::Crontab(CrontabArgs { machine, .. })
                 | ImportCommand::Systemd { machine, .. },
             ) => local_origin(&machine.user.clone().or_else(own_user).unwrap_or("-".into())),
-            // There is no safe default origin, because imports from two clusters would be treated as one.
+            // Require `--origin`. With a default, imports from two clusters would be treated as coming from the same
+            // source.
             (None, None, _) => {
                 return Err(Failure::usage(
                     "when importing from standard input, pass --origin NAME to name the cluster or account that the jobs come from",

@@ -1,8 +1,8 @@
-//! Adopts the schedules of crontab imports that were made before imports recorded an origin. Without this, importing
-//! the same crontab again would run every job twice.
+//! Matches crontab lines with the schedules of old imports, which did not record the source file in an `origin` label.
+//! Without this, importing the same crontab again would run every job twice.
 //!
-//! Invariant: such a schedule may come from any file, so only an unchanged line in the same queue adopts it. Until
-//! then, `--prune` never removes it.
+//! Invariant: such a schedule may come from any file, so it matches only an unchanged line in the same queue. Until it
+//! has matched, `--prune` never removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -38,7 +38,7 @@ const JOBS_MAX: usize = 10_000;
 /// How long a dry run looks for a server.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The schedules from earlier imports, by origin.
+/// The schedules from earlier imports, keyed by their `origin` label, such as `host:/etc/crontab`.
 type PreviousImports = BTreeMap<String, Vec<Known>>;
 
 /// An input file, and the schedules parsed from it.
@@ -54,7 +54,7 @@ struct ParsedFile {
 struct OrphanedSchedule {
     origin: String,
     known: Known,
-    /// `stays`, `would be removed` or `removed`.
+    /// What the import does with the schedule: `stays`, `would be removed` or `removed`.
     outcome: &'static str,
 }
 
@@ -129,7 +129,8 @@ pub(super) async fn run(
     })
 }
 
-/// Fetches the schedules from earlier imports of these origins. Returns `None` if a dry run cannot reach a server.
+/// Fetches the schedules that were imported earlier from the sources in `origins`. Returns `None` if a dry run cannot
+/// reach a server.
 async fn previous_imports(
     what: &ImportCommand,
     origins: &[String],

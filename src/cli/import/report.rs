@@ -51,7 +51,7 @@ pub(super) struct ImportReport<'a> {
 }
 
 impl<'a> ImportReport<'a> {
-    /// `outcomes` are in the order of the jobs.
+    /// Builds the report. `outcomes` has the server's result for each job, in the order of the jobs in `files`.
     pub(super) fn new(
         ImportInputs {
             files,

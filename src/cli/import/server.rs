@@ -30,7 +30,7 @@ pub(super) async fn known(
     list(format!("{ORIGIN_LABEL}={origin}"), is_wanted, client).await
 }
 
-/// The schedules of crontab imports that recorded no origin.
+/// Lists the schedules of old crontab imports, which have no `origin` label to name their source file.
 pub(super) async fn without_origin(client: &Client) -> Result<Vec<Known>, Error> {
     let (label, value) = SOURCE_LABEL;
     let is_wanted = |labels: &Labels| !labels.contains_key(ORIGIN_LABEL);
@@ -75,7 +75,7 @@ async fn list(
     }
 }
 
-/// Writes the schedules, or asks what writing them would do.
+/// Saves the imported schedules if `apply` is set, and otherwise sends them as a dry run.
 pub(super) async fn send(
     entries: &[&Entry],
     earlier: &PreviousImports,

@@ -26,7 +26,7 @@ fn directory() -> Option<PathBuf> {
     Some(config.join("punctual/logins"))
 }
 
-/// The files for a list of servers; none if the user has no home directory.
+/// The path of the token file for each URL in the comma-separated `servers`. Empty if the user has no home directory.
 fn files(servers: &str) -> Vec<PathBuf> {
     let Some(directory) = directory() else {
         return Vec::new();
@@ -39,7 +39,7 @@ fn files(servers: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The saved sign-in, if it was made for all these servers.
+/// Reads the token that `punctual login` saved, if it was saved for every URL in `servers`.
 pub(super) fn read(servers: &str) -> Result<Option<NewToken>, Failure> {
     let mut found: Option<NewToken> = None;
     for path in files(servers) {
@@ -61,7 +61,7 @@ pub(super) fn read(servers: &str) -> Result<Option<NewToken>, Failure> {
     Ok(found)
 }
 
-/// The token of the saved sign-in.
+/// Returns the token that `punctual login` saved for `servers`, ready for use by a client.
 pub(crate) fn token(servers: &str) -> Result<Option<ApiToken>, Failure> {
     let Some(saved) = read(servers)? else {
         return Ok(None);

@@ -11,7 +11,7 @@ use punctual_client::{ChainRun, Client};
 use punctual_wire::v1::Schedule;
 use punctual_wire::{ChainedSchedule, Instant, RunIf};
 
-/// The fields that only a schedule with parents has.
+/// The fields that apply only to a schedule that runs after other schedules.
 pub(super) const PARENT_FIELDS: [&str; 4] = [
     "after_schedules",
     "run_if",
@@ -33,15 +33,16 @@ pub(super) struct ChainArgs {
     )]
     #[arg(help_heading = "After other schedules")]
     after_schedules: Vec<String>,
-    /// Run only if all parents succeeded (default), if at least one failed, or however they ended.
+    /// Run only if all --after-schedule schedules succeeded (default), if at least one failed, or however they ended.
     #[arg(long, value_name = "OUTCOME", value_parser = ["succeeded", "failed", "ended"])]
     #[arg(help_heading = "After other schedules")]
     run_if: Option<String>,
-    /// Take the latest run of each parent but the first that is scheduled within this time before or after the first
-    /// parent's run (default: the times must be equal).
+    /// With several --after-schedule flags: how far the other schedules' times may be from the first one's, before or
+    /// after. The latest run in that window counts (default: the times must be equal).
     #[arg(long, value_name = "DURATION", help_heading = "After other schedules")]
     parents_within: Option<String>,
-    /// With --run-if failed or ended: count all schedules upstream, and run even if a parent was skipped.
+    /// With --run-if failed or ended: consider every earlier schedule in the chain, not only those in --after-schedule,
+    /// and run even if one of those was skipped.
     #[arg(long, help_heading = "After other schedules")]
     include_upstream: bool,
     /// Run once on every known host that has a matching worker (see `punctual host list`). For a follow-up after all hosts,
@@ -99,7 +100,7 @@ fn condition(parents: &[String], run_if: Option<RunIf>) -> String {
     }
 }
 
-/// Where a schedule runs; empty unless it runs on every host.
+/// Describes the settings of a schedule that runs on every host. Empty for other schedules.
 pub(super) fn hosts(schedule: &Schedule) -> String {
     let parts = [
         schedule.each.as_ref().map(|label| format!("every {label}")),

@@ -22,7 +22,7 @@ use crate::settings;
 use punctual_client::{Answer, Client, Error, PutCondition};
 use punctual_wire::v1::Schedule;
 
-/// What `schedule put` is given.
+/// The arguments of `punctual schedule put`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -51,7 +51,7 @@ pub(crate) struct PutScheduleArgs {
     dry_run: bool,
 }
 
-/// What `schedule set` is given.
+/// The arguments of `punctual schedule set`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -77,7 +77,7 @@ pub(crate) struct SetScheduleArgs {
     dry_run: bool,
 }
 
-/// Fields of a schedule that are flags.
+/// The flags that set a schedule's fields in `schedule put` and `schedule set`.
 #[derive(Debug, Args)]
 struct ScheduleFieldArgs {
     #[command(flatten)]
@@ -127,7 +127,8 @@ struct ScheduleFieldArgs {
 
 impl ScheduleFieldArgs {
     fn apply_to(self, body: &mut Body) -> Result<(), Failure> {
-        // Parents and a time rule exclude each other, and a flag overrides the file.
+        // A schedule has either `after_schedules` or a `rule`. If a flag sets one, remove the other from the file's
+        // content.
         if self.chain.has_parents() {
             body.remove("rule");
         } else if self.rule.has_kind() {
@@ -208,8 +209,8 @@ pub(super) async fn set(
         ));
     }
     let before = before(&set.schedule, !output.is_json() || gains_times, client).await?;
-    // Remove only the parent fields that the stored schedule has, because an older server rejects even the removal of
-    // an unknown field.
+    // A time rule replaces `after_schedules` and its related fields. Remove only those that the stored schedule has,
+    // because an older server rejects even the removal of an unknown field.
     let stored = before.as_ref().filter(|_| gains_times);
     let stored = stored.and_then(|it| serde_json::to_value(&it.value).ok());
     let is_set = |name: &&str| stored.as_ref().is_some_and(|it| it.get(name).is_some());
@@ -271,8 +272,8 @@ fn show_written(
     });
 }
 
-/// Prints the fields that a write changed. The generation numbers reveal whether another client wrote after `before`
-/// was read.
+/// Prints the fields that a write changed. The schedule's version number (`generation`) reveals whether another client
+/// wrote after `before` was read.
 fn show_changes(before: Option<&Answer<Schedule>>, after: &Answer<Schedule>, output: &Output) {
     const READ_ONLY: &[&str] = &["status", "incarnation", "generation", "revision"];
     if after.outcome.as_deref() != Some("updated") {

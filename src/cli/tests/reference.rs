@@ -41,7 +41,7 @@ fn section(command: &Command, above: &str) -> String {
         .get_subcommands()
         .filter(|c| !c.is_hide_set())
         .collect();
-    // The examples and options of a group repeat those of its subcommands.
+    // Show options and examples only for commands without subcommands. A parent command would only repeat them.
     if below.is_empty() {
         text += &options(command);
         let notes = command.get_after_help().unwrap().to_string();

@@ -1,7 +1,8 @@
 //! Writes schedules for programs whose schedule type lacks the newer fields.
 //!
-//! A revision means that the caller edits what it has read, so the fields that it could not read are copied from the stored
-//! schedule. If that changes between the read here and the write, the server rejects the write for its revision.
+//! A write that includes a revision is an edit of a schedule that the caller has read. So the fields that the caller's
+//! type lacks are copied from the stored schedule. If the schedule changes in between, the server rejects the write
+//! with a revision mismatch.
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use punctual_wire::{Json, Schedule, ScheduleAdded, ScheduleBatchResult};
 /// How many schedules of a batch are read at the same time.
 const CONCURRENT_READS: usize = 16;
 
-/// A JSON object whose values keep their text.
+/// A JSON object whose values are kept as raw JSON text.
 type Members = BTreeMap<String, Json>;
 
 impl Client {
@@ -80,7 +81,7 @@ impl Client {
     async fn other_fields(&self, schedule: &str, known: &[&str]) -> Result<Members, Error> {
         let mut stored: Members = match self.read(self.schedule_path(schedule, "")).await {
             Ok(answer) => answer.value,
-            // A missing schedule or an invalid name: the write reports it.
+            // The schedule is missing or its name is invalid. Leave any error to the write that follows.
             Err(error) if matches!(error.status(), Some(400 | 404 | 422)) => Members::new(),
             Err(error) => return Err(error),
         };
@@ -89,9 +90,10 @@ impl Client {
     }
 }
 
-/// The fields that `B` has, if it is a released schedule type or a pointer to one. `None` for JSON and all other types.
+/// The field names of `B`, if it is a schedule type from an earlier release, or a pointer to one. `None` for JSON and
+/// all other types.
 ///
-/// It compares type names because `TypeId` needs a `'static` bound, which the released signatures lack.
+/// It compares type names because `TypeId` needs a `'static` bound, which the published method signatures lack.
 fn fields_of<B: ?Sized>() -> Option<Vec<&'static str>> {
     let contains = |name| {
         type_name::<B>()

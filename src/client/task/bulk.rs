@@ -66,7 +66,7 @@ impl<A: Send + 'static, R: Send + 'static> JobGrouper<A, R> {
         }
     }
 
-    /// Adds a job to the open group, and waits for the job's result.
+    /// Adds a job to the group that is still collecting jobs, and waits for the job's result.
     pub(super) async fn join(self: Arc<Self>, arguments: A, work: Work) -> Result<R, TaskError> {
         let (sender, mut receiver) = oneshot::channel();
         let group = {
@@ -89,7 +89,8 @@ impl<A: Send + 'static, R: Send + 'static> JobGrouper<A, R> {
         result.unwrap_or_else(|_| Err(TaskError::retryable("Panic", "the bulk function panicked")))
     }
 
-    /// Runs the group, unless it has started already.
+    /// Calls the bulk task's function with the jobs collected in `open`, unless the group numbered `group` has already
+    /// started.
     #[allow(
         clippy::disallowed_methods,
         reason = "a worker runs on its program's tokio, outside the simulation"

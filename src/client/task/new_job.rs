@@ -12,7 +12,7 @@ use punctual_wire::{Json, KeyLimits, OnConflict, Problem, RunIf, Span, SubmitExe
 
 const CACHED_KEYS_MAX: usize = 10_000;
 
-/// The limits that a client has stored for concurrency keys.
+/// Remembers the concurrency key limits that this client has already set on the server.
 #[derive(Default)]
 pub(crate) struct KeyLimitCache(Mutex<BTreeMap<String, u32>>);
 
@@ -83,8 +83,8 @@ impl<R> NewJob<R> {
         self.configure(|body| body.key_slots = Some(slots))
     }
 
-    /// While an open job of the same task has this key, enqueueing returns that job and creates no other. Keys are shared by
-    /// the whole tenant, and it is an error if a job of another task has the key.
+    /// Prevents duplicates: while an unfinished job of the same task has this key, enqueueing returns that job and
+    /// creates no other. Keys are shared by the whole tenant, and it is an error if a job of another task has the key.
     pub fn unique_key(mut self, key: impl Into<String>) -> Self {
         self.body.unique = Some(Unique {
             key: key.into(),

@@ -141,8 +141,9 @@ impl TaskError {
     }
 }
 
-/// Takes `std::error::Error` types, boxed errors, `anyhow::Error` and strings. The message includes the chain of causes.
-/// `details.stack` has the position of the `?`, and a backtrace if `RUST_BACKTRACE` is set.
+/// Converts `std::error::Error` types, boxed errors, `anyhow::Error` and strings into a retryable failure. The message
+/// includes the chain of causes. `details.stack` has the position of the `?`, and a backtrace if `RUST_BACKTRACE` is
+/// set.
 impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for TaskError {
     #[track_caller]
     fn from(error: E) -> Self {

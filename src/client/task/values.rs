@@ -40,7 +40,8 @@ pub(super) fn encode<T: Serialize>(
     Ok(json)
 }
 
-/// Without reading a value back, only a certain loss is an error.
+/// Handles a suspect value of a task that has no JSON round-trip check. Fails if the value will definitely arrive
+/// changed, and otherwise logs the warning `doubt` once.
 fn check_unread<T: Serialize>(value: &T, doubt: &str) -> Result<(), String> {
     static WARNED: Once = Once::new();
     nulls::find(value, Search::Unreadable).map_or(Ok(()), Err)?;
@@ -53,8 +54,8 @@ fn check_unread<T: Serialize>(value: &T, doubt: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Encodes a result. If JSON would change it, a note is stored instead, because failing a successful job would repeat
-/// its work.
+/// Encodes a job's result. If it would not survive a JSON round trip, a note with the reason is stored instead, because
+/// failing a successful job would repeat its work.
 pub(super) fn encode_result<T: Serialize>(
     result: &T,
     read_back: Option<RoundTripCheck<T>>,
@@ -65,7 +66,8 @@ pub(super) fn encode_result<T: Serialize>(
     })
 }
 
-/// Decodes a result. The note that replaces an omitted result is always an error, even if `T` could parse it.
+/// Decodes a job's result. Fails if the worker stored a `result_left_out` note instead, even if that note would parse
+/// as `T`.
 pub(super) fn decode_result<T: DeserializeOwned>(json: &Json) -> Result<T, serde_json::Error> {
     #[derive(Deserialize)]
     struct Note {

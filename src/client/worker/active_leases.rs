@@ -26,8 +26,8 @@ use punctual_wire::{Instant as ServerTime, Json, Lease, LeaseAdded, LeaseRef, Re
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 /// Maximum time that a job's outcome report waits for its last progress update to be sent.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long a job on its last attempt waits for its bulk group: just enough for the other jobs of the same claim to
-/// start.
+/// In a bulk task, how long a job on its last attempt waits for other jobs to join its group. It is just enough for the
+/// jobs that were claimed with it.
 const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(10);
 
 /// Why a handler should stop.
@@ -76,8 +76,8 @@ struct ActiveLeaseState {
     lease: Duration,
     deadline: Instant,
     renew_at: Instant,
-    /// For an unconfirmed lease, the latest time at which it can still be valid on the server. `None` once it is
-    /// confirmed.
+    /// If the handler is waiting for a renewal to confirm the lease, the latest time at which the lease can still be
+    /// valid on the server. `None` once it is confirmed.
     unconfirmed_until: Option<Instant>,
     stop: Option<Stop>,
     hard_stop_at: Option<Instant>,
@@ -85,7 +85,7 @@ struct ActiveLeaseState {
     time_up: Option<Instant>,
     /// The progress update to send with the next renewal.
     progress: Option<Json>,
-    /// Whether a renewal with progress is under way.
+    /// Whether a renewal that carries a progress update is in flight.
     is_sending_progress: bool,
 }
 
@@ -109,8 +109,8 @@ pub(super) struct ActiveLease {
     lease: Lease,
     pub(super) added: LeaseAdded,
     pub(super) table: Weak<LeaseTable>,
-    /// Whether the claim asked for start confirmation. If so, losing the lease before its first renewal does not use up
-    /// an attempt.
+    /// Whether the worker told the server that it would confirm this job's start with a renewal. If so, losing the
+    /// lease before its first renewal does not use up an attempt.
     pub(super) needs_confirmation: bool,
     reference: LeaseRef,
     stop_grace: Duration,
@@ -156,7 +156,7 @@ impl ActiveLease {
             table: Weak::new(),
             needs_confirmation: false,
             stop_grace,
-            // Use only a tenth of the time limit for stopping, so that the job keeps most of it.
+            // Tell the handler to stop at most a tenth of its time limit early, so that the job keeps most of its time.
             timeout_warning: limit.unwrap_or_default() / 10,
             state: watch::Sender::new(state),
             log: Mutex::default(),
@@ -237,7 +237,8 @@ impl ActiveLease {
         self.lease.attempt == self.lease.max_attempts
     }
 
-    /// How long the job may be kept waiting after it was given a slot: a tenth of its time limit.
+    /// How long a started job may wait for other jobs to join its group in a bulk task. Normally a tenth of its time
+    /// limit.
     pub(super) const fn longest_wait(&self) -> Duration {
         match self.lease.deadline_at {
             _ if self.is_last_attempt() => LAST_ATTEMPT_WAIT,
@@ -303,8 +304,8 @@ impl ActiveLease {
             s.unconfirmed_until = None;
             s.is_sending_progress = false;
             s.schedule_progress();
-            // Every response reports the same time limit. The earliest estimate had the least latency, so it is the
-            // best.
+            // Each response gives a new estimate of when the attempt's time limit ends. Keep the earliest, which
+            // includes the least network latency.
             s.time_up = s.time_up.into_iter().chain(time_up).min();
         });
     }
@@ -362,7 +363,7 @@ impl ActiveLease {
         first
     }
 
-    /// When the handler is told to stop if nothing changes.
+    /// When and why the handler will be told to stop, unless the lease is renewed first.
     fn soft_stop(&self, s: &ActiveLeaseState) -> (Instant, Stop) {
         let grace = self.stop_grace.min(s.lease / 5);
         let ending = (
@@ -400,7 +401,8 @@ impl ActiveLease {
         }
     }
 
-    /// Waits until the lease is confirmed (`true`), or can no longer be confirmed (`false`).
+    /// Waits until the lease is known to be valid, which may need a renewal. Returns `false` if it can no longer be
+    /// confirmed.
     pub(super) async fn confirmed(&self) -> bool {
         let mut watch = self.state.subscribe();
         loop {

@@ -64,7 +64,7 @@ impl Health {
     }
 }
 
-/// `address` is `HOST:PORT`; `:PORT` means every interface.
+/// Opens the port for health checks. `address` is `HOST:PORT`, or `:PORT` for every interface.
 pub(super) async fn listen(address: &str) -> Result<TcpListener, Error> {
     let host = if address.starts_with(':') {
         "0.0.0.0"

@@ -28,12 +28,12 @@ const BATCH_DELAY: Duration = Duration::from_millis(400);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum bytes of output in one request. In Base64, this stays below nginx's default body limit of 1 MiB.
 const REQUEST_BYTES: usize = 512 * 1024;
-/// Minimum number of bytes that one job may use in a request. If not all jobs fit, they take turns.
+/// Minimum share of one log request that a job's output may fill, in bytes. If not all jobs fit, they take turns.
 const SHARE_MIN: usize = 16 * 1024;
 const LEASES_MAX: usize = 400;
 
 tokio::task_local! {
-    /// The job that the present task runs.
+    /// The job that the current Tokio task is running.
     pub(super) static CURRENT: Work;
 }
 

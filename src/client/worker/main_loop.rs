@@ -71,7 +71,7 @@ struct WorkerLoop<H> {
     claim: Option<ClaimInFlight>,
     report: Option<ReportInFlight>,
     request_id: Option<String>,
-    /// Whether a claim with this request id asked for start confirmation.
+    /// Whether a claim with the current request id promised to confirm each job's start with a renewal.
     confirms_starts: bool,
     has_health_check: bool,
     /// Whether a claim has ever succeeded. Before that, an unexpected response means wrong settings.
@@ -199,7 +199,7 @@ impl<H: Handler> WorkerLoop<H> {
             && let Some(held) = self.prefetch.pop()
         {
             self.running += 1;
-            // A last attempt is confirmed only when it has a slot, so that a crash before then costs it nothing.
+            // Confirm a last attempt only when it starts, so that an earlier crash does not use it up.
             if held.needs_confirmation && held.is_last_attempt() {
                 held.require_confirmation();
             }
@@ -249,7 +249,7 @@ impl<H: Handler> WorkerLoop<H> {
     }
 
     fn start_claim(&mut self, free: u32, now: Instant) {
-        // While reports are backing off, do not include them in claims either.
+        // While the worker waits to retry failed reports, do not send them with claims either.
         let reports = match now >= self.report_at {
             true => self.reports.take(),
             false => ReportBatch::default(),
@@ -306,7 +306,7 @@ impl<H: Handler> WorkerLoop<H> {
             self.settings.queues.rotate_left(1);
         }
         self.settle(&reports, &answer.reports);
-        // A claim with reports did not wait, so a long poll follows at once.
+        // Pause only after a long poll. A claim with reports did not wait for jobs, so the next follows at once.
         if reports.len() == 0 {
             self.claim_at = now + Duration::from_millis(answer.poll_after_ms);
         }
@@ -332,7 +332,7 @@ impl<H: Handler> WorkerLoop<H> {
                 self.release(&held, STOPPING);
                 continue;
             }
-            // Without this, a job that crashes its worker at once would never spend an attempt.
+            // Confirm the start first, or a job that instantly crashes its worker would never use up an attempt.
             if needs_confirmation && !held.is_last_attempt() {
                 held.require_confirmation();
             }

@@ -91,7 +91,7 @@ pub use shutdown::{Drain, Shutdown, drain_on_signals, shutdown};
 /// Maximum size of a stored result, in bytes of JSON.
 pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();
 
-/// The worker label that names its machine. A schedule with `each: host` runs once for each of its values.
+/// The worker label that holds the machine's name. A schedule with `each: host` runs once for each value of this label.
 pub const HOST_LABEL: &str = "host";
 
 /// Configuration of a worker.
@@ -136,7 +136,7 @@ impl Settings {
     }
 }
 
-/// This machine's name, which suits [`HOST_LABEL`].
+/// This machine's host name, for use as the value of [`HOST_LABEL`].
 #[must_use]
 pub fn host_name() -> Option<String> {
     let system = nix::sys::utsname::uname().ok()?;
@@ -170,8 +170,8 @@ pub fn fresh_worker_id() -> String {
 
 /// The code that a worker runs for each job.
 pub trait Handler: Send + Sync + 'static {
-    /// Whether a successful handler ends its lease with its own request, as provider adapters do. The worker then does
-    /// not report successes, and counts them in [`Summary::lost`].
+    /// Whether a successful handler ends its lease with its own request, as the workers for external schedulers do. The
+    /// worker then does not report successes, and counts them in [`Summary::lost`].
     const ENDS_LEASE: bool = false;
 
     /// Whether the worker's queues take turns at being preferred, so that a busy queue cannot starve the others.
@@ -213,7 +213,8 @@ impl Work {
         self.lease().payload.parse()
     }
 
-    /// The executions that this one ran after, with their results: the runs of its schedule's parents, or those in its `after`.
+    /// The executions that this job waited for, with their results. They are the runs of the schedules in
+    /// `after_schedules`, or the executions in `after`.
     #[must_use]
     pub fn parents(&self) -> &[ParentResult] {
         &self.held.added.parents
@@ -225,7 +226,7 @@ impl Work {
         self.held.added.batch_id.as_deref()
     }
 
-    /// If the job is a follow-up: the batch that has ended.
+    /// If this job was started by the end of a batch, returns that batch.
     #[must_use]
     pub fn ended_batch(&self) -> Option<&Batch> {
         self.held.added.batch.as_deref()
@@ -237,8 +238,9 @@ impl Work {
         self.held.added.host.as_deref()
     }
 
-    /// Sends progress within a second, and before the job's outcome. The next attempt finds it in its lease. A value over
-    /// 16 KiB is logged and dropped; [`Work::try_set_progress`] returns the error instead.
+    /// Reports the job's progress. It is sent within a second, and before the job's outcome. If the job is retried, its
+    /// next lease contains the latest value. A value over 16 KiB is logged and dropped; [`Work::try_set_progress`]
+    /// returns the error instead.
     #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn set_progress(&self, progress: Json) {
         if let Err(error) = self.try_set_progress(&progress) {
@@ -278,8 +280,8 @@ impl Work {
         self.held.time_left()
     }
 
-    /// Sleeps for `wait`, but returns early if the job is short of time or attempts, is told to stop, or the worker
-    /// drains.
+    /// Sleeps for up to `wait`, but for at most a tenth of the job's time limit, and only briefly on its last attempt.
+    /// Also returns if the job is told to stop or the worker drains.
     pub(crate) async fn may_wait_no_longer(&self, wait: Duration) {
         tokio::select! {
             () = tokio::time::sleep(wait.min(self.held.longest_wait())) => {}
@@ -405,8 +407,8 @@ impl<H: Handler> Worker<H> {
         }
     }
 
-    /// Never claims more jobs than there are free slots. By default a worker whose jobs take less time than a claim holds a
-    /// few in reserve, but no job on its last attempt.
+    /// Makes the worker claim no more jobs than it has free slots. By default, if jobs finish faster than a claim
+    /// request, the worker claims a few in advance. It never keeps a job's last attempt waiting.
     #[must_use]
     pub fn without_prefetch(mut self) -> Self {
         self.prefetches = false;

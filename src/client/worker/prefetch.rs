@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::active_leases::ActiveLease;
 
 const STREAK: u32 = 16;
-/// Maximum duration of a job that counts as short.
+/// The worker prefetches only while its jobs take at most this long.
 const SHORT: Duration = Duration::from_millis(25);
 const WAIT_MAX: Duration = Duration::from_millis(250);
 /// Maximum number of prefetched jobs per slot.
@@ -23,7 +23,8 @@ const PER_SLOT: u32 = 4;
 /// Minimum time limit that a job must have left to wait for a slot. Otherwise the wait would use too much of it.
 const TIME_LEFT_MIN: Duration = Duration::from_secs(5);
 
-/// The claimed jobs that have not started, and the measurements that say how many there should be.
+/// Holds the jobs that were claimed but have not started, and the timings that decide how many jobs to claim in
+/// advance.
 #[derive(Default)]
 pub(super) struct Prefetch {
     waiting: VecDeque<(Arc<ActiveLease>, Instant)>,
@@ -79,12 +80,13 @@ impl Prefetch {
         self.waiting.pop_front().map(|(held, _)| held)
     }
 
-    /// When the waiting jobs have to be released.
+    /// When the prefetched jobs will have waited too long for a slot, and must be returned to their queue.
     pub(super) fn overdue_at(&self) -> Option<Instant> {
         self.waiting.iter().map(|(_, until)| *until).min()
     }
 
-    /// Takes all waiting jobs, and stops prefetching until jobs have proved short again.
+    /// Removes and returns all prefetched jobs. Prefetching stops until the worker has again run a series of short
+    /// jobs.
     pub(super) fn give_up(&mut self) -> Vec<Arc<ActiveLease>> {
         self.streak = 0;
         self.waiting.drain(..).map(|(held, _)| held).collect()

@@ -86,8 +86,8 @@ async fn send(due: DueRenewals, calls: &dyn LeaseCalls, worker_id: &str, backoff
     }
 }
 
-/// Whether the progress of the item at `index` can be why the whole request was rejected. Sending it again would cost every
-/// job of this worker its lease.
+/// Whether the progress value of item `index` may have caused the server to reject the whole renewal request. Resending
+/// such a value would make all of this worker's leases expire.
 fn may_be_about_progress(error: &Error, index: usize) -> bool {
     let Error::Problem(problem) = error else {
         return false;

@@ -18,8 +18,8 @@ use punctual_wire::{Json, LeaseRef, LogItem, ReportAction, ReportItem, WorkerErr
 const BATCH_MAX: usize = 500;
 /// Maximum total size of the reports in one request. It is far below the body limit of 8 MiB.
 const BATCH_BYTES: usize = 2 << 20;
-/// How long a report is still retried after its lease has ended. If an earlier attempt did arrive, the server responds
-/// with `ok`.
+/// How long a job's outcome report is still retried after its lease has ended. If an earlier copy of the report did
+/// arrive, the server responds with `ok`.
 const KEPT_AFTER: Duration = Duration::from_secs(60);
 
 struct PendingReport {

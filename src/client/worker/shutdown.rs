@@ -77,7 +77,7 @@ impl Drain {
 }
 
 impl Shutdown {
-    /// The end for one more worker.
+    /// Creates a [`Drain`] through which this handle also shuts down another worker.
     pub(super) fn subscribe(&self) -> Drain {
         Drain(self.0.subscribe())
     }

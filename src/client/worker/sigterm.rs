@@ -1,7 +1,8 @@
-//! Handles SIGTERM for the workers that their program cannot end, if it has no handler of its own.
+//! Drains workers on SIGTERM if the program has neither kept a `Shutdown` handle nor installed its own signal handler.
+//! [`super::Worker::run`] sets this up.
 //!
-//! Callers: [`super::Worker::run`]. A handler cannot be removed again, so a thread keeps listening for the rest of the
-//! process's life, and ends the process in place of the signal's default action.
+//! A signal handler cannot be removed again. So a thread keeps listening for the rest of the process's life, and exits
+//! the process as the signal normally would.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -14,11 +15,11 @@ use super::{Drain, Shutdown, shutdown};
 const EXIT_TIME: Duration = Duration::from_secs(5);
 const SIGTERM: i32 = SignalKind::terminate().as_raw_value();
 
-/// `None` if the program handles or ignores SIGTERM.
+/// Returns a [`Drain`] that SIGTERM triggers, or `None` if the program already handles or ignores that signal.
 pub(super) fn drain() -> Option<Drain> {
     static SWITCH: OnceLock<Option<Shutdown>> = OnceLock::new();
     let install = || {
-        // Other systems than Linux do not tell without unsafe code.
+        // Check for an existing SIGTERM handler. Only Linux allows that without unsafe code.
         let status = std::fs::read_to_string("/proc/self/status").ok()?;
         is_fatal(&status).then(listen)?
     };
@@ -36,7 +37,8 @@ fn is_fatal(status: &str) -> bool {
     })
 }
 
-/// Returns when the handler is installed. The thread has a runtime of its own, because the worker's may end earlier.
+/// Starts the thread that listens for SIGTERM, and waits until its handler is installed. The thread has its own
+/// runtime, because the worker's may end earlier.
 fn listen() -> Option<Shutdown> {
     let (installed, wait) = std::sync::mpsc::channel();
     let serve = move || -> Option<()> {

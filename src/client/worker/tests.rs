@@ -51,7 +51,8 @@ async fn each_execution_costs_one_claim_that_carries_the_report_before_it() {
     let claims = fake.claims();
     let carried: Vec<_> = claims.iter().map(|c| c.reports.len()).collect();
     assert_eq!(carried[..4], [0, 1, 1, 1]);
-    // A node that stops during a long poll would never acknowledge the report.
+    // A claim that carries reports must not long-poll, because a node that stops during the poll would never
+    // acknowledge them.
     assert!(
         claims
             .iter()
@@ -270,7 +271,7 @@ async fn a_failed_claim_is_repeated_with_the_same_id_and_its_reports_go_on_their
         "{ids:?}"
     );
     assert!(ids[0] != ids[1] && ids[4] != ids[5]);
-    // The report of the first execution did not wait for a claim to get through.
+    // The first job's outcome was reported separately, without waiting for a claim to succeed.
     assert_eq!(claims[1].reports.len(), 1);
     assert_eq!(fake.count(|s| matches!(s, RecordedRequest::Report(_))), 2);
     // The delays are 100 ms, 200 ms and 400 ms. Jitter shortens each by up to half.

@@ -1,5 +1,5 @@
-//! Defines the console's actions on plans and managed resources. The button's URL contains the plan hash or action, so
-//! the user confirms exactly what the page showed.
+//! Defines the console's actions on plans and on resources that manifests manage. Each button's URL contains the plan's
+//! hash or the chosen action, so the user confirms exactly what the page showed.
 
 use super::{Action, NextPage, REASON, action};
 

@@ -31,7 +31,8 @@ impl ActionContext<'_> {
                 return place("executions", made.execution_id).unwrap_or_default();
             }
             NextPage::Execution => place("executions", made.execution_id),
-            // A retried run on every host is a new execution, whose batch does not exist until it starts.
+            // Retrying a job that runs on every host creates a new execution. Show that execution, because its batch
+            // does not exist until it starts.
             NextPage::Batch if made.batch_id.as_deref() != self.visitor.param("batch") => {
                 place("executions", made.batch_id)
             }

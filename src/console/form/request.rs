@@ -11,7 +11,8 @@ use crate::actions::{FormField, NextPage};
 use crate::json_pointers::{JsonNode, at, replacement};
 use crate::visitor::problem;
 
-/// The API validates in stages and stops after the first stage that fails. This many dry runs look for further errors.
+/// Maximum number of dry runs that look for further errors in a rejected form. They are needed because the API
+/// validates in stages, and stops after the first stage that fails.
 const DRY_RUNS: usize = 5;
 
 #[derive(Default)]
@@ -110,10 +111,12 @@ impl ActionContext<'_> {
         request
     }
 
-    /// The part of the object that clearing a field removes. An HTTP job needs its URL, and notifications need a recipient.
+    /// Returns the JSON pointer to remove when the user clears the field at `place`. That can be a parent object,
+    /// because `http` is invalid without a URL, and `notify` without a recipient.
     fn cleared(&self, place: &'static str, sent: &FormValues) -> &'static str {
         let is_set = |place| !sent.get(place).unwrap_or_default().trim().is_empty();
-        // There may be a hidden recipient: the form does not show worker recipients, and the basic view hides the URL.
+        // The notifications may have a recipient that the form does not show: a worker, or a URL that this user may not
+        // read.
         let has = |place| at(&self.present, place).is_some_and(|value| !value.is_null());
         let may_have_other = has("/notify/kind") || has("/view");
         let has_rule = self
@@ -122,7 +125,8 @@ impl ActionContext<'_> {
             .iter()
             .any(|field| field.is_rule() && is_set(field.place));
         match place {
-            // A schedule with parents has no rule at all, not even the settings that the form does not show.
+            // A schedule that runs after other schedules must have no `rule`. Remove all of it, including the settings
+            // that the form does not show.
             _ if place.starts_with("/rule/") && is_set("/after_schedules") && !has_rule => "/rule",
             "/http/url" => "/http",
             "/notify/http/url" if is_set("/notify/channels") => "/notify/http",
@@ -139,7 +143,7 @@ impl ActionContext<'_> {
             "PUT" => JsonNode::opened(&self.begin),
             _ => BTreeMap::new(),
         };
-        // The `If-Match` header carries the revision that the user saw instead.
+        // Omit the current revision from the body. The `If-Match` header carries the revision that the user saw.
         members.remove("revision");
         let mut body = JsonNode::Object(members);
         for (place, text) in self.given() {

@@ -1,7 +1,7 @@
 //! Retries or cancels the executions that are selected in a list.
 //!
-//! The first POST shows what will happen to each execution. The second does exactly those steps, so an execution that has
-//! succeeded in the meantime is not run again.
+//! The first POST shows the action planned for each execution. The second performs exactly those actions, so an
+//! execution that has succeeded in the meantime is not run again.
 
 use askama::Template;
 use bytes::Bytes;
@@ -17,12 +17,12 @@ use crate::layout::Layout;
 use crate::pages::render;
 use crate::visitor::{PageError, Visitor, problem};
 
-/// Maximum number of selected executions, which equals the most rows in a list across tenants.
+/// Maximum number of selected executions. It equals the most rows that a page listing all tenants can have.
 const ROWS_MAX: usize = 500;
 const CONCURRENT_REQUESTS: usize = 16;
 
 struct SelectionStep {
-    /// The step's name in the form.
+    /// The name that identifies this action in the submitted form.
     name: &'static str,
     call: &'static str,
     planned: &'static str,
@@ -55,12 +55,13 @@ const CANCEL: SelectionStep = step(
 struct SelectionRow {
     tenant: String,
     id: String,
-    /// The execution, on the confirmation page.
+    /// The execution's details. Set only for the confirmation page.
     execution: Option<Execution>,
-    /// The name of the step that is planned or was done; `None` if the execution is skipped or the step failed.
+    /// The name of the action that is planned or was performed on the execution. `None` if the execution is skipped or
+    /// the action failed.
     step: Option<&'static str>,
     text: String,
-    /// The id of the execution that the step created.
+    /// The id of the new execution, if the action created one.
     created: Option<String>,
 }
 
@@ -110,7 +111,7 @@ struct SelectionPage<'a> {
     f: &'a Layout,
     verb: &'a str,
     rows: Vec<SelectionRow>,
-    /// The number of rows that have a step.
+    /// The number of selected executions for which an action is planned or was performed.
     count: usize,
     is_done: bool,
     key: &'a str,
@@ -118,7 +119,8 @@ struct SelectionPage<'a> {
 }
 
 impl Visitor {
-    /// The address that a list posts its selection to; `None` if the visitor cannot act on executions.
+    /// The URL to which a list page posts its selected executions. `None` if the user may neither retry nor cancel
+    /// executions.
     pub(crate) fn selection_address(&self) -> Option<String> {
         let may = [REPLAY, START, CANCEL].iter().any(|it| self.may(it.call));
         may.then(|| format!("/do/selected?back={}", encoded(&self.address())))
@@ -169,7 +171,7 @@ pub(super) async fn posted(visitor: &Visitor) -> Result<Reply, PageError> {
     })
 }
 
-/// The step for an execution, or why it is skipped.
+/// Chooses the action that retries or cancels an execution in its current state, or returns the reason for skipping it.
 fn choose(execution: &Execution, is_cancel: bool) -> Result<SelectionStep, &'static str> {
     match execution.state {
         state if is_cancel && state.is_final() => Err("it has already finished"),
@@ -208,7 +210,7 @@ async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> SelectionRow {
     row
 }
 
-/// Performs the step that `item` names, in the form `step/tenant/id`.
+/// Performs one confirmed action on an execution. `item` has the form `action/tenant/id`.
 async fn run_step(visitor: &Visitor, item: &str, sent: &FormValues) -> SelectionRow {
     let (name, item) = item.split_once('/').unwrap_or_default();
     let mut row = SelectionRow::of(item);

@@ -23,7 +23,7 @@ const STATES: [&str; 6] = [
 #[derive(Template)]
 #[template(path = "batch_progress.html")]
 struct Progress {
-    /// Each segment's CSS class, start and length, measured in batch members.
+    /// Each segment's CSS class, start and length. The unit is one job of the batch.
     segments: Vec<(&'static str, u64, u64)>,
     finished: u64,
     total: u64,
@@ -109,13 +109,13 @@ struct BatchPage<'a> {
     f: &'a Layout,
     it: Batch,
     list: PagedList<BatchMember>,
-    /// The states that the members are filtered by.
+    /// The state filter for the list of the batch's jobs.
     state: &'a str,
     actions: [Button; 3],
 }
 
 impl BatchPage<'_> {
-    /// Each count with its name, and the filter that lists its members.
+    /// The summary tiles of a batch's page. Each has a label, the state filter that lists its jobs, and their number.
     fn tiles(&self) -> Vec<(&'static str, &'static str, u64)> {
         let counts = &self.it.counts;
         let mut tiles = vec![
@@ -144,7 +144,8 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, id: &str) -> Result<Rep
     let it: Batch = visitor.get(&path, &[]).await?;
     let list = list(visitor, &format!("{path}/members"), &["state"], &[]).await?;
     let has_ended = it.ended_at.is_some();
-    // A run on every host is retried as a new run, so it must have ended.
+    // A batch that runs a schedule on every host can be retried only after it has ended, because the retry starts a new
+    // run.
     let can_retry = it.counts.failed + it.counts.missed > 0
         && it.state != "cancelled"
         && (has_ended || it.schedule_id.is_none());

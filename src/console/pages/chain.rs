@@ -1,4 +1,4 @@
-//! Draws a chain of schedules, with each schedule's state in one run.
+//! Draws a chain of schedules, and shows each schedule's state in the selected run of the chain.
 //!
 //! Schedules are HTML boxes in columns, so that they stack on a phone. Only the arrows behind them are SVG.
 
@@ -18,12 +18,13 @@ const WIDTH: usize = 216;
 const HEIGHT: usize = 96;
 const COLUMN_GAP: usize = 48;
 const ROW_GAP: usize = 16;
-/// The number of runs in the run selector. The API finds a manual run only among a schedule's last ten runs.
+/// The number of runs in the run selector. Manual runs are limited by `MANUAL_RUNS`, because the API finds them only
+/// among a schedule's last ten runs.
 const RUNS: &str = "30";
 const MANUAL_RUNS: usize = 10;
 
 pub(super) struct ChainDiagram {
-    /// The schedules by depth.
+    /// The schedules, in one column for each depth in the chain.
     pub(super) columns: Vec<Vec<ChainedSchedule>>,
     /// An SVG path with an arrow from each parent to its child.
     pub(super) arrows: String,
@@ -166,7 +167,8 @@ fn arrow(Point { x: left, y: top }: Point, Point { x: to_x, y: to_y }: Point) ->
     format!("{path}{}m-7 -4l7 4l-7 4", curve(last_gap, y, to_y))
 }
 
-/// The line under a schedule's state: what it waits for, why it did not succeed, or else its parents.
+/// The text shown under a schedule's state in the diagram: what it waits for, why it did not succeed, or else the
+/// schedules that it runs after.
 pub(super) fn note(it: &ChainedSchedule) -> String {
     let parents = it.blocked_by.join(", ");
     match it.reason.as_deref().filter(|reason| *reason != "completed") {
@@ -178,7 +180,7 @@ pub(super) fn note(it: &ChainedSchedule) -> String {
     }
 }
 
-/// A schedule's rule in a few words, also if it runs after other schedules or on every host.
+/// Summarises when a schedule runs, including whether it runs after other schedules or on every host.
 pub(super) fn rule_in_short(schedule: &Schedule) -> String {
     let rule = match &schedule.after_schedules {
         Some(parents) => format!("after {}", parents.join(", ")),

@@ -24,8 +24,8 @@ pub(super) struct TenantRows<T> {
     pub(super) more: Option<String>,
 }
 
-/// The tenants to show, and the URL of their next page. That is just `tenant` or, if it is empty, the requested page of
-/// all tenants.
+/// Returns the tenants to show, and the URL of the next page of tenants. If `tenant` is empty, they are the requested
+/// page of all tenants. Otherwise only `tenant` is shown.
 pub(super) async fn tenants(
     visitor: &Visitor,
     tenant: &str,
@@ -65,7 +65,8 @@ fn next_page(visitor: &Visitor, cursor: &str) -> String {
     )
 }
 
-/// Reads `list` with `filters`. An invalid filter gives an empty list and the reason, so that the page keeps its form.
+/// Reads the rows of `list` that match `filters`. An invalid filter gives an empty list and an error message, so that
+/// the page can still show its filter form.
 pub(super) async fn list<T: DeserializeOwned>(
     visitor: &Visitor,
     tenant: &str,
@@ -79,7 +80,8 @@ pub(super) async fn list<T: DeserializeOwned>(
         .to_string();
     let query = match (tenant, cursor) {
         ("", _) => [filters, &[("page_size", &share)]].concat(),
-        // Send only the cursor, which contains the filters. A relative time such as "24h" would no longer match them.
+        // Do not repeat the filters, because the pagination cursor contains them. A relative time such as "24h" would
+        // now resolve to a different value, which the API would reject.
         (_, Some(cursor)) => vec![("cursor", cursor), ("page_size", ROWS)],
         (_, None) => [filters, &[("page_size", ROWS)]].concat(),
     };

@@ -33,8 +33,8 @@ pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Re
         true => None,
         false => visitor.try_get(&format!("{path}:explain"), &[]).await,
     };
-    // A token that may not read payloads gets the basic view. Requesting its log anyway would add a denial to the audit
-    // log.
+    // A token that may not read payloads gets `View::Basic`, and may not read logs either. Requesting the log anyway
+    // would add a denial to the audit log.
     let log = if visitor.is_refresh()
         || it.each.is_some()
         || (it.state.is_final() && it.attempts.is_empty())

@@ -12,7 +12,7 @@ use super::{PagedList, of_tenant, render};
 use crate::layout::{Button, Layout};
 use crate::visitor::{PageError, Visitor};
 
-/// The size of the grid. A run's own page lists all of its hosts.
+/// The number of runs and hosts in a schedule's grid of outcomes. A run's own page lists all of its hosts.
 const GRID_RUNS: &str = "12";
 const GRID_HOSTS: usize = 50;
 
@@ -30,7 +30,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageEr
         false => None,
     };
     let has_all_tenants = own.is_none_or(|token| token.tenants.is_none());
-    // Every tenant lists the shared hosts, but the page shows each once.
+    // A host that serves all tenants appears in each tenant's list. Show it only once.
     let mut shared = BTreeSet::new();
     let rows = |part: TenantRows<Host>| {
         let row = |host: Host| {
@@ -62,9 +62,9 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageEr
 
 /// The outcome on each host in the latest runs of a schedule.
 pub(super) struct HostRunGrid {
-    /// Newest first.
+    /// The runs that form the grid's columns, newest first.
     pub(super) runs: Vec<Batch>,
-    /// Each host with its member in each run. Hosts with recent problems come first.
+    /// Each host's name, with its job in each of `runs`. Hosts with recent problems come first.
     pub(super) rows: Vec<(String, Vec<Option<BatchMember>>)>,
     /// The number of hosts omitted from the grid.
     pub(super) left_out: usize,
@@ -108,7 +108,7 @@ impl HostRunGrid {
     }
 }
 
-/// The date without its year, and the time of day, of a run.
+/// The heading of a run's column: its date without the year, and its time of day.
 pub(super) fn column_title(run: &Batch) -> (String, String) {
     let at = run
         .nominal_at

@@ -19,11 +19,11 @@ const TAIL_BYTES: &str = "65536";
 #[template(path = "log.html")]
 pub(super) struct LogFragment {
     html: String,
-    /// The address of the part that follows; `None` if the log is complete.
+    /// The URL of the next part of the log, or `None` if the log is complete.
     next: Option<String>,
-    /// The next part already has output.
+    /// Whether more output is already available after this part.
     has_more: bool,
-    /// This part replaces the unfinished last line of the parts before it.
+    /// Whether this part of the log overwrites the last line already shown, as a progress bar does.
     redraws: bool,
     /// Earlier output of this attempt is not shown.
     pub(super) is_tail: bool,
@@ -32,7 +32,7 @@ pub(super) struct LogFragment {
 }
 
 impl LogFragment {
-    /// The log as the execution's page shows it at first.
+    /// Reads the part of the log that is shown when the execution's page loads.
     pub(super) async fn first(
         visitor: &Visitor,
         tenant: &str,
@@ -55,7 +55,8 @@ impl LogFragment {
         query.extend(attempt.map(|attempt| ("attempt", attempt)));
         let page: LogPage = visitor.get(&api_path(tenant, id), &query).await?;
 
-        // The address of the next part carries the attempt and the colours that this part ends with.
+        // Continue with the attempt number and colours at which the previous part of the log ended. The URL carries
+        // both.
         let mut shown = visitor.param("shown").and_then(|text| text.parse().ok());
         let mut terminal = TerminalRenderer::resume(visitor.param("style").unwrap_or_default());
         terminal.after_return = visitor.param("redraw") == Some("true");
@@ -98,9 +99,9 @@ fn api_path(tenant: &str, id: &str) -> String {
     of_tenant(tenant, &format!("executions/{}/logs", encoded(id)))
 }
 
-/// With a cursor, shows the output after it. Without one, downloads the raw log.
+/// Shows the log output after the parameter `cursor`. Without that parameter, downloads the raw log.
 ///
-/// It does not wait for output: a page that waits would take one of the server's slots for short requests.
+/// It does not wait for output, because a waiting page would occupy one of the server's slots for short requests.
 pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, PageError> {
     if let Some(cursor) = visitor.param("cursor") {
         return render(&LogFragment::read(visitor, tenant, id, &[("cursor", cursor)]).await?);

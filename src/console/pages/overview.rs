@@ -24,7 +24,7 @@ struct OverviewPage<'a> {
     /// `None` if no leader responded.
     overview: Option<Overview>,
     upcoming: Vec<Upcoming>,
-    /// The tenant that was selected among several; otherwise empty.
+    /// The selected tenant. Empty if none is selected, or if the user can access only one.
     scope: &'a str,
     /// The summary tiles: label, URL of the matching list, and count.
     tiles: Vec<(&'static str, String, u64)>,
@@ -46,7 +46,8 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
         let is_own = |it: &Concern| it.tenant.as_deref().is_none_or(|owner| owner == scope);
         overview.concerns.retain(is_own);
     }
-    // Only a token for the whole cluster gets `hour`. A denied request would go to the audit log.
+    // Request the cluster's totals only if the token may read them, because a denial would go to the audit log. Only
+    // such tokens get the overview's field `hour`.
     let sees_cluster = overview.as_ref().is_none_or(|it| it.hour.is_some());
     let counts = match tenant.as_str() {
         "" if sees_cluster => {
@@ -80,7 +81,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
     })
 }
 
-/// Returns the total numbers of schedules, open executions and running executions of these tenants.
+/// Returns the total numbers of schedules, unfinished executions and running executions of these tenants.
 async fn usage(visitor: &Visitor, tenants: &[String]) -> Option<[u64; 3]> {
     if visitor.has_token() {
         // Usage covers all queues, so it would not match the lists that a token limited to some queues can see.

@@ -1,4 +1,5 @@
-//! Renders the list of plans, and the page with one plan's changes and approvals.
+//! Renders the list of plans (sets of changes computed from manifests), and the page with one plan's changes and
+//! approvals.
 
 use askama::Template;
 use punctual_api::reply::Reply;

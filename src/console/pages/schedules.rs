@@ -399,7 +399,7 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         .collect()
 }
 
-/// `{"a":1,"b":null}` as `a: 1`, with a line for each field.
+/// Formats a JSON object with one line for each non-null field: `{"a":1,"b":null}` becomes `a: 1`.
 fn brief(json: &Json) -> String {
     let members: std::collections::BTreeMap<String, Json> = match serde_json::from_str(json.text())
     {

@@ -19,13 +19,13 @@ const ATTEMPT_SECONDS: u64 = 600;
 /// Maximum length of the return URL. Browsers drop cookies above 4 KiB.
 const RETURN_BYTES: usize = 2_048;
 
-/// Each attempt has its own cookie, so that two tabs can sign in at once.
+/// The name of the cookie for one sign-in attempt. Each attempt has its own, so that two tabs can sign in at once.
 fn cookie_name(visitor: &Visitor, state: &str) -> String {
     let part = state.get(..8).unwrap_or_default();
     format!("{}-sso-{part}", name_of(visitor.cluster()))
 }
 
-/// Sends the browser to the provider.
+/// Starts a sign-in by redirecting the browser to the identity provider.
 pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, PageError> {
     let reply = visitor
         .call_as(Credential::None, "GET", "/v1/sso", &[], Default::default())
@@ -60,11 +60,12 @@ fn attempt_of(visitor: &Visitor, state: &str) -> Option<(SignInAttempt, String)>
     (attempt.state(None) == state).then(|| (attempt, to.unwrap_or_else(|| "/".to_owned())))
 }
 
-/// Handles the provider's response.
+/// Handles the browser's return from the identity provider.
 pub(crate) async fn callback(visitor: &Visitor) -> Result<Reply, PageError> {
     let state = visitor.param("state").unwrap_or_default();
     if let Some(port) = loopback_port(state).filter(|_| visitor.api().login_issuer().is_some()) {
-        // `punctual login` started this attempt. The code is useless without the verifier that it holds.
+        // `punctual login` started this sign-in, so redirect to its local port. That is safe, because the authorization
+        // code is useless without the CLI's PKCE verifier.
         let names = ["state", "code", "error", "error_description"];
         let pair = |name: &&str| Some(format!("{name}={}", encoded(visitor.param(name)?)));
         let query: Vec<String> = names.iter().filter_map(pair).collect();

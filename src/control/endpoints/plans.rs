@@ -230,7 +230,8 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .rev()
         .filter(|plan| wanted.is_none_or(|name| name == plan.frozen.collection));
     let keyed = plans.map(|plan| (descending(plan.revision.number()), plan));
-    // Only the plans of this page are given an outcome, because that reads their collections.
+    // Compute the health outcome only for the plans on this page, because that reads all resources in each plan's set
+    // of manifests.
     let start = query.position.as_deref().unwrap_or_default();
     let (keys, page): (Vec<_>, Vec<_>) = keyed
         .filter(|(key, _)| key.as_bytes() > start)

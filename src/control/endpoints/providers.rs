@@ -194,7 +194,7 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         _ => None,
     };
     let reader = &api.state(&call);
-    // An abandoned deletion leaves no resource.
+    // Abandoning a deletion removes the resource's row, so fall back to the row from before the request.
     let spec = reader.registry().resource(&before.name)?.unwrap_or(before);
     let mut health = HealthReader {
         reader,

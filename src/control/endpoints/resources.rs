@@ -233,8 +233,8 @@ async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     page_of(&query, all)
 }
 
-/// Tests a policy against recent plans. Each plan is evaluated as of its creation time, but against the current content
-/// of its collection.
+/// Tests a policy against recent plans. Each plan is evaluated as of its creation time, but against the resources that
+/// its set of manifests has now.
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: v1::TestPolicy = call.body()?;
     let mut issues = ValidationErrors::default();

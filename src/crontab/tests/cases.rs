@@ -24,7 +24,7 @@ fn cases() -> Vec<Value> {
         .collect()
 }
 
-/// Calls `read` with the same expression check that `import crontab` uses.
+/// Calls `read` with the function that `import crontab` uses to validate cron expressions.
 fn with_calendar<T>(read: impl FnOnce(&Check<'_>) -> T) -> T {
     let zones = ZoneData::bundled();
     read(&|cron, zone| {

@@ -25,7 +25,7 @@ const STATES: &[&str] = &[
     "cancelled",
     "expired",
 ];
-/// Maximum page size in the full view, where each batch can list thousands of hosts.
+/// Maximum page size with `view=full`, where each batch can list thousands of hosts.
 const FULL_PAGE_MAX: usize = 20;
 
 pub(super) fn routes() -> Vec<Route> {

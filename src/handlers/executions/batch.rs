@@ -23,7 +23,8 @@ use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
-/// Reading more executions back than this would hold up the other requests of a serving thread.
+/// If a response needs more executions than this, they are read on a blocking thread, so that other requests are not
+/// delayed.
 const INLINE_READS_MAX: usize = 100;
 
 type ItemResult = Result<Option<WriteResult>, Error>;
@@ -33,8 +34,8 @@ struct ResultOptions {
     executions: bool,
     /// For each item, whether it was submitted with the settings of the previous one. Empty without `Prefer: compact`.
     alike: Vec<bool>,
-    /// Whether to mark replayed items. Only set if items have their own keys, because a batch retried under one key
-    /// must get an identical response.
+    /// Whether to mark the items whose result was stored by an earlier request. Only set if items have their own
+    /// idempotency keys, because a batch retried under one key must get an identical response.
     replays: bool,
 }
 
@@ -81,7 +82,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     );
     let is_full = call.request.prefers("return=representation");
     let traceparents = body.traceparents.unwrap_or_default();
-    // A dry run shows no ids, so its items could not be told apart.
+    // A compact response lists similar items only by id. A dry run shows no ids, so it is never compact.
     let alike = match is_full && call.request.prefers("compact") && call.dry_run.is_none() {
         true => alike(&mut body.items, &traceparents),
         false => Vec::new(),
@@ -95,7 +96,8 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &purposes,
     )
     .await?;
-    // Checked only now, because reading the state waits for any entry that is being applied.
+    // Check that the tenant exists only if every item failed, because reading the state waits for any Raft entry that
+    // is being applied.
     if results.iter().all(Result::is_err) {
         tenant_no(&api.replica.memory(), &tenant)?;
     }
@@ -141,7 +143,8 @@ fn check_lengths(body: &v1::SubmitBatch) -> Result<(), Error> {
     issues.finish()
 }
 
-/// Fails the whole request if its batch rejected every item, so that a caller who checks only the status notices.
+/// Fails the whole request if every item was rejected because the target batch is closed, so that a caller who checks
+/// only the HTTP status notices.
 fn check_batch_is_open(results: &[ItemResult]) -> Result<(), Error> {
     let is_closed =
         |result: &ItemResult| matches!(result, Err(error) if error.code == Code::BatchClosed);

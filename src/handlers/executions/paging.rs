@@ -1,4 +1,5 @@
-//! Pages through executions as one list: first the open ones, then the finished ones, each with the newest id first.
+//! Pages through executions as one list: first the unfinished ones, then the finished ones, each with the newest id
+//! first.
 
 use crate::range_filter;
 use punctual_api::cursor::ListQuery;
@@ -13,12 +14,12 @@ use punctual_validate::convert::filters::{group_of, label_of};
 use punctual_validate::convert::operation::operation_of;
 use punctual_validate::problem::Error;
 
-/// The first byte of a cursor position among the open executions.
+/// The first byte of a pagination position that points into the unfinished executions.
 const OPEN: u8 = b'o';
-/// The first byte of a cursor position among the finished executions.
+/// The first byte of a pagination position that points into the finished executions.
 const FINAL: u8 = b'f';
 
-/// Reads the open and then the finished executions as one filtered list.
+/// Reads the unfinished and then the finished executions as one filtered list.
 pub(super) struct ExecutionPager<'a> {
     pub(super) listing: &'a ListReader,
     pub(super) tenant: TenantNo,
@@ -111,7 +112,8 @@ pub(super) fn listing_for(
             .and_then(|row| row.label_index.as_ref()?.labels.get(name));
         state == Some(&LabelState::Ready)
     };
-    // Check before and after taking the snapshot, because the index may change in between.
+    // Check that the label's index is complete both before and after taking the snapshot, because the index may change
+    // in between.
     let label = label
         .and_then(|(name, value)| Some((name, value?)))
         .filter(is_ready);

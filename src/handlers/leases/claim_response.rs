@@ -1,6 +1,7 @@
-//! Writes the response to a claim, with each lease's batch and the results of its parents.
+//! Builds the response to a worker's request for jobs. Adds each job's batch, and the results of the jobs that it
+//! depends on (its parents).
 //!
-//! Invariant: a lease without parents or a batch causes no read here.
+//! Invariant: a job without parents or a batch causes no read here.
 
 use punctual_api::Api;
 use punctual_api::reply::Reply;
@@ -11,7 +12,7 @@ use punctual_validate::convert::result::result_out;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, Json, limits, v1};
 
-/// The number of parent executions that must be read to respond with these leases.
+/// Counts the executions that the granted jobs depend on. Each must be read to put its result in the response.
 pub(super) fn parent_count(granted: &[Granted]) -> usize {
     let of = |row: &Execution| {
         row.awaited
@@ -22,7 +23,8 @@ pub(super) fn parent_count(granted: &[Granted]) -> usize {
     granted.iter().map(|granted| of(&granted.execution)).sum()
 }
 
-/// Adds batches and parent results to a claim response. `granted` has one item for each lease in `answer`.
+/// Builds the response to a claim, adding each job's batch and the results of the jobs that it depends on. `granted`
+/// has one item for each lease in `answer`.
 pub(super) fn reply(
     api: &Api,
     mut answer: v1::ClaimResult,
@@ -35,7 +37,8 @@ pub(super) fn reply(
     Reply::json(200, &answer)
 }
 
-/// Adds a lease's batch and parent results. `bytes_left` is the response's remaining space for parent results.
+/// Adds to a lease its job's batch, and the results of the jobs that it depends on. `bytes_left` is the response's
+/// remaining space for such results.
 fn add_links(
     api: &Api,
     lease: &mut v1::Lease,
@@ -57,7 +60,8 @@ fn add_links(
         lease.batch = found.map(|(batch, tenant)| Box::new(batch_out(&batch, &tenant.id)));
     }
     for parent in reader.parent_results(row)? {
-        // Workers that do not know `expired` must not take the missing result for `null`.
+        // Also mark an expired result as `truncated`. Otherwise workers that do not know the field `expired` would read
+        // the result as `null`.
         let expired = parent.state.is_none();
         let truncated = expired || parent.truncated || parent.result.len() > *bytes_left;
         let (mut result, mut result_types) = (Json::null(), None);

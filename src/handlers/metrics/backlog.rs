@@ -5,7 +5,8 @@ use punctual_base::time::Timestamp;
 use punctual_model::policy::PauseInfo;
 use punctual_state::memory::MemoryState;
 
-/// Running executions, plus the ready ones that no pause or `max_leased` of the queue, a tenant or the cluster holds back.
+/// Counts a queue's running executions, plus the ready ones that could start now. Takes into account the pauses and
+/// `max_leased` limits of the queue, its tenants and the cluster.
 pub(super) fn slots_wanted(memory: &MemoryState, no: QueueNo, now: Timestamp) -> u64 {
     let Some(queue) = memory.queues.get(&no) else {
         return 0;

@@ -83,7 +83,8 @@ fn add_limit(field: &mut Map<String, Value>, row: &Bound) {
     } else if is("array") {
         ("minItems", "maxItems")
     } else if is("string") {
-        // The limit is in bytes. It also holds for characters, because each takes at least one byte.
+        // The server limits bytes, but JSON Schema counts characters. The maximum is still valid, because each
+        // character takes at least one byte.
         ("minLength", "maxLength")
     } else {
         // JSON Schema cannot express a range for duration strings, so put it in the description.

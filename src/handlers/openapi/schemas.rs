@@ -99,7 +99,8 @@ pub(super) fn patch_of(name: &str) -> String {
     format!("{name}Patch")
 }
 
-/// Rewrites the schemas so that the invariants in the module documentation hold.
+/// Rewrites the derived schemas so that they are accurate and client generators can read them. The module documentation
+/// lists the rules.
 pub(super) fn normalize(schemas: &mut Map<String, Value>, uses: &SchemaUsage) {
     for (name, schema) in schemas.iter_mut() {
         walk(schema, &mut unwrap_single_member);
@@ -129,7 +130,7 @@ pub(super) fn normalize(schemas: &mut Map<String, Value>, uses: &SchemaUsage) {
     add_warnings(schemas);
 }
 
-/// Describes the optional field that `Reply::with_warnings` adds to these responses.
+/// Adds the optional field `warnings` to the schemas of the responses that can have it.
 fn add_warnings(schemas: &mut Map<String, Value>) {
     let warnings = serde_json::json!({
         "type": "array",
@@ -206,8 +207,8 @@ fn mark_status(name: &str, schema: &mut Value) {
     }
 }
 
-/// Returns `roots` and all schemas that they reference, directly or indirectly. Skips the parts for which `counts` is
-/// false.
+/// Returns `roots` and all schemas that they reference, directly or indirectly. Skips nested schemas for which the
+/// predicate `counts` returns false.
 fn referenced(
     schemas: &Map<String, Value>,
     roots: &BTreeSet<String>,

@@ -18,10 +18,12 @@ use punctual_wire::{Concern, ConcernObject};
 const LIVE_FOR: Millis = Millis::minutes(2);
 /// The leader updates the time of a worker's last request at most this often.
 const SEEN_EVERY: Millis = Millis::secs(1);
-/// The number of a host's most recently seen workers that are compared with all its other workers.
+/// To detect machines that share a host name, this many of the host's most recently seen workers are compared with all
+/// its other workers.
 const WORKERS_COMPARED: usize = 8;
 
-/// Batches that cannot submit a follow-up, replay a member or start a host.
+/// Lists the batches that are stuck because they cannot submit a follow-up job, rerun one of their jobs, or start the
+/// job for a host.
 pub(super) fn blocked_batches(api: &Api, rights: &Rights) -> Result<Vec<Concern>, Fault> {
     let tenants: Vec<_> = {
         let state = api.replica.memory();
@@ -92,8 +94,9 @@ fn are_in_conflict(one: &KnownWorker, other: &KnownWorker) -> bool {
         && !is_one_machine(one.worker.as_str(), other.worker.as_str())
 }
 
-/// Compares worker ids of the form `HOSTNAME-PID-RANDOM`, with or without the suffix `.BOOT_ID`. Clones of a machine share its
-/// host name, and its containers share its boot id. An id of another form stands for a machine of its own.
+/// Whether two worker ids come from the same machine. Ids have the form `HOSTNAME-PID-RANDOM`, with an optional suffix
+/// `.BOOT_ID`. Clones of a machine share its host name, and its containers share its boot id. An id of another form
+/// counts as a separate machine.
 fn is_one_machine(one: &str, other: &str) -> bool {
     fn machine(id: &str) -> (&str, Option<&str>) {
         let parsed = id.rsplit_once('-').and_then(|(rest, random)| {

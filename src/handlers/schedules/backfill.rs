@@ -1,4 +1,4 @@
-//! Handles the endpoint that starts a backfill of one schedule or of a chain.
+//! Handles the endpoint that starts a backfill, which runs a schedule or a chain of schedules for a past time range.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,7 +92,7 @@ pub(super) async fn start(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     started_reply(&api, &call, &done.await?, found)
 }
 
-/// Rejects a backfill of a chained schedule without its parents.
+/// Rejects backfilling a schedule on its own if it runs after other schedules, because it has no times of its own.
 fn check_has_times(row: Schedule) -> Result<Schedule, Error> {
     let Some(parent) = row.spec.rule.parent_ids().first() else {
         return Ok(row);
@@ -141,8 +141,8 @@ fn chain_of(api: &Api, call: &Call, named: Schedule) -> Result<Vec<Schedule>, Er
     Ok(found.into_values().collect())
 }
 
-/// Rejects a `skip_succeeded` range that is older than the retained history, because its successful times would run
-/// again.
+/// Rejects a backfill with `skip_succeeded` that starts before the retained history. Older successes are no longer
+/// recorded, so they would run again.
 fn check_successes_are_kept(
     memory: &MemoryState,
     row: &Schedule,
@@ -169,7 +169,7 @@ fn check_successes_are_kept(
     issues.finish()
 }
 
-/// Counts the times that a backfill would run. Blocks on the disk.
+/// Counts the scheduled times that a backfill would run. Does blocking disk reads.
 fn count_backfill(
     api: &Api,
     tenant: TenantNo,

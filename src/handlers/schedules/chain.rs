@@ -20,7 +20,7 @@ use punctual_validate::convert::schedule::occurrence_row_out;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
 
-/// Maximum number of a schedule's newest open executions that are searched for a run.
+/// Maximum number of a schedule's newest unfinished executions that are searched for the requested run of the chain.
 const OPEN_SEARCHED: usize = 100;
 
 pub(super) fn route() -> Route {
@@ -100,7 +100,7 @@ impl ChainReader<'_> {
         }
     }
 
-    /// The latest run of the schedule that `id` takes its times from.
+    /// The latest run of the chain's root schedule, which determines when the schedule `id` runs.
     fn latest_run(&self, id: &ScheduleId) -> Result<Option<ChainRun>, Error> {
         let (mut top, mut next) = (None, Some(id.clone()));
         for _ in 0..limits::CHAIN_SHOWN.max {
@@ -155,7 +155,7 @@ impl ChainReader<'_> {
         Ok(chain)
     }
 
-    /// The children of `id` that the caller can access, except those in `seen`.
+    /// The schedules that run directly after `id` and that the caller can access, except those in `seen`.
     fn children(
         &self,
         id: &ScheduleId,
@@ -179,8 +179,8 @@ impl ChainReader<'_> {
         run: &ChainRun,
     ) -> Result<(), Error> {
         let open = status.open.iter().rev().take(OPEN_SEARCHED);
-        // Search the recent outcomes for manual runs. The history indexes them by trigger time, which differs along a
-        // chain.
+        // Look for a manual run in the schedule's recent outcomes. The history cannot be used: it indexes manual runs
+        // by trigger time, which differs for each schedule in a chain.
         let manual = status
             .recent
             .iter()
@@ -228,7 +228,8 @@ impl ChainReader<'_> {
     }
 }
 
-/// A skipped manual run is not in the occurrence history, so its cause is read from its parents' states.
+/// Marks `node` as skipped in a manual run of its chain. The history does not record such skips, so the reason is
+/// derived from the states of its parent schedules.
 fn fill_manual_skip(node: &mut wire::ChainedSchedule, join: &Join) {
     node.state = Some("skipped".to_owned());
     for (parent, state) in &join.parents {

@@ -191,9 +191,11 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .map(|max| width::to_usize(max.saturating_sub(status.created_count)));
     let most = left.map_or(count, |left| left.min(count));
     let is_over = match compiled.after_end() {
-        // An `after_end` rule lists only one occurrence, so ask the rule whether more can follow.
+        // An `after_end` rule counts from the end of each run, so only its next time is listed. Ask the rule whether
+        // more can follow.
         Some(_) => compiled.next(now).is_none(),
-        // A chained schedule has no times of its own, but it never completes.
+        // A chained schedule lists no times of its own, but it is never exhausted, because its parent schedules start
+        // it.
         None => occurrences.len() <= count && row.spec.rule.parents().is_none(),
     };
     let exhausted = is_over || left.is_some_and(|left| left <= most.min(occurrences.len()));
@@ -286,9 +288,9 @@ pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     Reply::json(200, &page.await?)
 }
 
-/// The first byte of a cursor position among the open executions. The last listed id follows it.
+/// The first byte of a pagination position that points into the unfinished executions. The last listed id follows it.
 const OPEN: u8 = b'o';
-/// The first byte of a cursor position in the occurrence history.
+/// The first byte of a pagination position that points into the history of ended occurrences.
 const ENDED: u8 = b'f';
 
 fn open_record(found: &punctual_state::reader::StoredExecution) -> Option<v1::OccurrenceRecord> {
@@ -348,7 +350,7 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let after = body.after.map_or(now, |i| i.0);
     let count = width::to_usize(count.into());
     let release = zones.release().to_owned();
-    // Offload this, because a thousand occurrences of a complex rule take milliseconds.
+    // Use a blocking thread, because computing a thousand occurrences of a complex rule takes milliseconds.
     let shown = api
         .long_read(move |_| {
             // Warnings always cover the future, even if the preview starts at another time.

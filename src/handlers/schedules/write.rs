@@ -83,8 +83,8 @@ async fn write(api: &Arc<Api>, call: &Call, put: PutRequest) -> Result<Reply, Er
     written_reply(&done, &shown_after(api, call, &tenant, &id, &done)?)
 }
 
-/// The schedule to show in the response to a write. A replayed request gets the definition that it wrote, even if that
-/// has changed since. `status` is always current.
+/// The schedule to show in the response to a write. A retried request gets the definition that it first wrote, even if
+/// that has changed since. `status` is always current.
 pub(super) fn shown_after(
     api: &Api,
     call: &Call,
@@ -102,7 +102,7 @@ pub(super) fn shown_after(
     };
     let shown = read_schedule_of(api, call, tenant, id, written);
     match (shown, &done.outcome) {
-        // The schedule has since been deleted, but a replayed request must still succeed.
+        // The schedule has since been deleted, but a retry of the original write must still succeed.
         (Err(error), Outcome::Schedule { revision, .. })
             if error.code == Code::ScheduleNotFound =>
         {
@@ -149,7 +149,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let done = actions::schedules::put_schedule(&api, &call, put).await?;
     let mut shown = shown_after(&api, &call, &tenant, &id, &done)?;
     if is_drawn && call.dry_run.is_some() {
-        // Omit the random name, because the real write will generate a different one.
+        // A dry run omits the generated schedule name, because the real write will generate a different one.
         shown.0.schedule_id = None;
     }
     written_reply(&done, &shown)

@@ -215,7 +215,7 @@ const MATRIX: &[(&str, &str)] = &[
 
 const ROLES: [&str; 5] = ["viewer", "producer", "worker", "operator", "admin"];
 
-/// Returns a node that requires tokens, and its admin token.
+/// Returns a node that requires tokens, and the secret of its admin token.
 pub(super) async fn guarded() -> (TestNode, String) {
     let node = TestNode::with_login(AuthMode::Required);
     let root = node.first_token().await;
@@ -550,7 +550,7 @@ async fn payloads_are_shown_only_where_the_token_says_so() {
         let token = created(&node, &root, &body).await;
         let mut shown = BTreeSet::new();
         for route in node.api.routes().iter() {
-            // A producer may change what it cannot read.
+            // Include `PATCH`, because a producer token may patch a schedule whose payload it cannot read.
             let is_read = route.method == "GET" || route.method == "PATCH";
             if !is_read || !route.pattern.contains("{tenant}") {
                 continue;

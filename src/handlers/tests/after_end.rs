@@ -21,7 +21,7 @@ async fn get(node: &TestNode) -> Value {
     node.ask("GET", POLL, "").await.must(200).body
 }
 
-/// The open execution of the schedule.
+/// Returns the id of the ready execution of the schedule `poll`.
 async fn open(node: &TestNode) -> String {
     let list = format!("{EXECUTIONS}?schedule=poll&state=ready");
     let answer = node.ask("GET", &list, "").await.must(200);

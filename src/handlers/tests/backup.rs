@@ -48,7 +48,7 @@ async fn a_backup_is_an_archive_of_the_announced_length_that_ends_with_its_manif
     assert_eq!(head.reply.stream, None);
 }
 
-/// Retries the request until a finished download has released its slot.
+/// Repeats the backup request until it succeeds, which needs an earlier download to free its concurrency slot.
 async fn retry_until_free(node: &TestNode) -> TestResponse {
     loop {
         let answer = node.ask("GET", CALL, "").await;

@@ -99,7 +99,7 @@ async fn a_compact_response_expands_to_the_full_one() {
     let body = json!({"items": items, "idempotency_keys": keys}).to_string();
     let prefer = [("prefer", "return=representation; compact")];
     let compact = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
-    // Replayed items are never compacted, so a retry returns the full response.
+    // A retry ignores `Prefer: compact`, so repeating the request gives the full response to compare with.
     let full = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
     let (mut left_out, mut executions) = (Vec::new(), Vec::new());
     for result in compact.body["items"].as_array().unwrap() {

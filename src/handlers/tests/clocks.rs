@@ -8,7 +8,8 @@ use punctual_base::time::Millis;
 const HOUR: i64 = 3_600_000;
 const TENANT: &str = "/v1/tenants/default";
 
-/// Shifts the wall clock by `by` milliseconds, accepts it, and waits until the cluster has adopted it.
+/// Shifts the wall clock by `by` milliseconds, tells the leader to trust the new time, and waits until the cluster has
+/// adopted it.
 pub(super) async fn set_clock(node: &TestNode, by: i64) {
     node.settled().await;
     let cluster = || node.api.replica.memory().cluster.clone();

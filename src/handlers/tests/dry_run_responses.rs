@@ -14,7 +14,8 @@ use punctual_base::time::Clock;
 
 const RATE: &str = r#"{"rate":{"count":5,"per":"1s"}}"#;
 
-/// Every write except those in [`UNCOMPARED`], ordered so that each one's prerequisites exist.
+/// The write requests to compare with their dry runs: method, path and body. Each comes after the requests that it
+/// depends on. [`UNCOMPARED`] lists the other writes.
 const WRITES: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":3}"#),
@@ -91,7 +92,7 @@ const WRITES: &[(&str, &str, &str)] = &[
         "/v1/tenants/acme/schedules/s:resume",
         r#"{"catch_up":"latest"}"#,
     ),
-    // The batch has a repeated new schedule, an existing schedule, and an invalid one.
+    // This request names one new schedule several times, then an existing schedule, and an invalid one.
     (
         "POST",
         "/v1/tenants/acme/schedules:batch",
@@ -351,8 +352,8 @@ async fn a_dry_run_of_a_pause_is_rejected_if_the_pause_would_be() {
     }
 }
 
-/// The worker, token and cluster endpoints: route id, body, and text expected in the response. `LEASE` is a placeholder
-/// for an active lease.
+/// The worker, token and cluster endpoints, whose dry runs are not compared with real writes. Each has a route id, a
+/// body, and text expected in the response. `LEASE` is a placeholder for an active lease.
 const UNCOMPARED: &[(&str, &str, &str)] = &[
     (
         "claim",

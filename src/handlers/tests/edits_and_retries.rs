@@ -63,7 +63,8 @@ async fn a_pending_jittered_occurrence_runs_and_does_not_hold_up_the_new_rule() 
     }
 }
 
-/// A pause ends at `until`, not when the leader notices it. Later occurrences are ordinary runs or misfires.
+/// A pause ends at `until`, not when the leader notices it. Occurrences after `until` run normally, or follow the
+/// misfire policy if they are late.
 #[tokio::test(start_paused = true)]
 async fn a_pause_covers_the_times_before_its_end_only() {
     for outage in [false, true] {
@@ -100,8 +101,8 @@ async fn a_pause_covers_the_times_before_its_end_only() {
     }
 }
 
-/// A retry with the same key gets the original response and revision. With the current revision, the client could
-/// overwrite someone else's change.
+/// A retry with the same idempotency key gets the original response and revision. If it got the current revision, the
+/// client could overwrite someone else's change.
 #[tokio::test(start_paused = true)]
 async fn a_retried_write_gets_its_first_response_after_other_changes() {
     let nodes = TwoNodes::two(413).await;

@@ -93,7 +93,7 @@ async fn an_idempotency_key_replays_one_body_in_one_scope() {
         .must(422);
     assert_eq!(conflict.code(), "idempotency_conflict");
     assert_eq!(&conflict.body["blocker"], id);
-    // The key was used at 08:00. It is kept for a day, rounded up to the next noon or midnight.
+    // The idempotency key was used at 08:00. It is kept for a day, rounded up to the next noon or midnight.
     let detail = conflict.body["detail"].as_str().unwrap();
     assert!(
         detail.contains("kept until 2026-03-02T12:00:00.000Z"),
@@ -384,7 +384,8 @@ async fn final_executions_are_listed_newest_first_over_their_buckets_and_deleted
             .await
             .must(201);
     }
-    // The executions end on different days, so they go into different history buckets.
+    // History is stored in buckets by end time. End the executions on different days, so that the list spans several
+    // buckets.
     for i in [3, 20, 7, 39, 11, 0] {
         node.wait(Millis::days(2));
         let answer = node
@@ -399,7 +400,7 @@ async fn final_executions_are_listed_newest_first_over_their_buckets_and_deleted
     let seen = node.pages(&cancelled, 4).await;
     let newest_first = ["e39", "e20", "e11", "e07", "e03", "e00"];
     assert_eq!(each(&seen, "execution_id"), newest_first);
-    // The list has the open executions first, then the finished ones, each exactly once at any page size.
+    // The list has the unfinished executions first, then the finished ones, each exactly once at any page size.
     let all = node.pages(COLLECTION, 17).await;
     assert_eq!(all.len(), 40);
     assert_eq!(each(&all[34..], "execution_id"), newest_first);

@@ -166,7 +166,8 @@ async fn each_end_is_one_event_with_cause_and_actor() {
     );
 }
 
-/// Each replacement adds a cancel event, so the batch's events fill several stored rows for one log entry.
+/// Each item replaces the previous one, which adds a cancel event. So one Raft entry produces more events than fit in
+/// one stored row.
 #[tokio::test(start_paused = true)]
 async fn pages_end_inside_an_entry_and_go_on_over_changes_of_retention() {
     let nodes = with_feed(3).await;

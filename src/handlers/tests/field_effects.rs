@@ -134,7 +134,8 @@ async fn every_field_of_a_claim_takes_effect() {
     nodes.cluster.pass(1_600).await;
     let shown = nodes.execution("gpu").await;
     assert_eq!(shown["attempts"][0]["outcome"], "start_unconfirmed");
-    // Reports inside a claim are applied first, and queues are served in the order listed.
+    // A claim's reports on earlier jobs are applied before it gets new jobs, and its queues are served in the order
+    // listed.
     for (id, queue) in [("late", "second"), ("early", "first")] {
         submit(&nodes, id, json!({"queue": queue})).await;
     }

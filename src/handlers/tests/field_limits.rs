@@ -62,7 +62,7 @@ fn sized(field: &Value, size: u64) -> Value {
     json!(format!("{size}ms"))
 }
 
-/// The maximum of the limit `row`, as an error message shows it.
+/// Formats the maximum value that `row` allows, as an error message shows it.
 fn greatest(field: &Value, row: &Bound) -> String {
     let is_duration = field["additionalProperties"].is_null()
         && !["integer", "number", "array", "string"]
@@ -353,7 +353,7 @@ async fn omitted_fields_get_their_documented_defaults() {
         .must(201)
         .body;
     compare(&document, "Schedule", &schedule, &[]);
-    // An omitted time zone means UTC, but stays omitted so that a warning can mention it.
+    // Skip `time_zone`. Its default is UTC, but the server leaves it unset so that it can warn about the omission.
     compare(&document, "Rule", &schedule["rule"], &["time_zone"]);
     let next = &schedule["status"]["next"];
     assert!(
@@ -379,7 +379,7 @@ async fn omitted_fields_get_their_documented_defaults() {
             .await
             .must(201)
             .body;
-        // `past` only affects the submission, and is not stored.
+        // Skip the field `past`, which only affects how a submission is validated and is not stored.
         compare(&document, "SubmitExecution", &execution, &["past"]);
     }
     let preview = node

@@ -29,7 +29,7 @@ async fn an_http_job_goes_only_to_http_workers_and_is_shown_as_written() {
     assert_eq!(made.body["requires"], json!({"zone": "a"}));
     assert_eq!(made.body.get("payload"), None);
 
-    // Writing the schedule back, with `PUT` or `PATCH`, changes nothing.
+    // Writing back the schedule that was just read, with `PUT` or `PATCH`, changes nothing.
     let read = node.ask("GET", PING, "").await.must(200).body;
     for method in ["PUT", "PATCH"] {
         let again = node.ask(method, PING, &read.to_string()).await.must(200);

@@ -1,4 +1,4 @@
-//! Tests chains, batches and runs on every host, with the real leader.
+//! Tests chained schedules, batches, and jobs that run on every host, with the real leader.
 
 mod batches;
 mod chains;
@@ -17,7 +17,7 @@ use punctual_base::feature;
 const GUIDE: &str = include_str!("../../../docs/guides/chains-and-batches.md");
 const TENANT: &str = "/v1/tenants/default";
 
-/// Two nodes at the newest feature level. Paths are relative to the tenant `default`.
+/// A two-node cluster with all features enabled. Request paths are relative to the tenant `default`.
 struct ClusterFixture(TwoNodes);
 
 impl ClusterFixture {

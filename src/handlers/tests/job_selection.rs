@@ -239,7 +239,7 @@ async fn a_new_leader_finds_aged_work_behind_a_backlog_and_in_other_tenants() {
         )
         .await;
     nodes.fail_over().await;
-    // The first claim makes the new leader load the ready queues.
+    // The first claim makes the new leader load the ready jobs from the store.
     nodes
         .good(
             &format!("POST {CLAIM}"),

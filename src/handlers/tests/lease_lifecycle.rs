@@ -499,7 +499,7 @@ async fn a_successful_execution_stays_successful_after_its_worker_is_gone() {
     }
 }
 
-/// A unique key is held while its execution is open, and not a moment longer.
+/// A unique key, which prevents duplicate jobs, is released as soon as its execution ends.
 #[tokio::test(start_paused = true)]
 async fn a_unique_key_is_free_again_when_its_crashed_holder_is_dead() {
     let nodes = TwoNodes::two(210).await;

@@ -111,7 +111,8 @@ async fn a_slot_is_held_for_as_long_as_the_work_renews_its_lease() {
     let shown = nodes
         .good("GET /v1/tenants/default/keys/k", &Value::Null)
         .await;
-    // The leader picks no more than the key's slots, so the others stay in their queue.
+    // The leader picks only as many jobs as the concurrency key allows. The others stay `ready`, instead of moving to
+    // the key's waiting list (`parked`).
     assert_eq!(
         (&shown["leased"], &shown["parked"], &shown["ready"]),
         (&json!(3), &json!(0), &json!(17))

@@ -1,4 +1,4 @@
-//! Tests the basic and full views of lists, and writing back the objects that they return.
+//! Tests lists with `view=basic` and `view=full`, and sending the listed objects back in write requests.
 
 use serde_json::{Value, json};
 
@@ -97,7 +97,8 @@ async fn a_full_item_is_written_back_unchanged_and_copied_to_another_cluster() {
     let again = node.ask("POST", BATCH, &batch).await.must(200);
     assert_eq!(again.body["items"][0]["outcome"], "unchanged");
 
-    // Another cluster ignores the revision: the first write creates the schedule, and a second one changes nothing.
+    // A schedule can be copied to another cluster despite its `revision` field. The first write creates it, and a
+    // second one changes nothing.
     for (method, target, body) in [("PUT", DAILY, &full), ("POST", BATCH, &batch)] {
         let other = TestNode::leading();
         other.ask("PUT", "/v1/queues/q", "{}").await.must(201);

@@ -178,7 +178,7 @@ async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
     let mut back = of("back");
     back["delay_ms"] = json!(3_600_000);
     nodes.report("w", "release", &[back]).await;
-    // The lease of `gone` runs out.
+    // Wait until the lease on the job `gone` expires.
     nodes.cluster.pass(15_000).await;
     let page = async |node| {
         let answer = nodes.ask(node, "GET", "/metrics", &Value::Null).await;

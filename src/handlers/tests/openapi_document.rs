@@ -82,7 +82,7 @@ async fn every_field_of_every_type_says_what_it_means() {
     for (name, schema) in document["components"]["schemas"].as_object().unwrap() {
         let properties = schema["properties"].as_object();
         for (field, property) in properties.into_iter().flatten() {
-            // An optional reference has its description inside the `oneOf` or `anyOf`.
+            // An optional field that references another schema has its description inside the `oneOf` or `anyOf`.
             let inside = ["oneOf", "anyOf"].map(|key| property[key].as_array());
             let mut said = inside
                 .into_iter()
@@ -238,7 +238,8 @@ async fn the_docs_page_loads_nothing_from_elsewhere() {
     assert_eq!(node.ask("GET", "/", "").await.header("location"), "/docs");
 }
 
-/// Checks the methods that `clients/generate` writes. The check is skipped if python3 is not installed.
+/// Checks that the client libraries' generated methods match the OpenAPI document. The check is skipped if python3 is
+/// not installed.
 #[tokio::test]
 async fn the_calls_of_the_clients_are_those_of_the_document() {
     let file = tempfile::NamedTempFile::new().unwrap();

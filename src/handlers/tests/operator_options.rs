@@ -1,5 +1,5 @@
-//! Tests options that need feature level 3: backfilling gaps, deleting a schedule with its open jobs, dead letter
-//! limits, and filters in audit records.
+//! Tests options for operators: backfilling only the times that have not succeeded, deleting a schedule with its
+//! unfinished jobs, dead letter limits, and filters in audit records.
 
 use punctual_base::feature;
 use serde_json::{Value, json};

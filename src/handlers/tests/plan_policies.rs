@@ -1,4 +1,5 @@
-//! Tests the policies and approvals of plans. The clock starts on a Sunday at 08:00 UTC.
+//! Tests the policies and approvals that a plan (a set of changes computed from manifests) must pass. The clock starts
+//! on a Sunday at 08:00 UTC.
 
 use serde_json::{Value, json};
 

@@ -60,7 +60,7 @@ impl TestUser {
             .await
     }
 
-    /// Creates a plan, and returns the response body: the plan or an error.
+    /// Asks the API to plan the changes that `manifests` need. Returns the response body: the plan or an error.
     pub(super) async fn plan(&self, manifests: Value, flags: &[&str]) -> Value {
         let body = json!({"collection": "c", "manifests": manifests});
         self.ask(
@@ -74,7 +74,7 @@ impl TestUser {
         .body
     }
 
-    /// Sends the action `verb` for a plan. Returns the plan's new status, or the error code.
+    /// Requests an action on a plan, such as `approve` or `apply`. Returns the plan's new status, or the error code.
     pub(super) async fn decide(&self, verb: &str, plan: &Value) -> String {
         let id = plan["plan_id"]
             .as_str()

@@ -1,5 +1,5 @@
-//! Tests managing schedules at external providers, using a fake provider and worker. This file covers plans, their
-//! steps, and the conditions that block steps.
+//! Tests managing jobs in external schedulers (providers), using a fake provider and worker. This file covers plans,
+//! their steps (single changes at a provider), and the conditions that block steps.
 
 mod drift;
 mod health;
@@ -30,7 +30,7 @@ fn policy(rules: Value) -> Value {
     with(json!({"kind": "Policy", "name": "p"}), "spec.rules", rules)
 }
 
-/// An in-memory provider, and the worker that applies steps to it.
+/// An in-memory external scheduler, and the worker that applies Punctual's changes to it.
 struct FakeProvider {
     admin: TestUser,
     name: &'static str,
@@ -58,7 +58,8 @@ impl FakeProvider {
         }
     }
 
-    /// Creates a provider and applies these manifests, without running any step.
+    /// Creates a fake external scheduler and applies these manifests. Its worker has not yet made any of the resulting
+    /// changes.
     async fn with(manifests: Value) -> Self {
         let site = Self::of(TestUser::admin().await, "pg").await;
         site.admin.apply(manifests, &[]).await;
@@ -99,7 +100,8 @@ impl FakeProvider {
         self.post(call, body).await
     }
 
-    /// Reports the job's observed state, and returns the write that the worker should send to the provider.
+    /// Reports the job's state in the external scheduler to Punctual. Returns the write that the worker should send to
+    /// that scheduler.
     async fn report(&self, lease: &Value, sent: Value) -> Value {
         let job = self.jobs.get(lease["payload"]["name"].as_str().unwrap());
         self.send(
@@ -111,7 +113,8 @@ impl FakeProvider {
             .take()
     }
 
-    /// Claims the next step. Returns its lease, and the write to send to the provider.
+    /// Claims the next pending change to the external scheduler. Returns its lease, and the write to send to that
+    /// scheduler.
     async fn begin(&self) -> (Value, Value) {
         let lease = self.claim("sys.step").await.expect("a step");
         let call = self.report(&lease, Value::Null).await;
@@ -147,13 +150,13 @@ impl FakeProvider {
         true
     }
 
-    /// Advances the clock by `seconds`, then runs every step that is due.
+    /// Advances the clock by `seconds`, then makes every change to the external scheduler that is due.
     async fn work(&mut self, seconds: u64) {
         self.wait(seconds);
         while self.step().await {}
     }
 
-    /// Advances the clock so that a crashed worker's lease expires and its step is ready again.
+    /// Advances the clock so that a crashed worker's lease expires, and its job can be claimed again.
     async fn lose_lease(&self, seconds: u64) {
         self.wait(seconds - 1);
         self.admin.0.settled().await;

@@ -337,7 +337,7 @@ async fn idempotency_keys_also_replay_deletions_and_updates() {
     assert_eq!(other.code(), "idempotency_conflict");
     let detail = other.body["detail"].as_str().unwrap();
     assert!(detail.contains("response was revision"), "{detail}");
-    // Queue writes do not check the key in advance, so the state machine detects this conflict.
+    // The handler for queues does not check the idempotency key in advance, so the state machine detects this conflict.
     let target = "/v1/queues/twice";
     let made = node.ask_with("PUT", target, "{}", &key).await.must(201);
     let other = node
@@ -350,7 +350,7 @@ async fn idempotency_keys_also_replay_deletions_and_updates() {
         detail.contains(&format!("revision \"{revision}\"")),
         "{detail}"
     );
-    // Rejections are not stored, so the same key may succeed later.
+    // Rejections are not stored, so a request with the same idempotency key may succeed later.
     let body = r#"{"kind":"a","queue":"small"}"#;
     node.ask("PUT", "/v1/queues/small", r#"{"max_pending":0}"#)
         .await
@@ -420,7 +420,7 @@ async fn a_cursor_is_good_for_its_own_list_only() {
     );
 }
 
-/// No page exceeds the requested size, even with open executions. Together, the pages contain each item once.
+/// No page exceeds the requested size, even with unfinished executions. Together, the pages contain each item once.
 #[tokio::test]
 async fn occurrence_history_pages_respect_the_page_size() {
     let node = TestNode::leading();

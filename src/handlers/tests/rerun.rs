@@ -60,7 +60,7 @@ async fn a_dead_letter_is_replayed_once_and_both_name_each_other() {
     let open = format!("{EXECUTIONS}/{id}:replay");
     let refused = nodes.ask(0, "POST", &open, &Value::Null).await.must(409);
     assert_eq!(refused.code(), "not_dead_lettered");
-    // A replay counts against the queue's limits like any submission.
+    // Replaying a dead letter counts against the queue's limits like any submission.
     nodes
         .good("PUT /v1/queues/q", &json!({"max_pending": 1}))
         .await;

@@ -131,7 +131,8 @@ async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
         outage(&nodes, missed).await;
         nodes.cluster.pass(10_000).await;
         let gap = missed / 1_000;
-        // `skip` still runs the occurrences of the last minute, because they are within the misfire threshold.
+        // The policy `skip` still runs the occurrences of the last minute, because they are not late enough to count as
+        // missed.
         for (policy, extra) in [("skip", 60), ("fire_latest", 1), ("fire_all", 100)] {
             let status = status(&nodes, policy).await;
             let dropped = skipped(&status, "misfire");
@@ -441,8 +442,8 @@ async fn the_same_definition_put_all_the_time_neither_delays_nor_doubles_a_tick(
     }
 }
 
-/// A one-time schedule in the past either runs once with its original scheduled time, or is rejected, as `past` says.
-/// Repeating the request changes nothing.
+/// A one-time schedule in the past either runs once with its original scheduled time, or is rejected, depending on the
+/// field `past`. Repeating the request changes nothing.
 #[tokio::test(start_paused = true)]
 async fn a_past_instant_runs_once_or_is_rejected_as_requested() {
     let nodes = TwoNodes::two(312).await;

@@ -482,7 +482,8 @@ async fn next_and_preview_return_the_same_times() {
 async fn a_write_replans_after_a_conflict_and_eventually_gives_up() {
     let node = TestNode::leading();
     created(&node).await;
-    // The second API shares no locks with the node, and its write always lands first.
+    // Simulate a competing writer with a second `Api`. It shares no locks with the node, and its write is always
+    // applied first.
     let rival = node.second_api();
     let edits = async |count: u8| {
         for n in 0..count {

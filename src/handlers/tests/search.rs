@@ -82,7 +82,7 @@ async fn a_tenants_retention_holds_where_the_queue_has_none() {
     submit(&node, "short", "q", true).await;
     submit(&node, "long", "own", true).await;
     node.wait(Millis::hours(2));
-    // Write an entry, because log time only advances with entries.
+    // Write something, because the time that retention uses advances only with new Raft entries.
     node.ask("PUT", "/v1/queues/later", "{}").await.must(201);
     assert_eq!(found(&node, "kind=a").await, "long");
 }

@@ -53,7 +53,7 @@ pub(super) struct WorkerPool {
     habits: WorkerSettings,
     begin: Instant,
     done: Mutex<Vec<CompletedJob>>,
-    /// The number of claims sent.
+    /// The number of requests for jobs that the workers have sent.
     pub(super) claims: AtomicUsize,
     running: AtomicU32,
     most: AtomicU32,

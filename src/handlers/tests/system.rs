@@ -405,7 +405,7 @@ async fn a_clock_that_nobody_confirms_is_shown_until_an_operator_accepts_it() {
         shown.body["clock"]["confirmed"].clone()
     };
     assert_eq!(confirmed().await, true);
-    // Write something first, because an unused cluster accepts any clock.
+    // Write something first, because a cluster without any writes trusts its wall clock even after a jump.
     node.ask("PUT", "/v1/queues/q", "{}").await.must(201);
     node.cluster.jump(0, 7_200_000);
     node.cluster.pass(1_000).await;

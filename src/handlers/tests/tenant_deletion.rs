@@ -1,4 +1,5 @@
-//! Tests deleting a tenant: the hold period, aborting the deletion, and the data that remains.
+//! Tests deleting a tenant: the waiting period before data is removed, aborting the deletion, and the data that
+//! remains.
 
 use serde_json::{Value, json};
 
@@ -9,7 +10,7 @@ use punctual_store::{Direction, Family, KeyRange};
 
 const T: &str = "/v1/tenants/t";
 
-/// Tenant `t` with a schedule, a key, a dead letter, a lease and 150 executions that are ready.
+/// Creates the tenant `t` with a schedule, a concurrency key, a dead letter, a lease and 150 ready executions.
 async fn with_tenant(seed: u64) -> TwoNodes {
     let nodes = TwoNodes::two(seed).await;
     let item = |n| json!({"execution_id": format!("e{n}"), "kind": "a", "queue": "q", "payload": "private", "retry": {"max_attempts": 1}});

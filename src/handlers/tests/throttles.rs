@@ -1,4 +1,5 @@
-//! Tests throttles and ramps on the cluster, tenants, queues, keys and kinds.
+//! Tests throttles (temporary limits) and gradual ramp-ups on the cluster, tenants, queues, concurrency keys and job
+//! kinds.
 
 use std::sync::Arc;
 

@@ -200,7 +200,8 @@ async fn a_rule_that_never_fires_is_rejected_and_leaves_the_old_one() {
     );
 }
 
-/// A preview resolves the cron field `H` to the same times as the real schedule of that tenant.
+/// In a cron rule, `H` stands for a hashed value that spreads the load. A preview must resolve it to the same times as
+/// the tenant's real schedule.
 #[tokio::test]
 async fn a_preview_resolves_spread_times_as_the_schedule_of_its_tenant_does() {
     let node = TestNode::leading();

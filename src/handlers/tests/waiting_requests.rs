@@ -6,8 +6,8 @@ use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes, reference};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-/// Ways to block queue `q`: the blocking request and its body, the unblocking request and its body, and the name of the
-/// grant condition.
+/// Ways to block queue `q`: the blocking request and its body, the unblocking request and its body, and the API's name
+/// for the blocking condition.
 pub(super) const BLOCKERS: &[(&str, &str, &str, &str, &str)] = &[
     (
         "POST /v1/queues/q:pause",
@@ -154,7 +154,7 @@ async fn concurrent_requests_with_one_idempotency_key_take_effect_once() {
         .must(201);
     assert!(ids.contains(&again.body["execution_id"].to_string()));
     assert_eq!(nodes.claim(0, "w", 50, 500).await.len(), 1);
-    // Likewise, triggers with the same key create one run.
+    // Likewise, manual triggers of a schedule with the same idempotency key create one run.
     nodes
         .good(
             &format!("PUT {SCHEDULES}/s"),

@@ -178,7 +178,8 @@ mod tests {
         issue(&mut made, &usual(), &old, &[&old]);
         let own = Tls::open(made.files.clone()).unwrap();
         let steps: [(_, &[_], _); 4] = [
-            // This step trusts only the new authority too early, so the files are rejected.
+            // Here the node trusts only the new authority while its own certificate is still from the old one, so it
+            // rejects the files.
             (&old, &[&new], [true, false]),
             (&old, &[&old, &new], [true, true]),
             (&new, &[&old, &new], [true, true]),

@@ -27,7 +27,7 @@ pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String>
         return read_rows(text, found);
     };
     for (date, name) in &object {
-        // Another kind of value could mean that the day is not a holiday.
+        // Require a string as the value. Anything else, such as `false`, could mean that the day is not a holiday.
         let (Some(day), Some(name)) = (day(date), name.as_str()) else {
             return Err(format!(
                 "key {:?}: expected a date and a name, such as \"2032-01-01\": \"New Year\"",
@@ -54,7 +54,8 @@ fn rows(text: &str) -> Vec<(usize, String)> {
     let mut rows: Vec<(usize, String)> = Vec::new();
     let mut is_quoted = false;
     for (number, line) in (1..).zip(text.lines()) {
-        // A line that starts with a date starts a row, so that a stray quote cannot hide it.
+        // A line that starts with a date always starts a new row, so that an unclosed quote above cannot swallow that
+        // date.
         is_quoted &= !line
             .split([',', ';', '|', '\t', ' '])
             .next()

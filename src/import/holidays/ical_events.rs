@@ -13,7 +13,7 @@ use super::ical_time::{DAY, Time, Zones, duration};
 use super::selection::{Action, Labels};
 use super::{DaySet, END, ParsedHolidays, YearlyPattern, shorten};
 
-/// The number of days in each instance of an event, by its first day.
+/// Maps the first day of each occurrence of an event to its length in days.
 type Instances = BTreeMap<i64, i64>;
 
 pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
@@ -67,10 +67,11 @@ fn start_of(event: &Component) -> Result<Time<'_>, String> {
     Time::of(event.get("DTSTART").ok_or("has no DTSTART")?)
 }
 
-/// The number of days in an event of this many seconds. `None`: it does not run from midnight to midnight.
+/// Converts an event's length from seconds to days. Returns `None` if the event does not run from midnight to midnight.
 fn whole_days(start: Time<'_>, seconds: i64) -> Option<i64> {
     let days = (seconds + DAY / 2) / DAY;
-    // A date makes an all-day event, even if its end equals the start or has a time of day.
+    // An event whose start has no time of day is an all-day event, even if its end equals its start or has a time of
+    // day.
     let ends_at_midnight = days > 0 && (0..=60).contains(&(days * DAY - seconds));
     (start.is_date || start.second == 0 && ends_at_midnight).then_some(days.max(1))
 }
@@ -121,13 +122,14 @@ impl<'a> EventReader<'a> {
         is_over(event, self.found.today, &self.budget)
     }
 
-    /// The series of an override.
+    /// If `event` replaces an occurrence of a recurring event (it has a `RECURRENCE-ID`), returns that recurring event.
     fn series_of(&self, event: &Component) -> Option<&'a Component> {
         event.get("RECURRENCE-ID")?;
         self.series.get(event.value("UID")?).copied()
     }
 
-    /// An override inherits the labels that it lacks, so that it is selected with its series.
+    /// Returns an event's name, category and description. An event with a `RECURRENCE-ID` inherits missing ones from
+    /// the recurring event that it modifies, so that filters select both.
     fn labels(&self, event: &'a Component) -> Labels {
         let text = |name| {
             let series = self.series_of(event).filter(|_| event.get(name).is_none());
@@ -144,7 +146,7 @@ impl<'a> EventReader<'a> {
         }
     }
 
-    /// The start and the number of days. `None`: it is not an all-day event.
+    /// Returns an event's start and its length in days, or `None` if it is not an all-day event.
     fn span(&self, event: &'a Component) -> Result<Option<(Time<'a>, i64)>, String> {
         let mut start = start_of(event)?;
         if let Some(Ok(series)) = self
@@ -168,7 +170,8 @@ impl<'a> EventReader<'a> {
         Ok(whole_days(start, seconds).map(|length| (start, length)))
     }
 
-    /// The event's own instances, and yearly patterns for its endless rules.
+    /// Expands an event into its occurrences, ignoring other events that replace some of them. Also returns yearly
+    /// patterns for its recurrence rules that never end.
     fn instances(
         &mut self,
         event: &'a Component,
@@ -229,7 +232,7 @@ impl<'a> EventReader<'a> {
         Ok((instances, patterns))
     }
 
-    /// The last day on which `UNTIL` lets an instance start.
+    /// The last day on which an occurrence may start, according to the recurrence rule's `UNTIL`.
     fn last_day(&self, rule: &str, start: Time<'a>) -> Result<i64, String> {
         let Some(text) = until(rule) else {
             return Ok(END);
@@ -238,7 +241,8 @@ impl<'a> EventReader<'a> {
         Ok(last.day - i64::from(!last.is_date && last.second < start.second))
     }
 
-    /// The day that an override replaces, and whether it replaces the later instances too.
+    /// Returns the day of the occurrence of `series` that `event` replaces, and whether it also replaces all later
+    /// occurrences.
     fn overridden(
         &self,
         event: &'a Component,
@@ -261,7 +265,8 @@ impl<'a> EventReader<'a> {
         }
     }
 
-    /// Removes the instances that overrides name. Returns the days from which an override replaces all later ones.
+    /// Removes the occurrences of `series` that other events replace through `RECURRENCE-ID`. Returns the days from
+    /// which such an event also replaces all later occurrences.
     fn remove_overridden(
         &self,
         series: &'a Component,
@@ -281,7 +286,8 @@ impl<'a> EventReader<'a> {
         Ok(ranges)
     }
 
-    /// The later instances that an override moves (section 3.8.4.4), as days since the instance that it names.
+    /// If `event` also replaces the later occurrences of a recurring event (RFC 5545, section 3.8.4.4), returns their
+    /// offsets in days from the occurrence that it names.
     fn later_instances(&mut self, event: &'a Component) -> Result<Vec<i64>, String> {
         let Some(series) = self
             .series_of(event)
@@ -306,7 +312,7 @@ impl<'a> EventReader<'a> {
     }
 
     fn days(&self, instances: &Instances) -> Result<DaySet, String> {
-        // Each instance's first day was counted when the instance was found.
+        // Count each occurrence's remaining days against the file's limit. Its first day was counted when it was found.
         instances
             .values()
             .try_for_each(|length| self.budget.spend(length - 1))?;

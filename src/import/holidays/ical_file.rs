@@ -8,7 +8,7 @@ use super::shorten;
 
 /// Maximum nesting depth of components.
 const DEPTH_MAX: usize = 16;
-/// The properties whose values keep their case.
+/// The free-text iCalendar properties, whose values are not converted to upper case.
 const TEXTS: [&str; 4] = ["SUMMARY", "DESCRIPTION", "CATEGORIES", "UID"];
 
 pub(super) struct Property {
@@ -29,7 +29,7 @@ impl Property {
             let value = it.val.as_ref()?.as_str().trim_matches('"');
             Some((it.key.as_str().to_owned(), value.to_owned()))
         });
-        // Keep a malformed line, so that reading its value reports it.
+        // Keep a malformed line's raw text, so that the error is reported when its value is used.
         let malformed = rest.trim_start_matches(':');
         let value = parsed.as_ref().map_or(malformed, |it| it.val.as_str());
         Self {
@@ -48,7 +48,7 @@ impl Property {
 #[derive(Default)]
 pub(super) struct Component {
     pub(super) name: String,
-    /// Sorted by name.
+    /// The component's properties, sorted by name.
     properties: Vec<Property>,
     /// The `STANDARD` and `DAYLIGHT` parts of a time zone.
     pub(super) observances: Vec<Self>,
@@ -82,7 +82,7 @@ impl Component {
         self.values(name).next()
     }
 
-    /// The items of comma-separated lists, each with its property.
+    /// Splits the comma-separated values of every property called `name`. Yields each value with its property.
     pub(super) fn items(&self, name: &'static str) -> impl Iterator<Item = (&Property, &str)> {
         self.all(name)
             .flat_map(|it| it.value.split(',').map(move |item| (it, item.trim())))

@@ -8,11 +8,11 @@ use super::ical_rules::{Budget, until};
 use super::ical_time::{DAY, Time, duration};
 use punctual_base::time::date::days_from_civil;
 
-/// The assumed length of an event whose end is unreadable.
+/// The assumed length in days of an event whose end cannot be parsed.
 const UNKNOWN_LENGTH: i64 = 366;
 
 pub(super) fn is_over(event: &Component, today: i64, budget: &Budget) -> bool {
-    // One more day covers any time zone.
+    // Add a day, so that the event is over in every time zone.
     last_day(event, budget).is_some_and(|day| day + 1 < today)
 }
 
@@ -44,7 +44,8 @@ fn last_day(event: &Component, budget: &Budget) -> Option<i64> {
     Some(last + length.unwrap_or(UNKNOWN_LENGTH))
 }
 
-/// The day that `text` names. For a mistyped date, it is the last day of the year that starts or ends it.
+/// Returns the latest day that `text` can mean. For a malformed date, that is 31 December of the year in its first or
+/// last four characters.
 fn latest_meaning(text: &str) -> Option<i64> {
     let text = text.trim_start_matches(|c: char| !c.is_ascii_digit());
     let date = text.split(['T', ' ']).next()?;

@@ -6,7 +6,7 @@ use super::DaySet;
 
 /// Maximum total number of days in all events, including their repetitions up to 2199.
 const DAYS_MAX: usize = 1_000_000;
-/// Maximum number of rules, because each is compared with every day up to 2199.
+/// Maximum number of recurrence rules in a file, because each is compared with every day up to 2199.
 const RULES_MAX: usize = 500;
 
 /// The value of a rule's `UNTIL` part.
@@ -14,7 +14,7 @@ pub(super) fn until(rule: &str) -> Option<&str> {
     rule.split(';').find_map(|part| part.strip_prefix("UNTIL="))
 }
 
-/// Counts the days and rules that a file has used.
+/// Limits the work that one iCalendar file can cause, by counting the days and recurrence rules expanded so far.
 #[derive(Default)]
 pub(super) struct Budget {
     days: Cell<usize>,
@@ -31,7 +31,8 @@ impl Budget {
         }
     }
 
-    /// The days of `rule` from `first` to `last`. The caller converts `UNTIL` to `last`, because that needs a time zone.
+    /// Lists the days from `first` to `last` that the recurrence rule matches. The caller converts `UNTIL` to `last`,
+    /// because that needs a time zone.
     pub(super) fn expand(&self, rule: &str, first: i64, last: i64) -> Result<DaySet, String> {
         self.rules.set(self.rules.get() + 1);
         if self.rules.get() > RULES_MAX {

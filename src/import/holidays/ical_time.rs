@@ -23,7 +23,7 @@ pub(super) struct Time<'a> {
     /// Seconds since midnight.
     pub(super) second: i64,
     pub(super) is_date: bool,
-    /// `None` for a date or a floating time.
+    /// The time zone's name. `None` for a plain date, or for a time that names no zone.
     zone: Option<&'a str>,
 }
 
@@ -89,7 +89,7 @@ enum Zone<'a> {
 /// The time zones that a file can name.
 pub(super) struct Zones<'a> {
     by_name: BTreeMap<String, Zone<'a>>,
-    /// The zone of the calendar as a whole.
+    /// The file's default time zone, from `X-WR-TIMEZONE` or else its first `TZID`.
     main: Option<&'a str>,
     budget: Budget,
 }
@@ -102,7 +102,8 @@ impl<'a> Zones<'a> {
                 Zone::Defined(it, OnceCell::new()),
             ))
         });
-        // IANA's rules replace the file's copy of them, which is often partial or outdated.
+        // Prefer the bundled IANA data to the file's definition of the same time zone, which is often partial or
+        // outdated.
         let iana = ZoneData::bundled_files()
             .map(|(name, tzif)| (name.to_ascii_uppercase(), Zone::Iana(tzif, OnceCell::new())));
         let first = |name| file.iter().find_map(|it| it.value(name));
@@ -118,7 +119,8 @@ impl<'a> Zones<'a> {
         if let Some(zone) = start.zone {
             return self.convert(time, zone);
         }
-        // A date has no zone, but Exchange and others refer to it by its first or last local second, written in UTC.
+        // An all-day event has no time zone, but Exchange and others refer to its day by the first or last local
+        // second, written in UTC. So try converting to the file's default zone.
         let is_edge = |it: &Time<'_>| it.second == 0 || it.second == DAY - 1;
         let main = self.main.filter(|_| !is_edge(&time));
         let converted = main.and_then(|zone| self.convert(time, zone).ok());
@@ -151,7 +153,8 @@ impl<'a> Zones<'a> {
         })
     }
 
-    /// Converts a local time to UTC. A skipped or repeated time has the offset from before the change (section 3.3.5).
+    /// Converts a local time to UTC. A time that a clock change skips or repeats uses the offset from before the change
+    /// (RFC 5545, section 3.3.5).
     fn instant(&self, local: i64, zone: &str) -> Result<i64, String> {
         let offset = self.offset_at(local, zone).ok_or_else(|| {
             format!("the time zone {:?} is not an IANA name, and the file has no valid VTIMEZONE for it", shorten(zone))
@@ -165,7 +168,7 @@ impl<'a> Zones<'a> {
                 let zone = parsed
                     .get_or_init(|| TimeZone::tzif(name, tzif).ok())
                     .as_ref()?;
-                // Files write "forever" as the end of 9999, which is outside the library's range.
+                // Cap the time, because files write "forever" as the end of 9999, which is outside `jiff`'s range.
                 let local = local.min(END * DAY);
                 let civil = Offset::UTC.to_datetime(jiff::Timestamp::from_second(local).ok()?);
                 Some(local - zone.to_timestamp(civil).ok()?.as_second())
@@ -199,7 +202,8 @@ impl<'a> Zones<'a> {
                     .map(|text| Time::parse(text, None))
                     .transpose()
                     .ok()?;
-                // Changes are months apart, so one more day safely covers the offset of `UNTIL`.
+                // Add a day instead of converting `UNTIL` from UTC to local time. That is safe, because a zone's clock
+                // changes are months apart.
                 let days = self
                     .budget
                     .expand(rule, start.day, last.map_or(END, |it| it.day + 1));

@@ -28,7 +28,7 @@ impl Labels {
         ]
     }
 
-    /// The labels on one line, written as filters are.
+    /// Formats the event's name, category and description on one line, in the `FIELD=TEXT` syntax of filters.
     pub(super) fn summary(&self) -> String {
         let others = self
             .fields()
@@ -72,10 +72,11 @@ impl Action {
     }
 }
 
-/// The user's filters. Each is `TEXT` or `FIELD=TEXT`, and matches part of a label, ignoring case.
+/// The user's filters for a holiday file. Each is `TEXT` or `FIELD=TEXT`, and matches part of an event's name, category
+/// or description, ignoring case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filters {
-    /// The events that are holidays. If it is empty, all events are.
+    /// Filters that select the events that are holidays. If there are none, all events are holidays.
     pub only: Vec<String>,
     /// The events to leave out, even if another filter matches.
     pub skip: Vec<String>,

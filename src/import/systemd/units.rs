@@ -21,7 +21,8 @@ pub(super) struct SystemdUnit<'a> {
     pub(super) path: Option<&'a str>,
     /// The unit's lines, each with its line number in the file.
     pub(super) lines: Vec<(usize, &'a str)>,
-    /// Whether the unit's `# PATH` heading could also be a comment in the preceding drop-in.
+    /// Whether the `# PATH` line that starts this unit could instead be an ordinary comment in the previous unit's
+    /// drop-in file.
     pub(super) is_ambiguous: bool,
 }
 
@@ -34,15 +35,15 @@ impl SystemdUnit<'_> {
     }
 }
 
-/// A summary of the text that follows a line.
+/// Describes the text after a line, to help decide whether a `# PATH` comment there starts a new systemd unit.
 #[derive(Clone, Copy, Default)]
 struct Lookahead<'a> {
     /// The next line that is not blank or a comment.
     content: &'a str,
     /// The unit type of the next type-specific section, such as `[Timer]` or `[Service]`.
     section: Option<&'static str>,
-    /// Whether that section's first `OnCalendar=` has a value. A drop-in that replaces the times starts with an empty
-    /// one.
+    /// Whether the first `OnCalendar=` in `section` has a value. A drop-in file that replaces a timer's times starts
+    /// with an empty `OnCalendar=`.
     sets_time: bool,
 }
 
@@ -54,7 +55,7 @@ struct UnitParseState {
     is_complete: bool,
     /// Whether a drop-in has started, but its `[Timer]` section has not.
     is_in_drop_in: bool,
-    /// Whether the previous line was a drop-in's heading.
+    /// Whether the previous line was the `# PATH` comment that starts a drop-in file.
     follows_drop_in: bool,
 }
 

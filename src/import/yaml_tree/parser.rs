@@ -16,16 +16,16 @@ use punctual_base::limits;
 const DEPTH_MAX: usize = limits::JSON_DEPTH.longest() + 6;
 /// Roughly how many bytes of memory the anchors and aliases of one file may copy.
 const COPIED_MAX: usize = 32 << 20;
-/// How much each input byte adds to the shared [`AliasBudget`], so that a large directory can use aliases in every
-/// file.
+/// Each byte of input lets YAML aliases expand to this many more bytes, so that a large directory can use aliases in
+/// every file.
 const COPIED_PER_BYTE: usize = 100;
 
 /// The rules for interpreting a YAML file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum YamlDialect {
-    /// As `kubectl` reads it: the last of two values for a key counts, and unknown tags are ignored.
+    /// YAML as `kubectl` reads it: a repeated key keeps its last value, and unknown tags are ignored.
     Kubectl,
-    /// Scalars as in `Kubectl`. Two values for a key are an error, and so is a tag such as CloudFormation's `!Ref`.
+    /// Scalars are parsed as in `Kubectl`. A repeated key is an error, and so is a tag such as CloudFormation's `!Ref`.
     Aws,
     /// Like `Aws`, but `on`, `no` and `010` are text.
     Manifest,
@@ -44,7 +44,7 @@ impl Default for AliasBudget {
 #[derive(Default)]
 pub(crate) struct ParsedYaml {
     pub(crate) documents: Vec<YamlNode>,
-    /// The lines of keys whose value is replaced by a later one.
+    /// The line numbers of keys whose value is overridden because the same key appears again later.
     pub(crate) overridden: Vec<usize>,
 }
 
@@ -153,9 +153,9 @@ struct TreeBuilder<'a> {
     parser: Parser<'a, StrInput<'a>>,
     dialect: YamlDialect,
     lines_before: usize,
-    /// The column of the last event that was read.
+    /// The column of the last event read from the YAML parser.
     column: usize,
-    /// The scalar that was read last is `<<` without quotes.
+    /// Whether the last scalar read was YAML's merge key, an unquoted `<<`.
     is_merge_key: bool,
     anchors: BTreeMap<usize, YamlNode>,
     copied: usize,

@@ -52,7 +52,7 @@ fn number(text: &str) -> Option<Value> {
     })
 }
 
-/// A scalar with one of YAML's own tags, such as `!!int`. `None`: the text is not of that type.
+/// Parses a scalar that has a standard YAML tag, such as `!!int`. Returns `None` if the text is not of that type.
 pub(super) fn tagged(tag: &str, text: &str) -> Option<Value> {
     match tag {
         "str" | "timestamp" => Some(text.into()),

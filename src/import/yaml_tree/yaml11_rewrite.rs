@@ -8,7 +8,8 @@
 use punctual_base::text::MARK;
 
 const BLANKS: [char; 2] = [' ', '\t'];
-/// A collection that starts beyond this column is not re-indented, because each of its lines would grow by that much.
+/// Lines inside quotes or brackets are not re-indented if their key starts at or beyond this column, because each line
+/// would grow by that much.
 const INDENT_MAX: usize = 200;
 
 pub(super) fn to_strict(text: &str) -> String {
@@ -83,7 +84,7 @@ impl YamlRewriter<'_> {
         if self.rest.starts_with('\t') {
             return self.end_line();
         }
-        // A key begins at its anchor or tag, if it has one.
+        // Track the column at which the key starts, including any anchor or tag before it.
         let mut key = None;
         loop {
             while self.replace(" ", " ") || self.replace("\t", " ") {}
@@ -122,7 +123,7 @@ impl YamlRewriter<'_> {
         self.end_line();
     }
 
-    /// The length of the unquoted key that begins here, if it is a key and not a value.
+    /// If the remaining text starts with an unquoted map key, returns that key's length.
     fn plain_key(&self) -> Option<usize> {
         let mut places = self.rest.match_indices([':', ' ', '\n']);
         let (end, what) = places.find(|(at, what)| {

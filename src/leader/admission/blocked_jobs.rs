@@ -1,7 +1,7 @@
 //! Tracks ready jobs that are blocked by their kind or concurrency key, and unblocks them.
 //!
-//! Invariant: a block ends when its timer fires, a lease with its key ends, a grant that it counted gets its outcome,
-//! or limits change. Ending a block too early only costs another check.
+//! Invariant: a block ends when its timer fires, a lease with its key ends, a proposed lease that counted against the
+//! limit is granted or rejected, or limits change. Ending a block too early only costs another check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_state::grant_conditions::{self, GrantCondition, GrantSubject};
 use punctual_state::memory::MemoryState;
 
-/// The grant conditions that count the leases of a concurrency key.
+/// The limits that count the leases of a concurrency key.
 const KEY_CONDITIONS: &[GrantCondition] = &[
     GrantCondition::KeyLimit,
     GrantCondition::QueueKeyLimit,
@@ -29,12 +29,13 @@ type LimitKey = (Option<TenantNo>, ClassBlocker);
 #[derive(Debug, Default)]
 struct PendingGrants {
     items: BTreeSet<(TenantNo, ExecutionId)>,
-    /// Ready queues that are blocked until one of these grants gets its outcome.
+    /// Ready queues that are blocked until one of these proposed leases is granted or rejected.
     blocked_queues: BTreeSet<(QueueNo, TenantNo)>,
 }
 
-/// Grants in flight for each kind and concurrency key that has a limit. Without this, a claim would be filled with jobs
-/// that the state machine rejects, and would return too few although other jobs are ready.
+/// Proposed leases that await their outcome, for each kind and concurrency key that has a limit. Without this, a
+/// worker's request would be filled with jobs that the state machine rejects, and would return too few although other
+/// jobs are ready.
 #[derive(Debug, Default)]
 pub(super) struct GrantsInFlight(BTreeMap<LimitKey, PendingGrants>);
 

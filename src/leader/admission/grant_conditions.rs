@@ -85,7 +85,8 @@ impl Admission {
         if !is_known {
             return GrantCheck::Blocked;
         }
-        // A paused tenant still delivers to its channels. If it has any, `held_by` blocks its other jobs by kind.
+        // A paused tenant may still send notifications. If it has channels, do not block the whole tenant here;
+        // `held_by` blocks its other job kinds.
         let is_paused = memory
             .tenants
             .get(&tenant)
@@ -109,7 +110,7 @@ impl Admission {
     }
 }
 
-/// Evaluates grant conditions in order. The first one that blocks decides the result.
+/// Evaluates pauses and limits in order. The first one that blocks decides the result.
 fn check_conditions(
     conditions: &[grant_conditions::GrantCondition],
     memory: &MemoryState,
@@ -126,8 +127,8 @@ fn check_conditions(
 }
 
 /// How much of each circuit breaker's rate the picked jobs have used, for breakers on kinds and keys. Without this,
-/// each trial slot would make the leader pick a full batch for every waiting worker, which the state machine would
-/// reject.
+/// whenever a breaker allowed one trial job, the leader would pick a full batch for every waiting worker, which the
+/// state machine would reject.
 #[derive(Debug, Default)]
 pub(super) struct CircuitBreakerUsage(BTreeMap<BrakeScope, u64>);
 

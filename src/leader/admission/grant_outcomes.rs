@@ -1,4 +1,5 @@
-//! Updates the admission state when a grant succeeds or is rejected, and when a lease ends.
+//! Updates the leader's fairness and limit accounting when a proposed lease is granted or rejected, and when a lease
+//! ends.
 
 use std::collections::BTreeSet;
 
@@ -89,13 +90,14 @@ impl Admission {
                 self.tenant_granting.remove(&tenant);
             }
         }
-        // Since it was applied, the grant has counted both as a lease and as in flight. That may have blocked the
-        // tenant.
+        // The job was briefly counted twice, as a live lease and as a pending one. That may have blocked the tenant at
+        // its limit.
         self.unblock_tenant(tenant)
     }
 
-    /// Stops counting a lease against its tenant's share once a claim reports its end. Otherwise the freed slot would
-    /// go to another tenant, and tenants with slow jobs would get more than their weight.
+    /// Stops counting a lease against its tenant's share once its worker reports the end while asking for more jobs.
+    /// Otherwise the freed slot would go to another tenant, and tenants with slow jobs would get more than their
+    /// weight.
     pub fn ending(&mut self, lease: &Lease) {
         self.with(lease.queue, lease.tenant, |s| {
             s.ending.insert(lease.execution.clone());

@@ -33,7 +33,7 @@ impl SlotShares {
 
     pub(super) fn is_used_up(&self, tenant: TenantNo) -> bool {
         let own = self.by_tenant.get(&tenant).copied().unwrap_or(0);
-        // A tenant without a slot always gets one: the worker has asked for work.
+        // A tenant that uses no slot yet may always take one. The worker asked for work, so it has a free slot.
         own > 0 && own >= tenant_share(self.slots, self.used - own)
     }
 

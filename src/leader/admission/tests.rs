@@ -356,7 +356,8 @@ fn an_unexpected_rejection_is_not_retried_in_a_hot_loop() {
     assert_eq!(bench.pick_at(wake, 1, 1 << 20).len(), 1);
 }
 
-/// One log entry ends two of three leases. The state's count drops to one before the leader handles the first effect.
+/// One log entry ends two of three leases. The state's count drops to one before the leader is told about the first of
+/// them.
 #[test]
 fn inherited_leases_that_end_together_are_subtracted_once() {
     let (mut bench, tenant) = (AdmissionFixture::new(&[1]), TenantNo(2));

@@ -1,6 +1,7 @@
-//! Keeps each queue's dead letters within its limit, and groups dead letters written before feature level 2.
+//! Keeps each queue's dead letters within its limit, and groups by error the dead letters that predate grouping
+//! (feature level 2).
 //!
-//! Grouping reads the whole history once in a cluster's life. A new leader restarts an unfinished pass.
+//! Grouping reads the whole history once in a cluster's life. A new leader restarts an unfinished scan.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ const ROWS_PER_MS: usize = 10;
 pub struct NextCleanupStep {
     /// Delay before the next step.
     pub pause: Millis,
-    /// Grouping continues at this key of history; empty: at the start.
+    /// The history key at which grouping dead letters by error continues. Empty means the start of the history.
     pub from: Vec<u8>,
 }
 
@@ -46,8 +47,8 @@ pub fn is_needed(memory: &MemoryState) -> bool {
         && (!memory.cluster.dead_letters_grouped || !limits(memory).is_empty())
 }
 
-/// Runs one step of the cleanup. Limits apply only once everything is grouped, because the groups hold the counts.
-/// Blocks on the disk.
+/// Runs one step of the cleanup. Limits apply only once all dead letters are grouped by error, because the groups hold
+/// the counts. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.

@@ -18,7 +18,7 @@ const WHILE_BEHIND: Millis = Millis(20);
 /// Maximum number of executions whose logs one command deletes.
 const LOGS_MAX: usize = 200;
 
-/// For each retention class, the key at which the next scan starts. This avoids scanning millions of deleted rows.
+/// For each retention period, the key at which the next scan starts. This avoids scanning millions of deleted rows.
 pub type CleanupCursors = BTreeMap<u8, Vec<u8>>;
 
 /// Runs one step of the log cleanup. Blocks on the disk.
@@ -44,7 +44,8 @@ pub fn check(replica: &Replica, mut cursors: CleanupCursors) -> Result<CleanupRe
                 ControlFlow::Continue(())
             })?;
         }
-        // Discarded logs can be added anywhere in their range, expired ones only after the watermark.
+        // The next scan can skip a finished range of expired logs, because new rows only appear after it. Rows for
+        // explicitly deleted logs can appear anywhere, so their range must be scanned again.
         let cursor = first.or((class != keys::LOG_DISCARDED).then_some(end));
         cursors.extend(cursor.map(|key| (class, key)));
     }

@@ -1,5 +1,6 @@
-//! Maintains the offset between log time and the wall clock. An accepted correction of the wall clock changes the
-//! offset, so that log time continues at normal speed. [`LogTimeClock::wall`] applies the offset.
+//! Maintains the offset between log time (the replicated clock, which never goes back) and the wall clock. An accepted
+//! correction of the wall clock changes the offset, so that log time continues at normal speed. [`LogTimeClock::wall`]
+//! applies the offset.
 //!
 //! Invariant: a gap that this process did not observe itself counts as an outage, not a correction, so log time jumps
 //! over it.
@@ -9,24 +10,26 @@ use punctual_base::time::{Millis, Timestamp};
 
 /// After a single node first trusts its unconfirmed clock, time synchronisation may set the clock back for this long.
 const INITIAL_SYNC_WINDOW: Millis = Millis::minutes(10);
-/// Maximum size of that initial step back. It exceeds any time zone offset of a hardware clock.
+/// Maximum amount by which time synchronisation may set a newly started single node's clock back. It exceeds any time
+/// zone offset of a hardware clock.
 const INITIAL_SYNC_STEP_MAX: Millis = Millis::days(1);
-/// Smallest clock step that counts as a correction, regardless of settings. A follower knows log time only to within a
-/// second or two, and each correction replans every schedule.
+/// Smallest clock step that counts as a correction, regardless of settings. A follower knows the replicated clock only
+/// to within a second or two, and each correction replans every schedule.
 const CORRECTION_MIN: Millis = Millis::secs(5);
 
 #[derive(Debug, Default)]
 pub(super) struct CalendarOffset {
-    /// Log time minus calendar time.
+    /// Milliseconds by which the replicated clock is ahead of the corrected wall clock.
     offset: i64,
-    /// Log time at monotonic zero, as of when this process last saw log and wall clock agree.
+    /// The replicated clock minus the monotonic clock, as measured when this process last saw the log agree with the
+    /// wall clock.
     pub(super) steady: Option<Timestamp>,
     /// When the wall clock was trusted because there was nothing to compare it with.
     pub(super) assumed: Option<Millis>,
 }
 
 impl LogTimeClock {
-    /// The wall clock, converted to log time.
+    /// Returns the wall clock plus the correction offset, so that it is comparable with the log's timestamps.
     pub(super) fn wall(&self) -> Timestamp {
         self.clock.wall().shifted(self.calendar.offset)
     }
@@ -35,10 +38,11 @@ impl LogTimeClock {
         at.shifted(-self.calendar.offset)
     }
 
-    /// Adopts the offset from the replicated state. Call only while not leading.
+    /// Adopts the clock correction offset from the replicated state. Call only while not leading.
     pub fn set_offset(&mut self, offset: i64) {
         if std::mem::replace(&mut self.calendar.offset, offset) != offset {
-            // The other nodes' clocks may have moved trusted time before the correction arrived.
+            // Restore the reference time. Agreement with the other nodes' clocks may have moved it before this
+            // correction arrived.
             self.zero = self.calendar.steady.or(self.zero);
         }
     }
@@ -47,7 +51,8 @@ impl LogTimeClock {
         CORRECTION_MIN.max(Millis(self.limits.skew.0.saturating_mul(2)))
     }
 
-    /// Records whether a new log entry agrees with the wall clock. Both are given as their time at monotonic zero.
+    /// Records whether a new log entry's timestamp agrees with the wall clock. Both arguments have the monotonic
+    /// clock's reading subtracted.
     pub(super) fn note_entry(&mut self, entry: Timestamp, wall: Timestamp) {
         let (steady, leap) = (self.calendar.steady, self.correction_min());
         self.calendar.steady = match is_near(entry, wall, leap) {
@@ -86,8 +91,8 @@ impl LogTimeClock {
         }
         self.calendar.offset += going.millis() - zero.millis();
         self.calendar.steady = Some(going);
-        // Smaller steps are unconfirmed, so they must not move trusted time: repeated steps could add up to a large
-        // jump.
+        // Small clock changes need no confirmation, so they must not move the reference time. Otherwise many of them
+        // could add up to a large jump.
         if is_leap {
             self.trust(going, now);
         }

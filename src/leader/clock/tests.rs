@@ -45,8 +45,8 @@ struct ClockFixture {
 }
 
 impl ClockFixture {
-    /// Starts a process at `T` on a machine that has been up for `up` milliseconds. `kept` is the saved trusted time,
-    /// in milliseconds relative to `T`.
+    /// Starts a process at `T` on a machine that has been up for `up` milliseconds. `kept` is the reference time saved
+    /// by an earlier process, in milliseconds relative to `T`.
     fn start(verdict: PeerVerdict, up: u64, kept: Option<i64>) -> Self {
         let hands = Arc::new(FakeClock(Mutex::new((T, up))));
         let says = Arc::new(FakePeerClocks(Mutex::new(verdict)));
@@ -129,7 +129,7 @@ fn who_may_lead_and_by_which_clock() {
         (-61_000, Alone, LeadershipDecision::Leads, false),
     ];
     for (off, verdict, expected, follows) in rows {
-        // A follower, which has seen entries of a leader until ten seconds ago.
+        // Set up a follower whose last log entry arrived ten seconds ago.
         let mut bench = ClockFixture::start(Unknown, 5_000, Some(0));
         bench.clock.observe(at(0));
         bench.pass(20_000, 0);
@@ -251,7 +251,7 @@ fn a_node_without_others_starts_by_itself_when_its_machine_explains_the_gap() {
 
 #[test]
 fn a_node_that_has_just_started_waits_for_the_others_clocks() {
-    // With entries an hour old, and without any.
+    // Test a log whose last entry is an hour old, and an empty log.
     for replicated in [at(-HOUR), Timestamp::EPOCH] {
         let mut bench = ClockFixture::start(Unknown, 5_000, None);
         assert_eq!(
@@ -361,7 +361,7 @@ fn trusted_time_is_kept_when_it_has_moved() {
 #[test]
 fn a_confirmed_jump_moves_the_offset_but_not_log_time() {
     for by in [2 * HOUR, -2 * HOUR, 40_000, -40_000] {
-        // A follower, which is elected after all clocks were set.
+        // A follower is elected after every node's clock was changed.
         let mut bench = ClockFixture::start(Agree, 5_000, None);
         bench.clock.observe(at(-20));
         bench.clock.observe(at(-10));

@@ -1,4 +1,4 @@
-//! Reads the stored due index in pages of limited size. Reads may block on the disk.
+//! Reads the stored timers (the due index) in pages of limited size. Reads may block on the disk.
 
 use std::ops::ControlFlow;
 
@@ -14,11 +14,11 @@ pub const PAGE_ENTRIES: usize = 2_000;
 /// Maximum number of rows examined for one page.
 const PAGE_ROWS: usize = 20_000;
 
-/// A resumable scan of the due index.
+/// A resumable scan of the stored timers.
 #[derive(Clone, Debug)]
 pub struct DueScan {
     pub level: Level,
-    /// Only this tenant's entries; `None`: all.
+    /// Restricts the scan to one tenant's timers. `None` means all tenants.
     pub tenant: Option<TenantNo>,
     /// The key ranges still to read, in reverse order.
     ranges: Vec<KeyRange>,
@@ -34,7 +34,8 @@ pub struct DuePage {
 }
 
 impl DuePage {
-    /// Returns the time before which `from..to` certainly has no entry, given that this is its first page.
+    /// Returns the time before which the scanned span `from..to` certainly has no timer. `self` must be the scan's
+    /// first page.
     #[must_use]
     pub fn empty_until(&self, from: Timestamp, to: Timestamp) -> Timestamp {
         // Keys sort by shard before time, so an unread page may hold the earliest entry.
@@ -44,8 +45,9 @@ impl DuePage {
 }
 
 impl DueScan {
-    /// Scans all entries of `level` in `from..to`. Whole buckets form one key range. A partly covered bucket needs one
-    /// range per shard, so that rows outside the span (mostly tombstones) are never scanned.
+    /// Creates a scan of the timers in `level` that are due in `from..to`. Keys sort by time bucket, shard and time, so
+    /// whole buckets form one key range. A partly covered bucket needs one range per shard, so that rows outside the
+    /// span (mostly tombstones) are never scanned.
     #[must_use]
     pub fn new(level: Level, from: Timestamp, to: Timestamp) -> Self {
         let mut ranges = Vec::new();
@@ -77,7 +79,7 @@ impl DueScan {
         }
     }
 
-    /// The entries of one tenant of `level` in `from..to`.
+    /// Creates a scan of one tenant's timers in `level` that are due in `from..to`.
     #[must_use]
     pub fn of_tenant(level: Level, tenant: TenantNo, from: Timestamp, to: Timestamp) -> Self {
         let mut ranges = Vec::new();

@@ -91,7 +91,7 @@ enum TestAction {
     Pass(u64),
     /// Reads one page.
     Read,
-    /// Writes an entry but loses its effect, so the leader must reload the index.
+    /// Stores a timer without telling the leader, which must then reload all timers.
     Lose(u64, u32),
 }
 

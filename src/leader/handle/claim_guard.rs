@@ -1,5 +1,5 @@
-//! Handles the caller's side of a claim: waits for the response, loads payloads, and cleans up if the caller
-//! disconnects.
+//! Handles the caller's side of a claim (a worker's request for jobs): waits for the response, loads payloads, and
+//! cleans up if the caller disconnects.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

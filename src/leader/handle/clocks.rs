@@ -17,13 +17,13 @@ impl SharedLeaderState {
         memory.applied.now
     }
 
-    /// Updates trusted time from the replicated state and the other nodes' clocks.
+    /// Updates the reference time for checking the wall clock, from the replicated state and the other nodes' clocks.
     pub(crate) fn observe_clock(&self) {
         let replicated = self.replicated_time();
         self.clock.lock().observe(replicated);
     }
 
-    /// Saves trusted time for the next start, if it has changed.
+    /// Saves the reference time for checking the wall clock after a restart, if it has changed.
     pub(crate) fn save_trusted_time(&self) {
         let moved = self.clock.lock().take_unsaved();
         if let Some(zero) = moved {

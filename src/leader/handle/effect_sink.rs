@@ -1,4 +1,5 @@
-//! Receives effects from the state machine, and passes them to the metrics, waiting requests and the event loop.
+//! Receives the state machine's change notifications (effects), and passes them to the metrics, waiting requests and
+//! the event loop.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use punctual_model::command::outcome::Effect;
 use punctual_state::replica::EffectSink;
 use punctual_store::log::Position;
 
-/// Takes effects from the apply thread.
+/// Receives change notifications from the thread that applies log entries.
 pub(super) struct LeaderEffectSink {
     pub(super) inbox: Inbox,
     pub(super) finals: CompletionWaiters,

@@ -1,4 +1,4 @@
-//! Lists, drains and signs off workers.
+//! Lists workers, tells them to stop taking jobs (drain), and releases their leases when they shut down (sign off).
 
 use tokio::sync::oneshot;
 
@@ -15,8 +15,8 @@ impl Leader {
         self.find_workers(None, |_| true)
     }
 
-    /// Returns the workers whose owner passes `is_wanted`, sorted by id. If `id` is given, only workers with that id
-    /// match.
+    /// Returns the workers whose token scope passes `is_wanted`, sorted by id. If `id` is given, only workers with that
+    /// id match.
     pub fn find_workers(
         &self,
         id: Option<&WorkerId>,
@@ -49,8 +49,8 @@ impl Leader {
         seen
     }
 
-    /// Ends the claims that `owners` have under a worker id, and releases the id's leases in `scope` without spending an
-    /// attempt. Returns the number of leases released.
+    /// Handles a worker's shutdown. Ends the waiting claims that were made with its id and one of the token scopes in
+    /// `owners`, and releases its leases in `scope` without using up an attempt. Returns the number of leases released.
     pub async fn sign_off(
         &self,
         worker: WorkerId,

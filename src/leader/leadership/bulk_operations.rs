@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! 1. At most one step is in progress across all operations, so bulk work uses a limited share of the leader.
-//! 2. This module only remembers when each operation may continue. A new leader resumes from the replicated cursor.
+//! 2. This module only remembers when each operation may continue. A new leader resumes from the operation's replicated
+//!    scan position.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::operation::Operation;
 
-/// How often the next step is looked for.
+/// How often to check whether a bulk operation can take its next step.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before retrying an operation whose next item cannot be processed yet.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ impl BulkOperations {
         (!self.busy).then_some(self.check_at)
     }
 
-    /// Reads the next step of the operation that has waited longest.
+    /// Starts preparing the next step of the bulk operation that has waited longest.
     pub(super) fn step_operations(&mut self, term: &TermContext, due_backlog: usize) {
         let now = Instant::now();
         if self.busy || now < self.check_at {

@@ -16,7 +16,8 @@ use punctual_store::{Family, keys};
 /// How long before their due time rows are prefetched.
 const LEAD: Millis = Millis::secs(20);
 const WINDOW: Millis = Millis::secs(5);
-/// Minimum number of timers in a window for prefetching. Fewer are read quickly enough when they fire.
+/// Rows are prefetched only if at least this many timers are due within one `WINDOW`. Fewer are read quickly enough
+/// when they fire.
 const TIMERS_MIN: usize = 1_000;
 /// Maximum number of timers to prefetch for. The rows of more would not fit in the store's read-ahead cache.
 const TIMERS_MAX: usize = 100_000;
@@ -28,7 +29,7 @@ pub(super) struct BurstPrefetcher {
 }
 
 impl BurstPrefetcher {
-    /// Starts to read the next window when its time has come.
+    /// Starts prefetching rows for the next `WINDOW` of timers, once those are due within `LEAD`.
     pub(super) fn read_next(&mut self, term: &TermContext, due: &DueIndex) {
         let Some(timers) = self.begin_read(term.now, due) else {
             return;

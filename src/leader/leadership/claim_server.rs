@@ -36,7 +36,7 @@ const POLL_AFTER: Millis = Millis(500);
 /// The result of trying to serve a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GrantAttempt {
-    /// A grant is under way.
+    /// Jobs were picked, and the command that leases them is queued.
     Granting,
     /// No ready job matches the claim.
     Nothing,
@@ -48,7 +48,8 @@ pub(super) struct ClaimServer {
     admission: Admission,
     free_slots: FreeSlots,
     claims: Claims,
-    /// Claims that repeat the request id of a claim whose grant is in progress.
+    /// Retried claims that wait because the original claim, with the same request id, is still being granted its
+    /// leases. Keyed by the original's id.
     deferred: BTreeMap<u64, Vec<NewClaim>>,
     /// For each worker, the leases that are proposed and not applied yet.
     granting: BTreeMap<WorkerId, u32>,
@@ -56,7 +57,7 @@ pub(super) struct ClaimServer {
     dirty: BTreeSet<QueueNo>,
     /// Queues for which more ready jobs must be read from the store.
     to_prefetch: BTreeSet<QueueNo>,
-    /// The number of grants. It decides with which queue a claim for all queues begins.
+    /// Counts grants, to rotate which queue is tried first for workers that accept jobs from all queues.
     turns: u64,
     page_jobs: usize,
     /// Rises when the ready queues are reloaded, so that pages which were read before are dropped.
@@ -205,7 +206,7 @@ impl ClaimServer {
         all
     }
 
-    /// Serves the waiters of every queue in which something changed.
+    /// Offers jobs to the workers that wait on each queue that has changed.
     pub(super) fn serve(&mut self, term: &mut TermContext) {
         for id in self.claims.overdue(Instant::now()) {
             // A claim with a grant or report in flight is checked again when that completes.
@@ -271,7 +272,7 @@ impl ClaimServer {
         }
     }
 
-    /// The reports that a claim carried were applied.
+    /// Handles the results of the job reports, such as completions, that a worker sent with claim `id`.
     pub(super) fn on_report_results(
         &mut self,
         term: &mut TermContext,
@@ -405,7 +406,7 @@ fn name_of(granted: &Granted) -> LeaseIdentity {
     (lease.tenant, lease.execution.clone(), lease.fencing_token)
 }
 
-/// Builds a claim response without leases, at log time `now`.
+/// Builds a claim response without leases, with the timestamp `now`.
 fn no_leases(now: Timestamp, drain: bool, poll_after: Millis) -> ClaimOutcome {
     ClaimOutcome {
         leases: Vec::new(),

@@ -1,4 +1,5 @@
-//! Routes what arrives in the inbox: effects of applied entries, API requests, and results of background jobs.
+//! Routes the event loop's input: change notifications from the state machine, API requests, and results of background
+//! tasks.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use punctual_model::command::outcome::Effect;
 use punctual_state::memory::MemoryState;
 
 impl Leadership {
-    /// Empties the inbox, effects first.
+    /// Empties the inbox, handling the state machine's change notifications before any message.
     pub(super) fn drain_inbox(&mut self) {
         let mail = self.term.shared.inbox.take();
         if mail.overflowed {
@@ -27,7 +28,7 @@ impl Leadership {
         }
     }
 
-    /// Reloads the leader's in-memory state after effects were lost.
+    /// Reloads the leader's in-memory state after it has missed changes from the state machine.
     fn rebuild_after_lost_effects(&mut self) {
         tracing::warn!("the leader missed some state changes; rebuilding its in-memory state");
         let replica = Arc::clone(&self.term.shared.replica);
@@ -78,7 +79,7 @@ impl Leadership {
                 self.maintenance.review_parked();
             }
             Effect::NoteGroup(event) => self.term.shared.metrics.count_group(event),
-            // The effect sink has already handled these.
+            // `LeaderEffectSink` handled these before they reached the event loop.
             Effect::AnnounceFinal { .. } | Effect::NoteSkipped { .. } => {}
         }
     }

@@ -24,7 +24,7 @@ use punctual_state::memory::{LeaseKey, MemoryState};
 
 pub(super) struct LeaseExpiry {
     expiry: LeaseTimers,
-    /// Leases that ran out while leadership was being renewed.
+    /// Leases whose timers fired while the leader was extending all leases after a stall.
     expired: Vec<LeaseKey>,
     renewing: bool,
     renew_wanted: bool,
@@ -107,7 +107,8 @@ impl LeaseExpiry {
         self.renew_wanted = true;
     }
 
-    /// After a stall or a slow commit, leases get a fresh duration before any may expire.
+    /// After a stall or a slow commit, queues the command that extends all leases. No lease is expired until that
+    /// command has been applied or has failed.
     pub(super) fn renew_leadership(&mut self, term: &mut TermContext) {
         if !self.renew_wanted || self.renewing {
             return;
@@ -127,7 +128,7 @@ impl LeaseExpiry {
         }
     }
 
-    /// The command that renews leadership has an outcome, or has failed.
+    /// Records that the command that extends all leases after a stall has been applied or has failed.
     pub(super) fn renewed(&mut self) {
         self.renewing = false;
     }

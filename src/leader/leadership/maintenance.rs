@@ -1,5 +1,5 @@
-//! Runs the leader's periodic maintenance: retention and other cleanup, timed pauses, parked work, the label index,
-//! hosts and the feature level.
+//! Runs the leader's periodic maintenance: retention and other cleanup, timed pauses, jobs that wait for a concurrency
+//! key, the label index, hosts and the feature level.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
 use punctual_model::command::admin::AdminCommand;
 
-/// How often more parked jobs are released after a concurrency limit was raised.
+/// How often more waiting jobs are released after a concurrency limit was raised.
 const PROMOTE_EVERY: Duration = Duration::from_millis(100);
 /// How often the leader checks whether all members support a higher feature level.
 const LEVEL_EVERY: Duration = Duration::from_secs(1);
@@ -40,7 +40,8 @@ pub(super) struct Maintenance {
     /// When the cleanup of job logs runs next, and where it continues.
     next_logs: (Instant, cleanup::logs::CleanupCursors),
     next_pause_end: Option<Timestamp>,
-    /// Parked work may be waiting although its key has free slots, because a limit rose or the leader changed.
+    /// Whether jobs may be waiting for a concurrency key that has free slots, because a limit rose or the leader
+    /// changed.
     promoting: bool,
     next_promotion: Instant,
     label_indexer: LabelIndexer,
@@ -112,13 +113,13 @@ impl Maintenance {
         }
     }
 
-    /// Schedules a check of parked jobs, because a limit may have risen.
+    /// Schedules a check of the jobs that wait for concurrency keys, because a limit may have risen.
     pub(super) fn review_parked(&mut self) {
         self.promoting = true;
     }
 
-    /// Releases parked jobs that a raised limit allows. Each command releases a limited number, so this repeats until
-    /// none are left.
+    /// Releases the waiting jobs that a concurrency key's raised limit now allows. Each command releases a limited
+    /// number, so this repeats until none are left.
     fn promote_parked(&mut self, term: &mut TermContext) {
         let now = Instant::now();
         if !self.promoting || now < self.next_promotion {
@@ -166,7 +167,8 @@ impl Maintenance {
         let replica = Arc::clone(&term.shared.replica);
         if now >= self.next_watermarks && !scheduler.is_reading() {
             self.next_watermarks = now + cleanup::WATERMARK_EVERY.to_duration();
-            // A released job may have found no worker, so let other jobs with its key try for the slot.
+            // A job released from a concurrency key's waiting list may have found no worker, so let the key's other
+            // jobs try for the slot.
             self.promoting = true;
             self.cleaning = true;
             let floors = scheduler.floors();

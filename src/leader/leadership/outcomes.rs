@@ -10,10 +10,10 @@ use punctual_model::command::outcome::{Outcome, Refusal, ReportResult};
 use punctual_raft::{CommittedProposal, ProposeError};
 
 impl Leadership {
-    /// Handles all available proposal results in log order, each after the effects of its entry.
+    /// Handles all available proposal results in log order, each after its entry's change notifications.
     pub(super) fn handle_results(&mut self) {
         while let Some((proposal, result)) = self.pipeline.pop_finished() {
-            // The effects of this entry are in the inbox by now.
+            // Handle this entry's change notifications first. They are in the inbox by now.
             self.drain_inbox();
             if self.pipeline.was_slow(&proposal) {
                 self.leases.note_stall();

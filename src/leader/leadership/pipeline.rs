@@ -87,7 +87,9 @@ impl ProposalPipeline {
         }
     }
 
-    /// Whether this commit counts as a stall. Commits that each take long but follow each other closely do not.
+    /// Whether this commit was slow enough to count as a stall, which may have kept workers from renewing their leases.
+    /// Time counts from the proposal or the previous commit, whichever is later, so a slow but steady stream of commits
+    /// is no stall.
     pub(super) fn was_slow(&mut self, proposal: &Proposal) -> bool {
         let since = proposal.since.max(self.last_commit);
         self.last_commit = Instant::now();

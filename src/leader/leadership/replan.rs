@@ -1,5 +1,5 @@
-//! Replans schedules after a calendar or the time zone data changed. It works in small steps, at the priority of API
-//! requests.
+//! Recomputes schedules' next occurrences after a calendar or the time zone data changed. It works in small steps, at
+//! the priority of API requests.
 //!
 //! Invariant: at most one step is being prepared or in flight.
 
@@ -72,7 +72,7 @@ impl Replanner {
         });
     }
 
-    /// Proposes the plans that a background task has computed.
+    /// Proposes the next occurrences that a background task has recomputed.
     pub(super) fn take_plans(
         &mut self,
         term: &mut TermContext,

@@ -88,7 +88,7 @@ impl Scheduler {
         }
     }
 
-    /// Queues a planned schedule's command, or finishes the schedule if nothing is due.
+    /// Queues the command that fires a schedule. If nothing is due, marks the check of that schedule as done.
     fn queue_firing(&mut self, term: &mut TermContext, plotted: PlannedFiring) {
         let PlannedFiring {
             task,
@@ -156,7 +156,7 @@ impl Scheduler {
         }
         if self.scans.is_empty() && self.due.is_low(term.now) {
             self.scans = self.due.begin_fill(term.now);
-            // Scans are popped from the end, so this reads the level with the nearest timers first.
+            // Scans are popped from the end, so this reads the short-term timers first.
             self.scans.reverse();
         }
         if self.scans.is_empty() {

@@ -113,8 +113,8 @@ async fn apply_log(shared: &SharedLeaderState, term: u64) -> Result<(), StepDown
     Err(StepDownReason::Deposed)
 }
 
-/// Decides which clock this leader follows, or that another node should lead. Returns the new calendar time offset, if
-/// any.
+/// Decides which clock this leader follows, or that another node should lead. Returns the new clock offset if the wall
+/// clock was corrected.
 async fn check_clock(shared: &SharedLeaderState, term: u64) -> Result<Option<i64>, StepDownReason> {
     loop {
         still_leads(shared, term)?;

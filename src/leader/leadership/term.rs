@@ -47,15 +47,15 @@ pub(super) enum CommandOrigin {
     Expire(Vec<LeaseKey>),
     /// The deletion of finished executions from the history, with counts by queue and state.
     Removal(RemovedCounts),
-    /// A step of an operation.
+    /// A step of a bulk operation.
     Step {
         operation: OperationId,
         items: usize,
     },
     Renewal,
     Nobody,
-    /// A report of hosts. It needs a real timestamp, so unlike other maintenance commands it starts log time in an
-    /// unused cluster.
+    /// A command that records workers' hosts. It needs a real timestamp, so unlike other maintenance commands it starts
+    /// the replicated clock in an unused cluster.
     Hosts,
 }
 
@@ -65,7 +65,7 @@ pub(super) enum GroupReply {
     Submit(Reply<Vec<CommittedOutcome>>),
     Report(Reply<WorkerReportOutcome>),
     Count(Reply<u32>),
-    /// The reports of a claim.
+    /// The commands are job reports that a worker sent with the claim that has this id.
     Claim(u64),
 }
 
@@ -80,12 +80,12 @@ pub(super) struct TermContext {
     pub(super) shared: Arc<SharedLeaderState>,
     /// The Raft term.
     pub(super) number: u64,
-    /// Log time at the start of this turn of the event loop.
+    /// The cluster's time at the start of this iteration of the event loop.
     pub(super) now: Timestamp,
     /// The monotonic clock when `now` was read.
     pub(super) last_tick: Millis,
     pub(super) time_has_begun: bool,
-    /// Any part can end the term by setting this.
+    /// Any component of the leader can set this to make the node step down.
     pub(super) ended: Option<StepDownReason>,
     /// Commands that wait to be proposed.
     pub(super) commands: CommandQueues<CommandOrigin>,
@@ -227,7 +227,8 @@ impl TermContext {
         None
     }
 
-    /// Counts the entry's small requests for the batching delay, because their clients may send more at once.
+    /// Tells `BatchDelay` how many small requests this log entry served. Their clients may send more immediately, so
+    /// the next entry may wait for them.
     pub(super) fn expect_callers(&mut self, entry: &[QueuedCommand<CommandOrigin>]) {
         let callers = entry.iter().filter(|it| {
             let is_call = matches!(
@@ -243,7 +244,7 @@ impl TermContext {
     }
 
     /// Returns the timestamp for an entry. In an unused cluster, maintenance commands get the epoch, so that they do
-    /// not start log time.
+    /// not start the replicated clock.
     pub(super) fn timestamp_of(&mut self, entry: &[QueuedCommand<CommandOrigin>]) -> Timestamp {
         let is_own = |queued: &QueuedCommand<CommandOrigin>| {
             matches!(

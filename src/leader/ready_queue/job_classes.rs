@@ -1,4 +1,5 @@
-//! Creates, splits, updates and evicts the job classes of a ready queue.
+//! Creates, splits, updates and evicts a ready queue's job classes. A class groups the jobs that every worker filter
+//! and limit treats alike.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use crate::ready_queue::{
 use punctual_model::command::outcome::LineValue;
 
 impl ReadyQueue {
-    /// Finds or creates a job's class. Returns the class as `Err` if the limit on classes is reached.
+    /// Finds or creates a job's class, the group of similar jobs that it is cached with. Returns the class as `Err` if
+    /// the limit on classes is reached.
     pub(super) fn class_for(
         &mut self,
         rank: u8,
@@ -42,7 +44,7 @@ impl ReadyQueue {
         Ok(self.insert_class(class))
     }
 
-    /// Adds a class that has no concurrency key and is not in memory yet.
+    /// Starts caching a group of similar jobs. It must have no concurrency key, and must not be in memory yet.
     pub(super) fn insert_class(&mut self, class: JobClass) -> Arc<JobClass> {
         let class = Arc::new(class);
         let window = ClassCache {
@@ -53,8 +55,8 @@ impl ReadyQueue {
         class
     }
 
-    /// Moves the jobs with the concurrency key of `class` into their own class, which inherits the original class's
-    /// boundary.
+    /// Moves the jobs with the concurrency key of `class` into a group of their own. The new group has been read from
+    /// the store as far as the original one.
     fn split(&mut self, class: JobClass) -> Arc<JobClass> {
         let from = JobClass {
             key: None,
@@ -80,7 +82,8 @@ impl ReadyQueue {
         class
     }
 
-    /// Applies `change` to a class and updates `heads`. Drops the class if it is empty and no longer needed.
+    /// Applies `change` to the cached jobs of `class`, and updates the index of first jobs (`heads`). Drops that cache
+    /// if it is empty and no longer needed.
     pub(super) fn change<T>(
         &mut self,
         class: &Arc<JobClass>,
@@ -110,7 +113,8 @@ impl ReadyQueue {
         Some(answer)
     }
 
-    /// Whether an empty class can be dropped safely: recreating it would not move its boundary past unread jobs.
+    /// Whether the empty cache for `class` can be dropped. It must stay if a recreated cache would wrongly treat some
+    /// stored jobs as already read.
     fn can_drop(&self, class: &JobClass) -> bool {
         let base = class.key.as_ref().and_then(|_| {
             let base = JobClass {
@@ -135,18 +139,18 @@ impl ReadyQueue {
         }
     }
 
-    /// Whether another class fits. Classes with a concurrency key do not count, or full keys could exclude all other
-    /// work.
+    /// Whether another group of similar jobs fits in memory. Groups with a concurrency key do not count, because keys
+    /// at their limit could otherwise crowd out all other work.
     pub(super) fn can_add_class(&self) -> bool {
         self.classes.len() - self.keyed < self.limits.classes
     }
 
-    /// Number of jobs that each class may cache.
+    /// Number of jobs that each group of similar jobs may cache.
     pub(super) fn share(&self) -> usize {
         (CACHE_CAPACITY / self.classes.len().max(1)).max(CLASS_CAPACITY_MIN)
     }
 
-    /// Evicts the last jobs of a class that has grown beyond twice its share.
+    /// Evicts the last cached jobs of `class` if it uses more than twice its share of the cache.
     pub(super) fn trim(&mut self, class: &Arc<JobClass>) {
         let share = self.share();
         let is_large = |w: &ClassCache| w.items.len() > 2 * share;

@@ -1,6 +1,7 @@
 //! Merges a page read from the store into the in-memory ready queue.
 //!
-//! Invariant: a page only advances boundaries that lie inside it, and never past a job that it left out.
+//! Invariant: a page only advances the read positions ([`ReadBoundary`]) that lie inside it, and never past a job that
+//! it left out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,9 +17,9 @@ struct PageMerge {
     skipped_from: BTreeSet<QueuePosition>,
     withdrawn: BTreeSet<QueuePosition>,
     searches: Vec<SearchProgress>,
-    /// Classes for which only part of the page fits in memory.
+    /// Groups of similar jobs for which only some of the page's jobs fit in memory.
     full: BTreeSet<Arc<JobClass>>,
-    /// Position of the first job whose class did not fit in memory.
+    /// Position of the first job that was left out because no further job group fits in memory.
     outside: Option<ReadBoundary>,
     added: usize,
 }
@@ -50,8 +51,8 @@ impl ReadyQueue {
             outside: None,
             added: 0,
         };
-        // Split classes first. A split can empty and drop a class, which is unsafe once the merge has skipped some of
-        // its jobs.
+        // First give jobs with a limited concurrency key their own groups. That can empty and drop the original group,
+        // which is unsafe once the merge has skipped some of its jobs.
         for offer in page.items.iter().filter(|offer| offer.is_limited) {
             let _split = self.class_for(offer.order.0, &offer.value, true);
         }
@@ -73,7 +74,7 @@ impl ReadyQueue {
         for offer in loading.offered {
             self.offer(offer);
         }
-        // Refill each empty class now, without waiting for the others to run out.
+        // Request more jobs for each empty job group now, without waiting for the other groups to run out.
         self.refill_empty_classes(|_| true);
         if self.heads.is_empty() {
             self.want_more(None);
@@ -100,7 +101,8 @@ impl ReadyQueue {
         let is_known = window.boundary.covers(&offer.order);
         let is_passed_by = merge.skipped_from.contains(&offer.order);
         if is_known && is_passed_by {
-            // The rows that the page skipped may extend beyond the class's boundary.
+            // The rows that the page skipped may include uncached jobs of this group, so the group must not count as
+            // read any further.
             merge.full.insert(Arc::clone(&class));
         }
         if is_known || !merge.has_inside(&window.boundary) || merge.full.contains(&class) {

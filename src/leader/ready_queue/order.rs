@@ -8,8 +8,8 @@ use crate::ready_queue::{ClaimFilter, JobClass, QueuePosition, ReadBoundary, Rea
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::LineValue;
 
-/// The sort key for comparing the first jobs of different classes. With ageing, a job sorts as if it had top priority
-/// but arrived one ageing interval later for each priority level that it lacks.
+/// The sort key for comparing the first jobs of different job groups. With ageing (waiting raises priority), a job
+/// sorts as if it had top priority but arrived one ageing interval later for each priority level that it lacks.
 pub(super) fn aged(order: &QueuePosition, ageing: Option<Millis>) -> Cow<'_, QueuePosition> {
     let (rank, at, id) = order;
     ageing.map_or(Cow::Borrowed(order), |span| {
@@ -32,7 +32,7 @@ fn reserved_until(
 }
 
 impl ReadyQueue {
-    /// The first job of each unblocked class that matches `filter`.
+    /// The first job of each unblocked group of similar jobs that matches `filter`.
     fn firsts(
         &self,
         filter: &ClaimFilter,
@@ -45,7 +45,7 @@ impl ReadyQueue {
             .filter_map(|class| Some((&**class, self.classes.get(class)?.items.first_key_value()?)))
     }
 
-    /// The first item that a worker may have at `now`.
+    /// Returns the first cached job that a worker with `filter` may lease at `now`.
     #[must_use]
     pub fn find(
         &self,
@@ -76,7 +76,8 @@ impl ReadyQueue {
         }))
     }
 
-    /// Applies the queue's ageing setting. Classes depend on it, so a change makes a non-empty queue reload.
+    /// Sets how long a job must wait to gain one priority level. The grouping of cached jobs depends on this, so a
+    /// change makes a non-empty queue reload.
     pub fn age_by(&mut self, ageing: Option<Millis>) {
         if ageing != self.ageing && !self.is_idle() {
             self.invalidate_page();

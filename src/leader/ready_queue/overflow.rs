@@ -1,7 +1,8 @@
-//! Finds jobs for a worker when a ready queue has more job classes than fit in memory.
+//! Finds jobs for a worker when a ready queue has more job classes (groups of similar jobs) than fit in memory.
 //!
-//! A *search* reads on from the queue's boundary, loads only the classes that match one filter, and keeps its own
-//! boundary. So a worker's first claim costs one scan of the queue, and later jobs for that worker cost one page.
+//! A *search* reads on from the queue's *boundary* (the position up to which it has been read), loads only the classes
+//! that match one filter, and keeps its own boundary. So a worker's first claim costs one scan of the queue, and later
+//! jobs for that worker cost one page.
 //!
 //! Invariant: a class that is not in memory has no job before the boundary of any search that matches it.
 
@@ -14,16 +15,17 @@ use crate::ready_queue::{
 };
 use punctual_base::ids::Kind;
 
-/// Maximum number of searches that one page serves. Further searches request another page.
+/// Maximum number of filtered searches that share one page read from the store. Further searches request another page.
 const SEARCHES_OF_PAGE: usize = 64;
 
-/// Limits on the job classes that a ready queue keeps in memory.
+/// Limits on the number of job classes (groups of similar jobs) that a ready queue keeps in memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClassLimits {
-    /// Maximum number of classes loaded in queue order. Searches may add as many again. This also limits the remembered
-    /// searches: if more distinct filters are waiting, the queue is scanned repeatedly, one page at a time.
+    /// Maximum number of job groups loaded in queue order. Searches for a worker's filter may add as many again. This
+    /// also limits how many searches are remembered: if workers wait with more distinct filters, the queue is scanned
+    /// repeatedly, one page at a time.
     pub(super) classes: usize,
-    /// Maximum number of classes that one search adds from one page.
+    /// Maximum number of job groups that a search for one worker's filter loads from one page.
     pub(super) found: usize,
 }
 
@@ -36,8 +38,8 @@ impl Default for ClassLimits {
     }
 }
 
-/// The criteria of a search. They are immutable, so its boundary stays valid: different blocked kinds make a different
-/// search.
+/// The criteria of a search for jobs that are not in memory. They never change, so the search's saved position stays
+/// valid. A different set of blocked kinds makes a different search.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClassSearch {
     /// The worker's filter. `None` matches jobs for any worker.
@@ -67,7 +69,8 @@ pub(super) struct SearchProgress {
     stopped: Option<ReadBoundary>,
 }
 
-/// Whether one of the searches loads the class of the job at `order`. Updates their progress.
+/// Whether any search in `walks` wants the job at `order`, so that its group `class` must be loaded. Updates the
+/// searches' progress.
 pub(super) fn loads_class(
     walks: &mut [SearchProgress],
     class: &JobClass,
@@ -87,8 +90,8 @@ pub(super) fn loads_class(
 }
 
 impl ReadyQueue {
-    /// Requests a read for jobs that match `filter` in classes that are not in memory. `before` limits how far to
-    /// search.
+    /// Requests a read of the store for jobs that match `filter` and whose group is not in memory. `before` limits how
+    /// far to search.
     pub(super) fn search(&mut self, filter: Option<&ClaimFilter>, before: Option<&QueuePosition>) {
         let is_known =
             |edge: &ReadBoundary| before.map_or(*edge == ReadBoundary::End, |at| edge.covers(at));
@@ -119,7 +122,7 @@ impl ReadyQueue {
         own.max(&self.boundary).clone()
     }
 
-    /// The boundary of a class that is not in memory: it has no jobs before this position.
+    /// For a job group that is not in memory, returns the position before which it is known to have no stored jobs.
     pub(super) fn uncached_boundary(&self, class: &JobClass) -> &ReadBoundary {
         let searches = self.searched.iter().filter(|(s, _)| s.admits(class));
         searches
@@ -127,7 +130,8 @@ impl ReadyQueue {
             .fold(&self.boundary, Ord::max)
     }
 
-    /// Moves the boundaries back for a job that stays only in the store, because its class does not fit in memory.
+    /// Handles a new job whose group does not fit in memory: moves the read positions back before it, so that a later
+    /// read of the store finds it.
     pub(super) fn leave_uncached(&mut self, class: &JobClass, offer: ReadyJob) {
         let place = ReadBoundary::At(offer.order.clone(), false);
         let searches = self.searched.iter_mut().filter(|(s, _)| s.admits(class));
@@ -140,14 +144,14 @@ impl ReadyQueue {
         if has_moved {
             self.invalidate_page();
         }
-        // The page being read may predate the job, and would move the boundaries past it.
+        // The page being read may predate the job, and would mark its position as read.
         self.note(|notes| notes.offered.push(offer));
         if self.heads.is_empty() {
             self.search(None, None);
         }
     }
 
-    /// Starts the pending searches whose boundary lies inside the current page.
+    /// Resumes the pending searches whose saved position lies inside the current page.
     pub(super) fn begin_searches(
         &mut self,
         lies_inside: impl Fn(&ReadBoundary) -> bool,
@@ -174,14 +178,14 @@ impl ReadyQueue {
         self.searched.retain(|_, edge| *edge > self.boundary);
     }
 
-    /// Evicts the classes furthest from the head when searches have loaded too many.
+    /// Evicts the job groups furthest from the front of the queue when searches have loaded too many.
     pub(super) fn evict_classes(&mut self) {
         if self.classes.len() - self.keyed <= 2 * self.limits.classes + self.held.len() {
             return;
         }
         self.searched.clear();
-        // Keep one class for each block. Otherwise the block would be forgotten, and searches would load its classes
-        // again.
+        // Keep one job group for each blocked kind or key. Otherwise the block would be forgotten, and searches would
+        // load the blocked groups again.
         let telling: BTreeSet<_> = self.held.values().filter_map(BTreeSet::first).collect();
         let first_place = |w: &ClassCache| {
             let first = w.items.keys().next();

@@ -1,7 +1,7 @@
 //! Reads a page of a ready queue from the store.
 //!
-//! Invariant: among rows with equal values, a page returns only the first ones, and marks where it began to skip. So a
-//! long run of blocked jobs costs a scan but no memory.
+//! Invariant: among jobs with identical attributes (the row's value), a page returns only the first ones, and marks
+//! where it began to skip. So a long run of blocked jobs costs a scan but no memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -12,7 +12,7 @@ use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::outcome::LineValue;
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
-/// Maximum number of rows with equal values in a page.
+/// Maximum number of jobs with identical attributes, such as kind and labels, in one page.
 const EQUAL_ROWS_MAX: usize = 1_024;
 /// Maximum total number of rows in a page.
 const ITEMS: usize = 8_192;
@@ -31,7 +31,7 @@ pub struct ReadyPageRequest {
 pub struct ReadyPage {
     /// Jobs in queue order. The caller must set `is_limited`, because the stored rows do not record it.
     pub items: Vec<ReadyJob>,
-    /// Positions from which (inclusive) the page skipped rows with the same value.
+    /// The positions of the first jobs left out because the page already had enough with identical attributes.
     pub skipped_from: BTreeSet<QueuePosition>,
     /// Number of rows scanned.
     pub scanned: usize,
@@ -75,7 +75,7 @@ pub fn read(
             }
             page.scanned += 1;
             if last.first() != key.get(prefix.len()) {
-                // Restart the counts for each priority, because its jobs may form separate classes.
+                // Restart the counts for each priority, because jobs of different priorities may be cached separately.
                 seen.clear();
             }
             last.clear();
@@ -98,7 +98,7 @@ pub fn read(
     Ok(page)
 }
 
-/// Adds a row to the page, unless the page has enough rows with the same value.
+/// Adds a job to the page, unless the page has enough jobs with identical attributes.
 fn add_row(
     order: &[u8],
     bytes: &[u8],

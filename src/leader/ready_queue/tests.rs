@@ -1,4 +1,4 @@
-//! Tests the ready queue against a fake store: classes, boundaries, blocked jobs and outdated pages.
+//! Tests the ready queue against a fake store: job grouping, read positions, blocked jobs and outdated pages.
 
 use proptest::prelude::*;
 
@@ -173,7 +173,8 @@ fn rows_that_a_page_passed_by_are_not_lost_behind_known_ones() {
     stored.0.extend((0..1_000).map(|n| (order(n), value("a"))));
     let mut line = ReadyQueue::unread();
     read_all(&mut line, &stored);
-    // Another class triggers a read from the start. That page skips every row from the second to the end.
+    // Simulate another job group triggering a read from the start. That page skips every row from the second to the
+    // end.
     line.want(Some(ReadBoundary::Start));
     line.begin_page().expect("it wants one");
     let items = (0..2).map(|n| offer(order(n), value("a"))).collect();
@@ -269,7 +270,8 @@ fn after_an_election_a_backlog_is_scanned_once() {
     assert_eq!(found(&line, &takes("new")), Some(300_001));
 }
 
-/// A fully blocked queue is offered to no worker, so it must read on by itself.
+/// No worker is offered a queue whose cached jobs are all blocked, so the queue must load further jobs without being
+/// asked.
 #[test]
 fn blocked_jobs_at_the_head_of_an_unread_queue_are_skipped() {
     let mut stored = FakeStoredQueue::default();
@@ -415,8 +417,8 @@ fn attributes_of(n: u64) -> LineValue {
 }
 
 proptest! {
-    /// Compared with the stored queue, the job found is the first of its class. Once reading is complete, it is the
-    /// first runnable job overall.
+    /// The job that `find` returns has no similar job ahead of it in the stored queue. Once reading is complete, it is
+    /// the first runnable job overall.
     #[test]
     fn find_returns_the_first_runnable_job(
         ops in proptest::collection::vec(op(), 1..200),

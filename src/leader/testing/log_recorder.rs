@@ -20,7 +20,7 @@ pub struct LogRecorder {
     pub executions: Vec<ExecutionId>,
     /// The latest fencing token of each execution.
     tokens: BTreeMap<ExecutionId, u64>,
-    /// The log time of each execution's first grant.
+    /// When each execution was first leased.
     pub granted: Vec<(ExecutionId, Timestamp)>,
     /// Number of committed commands.
     pub commands: u64,
@@ -30,8 +30,8 @@ pub struct LogRecorder {
     pub expired: u32,
     /// Largest entry, in bytes.
     pub entry_max: usize,
-    /// Whether a clock correction may have moved a cursor back. The state machine then skips occurrences that already
-    /// ran.
+    /// Whether a clock correction may have moved a schedule back in time. Commands may then repeat occurrences, which
+    /// the state machine skips.
     is_retimed: bool,
 }
 

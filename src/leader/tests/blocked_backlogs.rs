@@ -38,7 +38,8 @@ async fn limit_key(leader: &Arc<Leader>, max_leased: Option<u32>, rate: Option<R
     administer(leader, AdminCommand::PutKey(limits)).await;
 }
 
-/// Waits until the cluster has the feature level at which parked work may be granted.
+/// Waits until the cluster has the feature level that allows leasing jobs directly from a concurrency key's waiting
+/// list.
 async fn at_level_2(cluster: &FakeCluster) {
     while !cluster
         .replica()
@@ -243,7 +244,8 @@ async fn a_short_claim_gets_what_stands_behind_a_key_that_has_become_full() {
     cluster.check();
 }
 
-/// The leader decides to release parked jobs, but a user's change to the limit reaches the log first.
+/// The leader decides to release jobs that wait for a concurrency key, but a user's change to the limit reaches the log
+/// first.
 #[tokio::test(start_paused = true)]
 async fn a_promotion_undoes_no_change_of_a_limit() {
     let cluster = FakeCluster::one(33).await;

@@ -191,7 +191,8 @@ async fn a_step_is_shorter_where_payloads_are_large() {
     assert!(ended.steps >= 5, "{} steps", ended.steps);
 }
 
-/// 4,000 a second is 200,000 in 50 seconds. Time is simulated, with commits that take up to 20 ms.
+/// Cancels 4,000 executions per second, enough for 200,000 in 50 seconds. Time is simulated, with commits that take up
+/// to 20 ms.
 #[tokio::test(start_paused = true)]
 async fn a_cancellation_keeps_up_with_4000_a_second() {
     let cluster = FakeCluster::one(31).await;

@@ -50,7 +50,8 @@ async fn a_claim_without_work_ends_when_its_time_is_over() {
     assert!(now.leases.is_empty() && now.poll_after > Millis::ZERO);
 }
 
-/// The built-in HTTP worker claims like this. The claim also covers queues that are created while it waits.
+/// The built-in HTTP worker claims jobs from all queues. Such a claim also covers queues that are created while it
+/// waits.
 #[tokio::test(start_paused = true)]
 async fn a_claim_on_all_queues_finds_matching_jobs_in_any_queue() {
     let cluster = FakeCluster::one(21).await;

@@ -13,7 +13,7 @@ fn state(cluster: &FakeCluster) -> DeadLetterState {
     row.dead_letters.unwrap_or_default()
 }
 
-/// How many dead letters the groups count, and whether that is all of them.
+/// Returns the total of the dead letter counts by error, and whether every dead letter is included in them.
 fn grouped(cluster: &FakeCluster) -> (u64, bool) {
     let listing = ListReader::of(&cluster.replica());
     let (groups, _) = listing.dead_groups(TenantNo::DEFAULT).expect("readable");

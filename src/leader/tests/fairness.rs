@@ -43,7 +43,7 @@ async fn tenant(
     TenantNo(number)
 }
 
-/// Completes `done`, and claims up to `max`.
+/// Reports the leases in `done` as completed, and claims up to `max` new jobs.
 async fn next(cluster: &FakeCluster, done: &[Granted], max: u32) -> Vec<Granted> {
     let mut claim = a_claim(&worker("w"), "work", max, Millis::secs(20));
     claim.reports = done.iter().map(complete).collect();

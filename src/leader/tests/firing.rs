@@ -302,7 +302,7 @@ async fn a_raised_limit_lets_all_parked_work_in() {
     put_key(Some(1)).await.expect("an answer");
     let mut narrow = template();
     narrow.concurrency_key = Some("narrow".into());
-    // One job takes the key's only slot, so that the others are parked.
+    // One job takes the key's only slot, so that the others must wait for it.
     leader
         .submit(vec![submission(&queue("work"), START, narrow.clone())])
         .await

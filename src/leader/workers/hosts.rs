@@ -12,11 +12,11 @@ use punctual_base::limits::{HOSTS, TOKEN_NAMES, WORKERS};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::host::{self, HostWorker, NoteHosts};
 
-/// How often a worker is reported again.
+/// How often an active worker's host is written to the log again.
 const EVERY: Millis = Millis::minutes(1);
 /// Maximum number of workers in one command. With [`KINDS_MAX`], this keeps the command below its size limit.
 const WORKERS_MAX: usize = 16;
-/// A worker with more kinds is recorded as taking all kinds.
+/// A worker that lists more job kinds than this is recorded as accepting all kinds.
 const KINDS_MAX: usize = 32;
 
 /// Tracks which workers' hosts were recently written to the log, and which are still to be written.
@@ -61,7 +61,7 @@ impl HostReports {
         }
     }
 
-    /// One command for each tenant with waiting workers, so that no tenant delays another.
+    /// Returns one command for each tenant with workers still to be recorded, so that no tenant delays another.
     pub(super) fn take(&mut self) -> Vec<NoteHosts> {
         let mut commands = Vec::new();
         self.waiting.retain(|tenant, waiting| {

@@ -28,9 +28,9 @@ pub enum AdminCommand {
     TakeOffice(TakeOffice),
     /// Records a correction of the wall clock.
     CorrectClock(CorrectClock),
-    /// Raises the due index's watermarks, before which nothing is due.
+    /// Records the times before which no stored timers remain, so that scans can start there.
     AdvanceWatermarks(AdvanceWatermarks),
-    /// Expires old history and idempotency buckets.
+    /// Expires old history and idempotency keys.
     AdvanceRetention(AdvanceRetention),
     /// Creates or replaces a tenant.
     PutTenant(PutTenant),
@@ -46,7 +46,7 @@ pub enum AdminCommand {
     PutDeadLetterLimit(PutDeadLetterLimit),
     /// Counts, drops or groups dead letters.
     MaintainDeadLetters(MaintainDeadLetters),
-    /// Sets the log limit of a queue.
+    /// Sets how much of each job's output a queue keeps.
     PutLogLimit(crate::log::PutLogLimit),
     /// Deletes expired logs.
     DeleteLogs(crate::log::DeleteLogs),
@@ -60,7 +60,7 @@ pub enum AdminCommand {
     RetireHost(RetireHost),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
-    /// Moves parked executions to the ready queue when their concurrency key has free slots.
+    /// Moves executions that wait for a concurrency key to the ready queue, once the key has free slots.
     PromoteParked(PromoteParked),
     /// Sets or removes a throttle.
     PutThrottle(PutThrottle),
@@ -72,11 +72,11 @@ pub enum AdminCommand {
     PutSubscription(PutSubscription),
     /// Pauses or resumes the cluster, a tenant, a queue, a kind or a key.
     SetPause(SetPause),
-    /// Sets the zone data release in use, or the index base.
+    /// Sets the time zone database release, or the offset added to externally visible Raft log indexes.
     PutSettings(PutSettings),
-    /// Raises the cluster's feature level.
+    /// Raises the cluster's data version (feature level), which enables newer features.
     RaiseLevel(RaiseLevel),
-    /// Deletes pruned resources whose hold period has ended.
+    /// Deletes objects that were removed from their manifests, once their grace period has ended.
     EndHolds(super::control::EndHolds),
     /// Creates a token, or gives it another secret.
     PutToken(PutToken),
@@ -90,38 +90,39 @@ pub enum AdminCommand {
     RecordBackup(RecordBackup),
 }
 
-/// Records the command batch's term as the current leadership term. It sets `took_office_at` to log time, and every
-/// live lease lasts at least its duration from then. Rejected if a later term is already recorded.
+/// Records that a node leads the Raft term in which this command was proposed. Every lease then lasts at least its full
+/// duration from now (`took_office_at`). Rejected if a later term is already recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeOffice {
     /// Node that leads the term.
     pub node: u64,
 }
 
-/// Moves calendar time forwards or backwards. Repeating the current offset signals that all schedules and executions
-/// have been adjusted to it.
+/// Moves the time that users see and schedules follow, forwards or backwards. Repeating the current offset signals that
+/// all schedules and executions have been adjusted to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CorrectClock {
-    /// Log time minus calendar time, in milliseconds.
+    /// How many milliseconds the cluster's replicated clock is ahead of the corrected time that users see.
     pub offset: i64,
 }
 
-/// Raises the due index's watermarks. A time after log time is clamped to log time; a time before the current watermark
-/// changes nothing.
+/// Advances the *watermarks*: the times before which no stored timers remain. A watermark never moves back, nor past
+/// the cluster's replicated clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceWatermarks {
-    /// The new watermark of each level. The leader found no earlier entry in a store view whose log time was at least
-    /// this time.
+    /// For each section of the timer index, the time before which it is empty. The leader checked this in a view of the
+    /// store from that time or later.
     pub levels: Vec<(Level, Timestamp)>,
 }
 
-/// Raises the first kept bucket of retention classes, as far as log time allows. Rows in earlier buckets then count as
-/// deleted. `forget` deletes the lookup rows of client-chosen ids whose executions expire with those buckets.
+/// Expires history by advancing the oldest kept time bucket of each retention period, as far as the cluster's
+/// replicated clock allows. Rows in earlier buckets then count as deleted. `forget` deletes the lookup rows of
+/// client-chosen ids whose executions expire with those buckets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvanceRetention {
-    /// Class number and first bucket kept.
+    /// Pairs of a retention period's number and its oldest time bucket to keep.
     pub classes: Vec<(u8, u32)>,
-    /// First idempotency bucket kept.
+    /// The oldest time bucket of idempotency keys to keep.
     pub idempotency_from: Option<u32>,
     /// Client-chosen execution ids whose lookup rows are deleted; at most 900.
     pub forget: Vec<(TenantId, String)>,
@@ -185,9 +186,9 @@ pub struct PutDeadLetterLimit {
 pub struct DeadLetterRef {
     pub tenant: TenantNo,
     pub id: ExecutionId,
-    /// Retention class of its history row.
+    /// The number of the retention period under which the dead letter is stored.
     pub class: u8,
-    /// Bucket of its history row.
+    /// The time bucket of history in which the dead letter is stored.
     pub bucket: u32,
 }
 
@@ -200,25 +201,25 @@ pub struct MaintainDeadLetters {
     /// Dead letters to delete, each with the limit that it exceeds. A dead letter is kept if its queue's limit has
     /// changed since.
     pub over_limit: Vec<(DeadLetterRef, u64)>,
-    /// Dead letters from before feature level 2, to add to their groups.
+    /// Dead letters to group by error now, because they were stored before grouping existed (feature level 2).
     pub ungrouped: Vec<DeadLetterRef>,
-    /// Whether all dead letters are in a group after this command.
+    /// Whether all dead letters are grouped by error after this command.
     pub all_grouped: bool,
 }
 
-/// Sets the limits of a concurrency key. A higher limit promotes a limited number of parked executions, and
-/// [`PromoteParked`] handles the rest.
+/// Sets the limits of a concurrency key. Raising a limit unblocks a limited number of the executions that wait for the
+/// key, and [`PromoteParked`] unblocks the rest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutKey {
     pub tenant: TenantId,
     pub key: String,
     /// Maximum number of live leases; `None`: no limit.
     pub max_leased: Option<u32>,
-    /// Rate limit on lease grants.
+    /// Limits how fast jobs are handed to workers.
     pub rate: Option<RateLimit>,
 }
 
-/// Moves a concurrency key's parked executions to the ready queue, as far as the key's current limits allow. One
+/// Moves executions that wait for a concurrency key to the ready queue, as far as the key's current limits allow. One
 /// command moves a limited number, so the leader repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PromoteParked {
@@ -226,12 +227,12 @@ pub struct PromoteParked {
     pub key: String,
 }
 
-/// Sets the limits of a throttle. A ramp in progress continues.
+/// Sets a throttle: an extra limit on top of the configured ones. A gradual speed-up after a pause continues unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutThrottle {
     /// The jobs to throttle. A queue or tenant named here must exist.
     pub scope: PauseScope,
-    /// `None` removes the throttle, with its ramp.
+    /// The new limits. `None` removes the throttle, and ends any gradual speed-up after a pause.
     pub spec: Option<ThrottleSpec>,
 }
 
@@ -280,7 +281,7 @@ pub struct SetPause {
     pub scope: PauseScope,
     /// The pause, or `None` to resume. The state machine sets `since`.
     pub pause: Option<PauseInfo>,
-    /// Time over which the grant rate ramps up to full speed, starting at this resume or at this pause's `until`.
+    /// Time over which the rate of job starts rises to full speed, starting at this resume or at this pause's `until`.
     pub ramp: Option<Millis>,
 }
 
@@ -288,17 +289,17 @@ pub struct SetPause {
 /// contain it must stay readable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSettings {
-    /// Zone data release used for planning.
+    /// The release of the time zone database used to compute scheduled times.
     pub zone_release: Option<String>,
     /// Offset added to externally visible log indexes. It only grows, and is a multiple of 2^40 set by a restore.
     pub index_base: Option<u64>,
 }
 
-/// Raises the cluster's feature level once every member supports the new level. An equal or lower level changes
-/// nothing. A node that does not support the level stops.
+/// Raises the cluster's data version (feature level) once every member supports the new level. An equal or lower level
+/// changes nothing. A node that does not support the level stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseLevel {
-    /// The new level.
+    /// The data version (feature level) to upgrade to.
     pub to: u16,
     /// A random number that becomes the cluster's id if it has none yet.
     pub cluster_id: u64,
@@ -324,7 +325,7 @@ pub struct RevokeToken {
 pub struct NoteAccess {
     /// Tokens that were used.
     pub used: Vec<TokenId>,
-    /// Requests that were denied to the command's actor, for the audit log.
+    /// Requests that the sender of this command was not allowed to make, for the audit log.
     pub denied: Vec<String>,
     /// Workers that the sender of the command drained, for the audit log.
     pub drained: Vec<WorkerId>,

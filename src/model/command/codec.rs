@@ -87,7 +87,7 @@ impl Frame {
         self.bytes.is_empty()
     }
 
-    /// The feature level that a node needs to decode this command (see [`record`]).
+    /// The data version (feature level) that a node must support to decode this command (see [`record`]).
     #[must_use]
     pub const fn level(&self) -> u16 {
         self.level

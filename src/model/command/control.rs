@@ -24,8 +24,8 @@ pub enum ControlCommand {
     Steer(SteerResource),
 }
 
-/// Stores a plan; later commands store its parts. The plan inherits the approvals of an existing plan with the same
-/// hash, if that plan has neither started nor ended.
+/// Stores the header of a plan of manifest changes; later commands upload the changes in parts. The plan inherits the
+/// approvals of an existing plan with the same hash, if that plan has neither started nor ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutPlan {
     pub frozen: FrozenPlan,
@@ -39,7 +39,8 @@ pub struct PutPlan {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutPlanPart {
     pub hash: String,
-    /// Prevents parts of two different uploads from being mixed.
+    /// Hash of the state that the plan was computed against. It prevents parts of two different uploads from being
+    /// mixed.
     pub base_hash: String,
     pub number: u32,
     pub part: PlanPart,
@@ -64,7 +65,8 @@ pub enum PlanReview {
     Reopen(String),
 }
 
-/// Applies a plan's next changes, which all belong to one part. It stops at the first change that is rejected.
+/// Applies a plan's next manifest changes, all from one stored `PlanPart`. It stops at the first change that is
+/// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepPlan {
     pub hash: String,
@@ -84,13 +86,14 @@ pub struct PlanItem {
     pub provider: Option<ProviderSettings>,
 }
 
-/// Edits an object although it is managed, and records that as drift.
+/// Edits an object directly although a manifest manages it, and records that it now differs from the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForceWrite {
     pub write: ObjectWrite,
 }
 
-/// Deletes pruned resources whose hold period has ended. A resource that is still in use becomes unmanaged instead.
+/// Deletes objects that were removed from their manifests, once their grace period has ended. An object that is still
+/// in use is kept, but is no longer managed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndHolds {
     pub names: Vec<ResourceName>,
@@ -139,7 +142,7 @@ writes! {
 /// Why a command about a plan or a managed object changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControlRefusal {
-    /// The object is managed by this collection.
+    /// The object cannot be edited directly, because the named set of manifests manages it.
     Managed(String),
     PlanNotFound,
     /// The plan's status does not allow the command.

@@ -58,7 +58,7 @@ pub struct SubmitExecution {
     /// The client-chosen id; `None`: an id is generated.
     pub id: Option<ExecutionId>,
     pub template: JobTemplate,
-    /// When the execution becomes ready. A time at or before log time means immediately.
+    /// When the execution becomes ready. A time that has already passed means immediately.
     pub due_at: Timestamp,
     /// Prevents a second open execution with the same key.
     pub unique: Option<UniqueKey>,
@@ -70,8 +70,8 @@ pub struct SubmitExecution {
     pub replay_of: Option<ExecutionId>,
     /// Executions that must end first.
     pub after: Option<After>,
-    /// If the due time was given as a calendar time, the clock offset that was added to get `due_at`. `None`: it was
-    /// given as a delay.
+    /// If the user gave an absolute time, the clock correction (in milliseconds) that was added to it to get `due_at`.
+    /// `None` if the user gave a delay.
     pub due_offset: Option<i64>,
     /// The batch to add the execution to.
     pub batch: Option<AddToBatch>,
@@ -104,8 +104,8 @@ pub struct ReplayExecution {
     pub tenant: TenantId,
     /// The dead letter.
     pub id: ExecutionId,
-    /// Replay even if there is an earlier replay or an unmet dependency. From feature level 3, this also allows any
-    /// finished execution.
+    /// Replay even if there is an earlier replay or an unmet dependency. From data version (feature level) 3 on, this
+    /// also allows replaying finished executions that are not dead letters.
     pub force: bool,
     /// W3C trace context of the caller.
     pub traceparent: Option<String>,
@@ -121,18 +121,20 @@ pub struct RescheduleExecution {
     pub due_at: Option<Timestamp>,
     /// Precondition on the execution's current revision.
     pub expect: Expect,
-    /// If the due time was given as a calendar time, the clock offset that was added to get `due_at`. `None`: it was
-    /// given as a delay.
+    /// If the user gave an absolute time, the clock correction (in milliseconds) that was added to it to get `due_at`.
+    /// `None` if the user gave a delay.
     pub due_offset: Option<i64>,
 }
 
-/// Processes entries of the due index. A waiting or backing-off execution becomes ready, or is dead-lettered if
+/// Handles stored timers that have become due. A waiting or backing-off execution becomes ready, or is dead-lettered if
 /// `timeouts.total` has passed. A ready execution that reaches its deadline expires or is dead-lettered.
 ///
-/// An entry is ignored if its owner has a different entry by now, or if it is later than log time. An execution whose
-/// due time is not yet adjusted to the latest clock correction is only adjusted, whenever it is due.
+/// A timer is ignored if it has been replaced, or is not yet due on the cluster's replicated clock. If an execution's
+/// due time does not reflect the latest clock correction, the command only corrects that time, whether or not it is
+/// due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessDue {
-    /// Entries of kinds `Execution`, `StartDeadline`, `Alarm`, `Batch` and `Join`; at most [`DUE_ITEMS_MAX`].
+    /// The due timers, of the kinds `Execution`, `StartDeadline`, `Alarm`, `Batch`, `Join` and `Notification`; at most
+    /// [`DUE_ITEMS_MAX`].
     pub items: Vec<DueEntry>,
 }

@@ -23,8 +23,8 @@ pub enum LeaseCommand {
 }
 
 /// Grants leases on ready executions, in order. The state machine rechecks each execution's state, pauses, limits and
-/// rates, and returns the reason if it cannot grant the lease. An execution that is blocked by its concurrency key is
-/// parked.
+/// rates, and returns the reason if it cannot grant the lease. An execution that is blocked by its concurrency key
+/// moves to that key's waiting list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantLeases {
     /// The worker that receives the leases.
@@ -37,7 +37,8 @@ pub struct GrantLeases {
     pub start_confirmation: Option<Millis>,
     /// The executions to lease.
     pub items: Vec<GrantItem>,
-    /// Like `start_confirmation`, for the executions that losing this lease would dead-letter.
+    /// Time within which the worker must confirm the start, but only for executions that would become dead letters if
+    /// this lease were lost.
     pub last_attempt_confirmation: Option<Millis>,
 }
 
@@ -57,7 +58,8 @@ pub struct LeaseRef {
     pub fencing_token: u64,
 }
 
-/// A worker's reports about its leases. Deadlines are checked against the envelope's `received_at`.
+/// A worker's reports about its leases. Deadlines are checked against the time when the leader received the request
+/// (`received_at`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportLeases {
     pub worker: WorkerId,
@@ -65,7 +67,7 @@ pub struct ReportLeases {
     pub items: Vec<ReportItem>,
 }
 
-/// One item of a report.
+/// A worker's update about one lease, such as a renewal or a result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportItem {
     pub lease: LeaseRef,
@@ -116,8 +118,8 @@ pub enum ReportAction {
     Log(LogChunk),
 }
 
-/// Ends leases that have passed a deadline in log time: the lease deadline, the attempt or total timeout, or the start
-/// confirmation. A lease that was renewed meanwhile is left alone.
+/// Ends leases that have passed a deadline on the cluster's replicated clock: the lease deadline, the attempt or total
+/// timeout, or the start confirmation. A lease that was renewed meanwhile is left alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireLeases {
     /// The leases to expire; at most [`ITEMS_MAX`].

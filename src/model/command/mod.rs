@@ -26,7 +26,8 @@ use punctual_base::time::Timestamp;
 /// Commands of one log entry, applied in order, atomically together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandBatch {
-    /// The leader's timestamp for the entry. Log time advances to it, but never goes back.
+    /// The leader's timestamp for the Raft log entry. The cluster's replicated clock advances to it, but never goes
+    /// back.
     pub proposed_at: Timestamp,
     /// The Raft term in which the leader built the commands. Unless it is the recorded leadership term, every command
     /// but [`admin::TakeOffice`] returns `NotInOffice` and changes nothing.

@@ -12,12 +12,12 @@ use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 
-/// Maximum number of items in one [`StepOperation`] before feature level 3. It is low because each item writes several
-/// rows.
+/// Maximum number of items in one [`StepOperation`] until the cluster is upgraded to data version (feature level) 3. It
+/// is low because each item writes several rows.
 pub const ITEMS_MAX: usize = 100;
 
-/// Maximum number of items in one [`StepOperation`] at feature level `level`. Nodes of level 2 reject more than
-/// [`ITEMS_MAX`].
+/// Maximum number of items in one [`StepOperation`] in a cluster with data version (feature level) `level`. Nodes that
+/// only support level 2 reject more than [`ITEMS_MAX`].
 #[must_use]
 pub const fn items_max(level: u16) -> usize {
     if feature::LARGE_OPERATION_STEPS.is_in(level) {
@@ -55,7 +55,7 @@ pub struct CreateOperation {
 pub enum Steer {
     /// Stops the operation until it is resumed.
     Pause,
-    /// Continues the operation, starting with new canary executions if it uses them.
+    /// Continues the operation. If it is configured to run trial executions first, it runs new ones.
     Resume,
     /// Ends the operation permanently.
     Abort,
@@ -79,7 +79,7 @@ pub struct StepOperation {
     pub seen: u64,
     /// The items to process, in order; at most [`items_max`].
     pub items: Vec<OperationItem>,
-    /// The operation's cursor after all items are processed; `None`: nothing is left.
+    /// The position from which the operation continues after these items; `None`: nothing is left.
     pub next: Option<Vec<u8>>,
 }
 
@@ -98,11 +98,11 @@ pub enum OperationItem {
     Resume(ResumeSchedule),
     /// Deletes a schedule.
     Delete(DeleteSchedule),
-    /// Runs a past nominal time.
+    /// Runs a schedule for a past scheduled time.
     Backfill(BackfillOccurrence),
     /// Changes settings of a schedule.
     Update(UpdateSchedule),
-    /// Runs a past nominal time through a chain.
+    /// Runs a schedule, and those chained to it, for a past scheduled time.
     BackfillChain(BackfillChain),
 }
 
@@ -116,8 +116,8 @@ pub struct UpdateSchedule {
     pub expect: Expect,
 }
 
-/// Creates an execution for a past scheduled time, without moving the schedule's cursor. Rejected with `Overlap` while
-/// the overlap policy requires waiting for other executions.
+/// Creates an execution for a past scheduled time, without affecting the schedule's next regular run. Rejected with
+/// `Overlap` while the overlap policy requires waiting for other executions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillOccurrence {
     pub tenant: TenantId,
@@ -140,12 +140,14 @@ pub struct BackfillChain {
     /// The scheduled time of the schedule that is being backfilled.
     pub nominal_at: Timestamp,
     pub options: BackfillOptions,
-    /// Each schedule with its own time, which can differ from `nominal_at` within a window.
+    /// The schedules to run, each with its own scheduled time. A rule's `within` option lets that time differ from
+    /// `nominal_at`.
     pub runs: Vec<(ScheduleId, Timestamp)>,
 }
 
 impl OperationItem {
-    /// The operation's cursor after this item: the key suffix of its object, or the scheduled time of a backfill.
+    /// The position from which the bulk operation continues after this item: the end of its object's storage key, or
+    /// the scheduled time of a backfill.
     #[must_use]
     pub fn cursor(&self) -> Vec<u8> {
         let name = match self {

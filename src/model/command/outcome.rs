@@ -88,7 +88,7 @@ pub struct IdempotencyRecord {
     /// Hash of the request body.
     pub fingerprint: u64,
     pub outcome: Outcome,
-    /// Log index (including the index base) of the entry that produced the outcome.
+    /// Index of the Raft log entry that produced the outcome, plus the offset that restoring a backup adds.
     pub index: u64,
 }
 
@@ -108,7 +108,7 @@ pub enum CancelDid {
 pub enum GrantResult {
     /// The lease was granted. The payload and times that the worker needs come from the execution's row.
     Granted(Box<Granted>),
-    /// Not granted.
+    /// The lease was not granted, for the reason `why`.
     Refused {
         tenant: TenantNo,
         execution: ExecutionId,
@@ -131,13 +131,13 @@ pub enum GrantRefusal {
     NotReady,
     /// The cluster, or the execution's tenant, queue, kind or key, is paused.
     Paused,
-    /// The concurrency key is at its limit, so the execution is now parked.
+    /// The concurrency key is at its limit, so the execution has moved to the key's waiting list.
     KeyFull,
     /// The queue's lease limit is reached.
     QueueFull,
     /// The tenant's lease limit is reached.
     TenantFull,
-    /// A rate limit allows no grant before this log time.
+    /// A rate limit allows no new lease before `until`, on the cluster's replicated clock.
     RateLimited { until: Timestamp },
     /// The tenant may not use the queue.
     NotAllowed,
@@ -146,8 +146,8 @@ pub enum GrantRefusal {
     Namesake,
     /// A circuit breaker allows no further grant at the moment.
     Braked,
-    /// A throttle, or a concurrency key limit that does not park executions, allows no further grant at the moment. The
-    /// execution stays in its queue.
+    /// A throttle, or a per-key limit without its own waiting list, allows no new lease at the moment. The execution
+    /// stays in its queue.
     Throttled,
 }
 
@@ -160,11 +160,12 @@ pub enum ReportResult {
         replayed: bool,
         /// State of the execution now.
         state: ExecutionState,
-        /// For a renewal, the lease's remaining time, counted from `received_at` in log time.
+        /// For a renewal, the lease's remaining time, counted from when the leader received the request.
         expires_in: Option<Millis>,
         /// A cancel was requested.
         cancel_requested: bool,
-        /// Next attempt, for `backing_off` or a delayed release.
+        /// When the next attempt may start, if the job is backing off before a retry or its worker gave it back with a
+        /// delay.
         next_attempt_at: Option<Timestamp>,
         /// Why the execution finished, if it has.
         final_reason: Option<FinalReason>,
@@ -201,7 +202,7 @@ pub enum Refusal {
         /// The present revision.
         revision: Revision,
     },
-    /// The chosen id belongs to another execution with other content.
+    /// The client-chosen id already belongs to an execution with different content.
     IdConflict,
     /// Another execution holds the unique key.
     UniqueKeyHeld {
@@ -210,7 +211,7 @@ pub enum Refusal {
     },
     /// The idempotency key was used with another request.
     IdempotencyConflict,
-    /// An execution of the schedule is open.
+    /// The schedule's overlap policy forbids a new run while the execution `blocker` is unfinished.
     Overlap { blocker: ExecutionId },
     /// A quota is used up.
     QuotaExceeded {
@@ -226,18 +227,18 @@ pub enum Refusal {
         /// Number of open executions in the queue.
         open: u64,
     },
-    /// The execution is not final.
+    /// The execution has not finished yet.
     NotFinal,
     /// The schedule is completed: it cannot be paused, resumed or triggered.
     ScheduleCompleted,
-    /// `default` can be neither deleted nor renamed.
+    /// The built-in tenant and queue named `default` cannot be deleted or renamed.
     Protected,
     /// Only dead letters are replayed and discarded.
     NotDeadLettered {
         /// The execution's actual state.
         state: ExecutionState,
     },
-    /// The execution is final.
+    /// The execution has already finished.
     AlreadyFinal { state: ExecutionState },
     /// A worker holds a lease on the execution.
     Leased,
@@ -265,7 +266,7 @@ pub enum Refusal {
     Control(super::control::ControlRefusal),
     /// The batch does not exist.
     BatchNotFound,
-    /// The batch accepts no such member or action in this state.
+    /// The batch's current state does not allow the new job or the requested action.
     BatchClosed { state: BatchState },
     /// The schedule would run after itself.
     ScheduleCycle {
@@ -274,7 +275,8 @@ pub enum Refusal {
     },
     /// It is no longer known on which hosts the run succeeded, so a replay needs `force`.
     HostOutcomesExpired,
-    /// This execution has the new member's id or unique key, and is not in the batch.
+    /// The job cannot join the batch, because `holder`, an execution outside the batch, already has its id or unique
+    /// key.
     NotAMember { holder: ExecutionId },
     /// A schedule of the chain already waits to run the time that is to be backfilled.
     ChainUnderWay,
@@ -312,7 +314,7 @@ pub enum Quota {
     Resources,
     /// Policies in the cluster.
     Policies,
-    /// Throttles and ramps in the cluster.
+    /// Throttles in the cluster, including those that raise the rate gradually after a pause.
     Throttles,
     /// Labels of a tenant that are indexed, or whose index is still being removed.
     IndexedLabels,
@@ -322,9 +324,9 @@ pub enum Quota {
     Batches,
     /// Members of a batch.
     BatchMembers,
-    /// Schedules that run after one schedule.
+    /// The limit on how many schedules can run after the same parent schedule.
     Followers,
-    /// Schedules in the cluster that others run after.
+    /// The cluster-wide limit on parent schedules, which other schedules run after.
     FollowedSchedules,
     /// Schedules that a chain backfill runs for one scheduled time.
     ChainBackfill,
@@ -370,7 +372,7 @@ pub struct ReadyItem {
     /// The timestamp in the ready queue key, which orders executions of equal priority.
     pub line_at: Timestamp,
     pub execution: ExecutionId,
-    /// The value of the execution's ready queue row.
+    /// The fields needed to match the execution to a worker.
     pub hint: LineValue,
 }
 
@@ -392,9 +394,9 @@ pub struct LineValue {
 /// store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// An entry was added to the due index. The leader sets a timer if it is due soon.
+    /// A timer was stored. The leader also tracks it in memory if it is due soon.
     ArmDue(DueEntry),
-    /// An entry was removed from the due index before it became due.
+    /// A stored timer was removed before it became due.
     DisarmDue(DueEntry),
     /// An execution entered a ready queue.
     OfferReady(Box<ReadyItem>),
@@ -415,7 +417,7 @@ pub enum Effect {
         /// The lease's earliest deadline.
         ends_at: Timestamp,
     },
-    /// A lease ended: slots are free.
+    /// A lease ended, so it no longer counts against concurrency limits.
     ForgetLease {
         tenant: TenantNo,
         queue: QueueNo,
@@ -458,8 +460,8 @@ pub enum GroupEvent {
     BatchEnded,
     /// A host did not start its execution in time.
     HostMissed,
-    /// A host was not recorded, because the limit is reached.
+    /// A new host was not recorded, because the maximum number of hosts is reached.
     HostRejected,
-    /// This many nominal times did not run because of a parent.
+    /// This many runs of a chained schedule were skipped because of a parent schedule.
     ParentSkips(u64),
 }

@@ -18,8 +18,8 @@ pub struct ProviderLease {
     pub lease: LeaseRef,
 }
 
-/// Reports a worker's observation for the current step of a provider operation. Returns `Processed` with 1 if the
-/// worker may send its request to the provider; otherwise the lease has ended.
+/// Reports what a worker saw in an external scheduler during one step of changing a job there. Returns `Processed` with
+/// 1 if the worker may now send the change; otherwise its lease has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportStep {
     pub by: ProviderLease,
@@ -41,18 +41,19 @@ pub struct StepObservation {
     pub adapter_version: Option<String>,
 }
 
-/// Inputs to a provider step that need time zone data, and so are computed by the leader.
+/// Inputs for one step of changing an external job. The leader computes them, because they need time zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepAid {
     /// The fencing number of the only step for which these inputs are valid.
     pub fence: u64,
     /// A new policy evaluation, if the operation's stored one is outdated.
     pub evaluation: Option<Evaluation>,
-    /// Time to wait until the source job of a move is between two due times.
+    /// When moving a job between schedulers, how long to wait until the old job is between two runs.
     pub wait: Millis,
-    /// In a move to Punctual, resumes the schedule so that it runs the times due since the cutover.
+    /// When moving a job into Punctual, resumes its schedule so that it catches up on the times since the old job was
+    /// disabled.
     pub resume: Option<ResumeSchedule>,
-    /// In a move between two external providers, the number of runs missed since the cutover.
+    /// When moving a job between two external schedulers, the number of runs missed since the old job was disabled.
     pub missed: u32,
 }
 
@@ -60,7 +61,7 @@ pub struct StepAid {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordScan {
     pub by: ProviderLease,
-    /// Resources that may have drifted. Each is then read individually.
+    /// External jobs that may differ from their manifests. Each is then read individually.
     pub suspects: Vec<ResourceName>,
     /// Jobs without a manifest, by name. `None` means that the job no longer exists.
     pub unmanaged: Vec<(String, Option<ObservedJob>)>,

@@ -31,20 +31,21 @@ pub enum ScheduleCommand {
     Retime(RetimeSchedule),
     /// Triggers a run manually.
     Trigger(TriggerSchedule),
-    /// Runs or skips the due occurrences, and advances the schedule's cursor.
+    /// Runs or skips a schedule's due times, and records them as handled.
     Fire(FireOccurrences),
     /// Removes a completed schedule after its `keep_for` period.
     Remove(RemoveSchedule),
     /// Creates, replaces or deletes a named calendar.
     PutCalendar(PutCalendar),
-    /// Activates zone data.
+    /// Activates a release of the time zone database.
     PutZones(PutZones),
-    /// Replans schedules after a change of calendars or time zone data.
+    /// Recomputes schedules' next runs after a change of calendars or time zone data.
     Replan(ReplanSchedules),
 }
 
-/// A schedule's new cursor and next occurrence, computed from the replicated time zone data. The cursor must not move
-/// back, and `next` must be later than the cursor; otherwise the command returns `Superseded`.
+/// The time up to which a schedule's runs are handled (`cursor`) and its next run, computed from the replicated time
+/// zone data. The cursor must not move back, and `next` must be later than the cursor; otherwise the command returns
+/// `Superseded`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// All scheduled times up to and including this one have been handled, or precede the schedule's start.
@@ -53,7 +54,7 @@ pub struct Plan {
     pub next: Option<Planned>,
 }
 
-/// The schedule state on which a command's plan is based. If the state has changed since, the command returns
+/// The state of a schedule when a command for it was built. If the state has changed since, the command is rejected as
 /// `Superseded`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
@@ -74,9 +75,10 @@ pub struct PutSchedule {
     pub queue: QueueId,
     pub spec: ScheduleSpec,
     pub plan: Plan,
-    /// The expected schedule state; `None` if no schedule of this name existed when the command was built.
+    /// The schedule's state when this command was built, to detect concurrent changes; `None` if the schedule did not
+    /// exist.
     pub seen: Option<Seen>,
-    /// Precondition on the schedule's current revision.
+    /// The client's precondition on the schedule's revision, such as `If-Match`.
     pub expect: Expect,
     /// Occurrences of the previous definition that will not run: dropped by the edit, or missed while paused under the
     /// previous rule.
@@ -84,18 +86,18 @@ pub struct PutSchedule {
     /// An occurrence of the previous rule that is not yet due because of jitter. Its execution uses the previous
     /// definition, and the new rule starts immediately.
     pub kept: Option<Planned>,
-    /// The revision of the calendars and time zone data used for `plan`: the latest, or the schedule's current basis if
-    /// the rule is unchanged.
+    /// The revision of the calendars and time zone data used for `plan`: the latest, or the revision that the schedule
+    /// already uses if the rule is unchanged.
     pub basis: Revision,
 }
 
-/// Deletes a schedule. Returns `Superseded` if the same log entry created the schedule, because recreating it in that
-/// entry would reuse its incarnation.
+/// Deletes a schedule. Returns `Superseded` if the same log entry created the schedule, because schedules with the same
+/// name are told apart by the entry that created them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// Precondition on the schedule's current revision.
+    /// The client's precondition on the schedule's revision, such as `If-Match`.
     pub expect: Expect,
     /// If set, also cancels the schedule's open executions, using this mode for leased ones.
     pub cancel_open: Option<CancelMode>,
@@ -119,7 +121,7 @@ impl DeleteSchedule {
 pub struct PauseSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// Precondition on the schedule's current revision.
+    /// The client's precondition on the schedule's revision, such as `If-Match`.
     pub expect: Expect,
     /// When the pause ends automatically.
     pub until: Option<Timestamp>,
@@ -131,28 +133,28 @@ pub struct PauseSchedule {
 pub struct ResumeSchedule {
     pub tenant: TenantId,
     pub id: ScheduleId,
-    /// Precondition on the schedule's current revision.
+    /// The client's precondition on the schedule's revision, such as `If-Match`.
     pub expect: Expect,
-    /// The expected schedule state.
+    /// The schedule's state when this command was built, to detect concurrent changes.
     pub seen: Seen,
-    /// The new cursor and next occurrence.
+    /// The time up to which runs are handled after this command, and the schedule's next run.
     pub plan: Plan,
     /// The runs and skips for the times missed during the pause, oldest first; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
 }
 
-/// Adjusts a schedule to the cluster's clock offset. This is the only command that may move a cursor back. Returns
-/// `Superseded` if the schedule is already adjusted.
+/// Adjusts a schedule after a clock correction. No other command may move back the time up to which its runs count as
+/// handled. Returns `Superseded` if the schedule is already adjusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetimeSchedule {
     pub tenant: TenantNo,
     pub id: ScheduleId,
-    /// The expected schedule state.
+    /// The schedule's state when this command was built, to detect concurrent changes.
     pub seen: Seen,
-    /// The expected next occurrence. It is checked separately, because a resume or the end of an execution can change
-    /// it without moving the cursor.
+    /// The schedule's next run when this command was built. It is checked separately, because a resume or the end of an
+    /// execution can change it without changing `seen`.
     pub seen_next: Option<Planned>,
-    /// The new cursor and next occurrence.
+    /// The time up to which runs are handled after this command, and the schedule's next run.
     pub plan: Plan,
     /// For a rule that keeps its interval across the correction, the milliseconds by which its times and anchor move.
     pub shift: Option<i64>,
@@ -191,11 +193,11 @@ pub enum Step {
 pub struct FireOccurrences {
     pub tenant: TenantNo,
     pub id: ScheduleId,
-    /// The expected schedule state.
+    /// The schedule's state when this command was built, to detect concurrent changes.
     pub seen: Seen,
     /// The runs and skips; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
-    /// The new cursor and next occurrence.
+    /// The time up to which runs are handled after this command, and the schedule's next run.
     pub plan: Plan,
     /// The missed times that remain to be caught up after this command.
     pub catching_up: Option<CatchingUp>,
@@ -220,7 +222,7 @@ pub struct PutCalendar {
     pub expect: Expect,
 }
 
-/// Activates zone data.
+/// Activates a release of the time zone database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutZones {
     /// The new release, which contains every zone of the active release.
@@ -229,15 +231,15 @@ pub struct PutZones {
     pub seen: Revision,
 }
 
-/// Updates schedules' plans after a change of calendars or time zone data. Returns the number of schedules updated.
+/// Updates schedules' next runs after a change of calendars or time zone data. Returns the number of schedules updated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplanSchedules {
     pub items: Vec<Replan>,
-    /// The revision up to which the leader has confirmed that all schedules are replanned.
+    /// The leader has confirmed that all schedules reflect the calendar and time zone changes up to this revision.
     pub through: Revision,
 }
 
-/// The new plan of one schedule. It is ignored unless the schedule still matches `seen` and `revision`.
+/// The recomputed next run of one schedule. It is ignored unless the schedule still matches `seen` and `revision`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replan {
     pub tenant: TenantNo,
@@ -247,8 +249,9 @@ pub struct Replan {
     pub revision: Revision,
     /// The revision of the calendars and time zone data used for the new plan.
     pub basis: Revision,
-    /// The runs and skips that are still outstanding under the previous basis; at most [`STEPS_MAX`].
+    /// The runs and skips that are still outstanding under the previous calendars and time zone data; at most
+    /// [`STEPS_MAX`].
     pub steps: Vec<Step>,
-    /// `None`: only the basis changes.
+    /// The schedule's new progress and next run; `None` if they stay the same and only `basis` is updated.
     pub plan: Option<Plan>,
 }

@@ -17,7 +17,7 @@ use punctual_wire::Instant;
 
 const BEGIN: &str = "# punctual begin ";
 const END: &str = "# punctual end";
-/// With a longer command Debian's cron ignores the whole file.
+/// Maximum length of a command. A longer one makes Debian's cron ignore the whole file.
 const COMMAND_MAX: usize = 998;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,8 @@ fn spec_of(text: &str, env: &BTreeMap<String, String>) -> Option<Spec> {
     })
 }
 
-/// The marker in line `at`, and the lines that it covers.
+/// Parses the comment at line `at` that marks the start of a job managed by Punctual. Also returns the range of lines
+/// up to the closing comment.
 fn block(lines: &[&str], at: usize) -> Option<(Marker, RangeInclusive<usize>)> {
     let marker = serde_json::from_str(lines.get(at)?.strip_prefix(BEGIN)?).ok()?;
     let below = lines.iter().skip(at + 1);
@@ -83,8 +84,8 @@ fn block(lines: &[&str], at: usize) -> Option<(Marker, RangeInclusive<usize>)> {
 }
 
 impl ParsedCronFile {
-    /// Parses a cron file. A job without a marker is named after `file` and a hash of its line, so that other lines do
-    /// not affect its name.
+    /// Parses a cron file. A job without Punctual's marker comments is named after `file` and a hash of its line, so
+    /// that other lines do not affect its name.
     pub(super) fn read(file: &str, whole: String) -> Self {
         let lines: Vec<&str> = whole.split_terminator('\n').collect();
         let (mut jobs, mut problem, mut env, mut open) = (Vec::new(), None, BTreeMap::new(), None);
@@ -116,7 +117,7 @@ impl ParsedCronFile {
                 let hash = xxh3_64(
                     format!("{file} {} {} {}", spec.cron, spec.user, spec.command).as_bytes(),
                 );
-                // cronie reads files whose names are not valid names of jobs.
+                // Sanitise the file name, because cronie accepts file names that are not valid in a job's name.
                 let stem = file.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
                 format!("{stem:.50}-{:08x}", hash >> 32)
             };
@@ -163,8 +164,8 @@ impl ParsedCronFile {
         self.others(name).next().is_some()
     }
 
-    /// Returns the file's text with the marker's job set to `wanted` (its definition, and whether it is enabled), or
-    /// removed if `wanted` is `None`.
+    /// Returns the file's text with the job `marker.name` set to `wanted` (its definition, and whether it is enabled),
+    /// or removed if `wanted` is `None`.
     ///
     /// # Errors
     /// A message if cron would misread the job, or if the edit would affect other jobs.

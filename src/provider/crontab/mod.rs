@@ -41,7 +41,7 @@ pub(super) struct Crontab {
     /// The users whose jobs may be changed. `None` allows all users.
     users: Option<Vec<String>>,
     flavour: Daemon,
-    /// Whether a change of a file starts a scan.
+    /// Whether to watch the directory, and compare its jobs with their manifests as soon as a file changes.
     watch: bool,
 }
 
@@ -145,7 +145,8 @@ impl Crontab {
         Ok(files)
     }
 
-    /// Whether the job has its latest fencing token. This distinguishes a renamed file from an old backup copy.
+    /// Whether the fencing token in the job's marker comment is the latest one written for that job. This distinguishes
+    /// a renamed file from an old backup copy.
     fn is_latest(&self, job: &CronJob) -> bool {
         is_plain(&job.name)
             && job
@@ -346,8 +347,8 @@ fn sync_as_changed(file: &File, before: &Metadata) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Validates a job, because one bad line makes cron ignore the whole file. The plan has already checked the fields'
-/// ranges.
+/// Validates a job, because one bad line makes cron ignore the whole file. The server has already checked the ranges of
+/// the cron fields.
 fn checked(spec: &Json) -> Result<Spec, String> {
     let spec: Spec = spec.parse().map_err(|e| format!("spec: {e}"))?;
     if is_unknown(&spec.user) {

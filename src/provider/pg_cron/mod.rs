@@ -139,7 +139,8 @@ fn error_of(output: &Output) -> String {
         .to_owned()
 }
 
-/// The code in `ERROR:  22023: …`. The word before it depends on the server's language.
+/// Extracts the SQLSTATE code from a message such as `ERROR:  22023: …`. It does not match on `ERROR`, which depends on
+/// the server's language.
 fn sqlstate(said: &str) -> &str {
     said.split_once(":  ")
         .and_then(|(_, rest)| rest.get(..5))
@@ -150,10 +151,12 @@ fn outcome_of(output: &Output) -> SendOutcome {
     let reached_commit = String::from_utf8_lossy(&output.stdout).contains("committing");
     match (output.status.code(), reached_commit) {
         (Some(0), true) => SendOutcome::Applied,
-        // A lost connection or an error, before COMMIT: the transaction is rolled back.
+        // `psql` lost its connection (exit status 2) or got an SQL error (3) before COMMIT, so the transaction is
+        // rolled back.
         (Some(2 | 3), false) => match sqlstate(&error_of(output)) {
             "PU412" => SendOutcome::Superseded,
-            // Bad data, a broken constraint, a missing privilege, an error that pg_cron raises.
+            // These SQLSTATE classes are permanent errors: bad data, a violated constraint, a missing privilege, or an
+            // error from pg_cron.
             code if matches!(code.get(..2), Some("22" | "23" | "42" | "XX")) => {
                 SendOutcome::Rejected
             }

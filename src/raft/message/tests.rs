@@ -194,7 +194,7 @@ fn heartbeat() -> Request {
     }
 }
 
-/// Nodes of two releases talk to each other: a message may grow at its end and must not change.
+/// Nodes of different releases must understand each other, so a message's encoding may only gain fields at its end.
 #[test]
 fn bytes_are_frozen() {
     assert_eq!(heartbeat().encode()[..], [0, 1, 3, 4, 2, 1]);

@@ -59,7 +59,8 @@ impl LocalPeer {
         let why = match (proven || planted("secret_not_checked"), answer.status) {
             (true, HandshakeStatus::Ok) => return Some(call.hello),
             (true, refused) => refused.to_listener(),
-            // A caller with another secret hangs up, as does one that has waited too long.
+            // The cause is ambiguous: the connecting node disconnects both when its secret differs and when it times
+            // out.
             (false, _) => {
                 "the handshake failed: the network is slow, or the other node has a different peer_secret or none"
             }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::super::transport::ConnectionKind;
 
-/// Bytes of a frame between its length and its body.
+/// Size of the frame's kind and request id, which lie between its length field and its body.
 const HEADER_BYTES: usize = 9;
 /// Timeout for receiving one frame, and for a write that makes no progress.
 pub(super) const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
@@ -132,7 +132,8 @@ pub(super) async fn write_all<S>(
     let mut bytes = Vec::new();
     while queue.recv_many(&mut waiting, WRITES_MAX).await > 0 {
         if priority == ConnectionKind::Forward {
-            // Tokio runs a woken task next. Without this pause, every request would get a system call of its own.
+            // Yield so that more frames can be queued and written together. Tokio runs a woken task next, so each
+            // request would otherwise get its own system call.
             tokio::task::yield_now().await;
             let space_left = WRITES_MAX - waiting.len();
             waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(space_left));

@@ -43,9 +43,9 @@ pub(super) enum HandshakeStatus {
     ListenerReplaced = 4,
     /// The caller's data directory is not the one that the listener has recorded for its node id.
     CallerReplaced = 5,
-    /// The caller does not support the cluster's feature level.
+    /// The connecting node's release is too old for the cluster's feature level (the version of its stored data).
     TooOld = 6,
-    /// The listener does not support the cluster's feature level.
+    /// The listening node's release is too old for the cluster's feature level (the version of its stored data).
     TooOldHere = 7,
     /// The caller was removed from the cluster.
     Removed = 8,
@@ -302,7 +302,7 @@ where
 pub(super) struct IncomingHandshake {
     pub(super) hello: HandshakeHello,
     pub(super) version: u8,
-    /// The message's raw bytes, which the proofs cover.
+    /// The message's raw bytes. Each side's proof that it knows the cluster's secret covers them.
     raw: Vec<u8>,
 }
 

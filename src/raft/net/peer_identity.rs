@@ -47,7 +47,8 @@ pub type RejectionHook = Arc<dyn Fn(PeerRejection, u64) + Send + Sync>;
 /// Interval between handshakes with members not seen yet. An isolated node contacts all members, because it may have
 /// been removed.
 const GREET_EVERY: Duration = Duration::from_secs(1);
-/// Once per this many rounds, all members are contacted, so that a removed or wiped node finds out.
+/// Every this many rounds of periodic handshakes, all members are contacted, so that this node finds out if it was
+/// removed or its disk was wiped.
 const FULL_ROUND_EVERY: u32 = 10;
 /// Timeout of a periodic handshake.
 const GREET: Duration = Duration::from_secs(1);
@@ -69,7 +70,8 @@ pub struct MembershipView {
 }
 
 impl MembershipView {
-    /// The members in `applied`, or else `founders`.
+    /// Builds the view from the membership in `applied`. If there is none yet, uses `founders`, the cluster's initial
+    /// nodes.
     #[must_use]
     pub fn of(applied: &AppliedPosition, founders: &BTreeSet<u64>) -> Self {
         let Some((position, _)) = &applied.membership else {
@@ -101,7 +103,7 @@ pub struct LocalPeer {
     pub directory_ids: Arc<DirectoryIds>,
     /// The shared secrets that authenticate the cluster's nodes.
     pub secrets: PeerSecrets,
-    /// `None`: plain TCP.
+    /// The TLS implementation for peer connections, or `None` for plain TCP.
     pub tls: Option<Arc<dyn PeerTls>>,
     /// Returns this node's current view of the cluster.
     pub membership: Arc<dyn Fn() -> MembershipView + Send + Sync>,
@@ -348,7 +350,8 @@ impl LocalPeer {
                     members.voters.retain(unmet);
                 }
                 handshake_with_all(&transport, own.id, &members.voters).await;
-                // After a restart, the applied state can have old members or none, and no leader updates a removed node.
+                // Also check for rejections by the members listed in the log. After a restart, the applied state may
+                // list old members or none, and no leader will update it if this node was removed.
                 for node in &in_log {
                     own.stop_if_rejected(&in_log, *node);
                 }

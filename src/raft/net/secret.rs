@@ -70,9 +70,10 @@ pub struct PeerSecrets(Arc<Mutex<SecretKeys>>);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct SecretKeys {
-    /// The secrets that this node proves to a caller.
+    /// The current and previous secrets. In a handshake, this node proves to the connecting node that it knows each.
     offered: [Secret; 2],
-    /// Both secrets, with and without a byte order mark. Version 0.1 takes the mark of a file as part of its first secret.
+    /// The secrets accepted from other nodes: the current and previous one, each with and without a byte order mark.
+    /// Punctual 0.1 treated a file's byte order mark as part of its first secret.
     accepted: [Secret; 4],
 }
 
@@ -222,7 +223,8 @@ mod tests {
         assert!(!meet(&old, &new));
     }
 
-    /// The handshake: the caller finds a secret among the listener's proofs, and proves that one.
+    /// Simulates a handshake, and returns whether it succeeds. The caller finds a secret that matches one of the
+    /// listener's proofs, then proves that it knows that secret.
     fn connects(caller: &PeerSecrets, listener: &PeerSecrets) -> bool {
         let proofs = listener.prove(HandshakeSide::Listener, &[]).concat();
         let secret = caller.shared(HandshakeSide::Listener, &[], &proofs);

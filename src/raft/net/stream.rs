@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 pub(super) type BoxedReader = Box<dyn AsyncRead + Send + Unpin>;
 
-/// Both directions of a connection; after the handshake each goes to a task of its own.
+/// A peer connection's read and write halves. After the handshake, each half is used by its own task.
 pub type Stream = Join<BoxedReader, Box<dyn AsyncWrite + Send + Unpin>>;
 
 /// Adds mutual TLS to peer connections. The implementation manages the certificates.

@@ -113,7 +113,8 @@ async fn leadership_moves_on_request() -> Result<(), Fault> {
     cluster.write(5).await
 }
 
-/// openraft would ignore the second request, and its caller would wait forever.
+/// openraft ignores a snapshot request while it builds another snapshot. Unless we repeat the request, its caller waits
+/// forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_snapshot_that_is_asked_for_while_another_is_built_is_built_too() -> Result<(), Fault> {
     let cluster = LoopbackCluster::new(1, RaftSettings::default()).await?;

@@ -306,7 +306,8 @@ impl LoopbackCluster {
         Err(Fault::invariant("writes do not get through"))
     }
 
-    /// Waits until the leader knows that node `id` has all acknowledged writes. A follower that catches up can apply them earlier.
+    /// Waits until the leader knows that node `id` has all acknowledged writes. The follower may apply them before the
+    /// leader learns of that.
     pub(super) async fn replicated_to(&self, id: u64) -> Result<(), Fault> {
         let wanted = Some(self.acknowledged.load(Ordering::SeqCst));
         for _ in 0..1_500 {

@@ -307,7 +307,7 @@ async fn start_with_log_of(term: u64) -> Result<NodeFixture, Fault> {
     log.submit(LogWrite::Vote(vote), Box::new(drop))?;
     let store = Arc::new(MemStore::new());
     TestMachine::open(Arc::clone(&store)).apply(vec![entry(3, 5)])?;
-    // Without its log the node would vote a second time.
+    // A node that has lost its log must not start, because it could vote twice in the same term.
     let empty = MemDisk::new();
     let forgetful = start_on(
         &empty,

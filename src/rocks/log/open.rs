@@ -38,7 +38,8 @@ fn database_options(file_bytes: usize) -> Options {
     options.set_bytes_per_sync(1 << 20);
     options.set_max_total_wal_size(4 * file_bytes.min(WRITE_BUFFER_BYTES) as u64);
     options.set_keep_log_file_num(4);
-    // The default mode stops silently at the first damaged record; this one accepts only a short or zeroed last record.
+    // Tolerate only a truncated or zeroed last record. RocksDB's default recovery mode silently drops everything after
+    // the first damaged record.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options
@@ -47,7 +48,8 @@ fn database_options(file_bytes: usize) -> Options {
 fn entries_options(file_bytes: usize) -> Options {
     let mut options = Options::default();
     size_files(&mut options, file_bytes);
-    // Entries are read from memory through the tail, so a larger buffer would only take memory and slow down a restart.
+    // Recent entries are read from our own in-memory copy, so a larger write buffer would only use memory and slow down
+    // restarts.
     options.set_write_buffer_size(file_bytes.min(WRITE_BUFFER_BYTES));
     options.set_max_write_buffer_number(3);
     options.set_compression_type(DBCompressionType::Lz4);
@@ -195,7 +197,7 @@ fn first_on_disk(db: &DB) -> Result<Option<StoredEntry>, Fault> {
         .transpose()
 }
 
-/// Checks that the first entry directly follows the purge watermark, or is entry 0 if nothing was purged.
+/// Checks that the first entry directly follows the last purged one, or is entry 0 if nothing was purged.
 fn check_start(first: &StoredEntry, purged: Option<&Watermark>) -> Result<(), Fault> {
     let index = first.record.position.index;
     let (due, is_chained) = match purged {

@@ -135,7 +135,7 @@ fn last_vote(data_dir: &Path, db: &DB, applied: Option<Position>) -> Option<LogV
     in_log.max(witnessed).max(of_state)
 }
 
-/// Makes the log begin after `applied` and end with `rest`.
+/// Trims the log to the entries in `rest`, which directly follow `applied`, the state's last entry.
 fn restart(
     db: &DB,
     applied: Option<Position>,

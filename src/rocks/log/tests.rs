@@ -347,7 +347,7 @@ fn files_stay_until_the_purge_that_empties_them_is_synced() -> Result<(), Fault>
     Ok(())
 }
 
-/// Builds a log whose first files were deleted without recording a purge watermark.
+/// Builds a log whose first files were deleted without recording the purge.
 fn without_its_start(upto: u64) -> Result<tempfile::TempDir, Fault> {
     let dir = tempfile::tempdir().map_err(io)?;
     let log = RocksLog::open(dir.path())?;

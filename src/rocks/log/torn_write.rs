@@ -79,7 +79,8 @@ fn fragment(file: &[u8], at: usize) -> Option<(u8, usize)> {
     (stored == u32::from_le_bytes([a, b, c, d])).then_some((kind, at + size))
 }
 
-/// Where the last whole record ends, if something invalid follows it and no other record begins after that.
+/// Returns the offset at which the last intact record ends, if only a partly written record follows it. Returns `None`
+/// if the file is undamaged, or another record begins after the damage.
 fn before_torn_record(file: &[u8]) -> Option<usize> {
     let (mut intact, mut at) = (0, 0);
     while let Some((kind, end)) = fragment(file, at) {

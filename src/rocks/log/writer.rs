@@ -1,5 +1,5 @@
-//! Runs the log's two threads. One writes and syncs entries in groups. The other saves the log's high-water mark and
-//! deletes purged files.
+//! Runs the log's two threads. One writes and syncs entries in groups. The other saves the log's last durable position
+//! (its high-water mark) and deletes purged files.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -15,7 +15,7 @@ use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, SyncCallback};
 
 /// Limit on the bytes of entries that are written and synced together.
 const GROUP_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// How often the log's high-water mark is saved.
+/// How often the log's last durable position is saved to a separate file, which is used to detect data loss.
 const HIGH_WATER_MARK_EVERY: Duration = Duration::from_secs(1);
 /// A truncation of more entries than this uses one range delete instead of individual deletes.
 const POINT_DELETES_MAX: u64 = 1_024;
@@ -31,9 +31,9 @@ pub(super) struct EntryEnd {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DiskState {
     pub(super) vote: Option<LogVote>,
-    /// The purge watermark.
+    /// The position, checksum and offset of the last purged entry.
     pub(super) mark: Option<Watermark>,
-    /// Index of the last entry, or of the watermark when there is none.
+    /// Index of the last entry or, if the log is empty, of the last purged entry.
     pub(super) last: Option<u64>,
     /// The checksum and offset from which the next entry continues.
     pub(super) end: EntryEnd,
@@ -165,7 +165,7 @@ struct WriteGroup<'a> {
     batch: WriteBatch,
     /// The state of the log on disk once `batch` is written.
     disk: DiskState,
-    /// Index and end of entries in `batch`, which the database does not hold yet.
+    /// The index, checksum and end offset of each entry in `batch`. These entries are not in the database yet.
     written: Vec<(u64, EntryEnd)>,
 }
 
@@ -201,7 +201,7 @@ impl WriteGroup<'_> {
         Ok(())
     }
 
-    /// The end of entry `index`, from this batch or the database.
+    /// Returns the checksum and end offset of entry `index`, from this batch or the database.
     fn end_of(&self, index: u64) -> Result<Option<EntryEnd>, Fault> {
         if let Some((_, end)) = self.written.iter().rev().find(|(at, _)| *at == index) {
             return Ok(Some(*end));
@@ -288,7 +288,7 @@ fn maintenance_loop(shared: &SharedLog) {
             state.closing || state.failed.is_some()
         };
         if closing {
-            // The last group may still be being written. The next start adds its entries to the high-water mark.
+            // A write may still be in progress, so this saved position may lag. The next start brings it up to date.
             let _closing = shared.high_water_mark.raise();
             return;
         }

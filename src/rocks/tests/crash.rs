@@ -156,7 +156,7 @@ fn child_dies_in_mid_install() {
     let _view = staging.seal().unwrap();
     die_after("sealed");
     if ["pointer written", "pointer switched"].contains(&step.as_str()) {
-        // Run the two steps of the generation switch separately, in the same order as `install`.
+        // Run the two steps of switching the database directory separately, in the same order as `install`.
         let number = store.numbers.lock().generation;
         store.layout.write_pointer_aside(number).unwrap();
         die_after("pointer written");
@@ -239,7 +239,8 @@ fn child_writes_until_the_disk_refuses() {
 #[test]
 fn a_full_disk_is_an_error_and_flushed_data_survives() {
     let dir = TempDir::new().unwrap();
-    // Twenty writes make a table of 1 MB; compaction of the first few runs into the limit.
+    // Limit the file size to simulate a full disk. Twenty writes make a 1 MB table file, and compacting the first few
+    // such files exceeds the limit.
     let limited = "trap '' XFSZ; ulimit -f 5000; exec \"$0\" \"$@\"";
     let output = Command::new("sh")
         .args(["-c", limited])

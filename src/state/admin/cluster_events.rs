@@ -8,7 +8,8 @@ use punctual_base::ids::TenantNo;
 use punctual_model::command::admin::{RecordBackup, RecordMembers};
 use punctual_model::command::outcome::Outcome;
 
-/// Audits the difference from the last recorded list, so a change is audited once even if the leader changes meanwhile.
+/// Writes audit records for the differences from the last recorded list of cluster members. So each change is audited
+/// once, even if the leader changes meanwhile.
 impl Apply for RecordMembers {
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
         None
@@ -19,7 +20,7 @@ impl Apply for RecordMembers {
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let recorded = &mut context.cluster_mut().recorded_members;
         let before = std::mem::replace(recorded, self.members.clone());
-        // The first list is the starting point, not a change.
+        // The first member list ever recorded is not a change, so it is not audited.
         if before.is_empty() {
             return Ok(Outcome::Done);
         }

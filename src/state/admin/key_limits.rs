@@ -12,12 +12,13 @@ use punctual_base::ids::TenantNo;
 use punctual_model::command::admin::{PromoteParked, PutKey};
 use punctual_model::command::outcome::{Outcome, Written};
 
-/// Maximum number of parked executions that one command moves to the ready queue. The leader repeats the command while
-/// executions are parked and slots are free.
+/// Maximum number of executions that one command moves from a concurrency key's waiting list to the ready queue. The
+/// leader repeats the command while executions wait and slots are free.
 const PROMOTED_MAX: u32 = 100;
 
 /// Sets the limits of a concurrency key. Changing the rate makes the full burst available. Repeating the command
-/// changes no limit, but promotes more parked executions. Keys have no revision, so the outcome has the command's.
+/// changes no limit, but releases more of the executions that wait for the key. Keys store no revision, so the outcome
+/// reports the command's own revision.
 impl Apply for PutKey {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -72,7 +73,7 @@ impl Apply for PromoteParked {
     }
 }
 
-/// Moves one parked execution to the ready queue for each free slot of the key.
+/// For each free slot of the concurrency key, moves one execution from the key's waiting list to the ready queue.
 fn promote(context: &mut Context<'_>, tenant: TenantNo, key: &str) -> Result<(), Fault> {
     let free = context.free_slots(tenant, key).min(PROMOTED_MAX);
     parked_executions::promote_heads(context, tenant, key, free, PROMOTED_MAX).map(drop)

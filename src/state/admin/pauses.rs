@@ -59,7 +59,8 @@ impl Apply for SetPause {
             .as_ref()
             .map_or(Some(context.now), |pause| pause.until);
         let ramp = match wanted {
-            // When the leader ends a timed pause, keep the ramp that was requested with the pause.
+            // When the leader ends a timed pause, keep the pause's ramp, which raises the job rate gradually
+            // afterwards.
             None if is_same || context.caller.actor == Actor::Leader => throttle.ramp,
             _ => from.zip(self.ramp).map(|(from, span)| Ramp {
                 from,
@@ -146,7 +147,8 @@ pub(crate) fn owner_of(context: &Context<'_>, scope: &PauseScope) -> Result<Tena
     Ok(find(context, scope)?.owner())
 }
 
-/// Checks the quotas for paused kinds and concurrency keys, which are only stored once something is set for them.
+/// Checks that the pause does not exceed the maximum number of paused job kinds or stored concurrency keys. A pause can
+/// add to these, because not every kind or key is stored.
 fn check_pause_quota(
     state: &MemoryState,
     found: &ResolvedScope,

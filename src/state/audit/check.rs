@@ -23,7 +23,7 @@ use punctual_store::{Family, KeyRange, View};
 pub struct AuditCheckItem {
     /// Log index of the entry that wrote the records.
     pub log_index: u64,
-    /// The chain before and after the link.
+    /// The state of the hash chain before and after this link.
     pub link: Option<(ChainPoint, ChainPoint)>,
     pub records: Vec<AuditRecord>,
     pub problem: Option<String>,
@@ -33,7 +33,7 @@ pub struct AuditCheckItem {
 #[derive(Default, Serialize, Deserialize)]
 struct Progress {
     key: Vec<u8>,
-    /// The latest link seen, and its bucket.
+    /// The last hash chain link checked, and the number of the history bucket that stores it.
     last: (ChainPoint, u32),
     head: ChainPoint,
     /// Log index of the last entry to check.
@@ -225,7 +225,8 @@ impl AuditScan<'_> {
         })
     }
 
-    /// Checks one audit record. Returns `None` if the record is in its link, because it is then reported with the link.
+    /// Checks one audit record. Returns `None` if the hash chain covers the record, because it is then reported with
+    /// its chain link.
     fn record(
         &mut self,
         key: HistoryKey<'_>,

@@ -11,7 +11,8 @@ use punctual_store::View;
 use punctual_store::keys::HistoryKey;
 use punctual_store::txn::Txn;
 
-/// Fills three audit buckets, each with one entry of two records and one entry of one record.
+/// Writes audit records in three time buckets. Each bucket gets one log entry with two records, and one with a single
+/// record.
 fn fill_audit_log(world: &mut StateFixture) {
     world.raise_level(2);
     for n in 0..3 {

@@ -150,7 +150,7 @@ fn padding(len: u64) -> usize {
     (BLOCK - over) % BLOCK
 }
 
-/// The header of an entry. Only the owner may read the files, because they hold payloads.
+/// Builds a tar header. Only the owner may read the files, because they hold payloads.
 fn head(name: &str, len: u64, kind: EntryType, time: u64) -> Result<Vec<u8>, Fault> {
     let mut header = Header::new_ustar();
     header

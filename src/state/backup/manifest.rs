@@ -27,13 +27,13 @@ pub struct Manifest {
     pub cluster_id: u64,
     /// Log index of the last entry in the backup, in the numbering of fencing tokens and `X-Log-Index`.
     pub index: u64,
-    /// Log time after the last entry.
+    /// The replicated clock's time at the last log entry in the backup.
     pub log_time: Timestamp,
     /// Wall-clock time of the backup, on the node that made it.
     pub taken_at: Timestamp,
     /// Punctual version of the node that made the backup.
     pub version: String,
-    /// The cluster's feature level. A build must support this level to read the backup.
+    /// The version of the cluster's stored data (its feature level). Only a build that supports it can read the backup.
     pub level: u16,
     /// The time zone data release that the schedules were planned with.
     pub zones: String,

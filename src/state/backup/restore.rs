@@ -43,7 +43,7 @@ pub struct NewCluster {
 pub struct RestorePlan {
     /// The changes to the store, which must be written atomically.
     pub writes: WriteBatch,
-    /// The last entry in the state: the log begins after it.
+    /// The last Raft entry applied to the restored state. The new cluster's log begins after it.
     pub position: Position,
     /// The public log index that `position` now maps to. All later fencing tokens are larger.
     pub log_index: u64,
@@ -160,11 +160,12 @@ mod tests {
     fn each_restore_starts_above_every_earlier_log_index() {
         let backup = Timestamp::from_millis(1_800_000_000_000);
         let at = |days: u64| backup.plus(Millis::days(days));
-        // A busy cluster wrote a hundred entries a millisecond until it was destroyed.
+        // Assume that the old cluster wrote 100 log entries per millisecond until it was destroyed.
         let entries = |days: u64| 100 * Millis::days(days).0;
         let first = first_log_index(5_000, backup, at(1)).expect("numbers");
         assert!(first > 5_000 + entries(1));
-        // The same backup, restored again two days later; and a backup of the restored cluster.
+        // Indexes also grow if the same backup is restored again two days later, or if a backup of the restored cluster
+        // is restored.
         assert!(first_log_index(5_000, backup, at(3)).expect("numbers") > first + entries(2));
         let last = first + entries(2);
         assert!(first_log_index(last, at(3), at(3)).expect("numbers") > last);

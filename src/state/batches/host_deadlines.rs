@@ -1,4 +1,4 @@
-//! Decides when a host has missed its job in a run on every host.
+//! For a job that runs on every host, decides when a host has missed its deadline to start the job.
 //!
 //! A host has `timeouts.start` to claim its job, but only while no pause or limit blocks the job. Pauses and limits
 //! change without touching the job's row, so the job's timer checks them repeatedly, and the timeout restarts after
@@ -18,8 +18,8 @@ const CHECKS_PER_TIMEOUT: u64 = 5;
 const CHECK_INTERVAL_MIN: Millis = Millis::secs(1);
 /// Maximum interval between checks. The interval grows while a job stays blocked.
 const CHECK_INTERVAL_MAX: Millis = Millis::hours(1);
-/// Limits no longer extend the deadline of a host that has been silent for this long, because a busy queue is always at
-/// its limit.
+/// Once a host has not been seen for this long, concurrency and rate limits no longer extend its start deadline.
+/// Otherwise a dead host would never time out in a busy queue, which is always at its limit.
 const SILENCE_MAX: Millis = Millis::days(1);
 
 /// Returns when a ready execution's timer must fire next. A time that is not in the future means that the deadline was

@@ -38,7 +38,8 @@ const MEMBERS_MAX: usize = 4 * HOSTS.longest();
 /// Maximum number of other runs, such as earlier replays, that are searched for hosts that already succeeded.
 const REPLAYS_FOLLOWED: usize = 10;
 
-/// Starts the batch of a run that is due. The run is in no queue or index; the caller writes its row.
+/// Starts a run on every host by creating the batch that tracks its hosts. `run` must be in no queue or index. The
+/// caller writes its row.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -79,13 +80,14 @@ fn open_run(context: &Context<'_>, batch: &JobBatch) -> Result<Option<Execution>
     context.get(Family::Live, &keys::execution(batch.tenant, &batch.id))
 }
 
-/// Reads the run of a batch that is still starting hosts. The run must be open, because ending it cancels the batch.
+/// Reads the execution that represents the whole run, while `batch` is still starting hosts. That execution must be
+/// unfinished, because ending it cancels the batch.
 fn run_of(context: &Context<'_>, batch: &JobBatch) -> Result<Execution, Fault> {
     open_run(context, batch)?
         .ok_or_else(|| Fault::invariant(format!("batch {} has no open run", batch.id)))
 }
 
-/// Adds a member for each host that would claim the run's job. The caller writes the batch.
+/// Adds a batch member for each known host that has a worker for the job. The caller writes the batch.
 pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<(), Fault> {
     let run = run_of(context, batch)?;
     let queue = context.state.queue_name(run.queue).unwrap_or(&batch.queue);
@@ -115,7 +117,8 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
     Ok(())
 }
 
-/// The hosts that succeeded in the run that `run` replays, or since then for the same scheduled time.
+/// For a replayed run, returns the hosts that already succeeded, either in the original run or in a later run for the
+/// same scheduled time.
 fn succeeded_before(
     context: &Context<'_>,
     run: &Execution,
@@ -135,7 +138,8 @@ fn succeeded_before(
                 }
                 return Ok(done);
             }
-            // That run was itself a replay, and ended before it listed its hosts.
+            // The original run was itself a replay and ended before it listed its hosts, so go back to the run that it
+            // replayed.
             _ if context.has(feature::HOST_RUN_GUARANTEES) => {
                 let found = context.final_execution(run.tenant, &id)?;
                 let failed =
@@ -187,7 +191,8 @@ pub(crate) fn stop(
     run: &Execution,
     mode: CancelMode,
 ) -> Result<bool, Fault> {
-    // The deletion of a tenant removes one execution after another, and does not wait.
+    // Do not wait for the hosts to stop if the tenant is being deleted. The deletion removes their executions one by
+    // one.
     let tenant = context.state.tenants.get(&run.tenant);
     let may_wait = tenant.is_some_and(|row| row.deletion.is_none());
     if !(run.is_host_run() && may_wait && context.has(feature::HOST_RUN_GUARANTEES)) {
@@ -249,7 +254,8 @@ pub(super) fn start(
     }
     let run = run_of(context, batch)?;
     match executions::check_quota(context, run.tenant, Some(run.queue), None) {
-        // Waiting runs count against the quotas too. Each may always have one host, or they could block each other for ever.
+        // Let a run with no active host exceed the quota by one job. Waiting runs count against the quota too, so they
+        // could otherwise block each other forever.
         Err(Refusal::QuotaExceeded { .. }) if batch.counts.open == 0 => {}
         Err(refusal) => return Ok(MemberProgress::Blocked(refusal)),
         Ok(()) => {}
@@ -302,7 +308,7 @@ struct Summary {
     cancelled: u64,
 }
 
-/// Ends the run of a batch that has ended, unless it was cancelled before.
+/// After all hosts have ended, finishes the execution that represents the whole run, unless it was already cancelled.
 pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), Fault> {
     let Some(run) = open_run(context, batch)? else {
         return Ok(());
@@ -398,7 +404,7 @@ pub(crate) fn check_replay(
     })
 }
 
-/// Replays the run of a batch that has ended, on the hosts that did not succeed.
+/// Retries a finished run on the hosts that did not succeed.
 pub(super) fn retry(context: &mut Context<'_>, batch: &JobBatch) -> ApplyResult {
     let (tenant, id) = (batch.tenant, &batch.id);
     match batch.state() {

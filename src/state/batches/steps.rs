@@ -32,7 +32,7 @@ const BLOCKED_RETRY_DELAY: Millis = Millis::secs(10);
 /// The result of processing one member in a batch task.
 pub(super) enum MemberProgress {
     Done,
-    /// The task waits at this member until another one ends.
+    /// Processing stops at this member until another member of the batch ends.
     Waits,
     /// An execution for this member was rejected, for example by a quota. The task tries again later.
     Blocked(Refusal),
@@ -43,7 +43,7 @@ fn load(context: &Context<'_>, tenant: TenantNo, id: &BatchId) -> Result<JobBatc
     found.ok_or_else(|| Fault::invariant(format!("batch {id} has no row")))
 }
 
-/// Takes a batch's next step. Returns whether the batch still had this due entry.
+/// Performs a batch's next step when its timer `entry` fires. Returns `false` if the timer is outdated.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -55,7 +55,7 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     let Some(mut batch) = found.filter(|batch| batch.due_key == Some(entry.key)) else {
         return Ok(false);
     };
-    // The leader has consumed this due entry, so a further step needs a new one.
+    // This timer has fired, so remove it. A further step needs a new timer.
     context.rearm(
         entry.tenant,
         DueKind::Batch,
@@ -101,7 +101,7 @@ pub(super) fn members(
     first_rows(&context.txn, &range, Direction::Forward, max)
 }
 
-/// Continues a task for up to [`STEP_MEMBERS`] members. The caller writes the batch that it returns.
+/// Applies `task` to up to [`STEP_MEMBERS`] more members of the batch. The caller must write the returned batch.
 fn continue_task(
     context: &mut Context<'_>,
     mut batch: JobBatch,

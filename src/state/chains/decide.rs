@@ -22,12 +22,13 @@ use punctual_model::operation::OperationState;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Minimum interval at which a waiting join checks its parents. Joins poll because pauses, edits and deletions send no
-/// report.
+/// Minimum interval at which a waiting chained run checks its parent schedules. It must poll, because it is not
+/// notified when a parent is paused, edited or deleted.
 const CHECK_INTERVAL_MIN: Millis = Millis::secs(10);
 const CHECK_INTERVAL_MAX: Millis = Millis::hours(1);
 
-/// Takes a join's next step. Returns whether the join still had this due entry.
+/// Re-evaluates a chained run that waits for its parents, when its timer `entry` fires. Returns `false` if the timer is
+/// outdated.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -68,7 +69,8 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     Ok(true)
 }
 
-/// Returns the time of the join's next step, or `None` if the join is no longer needed.
+/// Decides whether a chained run starts, is skipped or keeps waiting. Returns when to check again, or `None` if its
+/// tracking row `join` can be deleted.
 fn decide(
     context: &mut Context<'_>,
     join: &mut Join,
@@ -90,8 +92,8 @@ fn decide(
         join.wakes_until = None;
     }
     if !join.is_inherited {
-        // An edit can move a parent to first place after that parent has reported, perhaps for a time that is already
-        // decided.
+        // An edit can move a parent to first place after that parent has reported, perhaps for a time that this
+        // schedule has already run or skipped.
         let is_decided = has_lookups && join.run.nominal_at().is_some_and(|at| at <= status.cursor);
         let is_coming = has_first_reported(join) || prospects.first == RunLikelihood::Expected;
         if is_decided || !is_coming {
@@ -120,7 +122,8 @@ fn decide(
             upstream.unwrap_or_default(),
         );
     };
-    // Keep the join while a parent may still be replayed or catch up, so that its report does not create a second join.
+    // Keep the skipped run's tracking row while a parent may still be replayed or catch up, so that the parent's report
+    // does not create a second row.
     let mut states = join.parents.iter().map(|(_, state)| state);
     let is_first_skipped = matches!(states.clone().next(), Some(ParentState::Skipped(..)));
     let can_change = states.any(|state| *state == ParentState::Blocked)
@@ -180,13 +183,15 @@ fn next_check_delay(
     is_running.then_some(CHECK_INTERVAL_MAX)
 }
 
-/// Returns when to check a skipped join again, or `None` if no parent can run any more and the join can be deleted.
+/// Returns when to check a skipped chained run again, or `None` if no parent can run any more and its tracking row
+/// `join` can be deleted.
 fn kept_until(context: &Context<'_>, join: &Join) -> Result<Option<Timestamp>, Fault> {
     let until = join.skipped_at.map(|at| at.plus(WAIT));
     if until > Some(context.now) || !context.has(feature::CHAIN_LOOKUPS) {
         return Ok(until.filter(|until| *until > context.now));
     }
-    // A replay that began in time can end later. Without this join, its time would get a second outcome.
+    // An upstream replay that began before the deadline can end after it. Keep this row until then, or the scheduled
+    // time would get a second outcome.
     for (id, state) in &join.parents {
         if *state == ParentState::Blocked
             && joins::find(context, join.tenant, id, &join.run)?.is_some()

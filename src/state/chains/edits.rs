@@ -1,6 +1,6 @@
 //! Handles the scheduled times that are in progress when a chained schedule is edited.
 //!
-//! Invariant: an edit neither loses an undecided time nor repeats a decided one.
+//! Invariant: an edit neither loses a pending scheduled time nor repeats one that has already run or been skipped.
 
 use std::collections::BTreeSet;
 
@@ -17,14 +17,16 @@ use punctual_model::chain::{ChainRun, Join};
 use punctual_model::execution::Cause;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 
-/// Maximum number of in-progress scheduled times for which one edit creates a join. The newest times are used.
+/// Maximum number of in-progress scheduled times that a chained schedule starts tracking after an edit. The newest
+/// times are used.
 const TIMES_MAX: usize = 100;
 
 fn first_parent(schedule: &Schedule) -> Option<&ScheduleId> {
     schedule.spec.rule.parent_ids().first()
 }
 
-/// Returns the schedule's cursor after an edit. `planned` is the cursor that the leader proposed.
+/// Returns the schedule's cursor after an edit: the time up to which every occurrence has run or been skipped.
+/// `planned` is the cursor that the leader proposed.
 ///
 /// A first parent reports each of its times once, so the cursor need not move while that parent stays. A new first
 /// parent may report times that the schedule has already decided.
@@ -47,9 +49,9 @@ pub(crate) fn cursor(
     }
 }
 
-/// Wakes the waiting joins so that they use the edited rule. If the first parent changes, also creates a join for each
-/// time that no parent will report: times in progress upstream of the old first parent, and times that the new one has
-/// already started.
+/// Makes a chained schedule's waiting runs use its edited rule. If the first parent changes, also starts tracking the
+/// scheduled times that no parent will report: those in progress upstream of the old first parent, and those that the
+/// new one has already started.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -106,8 +108,8 @@ fn running(
     Ok(times.into_iter())
 }
 
-/// Returns the scheduled times after `cursor` that `parent` has yet to report, because they are waiting in `parent` or
-/// further up its line of first parents.
+/// Returns the scheduled times after `cursor` that `parent` has yet to report, because their runs are still pending in
+/// `parent`, in its first parent, and so on up the chain.
 fn unreported_times(
     context: &Context<'_>,
     tenant: TenantNo,

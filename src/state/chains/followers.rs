@@ -78,7 +78,7 @@ pub(crate) fn check(
     within_share(quota, limit, total - others, others)
 }
 
-/// The shortest path from `id` through one of `parents` back to `id`.
+/// Returns the shortest cycle that would result if schedule `id` ran after `parents`, if there is one.
 fn cycle(
     state: &MemoryState,
     tenant: TenantNo,

@@ -1,5 +1,5 @@
-//! Reads and writes joins, the rows that track a chained schedule's parents for one run. Each stored join has one entry
-//! in the due index, for its next step.
+//! Reads and writes joins, the rows that track a chained schedule's parents for one run. Each stored join has one
+//! timer, for its next check.
 
 use super::run_lookup::ScheduledTimeRange;
 use crate::context::Context;
@@ -11,10 +11,10 @@ use punctual_model::chain::{ChainRun, Join};
 use punctual_model::due::DueKind;
 use punctual_store::{Direction, Family, KeyRange, keys};
 
-/// Maximum number of joins that [`newest`] reads.
+/// Maximum number of rows that [`newest`] reads.
 const NEWEST_MAX: usize = 100;
 
-/// Reads the join that tracks the schedule's parents for `run`.
+/// Reads the row that tracks the states of a chained schedule's parents for `run`.
 pub(crate) fn find(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -24,7 +24,8 @@ pub(crate) fn find(
     context.get(Family::Live, &keys::join(tenant, &run.join_name(id)))
 }
 
-/// The first or last join of a schedule among `times`.
+/// Among the rows that track a chained schedule's runs within `times`, returns the earliest or the latest, depending on
+/// `direction`.
 pub(super) fn among(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -37,7 +38,7 @@ pub(super) fn among(
     Ok(first_rows(&context.txn, &range, direction, 1)?.pop())
 }
 
-/// The newest joins of a schedule that wait for a parent.
+/// Returns a chained schedule's newest runs that are still waiting for a parent schedule.
 pub(super) fn newest(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -49,8 +50,8 @@ pub(super) fn newest(
     Ok(found)
 }
 
-/// Schedules a step for each of the schedule's joins within `times`. Each join wakes the next, so one command writes
-/// only one join.
+/// Makes a chained schedule's waiting runs within `times` check their parents again. Each run wakes the next, so one
+/// command writes only one row.
 pub(super) fn wake(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -68,7 +69,7 @@ pub(super) fn wake(
     store(context, join, context.now)
 }
 
-/// Writes a join, which takes its next step at `due_at`.
+/// Writes the row that tracks a chained run's parents, and sets its timer to check them at `due_at`.
 pub(crate) fn store(
     context: &mut Context<'_>,
     mut join: Join,
@@ -85,7 +86,7 @@ pub(crate) fn store(
     context.put(Family::Live, keys::join(join.tenant, &name), &join)
 }
 
-/// Deletes a join and its entry in the due index.
+/// Deletes the row that tracks a chained run's parents, and its timer.
 pub(crate) fn remove(context: &mut Context<'_>, mut join: Join) {
     let name = join.run.join_name(&join.schedule);
     context.rearm(join.tenant, DueKind::Join, &name, &mut join.due_key, None);

@@ -41,7 +41,7 @@ fn note_decided(context: &Context<'_>, status: &mut ScheduleStatus, at: Option<T
     }
 }
 
-/// Writes a chained schedule's skip to the occurrence history, in the bucket for `skipped_at`.
+/// Writes a chained schedule's skip to the occurrence history, in the time bucket that contains `skipped_at`.
 fn write_skip(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -61,7 +61,7 @@ fn write_skip(
     context.put(Family::History, key, &row)
 }
 
-/// Records and counts a skip that a parent caused. The caller writes the status.
+/// Records and counts a run that was skipped because of a parent schedule. The caller writes `status`.
 fn count_skip(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -77,8 +77,8 @@ fn count_skip(
     write_skip(context, schedule, record, context.now)
 }
 
-/// Records that the schedule did not run because of a parent, and reports that to its own followers. For a run that was
-/// skipped before, it only corrects the cause.
+/// Records that the schedule did not run because of a parent, and reports that to the schedules chained after it. For a
+/// run that was skipped before, it only corrects the cause.
 pub(super) fn skip(
     context: &mut Context<'_>,
     join: &mut Join,
@@ -133,7 +133,8 @@ pub(super) fn skip(
     schedules::store_status(context, schedule, status)
 }
 
-/// Records the times that the first parent skipped while a backfill used the join.
+/// Records skips that were held back because the first parent reported them during a backfill of the same scheduled
+/// time.
 pub(super) fn record_deferred(
     context: &mut Context<'_>,
     join: &mut Join,
@@ -174,7 +175,7 @@ fn skip_alone(
     Ok(())
 }
 
-/// Skips the time of a schedule that no longer has parents.
+/// Skips a waiting chained run, because its schedule no longer has parents.
 pub(super) fn supersede(
     context: &mut Context<'_>,
     join: &Join,
@@ -218,7 +219,7 @@ pub(super) fn run(
         return Ok(created?.is_ok());
     }
     if let Some((skipped_at, at)) = join.skipped_at.zip(nominal_at) {
-        // The new outcome replaces the skip.
+        // This time was recorded as skipped earlier. Delete that record, because the time now gets a new outcome.
         let key = skips::key_of(skipped_at, schedule, &skip_record(at, None));
         context.delete(Family::History, key);
         adjust_count(&mut status.parent_skips, -1)?;

@@ -1,5 +1,5 @@
-//! Refreshes the parent states stored in a join, and determines whether the chained schedule must keep waiting for
-//! them.
+//! Refreshes the stored states of a chained run's parent schedules, and determines whether the run must keep waiting
+//! for them.
 
 use super::run_lookup::{self, ScheduledTimeRange};
 use super::{WAIT, joins};
@@ -15,15 +15,15 @@ use punctual_model::execution::ExecutionState;
 use punctual_model::schedule::ScheduleState;
 use punctual_store::{Direction, Family, keys};
 
-/// Maximum number of ancestors examined to predict whether a parent will run. For longer chains, the join keeps
+/// Maximum number of ancestors examined to predict whether a parent will run. For longer chains, the chained run keeps
 /// waiting.
 const ANCESTORS_MAX: usize = 64;
 
-/// How likely it is that a parent that has not reported yet will still run for the join's scheduled time.
+/// How likely a parent schedule is to still run for the scheduled time that a chained run is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RunLikelihood {
     Never,
-    /// The parent is paused and may catch up, or the join has reached its maximum waiting time.
+    /// The parent is paused and may catch up, or the chained run has reached its maximum waiting time.
     Perhaps,
     Expected,
 }
@@ -34,11 +34,13 @@ pub(super) struct ParentForecast {
     pub(super) first: RunLikelihood,
     /// The highest likelihood among all parents, including the first.
     pub(super) best: RunLikelihood,
-    /// A parent can still run within the join's window, and so within the windows of all later joins.
+    /// Whether a parent can still run within the time window that this chained run accepts. If so, the same is true for
+    /// all later runs.
     pub(super) is_window_open: bool,
 }
 
-/// Matches the join to the schedule's present parents, and looks up those that have not reported.
+/// Updates the list of parent schedules in `join` to match the current `rule`, and looks up the runs of parents that
+/// have not reported.
 pub(super) fn refresh(
     context: &Context<'_>,
     join: &mut Join,
@@ -68,8 +70,8 @@ pub(super) fn refresh(
         let is_settled = matches!(state, ParentState::Ended(_, ExecutionState::Succeeded));
         if state == ParentState::Awaited || (is_window && !is_settled) {
             let prospect = prospect(context, join, parent, times.as_ref())?;
-            // Do not look up the first parent's run. If it did not report this time, the time is already decided or
-            // does not belong to this schedule.
+            // Do not look up the first parent's run. If it did not report this time, this schedule has already run or
+            // skipped the time, or never had it.
             let may_look_up =
                 context.has(feature::CHAIN_LOOKUPS) && (position > 0 || join.is_inherited);
             if prospect == RunLikelihood::Expected {

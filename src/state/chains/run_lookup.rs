@@ -1,9 +1,9 @@
 //! Looks up the outcomes of a schedule's runs, for the schedules chained after it.
 //!
-//! A join normally learns about its parents from their reports. It needs these lookups when a parent ran before the
-//! join existed, when a parent's time differs from the join's, and for schedules further upstream. They read open
-//! executions, the schedule's recent outcomes and its occurrence history, so they are complete within the retention
-//! periods.
+//! A chained run normally learns about its parents from their reports. It needs these lookups when a parent ran before
+//! it began waiting, when a parent's scheduled time differs from its own, and for schedules further upstream. They read
+//! open executions, the schedule's recent outcomes and its occurrence history, so they are complete within the
+//! retention periods.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{ControlFlow, RangeInclusive};
@@ -28,8 +28,8 @@ use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 /// An inclusive range of scheduled times.
 pub(crate) type ScheduledTimeRange = RangeInclusive<Timestamp>;
 
-/// Widens `times` by the window of the parent at `position` in `rule`. A parent run in the returned range can satisfy
-/// the follower.
+/// Widens `times` by the time window that `rule` allows for its parent at `position`. Any run of that parent in the
+/// returned range can satisfy the chained schedule.
 pub(super) fn parent_times(
     rule: &RuleSpec,
     position: usize,
@@ -39,11 +39,11 @@ pub(super) fn parent_times(
     times.start().minus(window)..=times.end().plus(window)
 }
 
-/// One execution, or one skipped join, of a scheduled time.
+/// A run that a lookup found: either an execution or a skipped chained run.
 struct CandidateRun {
     at: Timestamp,
     state: ParentState,
-    /// Log time at which the run ended, or at which it was created if it is still open.
+    /// When the run ended, or when it was created if it has not ended, on the replicated clock.
     changed_at: Timestamp,
 }
 
@@ -66,7 +66,8 @@ pub(crate) fn latest(
             changed_at: join.skipped_at?,
         })
     }));
-    // A parent with a window sends no reports to the join, so a running backfill must outrank an earlier success.
+    // A parent that is matched by a time window does not report its runs to the chained schedule, so a running backfill
+    // must outrank an earlier success.
     let is_window = times.start() < times.end();
     let rank = |state: &ParentState| match state {
         ParentState::Running(_) if is_window => 3,
@@ -87,7 +88,7 @@ fn executions(
     id: &ScheduleId,
     times: &ScheduledTimeRange,
 ) -> Result<Vec<CandidateRun>, Fault> {
-    // No run exists before its scheduled time, which limits every search.
+    // A run is never created before its scheduled time, so older rows need not be searched.
     let since = context.state.cluster.corrections.logged(*times.start());
     let mut found = Vec::new();
     if let Some(status) = status_of(context, tenant, id)? {
@@ -207,7 +208,8 @@ fn in_history_bucket(
     Ok(found)
 }
 
-/// How a schedule's execution in a manually triggered run ended, if it is among the schedule's recent outcomes.
+/// Returns how schedule `id` ended in the manually triggered chain `run`, if that is among the schedule's recent
+/// outcomes.
 fn manual(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -226,7 +228,7 @@ fn manual(
     Ok(None)
 }
 
-/// Returns the finished runs of the schedules upstream of a join's parents, nearest first.
+/// Returns the finished runs of a chained run's indirect ancestors (its parents' parents, and so on), nearest first.
 ///
 /// # Errors
 /// A [`Fault`] if the store cannot be read.

@@ -79,7 +79,7 @@ fn deliveries(world: &StateFixture) -> Vec<Execution> {
         .collect()
 }
 
-/// Channel, source and event of each open notification, oldest first.
+/// Returns the channel, source and event of each undelivered notification, oldest first.
 fn sent(world: &StateFixture) -> Vec<String> {
     let describe = |row: Execution| {
         let payload: Value = serde_json::from_slice(&row.template.payload).unwrap();

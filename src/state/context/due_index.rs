@@ -1,4 +1,5 @@
-//! Updates the due index, which has one entry for each object that waits for a point in time.
+//! Sets and removes timers. They are stored in the due index, which has one entry for each object that waits for a
+//! point in time.
 
 use super::Context;
 use punctual_base::ids::TenantNo;
@@ -8,8 +9,8 @@ use punctual_model::due::{DueEntry, DueKey, DueKind};
 use punctual_store::due_keys;
 
 impl Context<'_> {
-    /// Adds an entry to the due index and notifies the leader. The caller must have removed the object's previous
-    /// entry, and must store the returned key.
+    /// Stores a timer for an object, and notifies the leader. The caller must have removed the object's previous timer,
+    /// and must store the returned key.
     pub fn arm(&mut self, tenant: TenantNo, kind: DueKind, id: &str, due_at: Timestamp) -> DueKey {
         let key = DueKey::new(self.now, due_at);
         let entry = DueEntry {
@@ -27,8 +28,8 @@ impl Context<'_> {
         key
     }
 
-    /// Moves an object's due entry to `at`, or removes it if `at` is `None`. The entry stays if both times are already
-    /// due.
+    /// Moves an object's timer to `at`, or removes it if `at` is `None`. The timer is unchanged if its old and new
+    /// times have both been reached.
     pub fn rearm(
         &mut self,
         tenant: TenantNo,
@@ -46,7 +47,7 @@ impl Context<'_> {
         *key = at.map(|at| self.arm(tenant, kind, id, at));
     }
 
-    /// Removes an entry from the due index. Notifies the leader if the entry was not due yet.
+    /// Removes a stored timer. Notifies the leader if the timer was not due yet.
     pub fn disarm(&mut self, tenant: TenantNo, kind: DueKind, id: &str, key: DueKey) {
         let entry = DueEntry {
             key,

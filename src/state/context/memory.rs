@@ -231,7 +231,7 @@ impl Context<'_> {
         }
     }
 
-    /// Returns a tenant's counts in one queue and marks them dirty.
+    /// Returns a tenant's execution and schedule counts for one queue, and marks them as changed.
     pub fn counts_mut(&mut self, queue: QueueNo, tenant: TenantNo) -> &mut LineCounts {
         self.dirty.counts.insert((queue, tenant));
         self.state.counts.entry((queue, tenant)).or_default()

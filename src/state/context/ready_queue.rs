@@ -13,9 +13,9 @@ use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
 use punctual_store::{Family, keys};
 
 impl Context<'_> {
-    /// Makes an execution ready: adds it to its ready queue, or parks it if its concurrency key is full. Also updates
-    /// the counts and sets the timer for its deadline, if any. The caller must have removed its previous due entry, and
-    /// writes the row.
+    /// Makes an execution ready: adds it to its ready queue, or to its concurrency key's waiting list if the key has no
+    /// free slot. Also updates the counts and sets the timer for its deadline, if any. The caller must have removed its
+    /// previous timer, and writes the row.
     ///
     /// # Errors
     /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -25,7 +25,8 @@ impl Context<'_> {
         line_at: Timestamp,
     ) -> Result<(), Fault> {
         if execution.is_host_run() {
-            // A run on every host is never leased. The members of its batch do the work.
+            // This execution only represents a run on every host, and is never leased. Each host gets its own
+            // execution.
             return crate::batches::host_runs::begin(self, execution);
         }
         execution.state = ExecutionState::Ready;
@@ -52,8 +53,9 @@ impl Context<'_> {
         hold.is_some()
     }
 
-    /// Whether the execution may be parked. Parked lists are in strict priority order, so jobs in a queue with ageing
-    /// stay in the ready queue, where the leader skips them.
+    /// Whether the execution may move to its concurrency key's waiting list. That list is in strict priority order. So
+    /// in a queue where waiting raises priority (ageing), blocked jobs stay in the ready queue and the leader skips
+    /// them.
     #[must_use]
     pub fn may_park(&self, execution: &Execution) -> bool {
         self.state
@@ -87,8 +89,8 @@ impl Context<'_> {
         self.count(execution.queue, execution.tenant, CountedState::Parked, 1)
     }
 
-    /// Removes a ready execution from its ready queue or parked list, and from the counts. Notifies the leader unless
-    /// `granted` is set. The caller removes the start deadline's timer.
+    /// Removes a ready execution from its ready queue or its concurrency key's waiting list, and from the counts.
+    /// Notifies the leader unless `granted` is set. The caller removes the start deadline's timer.
     ///
     /// # Errors
     /// [`Fault::Invariant`] if a count would fall below zero.
@@ -139,7 +141,8 @@ impl Context<'_> {
         self.count(queue, execution.tenant, counted, 1)
     }
 
-    /// Parks an execution whose concurrency key became full after the execution entered the ready queue.
+    /// Moves an execution from the ready queue to its concurrency key's waiting list, because the key no longer has a
+    /// free slot.
     ///
     /// # Errors
     /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -149,7 +152,7 @@ impl Context<'_> {
         self.park(execution)
     }
 
-    /// Moves a parked execution to its ready queue. The caller writes the row.
+    /// Moves an execution from its concurrency key's waiting list to its ready queue. The caller writes the row.
     ///
     /// # Errors
     /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.

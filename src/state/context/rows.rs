@@ -20,7 +20,8 @@ impl Context<'_> {
         self.txn.decode(family, key)
     }
 
-    /// Finds a finished execution in the history, and returns it with its retention class and bucket.
+    /// Finds a finished execution in the history, and returns it with its location there (retention class and time
+    /// bucket).
     ///
     /// # Errors
     /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -59,7 +60,8 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// [`Self::put`] for a live row that will soon be read or replaced. It stays decoded in memory.
+    /// Like [`Self::put`] in the `live` column family, but keeps the row decoded in memory. Use it for rows that will
+    /// soon be read or replaced.
     ///
     /// # Errors
     /// As [`Self::put`].
@@ -68,7 +70,7 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// [`Self::put`] for a row that does not exist; see [`Txn::insert`](punctual_store::Txn::insert).
+    /// Like [`Self::put`], but the key must not exist yet; see [`Txn::insert`](punctual_store::Txn::insert).
     ///
     /// # Errors
     /// As [`Self::put`].

@@ -51,7 +51,7 @@ fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
 }
 
 /// Deletes the oldest plan if the plan limit is reached. Approved, started and rejected plans are deleted last.
-/// Rejections never expire, so only up to half of the limit is protected for them.
+/// Rejected plans never expire, so only the newest of them, up to half of the limit, get this protection.
 fn evict_if_full(context: &mut Context<'_>) -> Result<(), Fault> {
     let (plans, now) = (ResourceRegistry(&context.txn).plans()?, context.now);
     let rejected = plans.iter().rev().filter(|plan| plan.rejected.is_some());

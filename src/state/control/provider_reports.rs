@@ -1,4 +1,5 @@
-//! Applies the reports that providers' workers send for reconciliation steps and scans.
+//! Applies reports from the workers that manage jobs at external schedulers (providers). A report covers one step of
+//! changing a job, or a scan of all jobs.
 //!
 //! Invariants:
 //! 1. A report is accepted only under a live lease. A step's report ends the lease in the same entry, unless the worker
@@ -87,7 +88,8 @@ fn end_lease(
     lease_end::end(context, execution, end).map(drop)
 }
 
-/// Stops grants from a provider's queue for `span`, unless an operator has throttled the queue.
+/// Stops leasing jobs from the queue that serves an external scheduler for `span`, unless an operator has throttled
+/// that queue.
 fn back_off_queue(context: &mut Context<'_>, provider: &str, span: Millis) -> Result<(), Fault> {
     let (Ok(queue), until) = (
         QueueId::new(&system::queue(provider)),
@@ -209,8 +211,8 @@ fn reason_to_undo(row: &Reconciliation, status: Option<&ScheduleStatus>) -> Opti
     (!is_sound).then_some("the new schedule has a dead letter, or was changed by hand")
 }
 
-/// Performs a move's current step on the schedule in Punctual. If Punctual is the target, the plan has already created
-/// the schedule, paused.
+/// While a schedule moves to or from an external scheduler, performs the current step on Punctual's copy. If Punctual
+/// is the target, the plan has already created that copy, paused.
 fn apply_native_step(
     context: &mut Context<'_>,
     machine: &mut Reconciler<'_>,

@@ -36,7 +36,8 @@ use punctual_model::schedule::JobTemplate;
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
-/// Job priority for moves and for steps with an unknown outcome. Planned changes rank lower, and drift repairs lowest.
+/// Job priority for moving a schedule between schedulers, and for checking a request whose outcome is unknown. Planned
+/// changes rank lower, and drift repairs lowest.
 pub(super) const URGENT: u8 = 9;
 
 /// Creates the reconciliation state machine for `row`, with the current entry's time and feature level.
@@ -62,7 +63,8 @@ pub(super) fn start_operation(
     action: ChangeAction,
 ) -> Result<(), Fault> {
     if former.foreign.is_none() && spec.desired.foreign.is_none() {
-        // Neither version is at a provider. Only a row left by an earlier move to Punctual can exist, so delete that.
+        // Neither the old nor the new definition uses an external scheduler. Delete any reconciliation row left by an
+        // earlier move to Punctual.
         return if spec.version > 1 {
             forget(context, &spec.name)
         } else {
@@ -102,7 +104,7 @@ pub(super) fn start_operation(
     store(context, machine)
 }
 
-/// Cancels the resource's step execution unless it is leased. Returns whether it is leased.
+/// Cancels the execution that is reconciling the resource, unless a worker has leased it. Returns whether it is leased.
 fn cancel_unless_leased(context: &mut Context<'_>, row: &Reconciliation) -> Result<bool, Fault> {
     match ResourceRegistry(&context.txn).step_execution(context.state, row)? {
         Some(open) if context.state.lease(open.tenant, &open.id).is_some() => Ok(true),
@@ -111,8 +113,8 @@ fn cancel_unless_leased(context: &mut Context<'_>, row: &Reconciliation) -> Resu
     }
 }
 
-/// Creates a new execution for the current step. With `observes`, creates one even without a step, to read the
-/// provider's job.
+/// Creates an execution that performs the resource's current reconciliation step. If no step is pending and `observes`
+/// is set, creates one that only reads the job from the external scheduler.
 pub(super) fn dispatch(
     context: &mut Context<'_>,
     row: &mut Reconciliation,
@@ -122,7 +124,8 @@ pub(super) fn dispatch(
     if cancel_unless_leased(context, row)? && row.may_have_applied.is_some() {
         return Ok(());
     }
-    // Scans do not confirm a job's state while an observation is pending, so save the time of the last scan that did.
+    // Save the time of the last provider scan that confirmed this job's state. Scans stop counting as confirmation
+    // while a separate read of the job is pending.
     if observes
         && row.execution.is_none()
         && context.has(feature::PROVIDER_HEALTH)
@@ -165,7 +168,7 @@ pub(super) fn dispatch(
     Ok(())
 }
 
-/// The job that asks a provider's worker to take the next step for its job `name`.
+/// Builds the Punctual job that performs the next reconciliation step on the external scheduler's job `name`.
 fn step_template(row: &Reconciliation, kind: Kind, name: &str) -> JobTemplate {
     JobTemplate {
         kind,

@@ -1,4 +1,5 @@
-//! Stores and removes providers, and checks whether a plan may change a schedule at a provider.
+//! Stores and removes providers (external schedulers, such as pg_cron), and checks whether a plan may change a schedule
+//! at one.
 
 use super::ResourceRegistry;
 use crate::apply::Apply;

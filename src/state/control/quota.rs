@@ -1,6 +1,6 @@
-//! Counts a tenant's schedules at providers towards its `schedules_max`.
+//! Counts a tenant's schedules at external schedulers (providers) towards its `schedules_max`.
 //!
-//! Invariant: a schedule that is being moved exists on two sides, and counts once.
+//! Invariant: a schedule that is being moved exists in both schedulers, but counts once.
 
 use super::ResourceRegistry;
 use crate::context::Context;

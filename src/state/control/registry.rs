@@ -90,7 +90,7 @@ impl ResourceRegistry<'_> {
         Ok(found)
     }
 
-    /// Lists up to `max` resources whose hold period before deletion has ended by `now`.
+    /// Lists up to `max` resources whose grace period before deletion has ended by `now`.
     pub fn ended_holds(self, now: Timestamp, max: usize) -> Result<Vec<ResourceName>, Fault> {
         let range = KeyRange::new(vec![keys::HOLD], keys::holds_from(now.plus(Millis(1))));
         self.names(&range, keys::HOLD_PREFIX_LEN, max)
@@ -144,7 +144,8 @@ impl ResourceRegistry<'_> {
         Ok(plans)
     }
 
-    /// Reads a plan's changes from index `from` to the end of the stored part that contains that index.
+    /// Reads a plan's changes, starting at index `from`. A plan is stored in parts, and this stops at the end of the
+    /// current part.
     pub fn part_from(self, plan: &ChangePlan, from: u32) -> Result<Vec<PlannedChange>, Fault> {
         let Some((number, place)) = plan.frozen.position_of(from) else {
             return Ok(Vec::new());

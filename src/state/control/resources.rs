@@ -1,4 +1,5 @@
-//! Changes managed resources: it applies the steps of plans, and deletes resources whose hold period has ended.
+//! Changes managed resources: it applies the steps of plans, and deletes resources whose grace period before deletion
+//! has ended.
 
 use super::registry::earlier;
 use super::{
@@ -363,7 +364,7 @@ impl Apply for EndHolds {
                 continue;
             }
             let is_deleted = match deletion(name) {
-                // Someone resumed the schedule during the hold period, so keep it.
+                // Someone resumed the schedule during the grace period before its deletion, so keep it.
                 Some(_) if is_active_schedule(context, name)? => false,
                 Some(command) => body(&command).try_apply(context)?.is_ok(),
                 None => true,

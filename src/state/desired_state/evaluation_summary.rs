@@ -1,4 +1,4 @@
-//! Describes an evaluation for the audit log: which policy, version and rule allowed or blocked a change.
+//! Describes a policy evaluation for the audit log: which policy, version and rule allowed or blocked a change.
 //!
 //! Invariant: the text never quotes a payload, because findings do not.
 
@@ -7,7 +7,7 @@ use punctual_model::control::{Evaluation, PolicyFinding, PolicyVersion, RuleEffe
 /// Maximum number of policy findings listed in one audit record.
 const FINDINGS_NAMED: usize = 10;
 
-/// Names a policy that has no finding, and the rules that it checked.
+/// Describes a policy that raised no objection: its name and the rules that it checked.
 pub(super) fn passed(policy: &PolicyVersion) -> String {
     let rules = &policy.rules;
     let all = [

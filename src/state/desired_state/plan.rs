@@ -26,7 +26,8 @@ pub struct PlannerInput {
     pub allow_mass_prune: bool,
     pub adopt: bool,
     pub unpin: bool,
-    /// Whether this is a rollback, which pins the definitions that it replaces so that they are not applied again.
+    /// Whether this is a rollback. A rollback remembers (pins) the definitions that it replaces, so that they are not
+    /// applied again.
     pub is_rollback: bool,
     /// Whether the request covers only part of the collection. Resources that it does not mention are left alone.
     pub is_partial: bool,
@@ -229,7 +230,7 @@ fn of_managed(
         _ if current == after && row.drift.is_none() => return Ok(None),
         (None, Some(_)) => ChangeAction::Restore,
         (Some(_), Some(_)) => ChangeAction::Update,
-        // A tenant is released instead of deleted, because deleting it would also delete its history.
+        // Stop managing a tenant instead of deleting it, because deleting it would also delete its history.
         _ if row.desired.orphan || name.kind == ResourceKind::Tenant => ChangeAction::Release,
         _ => ChangeAction::Delete,
     };

@@ -11,9 +11,11 @@ use punctual_model::control::{
     ChangeBase, DesiredState, FrozenPlan, PART_CHANGES, PlanPart, PlannedChange,
 };
 
-/// Size at which a part of a plan is closed. One more change, with its old and new definition, still fits in a command.
+/// A plan is stored in parts, and a new part starts at this size. The limit leaves space in a command for one more
+/// change, with its old and new definition.
 const PART_BYTES: usize = 96 * 1024;
-/// Placeholder hash for a resource that does not exist, so that a deletion can be pinned.
+/// Placeholder hash for a resource that does not exist, so that a rollback can block a deletion from being applied
+/// again.
 const DELETED: &str = "deleted";
 
 /// Returns the hexadecimal SHA-256 of a list of strings. Each is prefixed with its length, so different lists never

@@ -20,7 +20,7 @@ pub fn is_current(evaluation: &Evaluation, state: &ControlState, now: Timestamp)
         && evaluation.valid_until.is_none_or(|until| now < until)
 }
 
-/// Whether an enforced rule has this effect.
+/// Whether any enforced policy rule gave the verdict `effect`, such as deny or wait.
 #[must_use]
 pub fn has_effect(evaluation: &Evaluation, effect: RuleEffect) -> bool {
     evaluation
@@ -63,7 +63,7 @@ pub fn may_approve(plan: &ChangePlan, by: &str) -> Result<(), ControlRefusal> {
     }
 }
 
-/// Whether the cluster itself rejected the plan, because a wave failed.
+/// Whether the cluster itself rejected the plan, because a stage (wave) of its rollout failed.
 #[must_use]
 pub fn is_stopped(plan: &ChangePlan) -> bool {
     plan.rejected
@@ -71,8 +71,8 @@ pub fn is_stopped(plan: &ChangePlan) -> bool {
         .is_some_and(|it| it.by == Actor::Leader.as_str())
 }
 
-/// Checks that `person`, calling as `actor`, may reopen a rejected plan. Anyone may restart a plan that a failed wave
-/// stopped.
+/// Checks that `person`, calling as `actor`, may reopen a rejected plan. Anyone may restart a plan that was stopped
+/// automatically because a rollout stage failed.
 ///
 /// # Errors
 /// Someone else rejected the plan, and `person` is its author or is not one of its approvers.

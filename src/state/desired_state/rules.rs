@@ -64,7 +64,8 @@ pub fn evaluate(
     evaluate_among(state, subject, &[], times)
 }
 
-/// As [`evaluate`]. The `recent` changes of other resources count towards the blast radius, and towards no other rule.
+/// Like [`evaluate`], but `recent` changes to other resources also count towards the limit on how much may change at
+/// once (the blast radius). Other rules ignore them.
 pub fn evaluate_among(
     state: &ControlState,
     subject: PolicyInput<'_>,
@@ -154,7 +155,8 @@ impl PolicyEvaluator<'_> {
             self.add_finding(RuleEffect::Deny, ENGINE_ERROR, None, why);
         }
         let is_covered = !changes.is_empty() || !policies.is_empty();
-        // Repairs that exceed the blast radius need approval, even if the policy names no approvers.
+        // Drift repairs that change more resources at once than the policy allows need approval, even if the policy
+        // names no approvers.
         let anyone = (is_over && are_repairs(&changes)).then(|| Approvers {
             count: 1,
             expires_after: Millis::days(1),

@@ -8,8 +8,8 @@
 //!    operation.
 //! 3. Each distinct request has a higher fencing number than all earlier ones. A retry has the same fencing number and
 //!    idempotency token.
-//! 4. A move enables one side only after the other was observed to be disabled. Undoing a move is a move in the other
-//!    direction.
+//! 4. A move between schedulers enables the new job only after the old one was observed to be disabled. Undoing a move
+//!    is a move in the other direction.
 
 mod attempt;
 mod audit_notes;
@@ -55,14 +55,14 @@ pub struct Reconciler<'a> {
     pub now: Timestamp,
     /// Log index of the current entry.
     pub log_index: u64,
-    /// Feature level of the cluster.
+    /// The version of the cluster's stored data (its feature level).
     pub level: u16,
-    /// Audit records, each with its action.
+    /// The audit records to write, each with its action name, such as `step.verified`.
     pub evidence: Vec<(&'static str, AuditNote)>,
 }
 
-/// Trims an evaluation to the findings needed to permit or block a step and, from feature level 3 on, for the audit
-/// log.
+/// Drops the policy findings that are not needed to permit or block a step. From feature level 3 on, also keeps those
+/// that the audit log needs.
 fn trim_evaluation(mut evaluation: Evaluation, level: u16) -> Evaluation {
     evaluation.findings.retain(|finding| !finding.is_shadow);
     evaluation.findings.dedup_by(|one, other| {
@@ -239,7 +239,8 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Reverses a move, as a new resource version. No request may have an unknown outcome.
+    /// Reverses a schedule's move between schedulers, as a new resource version. Call it only when the outcome of every
+    /// request to the provider is known.
     pub fn undo(&mut self, why: &str) {
         self.note("move.undo", why);
         self.end_unapproved_takeover();
@@ -284,8 +285,9 @@ impl<'a> Reconciler<'a> {
             })
     }
 
-    /// Checks an observed job for drift while no operation is open, and repairs or quarantines it as its drift class
-    /// requires.
+    /// Checks whether the provider's job differs from its manifest while no change is in progress. A difference is
+    /// recorded. Its [`DriftClass`] decides whether the job is also repaired, or set aside for an operator
+    /// (quarantined).
     fn check_drift(&mut self, job: Option<&ObservedJob>) {
         if self.is_foreign(job) {
             return self.quarantine(QuarantineCause::Conflict);
@@ -373,8 +375,9 @@ impl<'a> Reconciler<'a> {
         Ok(())
     }
 
-    /// Abandons the operation and any unresolved request. A move whose new job is not running yet is reversed instead.
-    /// Otherwise its source would be forgotten, and a repair would start the new job alongside the old one.
+    /// Abandons the operation and any unresolved request. A move between schedulers whose new job is not running yet is
+    /// reversed instead. Otherwise the old job would be forgotten, and a repair would start the new job alongside the
+    /// old one.
     fn abandon(&mut self) {
         let row = &mut *self.row;
         (row.may_have_applied, row.quarantine) = (None, None);
@@ -385,7 +388,7 @@ impl<'a> Reconciler<'a> {
         }
         (row.operation.ended, row.operation.blocked) = (Some(StepStatus::Cancelled), None);
         if row.source.take().is_some() {
-            // The last observation may be of the job at the move's other provider.
+            // Forget the last observed job. During a move between schedulers, it may be the other scheduler's copy.
             row.checkpoint.observed = None;
         }
     }

@@ -1,5 +1,5 @@
-//! Processes due index entries: executions that become ready or time out, schedule alarms, and the steps of batches and
-//! chains.
+//! Handles timers that have fired: executions that become ready or time out, schedule alarms, and the steps of batches
+//! and chains.
 
 use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_deadlines;
@@ -20,8 +20,8 @@ use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{Execution, ExecutionState, FinalReason};
 use punctual_store::{Family, keys};
 
-/// Processes each entry that is due and that its object still refers to. An outdated entry is ignored; it was removed
-/// from the index when its object changed.
+/// Handles each timer in the command that is due. A timer that its object no longer refers to is ignored; it was
+/// already deleted when the object changed.
 impl Apply for ProcessDue {
     fn weight(&self) -> usize {
         let weight = |entry: &DueEntry| match entry.kind {
@@ -101,7 +101,8 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     Ok(true)
 }
 
-/// Ends a ready execution at its deadline. The timer of a host's job also fires earlier, and is then set again.
+/// Ends a ready execution whose deadline has passed. For a job that runs on every host, the timer also fires early to
+/// check for pauses and limits, and is then set again.
 fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), Fault> {
     let is_strict_host = execution.host().is_some() && context.has(feature::HOST_RUN_GUARANTEES);
     let look_at = host_deadlines::next_check_at(context, &mut execution)?;

@@ -15,8 +15,8 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_store::{Family, keys};
 
-/// Before the first lease, moves the due time and the start deadline with it. Afterwards, moves the next attempt
-/// without using one up. Log order decides races with a grant or a deadline.
+/// If the execution has never run, moves its due time and start deadline. Otherwise moves its next retry, without using
+/// up an attempt. Log order decides a race with a new lease or a deadline.
 impl Apply for RescheduleExecution {
     fn tenant(&self, state: &MemoryState) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()

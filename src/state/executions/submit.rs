@@ -154,15 +154,16 @@ fn by_chosen_id(
 }
 
 enum UniqueKeyDecision {
-    /// No unique key, or nobody holds it.
+    /// The submission has no unique key, or no execution holds that key.
     Free,
     /// Return this existing execution instead of creating one.
     Existing(ExecutionId),
-    /// Replace this execution. If it was waiting for the key's holder, the new execution waits instead.
+    /// Replace this execution. If it was waiting for the execution that holds the unique key, the new execution waits
+    /// instead.
     Replaceable(Box<Execution>, Option<After>),
-    /// The key's holder has started, so the new execution waits for it.
+    /// The execution that holds the unique key has started, so the new execution waits for it.
     Started(After),
-    /// Reject the submission, and keep the key's holder.
+    /// Reject the submission, and keep the execution that holds the unique key.
     Rejected(Refusal),
 }
 

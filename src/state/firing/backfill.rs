@@ -1,7 +1,7 @@
 //! Applies backfills, which run a schedule's past scheduled times on request.
 //!
-//! A backfill runs even if its schedule is paused, and does not move the cursor. Where a regular run would be skipped
-//! because of an overlap or a quota, a backfill waits.
+//! A backfill runs even if its schedule is paused, and does not change which regular occurrence is next. Where a
+//! regular run would be skipped because of an overlap or a quota, a backfill waits.
 
 use super::overlap;
 use crate::apply::{Apply, ApplyResult};
@@ -33,7 +33,7 @@ fn check_overlap(
     let own = schedule.spec.overlap;
     let policy = match options.overlap.unwrap_or(own.policy) {
         Overlap::Allow => Overlap::Allow,
-        // A backfill has no deadline, so it neither buffers nor cancels anything.
+        // A backfill can try again later, so it neither queues behind an overlapping run nor cancels it.
         _ => Overlap::Skip,
     };
     let judged = overlap::must_buffer(OverlapPolicy { policy, ..own }, status);
@@ -42,7 +42,7 @@ fn check_overlap(
         .map_err(|blocker| Refusal::Overlap { blocker })
 }
 
-/// Creates the execution of a past time, and writes the schedule's status.
+/// Creates an execution for a past scheduled time, and writes the schedule's status.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -118,7 +118,8 @@ impl Apply for BackfillOccurrence {
     }
 }
 
-/// Opens a join for each chained schedule, and then starts the schedules that have no parents.
+/// Backfills a chain of schedules: makes each chained schedule wait for its parents, then starts the schedules that
+/// have no parents.
 impl Apply for BackfillChain {
     fn weight(&self) -> usize {
         self.runs.len()
@@ -142,10 +143,11 @@ impl Apply for BackfillChain {
         for (id, at) in &self.runs {
             let found = schedules::load(context, tenant, id)?;
             let (schedule, status) = found.ok_or(Refusal::Superseded)?;
-            // Checking the children too keeps the backfill from getting far ahead of them.
+            // Check the downstream schedules too, so that the backfill of their parents does not get far ahead of them.
             check_overlap(&schedule, &status, self.options)?;
             executions::check_quota(context, tenant, Some(schedule.queue), None)?;
-            // If the time is already in progress, the schedule would run only once for two runs of its parents.
+            // Reject the backfill if a run for this scheduled time is already waiting for its parents. Otherwise the
+            // schedule would run only once for two runs of its parents.
             let join = joins::find(context, tenant, id, &ChainRun::At(*at))?;
             if join.is_some_and(|join| join.is_inherited && join.skipped_at.is_none()) {
                 return Err(Refusal::ChainUnderWay.into());
@@ -166,8 +168,8 @@ impl Apply for BackfillChain {
     }
 }
 
-/// Creates the join in which a backfilled run waits. It replaces a join that was skipped or that the first parent has
-/// not reported to.
+/// Creates the row with which a backfilled run waits for its parent schedules. It replaces an existing row for that
+/// time whose run was skipped, or to which the first parent has not reported.
 fn wait_in_join(
     context: &mut Context<'_>,
     schedule: &Schedule,

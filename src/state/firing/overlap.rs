@@ -2,8 +2,8 @@
 //! that are still open.
 //!
 //! Invariants:
-//! 1. A buffered execution is open and listed in `status.buffered`, oldest first. While any is buffered, at least one
-//!    unbuffered execution is open.
+//! 1. A buffered execution, one that waits for an earlier run to end, is open and listed in `status.buffered`, oldest
+//!    first. While any is buffered, at least one unbuffered execution is open.
 //! 2. The entry that ends the last unbuffered execution starts the oldest buffered one. A pause does not prevent this,
 //!    because the execution already exists.
 //! 3. No execution is cancelled before the new one has been created, so a rejection changes nothing.
@@ -25,13 +25,13 @@ use punctual_store::{Family, keys};
 /// Maximum number of running executions that one occurrence cancels. Later occurrences cancel the rest.
 const STOPPED_AT_ONCE: usize = 100;
 
-/// Returns the schedule's open executions that are not buffered, oldest first.
+/// Returns the schedule's unfinished executions, oldest first, except those that wait for an earlier run to end.
 pub fn running(status: &ScheduleStatus) -> impl Iterator<Item = &ExecutionId> {
     let is_running = |id: &&ExecutionId| !status.buffered.contains(id);
     status.open.iter().filter(is_running)
 }
 
-/// Whether a new execution must be buffered until the schedule's other executions end.
+/// Whether a new execution must wait (be buffered) until the schedule's other executions end.
 ///
 /// # Errors
 /// The id of the blocking execution, if the policy allows no new one.
@@ -53,7 +53,8 @@ pub fn must_buffer(policy: OverlapPolicy, status: &ScheduleStatus) -> Result<boo
     }
 }
 
-/// Buffers the newest open execution, and cancels the executions that it replaces under the policy.
+/// Makes the schedule's newest execution wait for earlier runs, and cancels those that it replaces under the overlap
+/// policy.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -82,7 +83,8 @@ pub(crate) fn buffer_newest(
     Ok(())
 }
 
-/// Cancels the schedule's unleased executions, and asks the workers of leased ones to stop. Buffered executions stay.
+/// Cancels the schedule's unleased executions, and asks the workers of leased ones to stop. Executions that wait for an
+/// earlier run to end are not cancelled.
 fn stop_running(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -167,7 +169,8 @@ pub(crate) fn row(
         .ok_or_else(|| Fault::invariant(format!("{id}, an open one of a schedule, has no row")))
 }
 
-/// Starts the oldest buffered execution if nothing else of its schedule is open. The caller writes the status.
+/// Starts the oldest execution that the overlap policy held back, if the schedule's other runs have ended. The caller
+/// writes `status`.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -182,7 +185,7 @@ pub(crate) fn start_next(
     }
 }
 
-/// Starts every buffered execution, even if others are running. The caller writes the status.
+/// Starts every execution that the overlap policy held back, even if others are running. The caller writes the status.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
@@ -213,7 +216,7 @@ fn start(
     context.put(Family::Live, keys::execution(tenant, &id), &execution)
 }
 
-/// The execution that a buffered one waits for.
+/// Returns the earlier run that `execution` waits for under its schedule's overlap policy.
 ///
 /// # Errors
 /// Any [`Fault`]; [`Fault::Invariant`] when there is none.

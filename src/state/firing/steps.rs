@@ -115,7 +115,8 @@ pub(crate) struct NewRun {
 /// The reason why a run was not created, and the open execution that blocked it, if any.
 type SkipCause = (SkipReason, Option<ExecutionId>);
 
-/// Creates a run under the schedule's overlap policy. The caller writes the status, and records a skip.
+/// Creates a run under the schedule's overlap policy. The caller writes `status`, and records a skip if no run was
+/// created.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.

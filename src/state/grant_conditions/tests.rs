@@ -1,4 +1,4 @@
-//! Tests that grants agree with the grant conditions under random pauses, limits and throttles.
+//! Tests that a lease is granted exactly when no condition blocks it, under random pauses, limits and throttles.
 
 use std::collections::BTreeSet;
 

@@ -306,7 +306,7 @@ fn what_a_full_key_blocks_is_parked_and_takes_the_slot_when_it_is_free() {
     assert_eq!(grant_rejection(&mut world, &b), Some(GrantRefusal::KeyFull));
     assert_eq!(grant_rejection(&mut world, &c), Some(GrantRefusal::KeyFull));
     assert!(world.must_open(&b).parked && world.must_open(&c).parked);
-    // An execution submitted while the key is full is parked immediately.
+    // An execution submitted while its concurrency key has no free slot goes straight to the key's waiting list.
     let d = keyed(&mut world);
     assert!(world.must_open(&d).parked);
     world.report("w1", &lease, complete());
@@ -318,7 +318,8 @@ fn what_a_full_key_blocks_is_parked_and_takes_the_slot_when_it_is_free() {
     assert_eq!(lease.attempt, 1);
 }
 
-/// Strict order could stall the key, because its first execution may be in a queue without workers.
+/// Executions that wait for a concurrency key may run out of order. Otherwise the first one would block the rest if its
+/// queue had no workers.
 #[test]
 fn a_parked_execution_takes_a_free_slot_out_of_turn_from_level_2_on() {
     for level in [1, 2] {

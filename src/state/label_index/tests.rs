@@ -55,7 +55,7 @@ fn cancel(world: &mut StateFixture, ids: &[ExecutionId]) {
     );
 }
 
-/// The number of entries for open and for finished executions.
+/// Counts the label index entries of unfinished and of finished executions.
 fn entry_counts(world: &StateFixture) -> (usize, usize) {
     let history = world.rows(Family::History, &[]).into_keys();
     (
@@ -95,7 +95,7 @@ fn a_pass_covers_executions_that_end_while_it_runs() {
     put(&mut world, &["customer"]);
     assert!(step(&mut world));
     assert_eq!(entry_counts(&world), (STEP_ROWS, 0));
-    // Cancel one execution that the pass has already indexed, and one that it has not.
+    // Cancel one execution that the rebuild has already indexed, and one that it has not.
     cancel(&mut world, &[open[0].clone(), open[129].clone()]);
     while step(&mut world) {}
     assert_eq!(entry_counts(&world), (128, 142));

@@ -42,7 +42,7 @@ fn a_rate_admits_as_the_table_says() {
             &[0, 3_599_999, 3_600_000],
             &[1, 0, 1],
         ),
-        // With an interval below a millisecond, each log time allows the grants accrued since the previous one.
+        // At rates above one per millisecond, each clock tick allows all the leases accrued since the previous tick.
         (rate(5_000, second, 5), &[0, 1, 2], &[5, 5, 5]),
         (rate(5_000, second, 1), &[0, 1, 2, 500], &[1, 5, 5, 1]),
         // Late entries do not lower the rate, unless they are more than 100 ms late.
@@ -117,8 +117,8 @@ fn absurd_limits_neither_panic_nor_admit_without_end() {
             for tat_ns in [0, u64::MAX / 2, u64::MAX] {
                 let case = format!("{rate:?} at {at:?} after {tat_ns}");
                 match take(&rate, tat_ns, at) {
-                    // Each grant advances the arrival time, unless it has saturated, so the grants at one instant are
-                    // limited.
+                    // Each allowed lease must advance the limiter's state, unless that has saturated. This limits the
+                    // number of leases at one instant.
                     Ok(next) => assert!(next > tat_ns || next == u64::MAX, "{case}"),
                     Err(until) => assert!(until > at, "{case}"),
                 }

@@ -33,14 +33,14 @@ pub struct LeaseLog {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSlice {
     pub offset: u64,
-    /// Number of bytes missing immediately before this segment.
+    /// Number of bytes missing immediately before this slice.
     pub dropped: u64,
-    /// The segment's content. It is empty only if the log ends with a gap.
+    /// The slice's content. It is empty only if the log ends with a gap.
     pub bytes: Vec<u8>,
 }
 
 impl LogSlice {
-    /// The log offset just after the segment's last byte.
+    /// The log offset just after the slice's last byte.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.offset.saturating_add(to_u64(self.bytes.len()))
@@ -152,7 +152,7 @@ pub fn segments(
     fault.map_or(Ok(found), Err)
 }
 
-/// The last lines of an attempt (`None`: the latest) as plain text.
+/// Returns the last lines of an attempt's output as plain text. If `attempt` is `None`, uses the latest attempt.
 pub(crate) fn last_lines(
     view: &dyn View,
     found: &StoredExecution,

@@ -2,8 +2,8 @@
 //! long.
 //!
 //! Invariants:
-//! 1. The alarm fires once for each overlong period without a success, measured in log time. It also fires if the
-//!    schedule is paused or its rule has no occurrences.
+//! 1. The alarm fires once for each overlong period without a success, measured on the replicated clock. It also fires
+//!    if the schedule is paused or its rule has no occurrences.
 //! 2. A success only updates `since` in the status row, which is written anyway. When the timer is due, it either fires
 //!    the alarm or is set again. So a healthy schedule costs one check per `within`.
 

@@ -104,7 +104,7 @@ fn notify_channel(
     };
     let waiting = channel.delayed.get(source).map(|waiting| waiting.event);
     if event == NoticeEvent::Recovered && waiting == Some(event) {
-        // Further successes add nothing to a delayed recovery, and must not cost a write.
+        // A `recovered` notification is already waiting to be sent, so further successes need no write.
         return Ok(());
     }
     let mut memory = channel.sources.get(source).cloned().unwrap_or_default();
@@ -181,8 +181,8 @@ pub(super) fn send(
     Ok(())
 }
 
-/// If the channel has no space for `source`, returns the least recently notified source, preferring those without a
-/// delayed notification or an open problem.
+/// A channel tracks a limited number of sources (schedules, job kinds and circuit breakers). If `source` does not fit,
+/// returns the least recently notified one, preferring those without a delayed notification or an unresolved problem.
 fn source_to_evict(channel: &Channel, source: &str) -> Option<String> {
     if channel.sources.len() < CHANNEL_SOURCES.longest() || channel.sources.contains_key(source) {
         return None;
@@ -206,7 +206,8 @@ fn forget_source(context: &mut Context<'_>, key: &ChannelKey, source: &str) {
     }
 }
 
-/// Builds the job that delivers `event` to a channel. Its sender lets the delivery `after` finish first.
+/// Builds the job that delivers `event` to a channel. To keep notifications in order, its worker lets the earlier
+/// delivery job `after` finish first.
 ///
 /// # Errors
 /// [`Fault::Invariant`] if [`KIND`] is not a valid job kind.

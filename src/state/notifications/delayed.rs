@@ -1,8 +1,9 @@
 //! Keeps a notification that reports a change of state until the channel's rate limit and the quotas allow it.
 //!
 //! Invariants:
-//! 1. Each delayed notification has one entry in the due index.
-//! 2. A newer event about the same source replaces or cancels it, so it is still true when it is sent.
+//! 1. Each delayed notification has one timer.
+//! 2. A newer event about the same schedule, job kind or circuit breaker replaces or cancels it, so it is still true
+//!    when it is sent.
 
 use crate::channels::{ChannelKey, note_failure};
 use crate::context::Context;
@@ -11,7 +12,7 @@ use punctual_base::time::Millis;
 use punctual_model::channel::{DelayedNotification, parse_timer_id, timer_id};
 use punctual_model::due::{DueEntry, DueKey, DueKind};
 
-/// Time between attempts to create the execution while a quota is full.
+/// Interval between attempts to enqueue a notification while a quota is full.
 pub(crate) const RETRY: Millis = Millis::minutes(1);
 /// The channel's error while a quota delays a notification.
 pub(crate) const ERROR: &str = "a notification was delayed, because its queue is full or closed to the tenant, or the \
@@ -31,7 +32,7 @@ pub(super) fn put(
     }
 }
 
-/// Removes a source's delayed notification and its timer.
+/// Removes and returns the channel's delayed notification about `source`, such as a schedule, and cancels its timer.
 pub(super) fn take(
     context: &mut Context<'_>,
     key: &ChannelKey,

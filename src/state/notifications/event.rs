@@ -138,9 +138,9 @@ pub(crate) struct PayloadContext<'a> {
     pub(crate) tenant: &'a str,
     /// Number of notifications suppressed since the previous one.
     pub(crate) left_out: u64,
-    /// The current calendar time.
+    /// The current time as shown to users, including clock corrections.
     pub(crate) now: Timestamp,
-    /// The cluster's feature level.
+    /// The version of the cluster's stored data (its feature level), which selects the payload's wording.
     pub(crate) level: u16,
 }
 
@@ -312,7 +312,7 @@ fn error(done: &FinalExecution, level: u16) -> String {
     plain.unwrap_or_else(|| attempt_error(last.outcome, &last.error))
 }
 
-/// The first line of a worker's error that has any text, without escape sequences and progress bars.
+/// Returns the first non-empty line of a worker's error, without escape sequences and progress bars.
 fn plain_error(error: &[u8]) -> Option<String> {
     let reported: Reported<'_> = serde_json::from_slice(error).ok()?;
     // A single carriage return is more likely quoted data than a progress bar, so the text before it stays.

@@ -28,7 +28,7 @@ pub(crate) fn next_limit(state: &MemoryState, row: &Execution, elapsed: Millis) 
     limits.filter(|limit| *limit > elapsed).min()
 }
 
-/// Sends the notifications of a live lease that has become overdue.
+/// Sends the `running_longer_than` notifications if the lease's attempt has run for too long.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.

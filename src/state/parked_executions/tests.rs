@@ -1,4 +1,4 @@
-//! Tests which parked execution gets a concurrency key's freed slot.
+//! Tests which waiting execution gets a concurrency key's freed slot.
 
 use super::*;
 use crate::testkit::*;
@@ -31,7 +31,8 @@ fn parked(world: &StateFixture, id: &ExecutionId) -> bool {
     world.must_open(id).parked
 }
 
-/// Leases the key's only slot, then parks one execution from queue `a` and one from queue `b`.
+/// Leases the concurrency key's only slot, then submits two executions that must wait for it: one to queue `a` and one
+/// to queue `b`.
 fn park_two(world: &mut StateFixture) -> (punctual_model::lease::Lease, ExecutionId, ExecutionId) {
     world.put_key("k", Some(1));
     let holder = keyed(world, "default");
@@ -116,7 +117,7 @@ fn many_blocked_executions_are_promoted_in_limited_steps() {
     let passed = |world: &StateFixture| held.iter().filter(|id| !parked(world, id)).count();
     assert_eq!(passed(&world), 5);
     assert!(world.effects.contains(&Effect::ReviewAdmission));
-    // Promote again, as the leader does for a key with free slots and parked executions.
+    // Release more waiting executions, as the leader does when their concurrency key has free slots.
     world.put_key("k", Some(1));
     assert_eq!(passed(&world), 20);
     world.grant("w1", &last);

@@ -20,7 +20,7 @@ const REPLAYS_FOLLOWED: usize = 10;
 /// The outcome and result of a parent run or dependency.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParentResult {
-    /// The parent schedule, in a chain.
+    /// The parent's schedule in a chain of schedules, or `None` for a dependency between jobs.
     pub schedule: Option<ScheduleId>,
     pub execution: ExecutionId,
     /// The parent's state, or `None` if it has expired from the history.
@@ -41,7 +41,8 @@ impl StateReader<'_> {
         batches::find(self.store, tenant, id)
     }
 
-    /// Up to `max` batches of a tenant that cannot create an execution, oldest first.
+    /// Returns up to `max` of a tenant's batches that are blocked from creating their next execution, for example by a
+    /// quota. The oldest come first.
     pub fn blocked_batches(&self, tenant: TenantNo, max: usize) -> Result<Vec<JobBatch>, Fault> {
         let (prefix, mut found) = (keys::of_tenant(keys::BLOCKED_BATCH, tenant), Vec::new());
         let mut range = KeyRange::prefix(&prefix);
@@ -55,7 +56,7 @@ impl StateReader<'_> {
         Ok(found)
     }
 
-    /// The follow-ups of a batch, in the order of [`JobBatch::follow_ups`].
+    /// Returns the jobs to submit when a batch ends, in the order of [`JobBatch::follow_ups`].
     pub fn follow_ups(&self, tenant: TenantNo, id: &BatchId) -> Result<Vec<FollowUp>, Fault> {
         let row: Option<FollowUps> = read(self.store, Family::Live, &keys::follow_ups(tenant, id))?;
         Ok(row.map(|row| row.items).unwrap_or_default())
@@ -76,13 +77,15 @@ impl StateReader<'_> {
         )
     }
 
-    /// Up to `max` joins of a schedule: the manually triggered ones, then the others, each newest first.
+    /// Returns up to `max` of the rows that track a chained schedule's parents, one for each run. Manually triggered
+    /// runs come first, then scheduled ones, each newest first.
     pub fn joins(&self, tenant: TenantNo, id: &ScheduleId, max: usize) -> Result<Vec<Join>, Fault> {
         let all = KeyRange::prefix(&keys::join(tenant, &format!("{id}@")));
         first_rows(self.store, &all, Direction::Backward, max)
     }
 
-    /// The schedule whose rule gives `id` its times: itself, or the topmost of its first parents.
+    /// Returns the schedule whose rule defines the scheduled times of `id`. For a chained schedule, it is found by
+    /// following each schedule's first parent to the top of the chain. Otherwise it is `id` itself.
     pub fn time_source(
         &self,
         tenant: TenantNo,
@@ -99,12 +102,14 @@ impl StateReader<'_> {
         Ok(None)
     }
 
-    /// The hosts of one tenant, or those whose workers serve all tenants, by name.
+    /// Lists one tenant's hosts, sorted by name. If `tenant` is `None`, lists the hosts whose workers serve all
+    /// tenants.
     pub fn hosts(&self, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault> {
         hosts::known(self.store, tenant, self.now())
     }
 
-    /// The results of the parents of a chained run, or of the executions in `after`. Reads nothing for other executions.
+    /// Returns the results of the executions that `execution` waited for: its parent schedules' runs, or its `after`
+    /// dependencies. Reads nothing if it has neither.
     pub fn parent_results(&self, execution: &Execution) -> Result<Vec<ParentResult>, Fault> {
         let chained = execution.links.iter().flat_map(|links| &links.parents);
         let mut parents: Vec<_> = chained

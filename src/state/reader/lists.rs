@@ -81,7 +81,7 @@ impl ListReader {
         }
     }
 
-    /// Log time of the snapshot.
+    /// The replicated clock's time when the snapshot was taken.
     #[must_use]
     pub const fn now(&self) -> Timestamp {
         self.now
@@ -221,8 +221,8 @@ impl ListReader {
             self.row(Family::Live, &keys::schedule(tenant, schedule))?;
         let status: Option<ScheduleStatus> =
             self.row(Family::Live, &keys::status(tenant, schedule))?;
-        // A schedule's executions have generated ids, which sort by log index. The entry that created the schedule may
-        // also have created executions for its predecessor.
+        // A schedule's executions have generated ids, which sort by log index. The log entry that created the schedule
+        // may also have created executions for a deleted schedule with the same name.
         let newest = present.map_or(self.log_index, |present| present.incarnation);
         let older = ExecutionId::mint(newest.saturating_add(1), 0, TenantNo(0));
         let mut ids = status.map(|s| s.open).unwrap_or_default();
@@ -250,9 +250,9 @@ impl ListReader {
         })
     }
 
-    /// Lists a schedule's occurrence history, latest scheduled time first, from position `before`. `lapsed` holds skips
-    /// that the schedule will only write with its next occurrence. They are merged in at their future keys, so page
-    /// positions stay valid.
+    /// Lists a schedule's occurrence history, latest scheduled time first, from position `before`. `lapsed` holds
+    /// skipped times that will only be stored when the schedule next fires. They are listed under the keys that they
+    /// will get, so page positions stay valid.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].

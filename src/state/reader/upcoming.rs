@@ -9,13 +9,13 @@ use punctual_base::time::Timestamp;
 use punctual_model::due::{DueEntry, DueKind, Level};
 use punctual_store::{Direction, KeyRange, due_keys};
 
-/// Maximum number of entries read from one shard of one due index bucket.
+/// Maximum number of timers read from one partition of the timer index (one shard of one time bucket).
 const ENTRIES: usize = 1_000;
 const BUCKETS: usize = 50;
 
 impl StateReader<'_> {
     /// Returns up to `max` occurrences from `now` on, in time order, for the tenants that `keep` accepts. Only a
-    /// limited part of the due index is read, so occurrences after thousands of other entries may be missed.
+    /// limited number of stored timers is read, so occurrences after thousands of other timers may be missed.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -48,7 +48,7 @@ impl StateReader<'_> {
         Ok(all)
     }
 
-    /// Appends the first `max` entries in `range` that `is_wanted` accepts to `found`.
+    /// Appends to `found` the first `max` timers in `range` that `is_wanted` accepts.
     fn some_due(
         &self,
         level: Level,

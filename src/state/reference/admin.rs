@@ -242,7 +242,7 @@ impl Model {
             wanted.since = pause.as_ref().map_or(self.now, |pause| pause.since);
             wanted
         });
-        // Every pause sets the ramp that follows it, even if the pause itself is unchanged.
+        // Always update how the job rate ramps up after the pause, even if the pause itself is unchanged.
         let has_new_ramp = wanted
             .as_ref()
             .is_some_and(|pause| self.set_ramp(command, pause.until));

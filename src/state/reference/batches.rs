@@ -16,7 +16,7 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::due::{DueEntry, DueKey, DueKind};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 
-/// Members that one step visits.
+/// Number of batch members processed in one step.
 const PAGE: usize = 200;
 
 /// A batch with its members and follow-up jobs.
@@ -78,7 +78,8 @@ impl ModelBatch {
 }
 
 impl Model {
-    /// Returns the due key for a batch or join whose next step is at `at`. An equivalent old key is kept.
+    /// Returns the timer key for a batch or chained run whose next step is at `at`. Keeps the `old` key if it fires at
+    /// the same time.
     pub(super) fn step_key(&self, old: Option<DueKey>, at: Option<Timestamp>) -> Option<DueKey> {
         let at = at?.max(self.now);
         let kept = old.filter(|key| key.at.max(self.now) == at);
@@ -182,7 +183,7 @@ impl Model {
 
     // ---- members ----------------------------------------------------------------------------------------------
 
-    /// Checks that the batch accepts a new member, and returns the member's links.
+    /// Checks that the batch accepts a new member, and returns the new execution's link to the batch.
     pub(super) fn admit_member(
         &self,
         tenant: u32,
@@ -208,7 +209,7 @@ impl Model {
         }))
     }
 
-    /// Rejects the replay of a host's execution whose run is over.
+    /// In a run on every host, rejects replaying one host's execution after the whole run has ended or been cancelled.
     pub(super) fn may_replay_member(&self, dead: &Execution) -> Result<(), Refusal> {
         let Some(member) = dead.membership().filter(|member| member.is_host) else {
             return Ok(());
@@ -261,9 +262,10 @@ impl Model {
         }
     }
 
-    // ---- the step ---------------------------------------------------------------------------------------------
+    // ---- advancing a batch when its timer fires ----
 
-    /// Takes the step of a batch or join. Returns whether it was due with this entry.
+    /// Advances a batch or a waiting chained run when its timer `entry` fires. Returns `false` if the timer is early or
+    /// outdated.
     pub(super) fn step_group(&mut self, entry: &DueEntry) -> bool {
         let name = (entry.tenant.0, entry.id.clone());
         let own = match entry.kind {
@@ -366,7 +368,8 @@ impl Model {
         }
     }
 
-    /// Only a full quota stops the task. Any other rejection leaves the member failed.
+    /// Replays a failed batch member. Only a full quota is returned as an error; any other rejection leaves the member
+    /// failed.
     fn retry_member(&mut self, name: &TenantAndId, member: &Member) -> Result<(), Refusal> {
         let (Some(id), Some(ExecutionState::DeadLettered | ExecutionState::Expired)) =
             (&member.execution, member.end)
@@ -441,7 +444,7 @@ impl Model {
         self.create(new)
     }
 
-    /// Removes one row of a tenant that is being deleted. Returns the key of its batch, host or join.
+    /// Removes one batch, host or chained run row of a tenant that is being deleted, and returns that object's key.
     pub(super) fn remove_group_row(&mut self, tenant: u32) -> Option<Vec<u8>> {
         let is_own = |name: &&TenantAndId| name.0 == tenant;
         let (tag, name) = if let Some(name) = self.batches.keys().find(is_own).cloned() {

@@ -18,11 +18,11 @@ use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleState, SkipReason
 /// How long a run waits for its parents, and how long a skipped one waits for a replay.
 const WAIT: Millis = Millis::days(30);
 
-/// Selects the child schedules for which a parent's report creates a join.
+/// Selects which chained schedules start tracking a scheduled time when their parent schedule reports it.
 #[derive(Clone, Copy, PartialEq)]
 enum JoinCreation {
     Nobody,
-    /// Only children whose first parent sent the report.
+    /// Only schedules that list the reporting parent first.
     First,
     All,
 }
@@ -170,9 +170,10 @@ impl Model {
         self.report_to_children((row.tenant.0, &row.id), run, news, opens);
     }
 
-    // ---- the step ---------------------------------------------------------------------------------------------
+    // ---- deciding whether a chained run starts ----
 
-    /// Whether `parent`, which has not reported, can still have `run`.
+    /// Whether the schedule `parent`, which has not reported yet, may still run for the scheduled time or manual
+    /// trigger `run`.
     fn may_come(&self, tenant: u32, parent: &ScheduleId, run: &ChainRun) -> bool {
         let Some(planned) = self.schedules.get(&(tenant, parent.to_string())) else {
             return false;
@@ -233,7 +234,8 @@ impl Model {
         self.joins.insert(name.clone(), join);
     }
 
-    /// The occurrence history key of a skip that a parent caused and that was written at `written_at`.
+    /// Returns the history key that records the scheduled time `at` as skipped because of a parent schedule.
+    /// `written_at` is when the skip was recorded.
     fn parent_skip_key(planned: &ModelSchedule, written_at: Timestamp, at: Timestamp) -> Vec<u8> {
         let bucket = class_bucket(DAYS_30, written_at);
         [occurrence_key(planned, DAYS_30, bucket, at), vec![6]].concat()
@@ -351,7 +353,7 @@ impl Model {
     }
 }
 
-/// Gives a join one entry for each of the schedule's present parents.
+/// Updates a chained run's list of parent states to match the schedule's current parents, `all`.
 fn match_parents(join: &mut Join, all: &[ScheduleId]) {
     let mut known: BTreeMap<_, _> = std::mem::take(&mut join.parents).into_iter().collect();
     for id in all {

@@ -24,7 +24,7 @@ const HEALTHY: [NoticeEvent; 3] = [
     NoticeEvent::BrakeReleased,
 ];
 
-/// Whether `event` contradicts the latest message.
+/// Whether `event` reverses the last notification: a problem after a healthy event, or a healthy event after a problem.
 fn contradicts(memory: &NotificationHistory, event: NoticeEvent) -> bool {
     let latest = |is_healthy: bool| {
         let group = memory
@@ -99,7 +99,7 @@ impl Model {
         wrote(Written::Updated, revision)
     }
 
-    /// The subject's own settings, then those that it inherits.
+    /// Returns the notification settings that apply to `subject`: its own, then its queue's and its tenant's.
     fn settings(&self, subject: EventSubject<'_>, own: Option<&Notify>) -> Vec<Notify> {
         let mut all: Vec<Notify> = own.into_iter().cloned().collect();
         let queue = match subject {
@@ -143,7 +143,7 @@ impl Model {
                 let waiting = channel.delayed.get(&source).map(|it| it.event);
                 let mut memory = channel.sources.get(&source).cloned().unwrap_or_default();
                 if delays {
-                    // The time of the last recovery no longer affects the choice of the event.
+                    // Hide the time of the last recovery, so that the rate limit does not affect which event is chosen.
                     memory.remove(&NoticeEvent::Recovered);
                 }
                 let Some(event) = self.wanted(&notify, events, news, &memory) else {
@@ -286,7 +286,7 @@ impl Model {
         }
     }
 
-    /// When an attempt that began at `began` next passes a `running_longer_than`.
+    /// Returns when an attempt that started at `began` will cross its next `running_longer_than` threshold.
     pub(super) fn overdue_at(&self, row: &Execution, began: Timestamp) -> Option<Timestamp> {
         let all = self.settings(EventSubject::Execution(row), row.template.notify.as_ref());
         let times = all.iter().filter_map(|notify| notify.running_longer_than);

@@ -32,8 +32,8 @@ use punctual_model::tenant::{Tenant, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::{Family, View, due_keys, value};
 
-/// The key of a queued execution: queue (`Ok`, if ready) or concurrency key (`Err`, if parked), tenant, 9 − priority,
-/// time and id.
+/// The key of a queued execution: queue (`Ok`, if ready) or concurrency key (`Err`, if waiting for that key), tenant, 9
+/// − priority, time and id.
 type QueueEntryKey = (Result<u32, String>, u32, u8, Timestamp, String);
 
 #[derive(Debug, Default, PartialEq)]
@@ -217,7 +217,7 @@ fn add_dead_letter_groups(seen: &mut ComparableState) {
         .extend(rows.map(|(key, (count, groups))| (key, HistoryRow::Group(count, groups))));
 }
 
-/// Returns the due index entries that the model's objects should have.
+/// Returns the timers that the model's objects should have.
 pub(super) fn due_of_model(model: &Model) -> Vec<DueEntry> {
     let entry = |name: &(u32, String), key: Option<DueKey>, kind| {
         key.map(|key| DueEntry {

@@ -19,9 +19,9 @@ use punctual_store::value::{StoredRow, encode};
 
 #[derive(Default)]
 pub(super) struct ControlPlaneModel {
-    /// `None` before the first step.
+    /// The control plane's global state, or `None` until the first step of a plan is applied.
     pub(super) state: Option<ControlState>,
-    /// Every version, oldest first.
+    /// All versions of each managed resource, oldest first.
     pub(super) resources: BTreeMap<ResourceName, Vec<ResourceSpec>>,
     /// The versions of each deleted resource, in the order of deletion.
     deleted: Vec<Vec<ResourceSpec>>,
@@ -253,7 +253,8 @@ impl Model {
         Ok(Outcome::Done)
     }
 
-    /// Returns a plan that can still be applied, with the remaining changes of its next part.
+    /// Returns a plan that can still be applied, and its unapplied changes up to the end of the stored part that is in
+    /// progress.
     pub(super) fn open_plan(
         &self,
         hash: &str,

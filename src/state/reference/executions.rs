@@ -357,7 +357,7 @@ impl Model {
 
     // ---- ready queues and due times ----
 
-    /// Makes an execution ready, and parks it if its concurrency key is full.
+    /// Makes an execution ready, or puts it in its concurrency key's waiting list if the key has no free slot.
     pub(super) fn make_ready(&mut self, row: &mut Execution, line_at: Timestamp) {
         if row.is_host_run() {
             return self.begin_host_run(row);
@@ -392,8 +392,8 @@ impl Model {
         max.saturating_sub(self.used_slots(tenant, key))
     }
 
-    /// Moves a key's parked executions to their ready queues, until `wanted` runnable ones or `most` in total have
-    /// moved.
+    /// Moves executions from a concurrency key's waiting list to their ready queues, until `wanted` runnable ones or
+    /// `most` in total have moved.
     pub(super) fn promote(&mut self, tenant: u32, key: &str, mut wanted: u32, most: u32) {
         let mut parked: Vec<_> = self
             .open

@@ -38,7 +38,8 @@ impl Model {
                 && self.is_kept(key[0], bucket)
                 && match place {
                     Some(place) => place == Some((key[0], bucket)),
-                    // Generated ids are searched for in only 32 buckets, even if the watermark lags.
+                    // Generated ids are searched for in only the newest 32 time buckets, even if older ones have not
+                    // been expired yet.
                     None => class_bucket(key[0], self.now) - bucket <= 31,
                 }
         });

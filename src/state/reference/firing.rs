@@ -47,7 +47,8 @@ impl Model {
         Ok(Outcome::Fired { created, skipped })
     }
 
-    /// Whether a decision was made from the present state and decides nothing twice.
+    /// Whether the planned `steps` were computed from the schedule's current state, and run or skip no scheduled time
+    /// twice.
     pub(super) fn may_decide(
         &self,
         planned: &ModelSchedule,

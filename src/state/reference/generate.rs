@@ -80,7 +80,7 @@ impl TestRng {
     }
 }
 
-/// Every due entry of the model.
+/// Returns all timers in the reference model.
 pub(super) fn due_entries(model: &Model) -> Vec<DueEntry> {
     super::comparable_state::due_of_model(model)
 }
@@ -275,7 +275,8 @@ fn admin(model: &Model, dice: &mut TestRng) -> AdminCommand {
     }
 }
 
-/// Generates valid due index watermarks, which are never later than their level's earliest entry.
+/// Generates a valid command that advances the cutoffs below which timers count as deleted. No cutoff passes a pending
+/// timer.
 fn watermarks(model: &Model, dice: &mut TestRng) -> AdminCommand {
     let due = due_entries(model);
     let mut levels = Vec::new();

@@ -57,12 +57,13 @@ use punctual_store::{Family, MemStore, StateStore};
 const SHAPES_MAX: usize = 8;
 /// Maximum size of a golden value in bytes. Larger values add no coverage.
 const BYTES_MAX: usize = 900;
-/// The highest feature level of a release. Only lines above it are written.
+/// The highest feature level (version of the stored data) that has been released. New golden lines are written only for
+/// data that needs a higher one.
 const RELEASED_LEVEL: u16 = 3;
 /// The released golden files in the current format, each with its highest feature level.
 const RELEASED_VALUES: [(&str, u16); 2] = [("values2.txt", 2), ("values3.txt", 3)];
 const RELEASED_COMMANDS: [(&str, u16); 2] = [("commands2.txt", 2), ("commands3.txt", 3)];
-/// The golden files for data that needs a level above [`RELEASED_LEVEL`].
+/// The golden files for data that needs a feature level above [`RELEASED_LEVEL`].
 const VALUES: &str = "values4.txt";
 const COMMANDS_FILE: &str = "commands4.txt";
 
@@ -192,7 +193,8 @@ struct GoldenLines {
 }
 
 impl GoldenLines {
-    /// Keeps a line that needs `level`, unless a release could have written it.
+    /// Adds a golden line whose data needs feature level `level`. Skips it if a released version could have written
+    /// that data.
     fn add(&mut self, level: u16, line: GoldenLine) {
         if level <= RELEASED_LEVEL {
             return;
@@ -354,7 +356,8 @@ fn every_kind_has_golden_bytes() {
     assert_eq!(commands, codec::KINDS.iter().copied().collect());
 }
 
-/// If released data needed a newer level, a mixed-version cluster would reject requests that the older release accepts.
+/// Data from a released version must not need a newer feature level. Otherwise a mixed-version cluster would reject
+/// requests that the older release accepts.
 #[test]
 fn released_bytes_need_no_newer_level() {
     for (name, level) in RELEASED_VALUES {

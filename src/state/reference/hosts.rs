@@ -17,7 +17,7 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Execution, ExecutionState, FinalReason, Labels, StoredPayload};
 use punctual_model::host::{Host, NoteHosts, RetireHost, name_in};
 
-/// Whether `row` is a run on every host whose batch has started.
+/// Whether `row` represents a run on every host, and that run has started.
 pub(super) fn is_on_hosts(row: &Execution) -> bool {
     row.is_host_run() && row.started_at.is_some()
 }
@@ -74,7 +74,7 @@ impl Model {
 
     // ---- runs -------------------------------------------------------------------------------------------------
 
-    /// Starts the batch of a run that would become ready.
+    /// Starts a run on every host. Instead of becoming ready, it creates a batch that tracks the hosts' jobs.
     pub(super) fn begin_host_run(&mut self, run: &mut Execution) {
         (run.state, run.state_since) = (ExecutionState::Waiting, self.now);
         (run.started_at, run.due_key) = (Some(self.now), None);
@@ -192,7 +192,7 @@ impl Model {
         });
     }
 
-    /// A run that ends before its batch asks its hosts to stop.
+    /// If a run on every host has ended while its hosts are unfinished, asks their jobs to stop.
     pub(super) fn stop_hosts(&mut self, ended: &Execution) {
         let name = (ended.tenant.0, ended.id.to_string());
         let row = self.batch(&name).ok().map(|group| &group.row);
@@ -201,7 +201,8 @@ impl Model {
         }
     }
 
-    /// Ends the run of a finished batch. Host lists are not truncated, because generated tests have at most ten hosts.
+    /// Ends a run on every host after all hosts have finished. The host lists in its result are not truncated, because
+    /// generated tests have at most ten hosts.
     pub(super) fn end_host_run(&mut self, name: &TenantAndId) {
         if !self.open.contains_key(name) {
             return;
@@ -246,7 +247,7 @@ impl Model {
         self.finish_with(name, state, reason, result.into_bytes(), false);
     }
 
-    /// Replays the run of a batch that has not succeeded.
+    /// Retries a run on every host that has ended without succeeding.
     pub(super) fn retry_hosts(
         &mut self,
         command: &SteerBatch,

@@ -237,7 +237,7 @@ impl Model {
     }
 }
 
-/// The due index entry of a schedule's alarm.
+/// Returns the timer of a schedule's `not_succeeded_within` alarm.
 pub(super) fn alarm_entry(name: &(u32, String), planned: &ModelSchedule) -> Option<DueEntry> {
     let key = planned.status.alarm?.due_key?;
     Some(DueEntry {

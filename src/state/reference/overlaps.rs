@@ -8,14 +8,15 @@ use punctual_model::policy::Overlap;
 use punctual_model::schedule::{SkipReason, SkipRecord};
 
 impl ModelSchedule {
-    /// Returns the schedule's open executions that are not buffered.
+    /// Returns the schedule's unfinished executions, except those that wait for an earlier run to end.
     pub(super) fn running(&self) -> Vec<ExecutionId> {
         let waits = |id: &ExecutionId| self.status.buffered.iter().any(|b| b == id);
         let open = self.status.open.iter();
         open.filter(|id| !waits(id)).cloned().collect()
     }
 
-    /// Whether a new execution must be buffered. Returns the blocking execution as an error if no new one is allowed.
+    /// Whether a new execution must wait for earlier runs to end. Returns the blocking execution as an error if no new
+    /// one is allowed.
     pub(super) fn admits(&self, policy: Overlap) -> Result<bool, ExecutionId> {
         let running = self.running();
         if running.is_empty() {
@@ -45,7 +46,7 @@ impl ModelSchedule {
 }
 
 impl Model {
-    /// Buffers the newest open execution, and cancels the executions that it replaces.
+    /// Makes the schedule's newest execution wait for earlier runs, and cancels the executions that it replaces.
     pub(super) fn enter_buffer(&mut self, planned: &mut ModelSchedule, policy: Overlap) {
         let newest = planned.status.open.last().expect("just created").clone();
         planned.status.buffered.push(newest);
@@ -125,7 +126,8 @@ impl Model {
         }
     }
 
-    /// Starts the oldest buffered execution if nothing is running, or all buffered executions if `all` is set.
+    /// Starts executions that the overlap policy held back: the oldest if nothing is running, or every one if `all` is
+    /// set.
     pub(super) fn start_buffered(&mut self, planned: &mut ModelSchedule, all: bool) {
         while !planned.status.buffered.is_empty() {
             if !all && !planned.running().is_empty() {

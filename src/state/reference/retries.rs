@@ -31,8 +31,8 @@ pub(super) fn backoff(policy: &RetryPolicy, n: u32, draw: u32) -> Millis {
     Millis(u64::try_from(moved.max(least).min(max)).expect("fits"))
 }
 
-/// Takes one grant from a rate limit. Returns the new theoretical arrival time, or the earliest time at which a grant
-/// is allowed.
+/// Counts one lease against a rate limit. Returns the limiter's new state (its GCRA theoretical arrival time), or the
+/// earliest time at which a lease is allowed.
 pub(super) fn take(rate: &RateLimit, tat_ns: u64, now: Timestamp) -> Result<u64, Timestamp> {
     let now_ns = i128::from(now.millis()) * 1_000_000;
     let per_ns = i128::from(rate.per.0) * 1_000_000;

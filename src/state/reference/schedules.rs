@@ -53,7 +53,8 @@ impl ModelSchedule {
     }
 }
 
-/// Whether `plan` keeps or advances the cursor in `seen`, and its next occurrence is after its cursor.
+/// Whether `plan` repeats no occurrence. Its cursor (the time up to which occurrences are handled) must not be before
+/// the one in `seen`, and its next occurrence must be after that cursor.
 pub(super) fn goes_forward(plan: &Plan, seen: Option<Seen>) -> bool {
     let starts = seen.is_none_or(|seen| seen.cursor <= plan.cursor);
     starts && plan.next.is_none_or(|next| plan.cursor < next.nominal_at)
@@ -198,7 +199,8 @@ impl Model {
         planned
     }
 
-    /// Applies a plan: moves the cursor, and sets the next occurrence or completes the schedule.
+    /// Records the time up to which `plan` has handled occurrences, and sets the next occurrence or completes the
+    /// schedule.
     pub(super) fn apply_plan(&self, planned: &mut ModelSchedule, plan: &Plan) {
         let is_active = planned.status.state == ScheduleState::Active;
         planned.status.cursor = plan.cursor;

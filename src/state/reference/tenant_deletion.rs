@@ -19,7 +19,8 @@ use punctual_model::command::{Actor, Command, Expect};
 use punctual_model::operation::{OperationState, TenantDeletion};
 use punctual_model::policy::PauseInfo;
 
-/// Returns the tenant's first object at or after the cursor, wrapping around if needed, and moves the cursor to it.
+/// Returns the tenant's first object at or after the key `cursor`, wrapping around if needed, and sets `cursor` to its
+/// key.
 fn next<'a, T>(
     all: &'a ByTenantAndName<T>,
     tag: u8,

@@ -346,7 +346,7 @@ fn a_deleted_tenant_leaves_no_row() {
         for no in (2..model.cluster.next_tenant).filter(|no| !model.tenants.contains_key(no)) {
             removed += 1;
             for family in [Family::Meta, Family::Live, Family::Body] {
-                // Keys with the tags `Qqco` continue with a queue or operation number, not a tenant.
+                // In keys that start with `Q`, `q`, `c` or `o`, a queue or operation number follows, not a tenant.
                 let is_its = |key: &Vec<u8>| {
                     // The leader's cleanup deletes logs; `verify` checks that it will find them.
                     let is_log = family == Family::Body && key[0] == b'L';

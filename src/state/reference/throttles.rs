@@ -1,4 +1,4 @@
-//! Models throttles, ramps, and the slots of concurrency keys.
+//! Models throttles (extra limits), ramps (rate limits that rise after a pause), and the slots of concurrency keys.
 
 use super::admin::wrote;
 use super::retries::take;
@@ -194,7 +194,8 @@ impl Model {
         waits
     }
 
-    /// Returns how many slots parked executions may take when this execution's lease ends.
+    /// Returns how many slots of the concurrency key become available to waiting executions when this execution's lease
+    /// ends.
     pub(super) fn release_slots(&mut self, row: &Execution) -> u32 {
         if self.limits_of(row).reserved == 0 {
             return row.template.key_slots.unwrap_or(1);

@@ -1,4 +1,4 @@
-//! Adjusts a schedule's cursor and next occurrence after the cluster's clock has been corrected.
+//! Recomputes which of a schedule's occurrences is next, after the cluster's clock has been corrected.
 
 use super::put::keep_former;
 use super::{apply_plan, disarm, is_used_up, load, moves_forward, seen, store, store_status};
@@ -49,7 +49,8 @@ impl Apply for RetimeSchedule {
             (self.shift, &schedule.spec.rule.when)
         {
             keep_former(context, &schedule)?;
-            // An anchor must not be before 1970, so move it forward by whole intervals.
+            // The time from which an interval rule counts (its anchor) must not be before 1970, so move it forward by
+            // whole intervals.
             let anchor = anchor.shifted(shift);
             let early = Timestamp::EPOCH.since(anchor).0;
             let anchor = anchor.plus(Millis(early.next_multiple_of(every.0.max(1))));

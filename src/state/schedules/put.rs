@@ -1,4 +1,4 @@
-//! Creates and replaces schedules. The same command also sets the schedule's new plan.
+//! Creates and replaces schedules. The same command also sets the schedule's next occurrence.
 
 use super::{
     apply_plan, disarm, load, moves_forward, reactivate_with_plan, schedule_outcome, seen, store,
@@ -137,7 +137,8 @@ impl Apply for UpdateSchedule {
     }
 }
 
-/// Whether the existing schedule is active, and its pending occurrence in `kept` lies between the old and new cursors.
+/// Whether an edit may still create the old rule's pending occurrence, `kept`. The schedule must be active, and the
+/// occurrence must lie after the times already handled and no later than the point where the new rule starts.
 fn may_still_create(
     present: Option<&(Schedule, ScheduleStatus)>,
     kept: &[Step],
@@ -243,7 +244,8 @@ fn replace(
         if record.reason == SkipReason::Superseded && context.has(feature::CHAIN_LOOKUPS) {
             chains::report_skip(context, former, record)?;
             if former.spec.rule.parents().is_some() {
-                // A new first parent must not give these times a second outcome.
+                // Mark these times as handled, so that they get no second outcome if the schedule is chained after a
+                // different parent.
                 status.decided_until = status.decided_until.max(Some(record.to));
             }
         }

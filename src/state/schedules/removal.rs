@@ -24,15 +24,18 @@ use punctual_model::execution::{ExecutionState, FinalReason};
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Weight of a deletion that cancels open executions. There may be 1,000 of them, but a command heavier than the share
-/// of an entry reserved for requests could wait forever on a busy leader.
+/// Estimated work of a deletion that also cancels open executions. There may be 1,000 of them, but the estimate must
+/// fit in the part of a log entry that is reserved for API requests. Otherwise the command could wait forever on a busy
+/// leader.
 const OPEN_WEIGHT: usize = 250;
-/// How often a completed schedule checks whether it is still managed.
+/// How often to check whether a completed schedule is still managed by a manifest, which prevents its automatic
+/// removal.
 const MANAGED_CHECK_EVERY: Millis = Millis::days(7);
 
-/// Deletes a schedule and cancels its buffered executions. Its history stays, as do its other open executions unless
-/// `cancel_open` is set. Deleting a schedule in the entry that created it is rejected with `Superseded`, because a
-/// recreated schedule would get the same incarnation.
+/// Deletes a schedule and cancels the executions that its overlap policy is holding back. Its history stays, as do its
+/// other open executions unless `cancel_open` is set. Deleting a schedule in the log entry that created it is rejected
+/// with `Superseded`, because a recreated schedule could not be told apart from it: both would have that entry's index
+/// as their `incarnation`.
 impl Apply for DeleteSchedule {
     fn weight(&self) -> usize {
         self.cancel_open.map_or(1, |_| OPEN_WEIGHT)
@@ -57,7 +60,8 @@ impl Apply for DeleteSchedule {
         }
         let mut open = status.open.clone();
         open.retain(|id| !status.buffered.contains(id));
-        // Delete the schedule first, so that no cancellation starts a buffered execution or plans another occurrence.
+        // Delete the schedule first, so that no cancellation starts a run that the overlap policy held back, or plans
+        // another occurrence.
         erase(context, &schedule, status)?;
         context.audit(tenant, "schedule.delete", target(&self.tenant, &self.id))?;
         if let Some(mode) = self.cancel_open {
@@ -121,8 +125,8 @@ fn is_managed(context: &Context<'_>, schedule: &Schedule) -> Result<bool, Fault>
     Ok(ResourceRegistry(&context.txn).resource(&name)?.is_some())
 }
 
-/// Deletes a schedule's definition, status, timers and earlier definitions, and cancels its buffered executions. Its
-/// occurrence history stays.
+/// Deletes a schedule's definition, status, timers and earlier definitions, and cancels the executions that its overlap
+/// policy is holding back. Its occurrence history stays.
 fn erase(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -142,7 +146,7 @@ fn erase(
         let key = keys::generation(tenant, id, schedule.incarnation, generation);
         context.delete(Family::Live, key);
     }
-    // Without the schedule, nothing would ever start its buffered executions.
+    // Without the schedule, nothing would ever start the executions that its overlap policy held back.
     for waiting in &status.buffered {
         let row = keys::execution(tenant, waiting);
         if let Some(execution) = context.get(Family::Live, &row)? {

@@ -1,5 +1,5 @@
-//! Applies new plans to schedules after a calendar or the time zone data has changed. Their definition, generation and
-//! revision stay the same.
+//! Updates schedules' next occurrences after a calendar or the time zone data has changed. Their definitions and
+//! version numbers stay the same.
 
 use super::{arm, disarm, load, moves_forward, reactivate_with_plan, seen, store_status};
 use crate::apply::{Apply, ApplyResult};
@@ -40,7 +40,7 @@ impl Apply for ReplanSchedules {
     }
 }
 
-/// Applies one schedule's new plan. Returns `false` if the plan is outdated or invalid.
+/// Applies one schedule's recomputed next occurrence. Returns `false` if `item` is outdated or invalid.
 fn replan(context: &mut Context<'_>, item: &Replan) -> Result<bool, Fault> {
     let Some((schedule, mut status)) = load(context, item.tenant, &item.id)? else {
         return Ok(false);
@@ -57,8 +57,8 @@ fn replan(context: &mut Context<'_>, item: &Replan) -> Result<bool, Fault> {
         return Ok(false);
     }
     status.basis = item.basis;
-    // Reset the timer even if its time is unchanged. Any fire command in flight is now superseded, so the leader needs
-    // the due entry again.
+    // Reset the timer even if its time is unchanged. Any fire command in flight will now be rejected as outdated, so
+    // the leader must be told about the timer again.
     disarm(context, &schedule, &mut status);
     match &item.plan {
         None => arm(context, &schedule, &mut status),

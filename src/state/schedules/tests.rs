@@ -31,7 +31,7 @@ fn with_schedule() -> StateFixture {
     world
 }
 
-/// Kind and time of the only due entry, if there is one.
+/// Kind and time of the only timer, if there is one.
 fn due(world: &StateFixture) -> Option<(DueKind, Timestamp)> {
     let entries: Vec<DueEntry> = world.due_entries();
     assert!(entries.len() <= 1, "{entries:?}");
@@ -87,7 +87,7 @@ fn an_edit_creates_the_old_rules_pending_occurrence() {
         (ExecutionState::Waiting, late.due_at)
     );
     assert_eq!(status.next.map(|next| next.nominal_at), Some(minute(5)));
-    // The occurrence is now decided, so another edit cannot create it again.
+    // The occurrence has now been created, so another edit cannot create it again.
     put.spec.description = "once more".into();
     assert_eq!(world.put_seen(put), SUPERSEDED);
 }

@@ -90,7 +90,7 @@ impl StateFixture {
         ))
     }
 
-    /// Fires the `n`-th minute of a schedule.
+    /// Fires a schedule's occurrence at minute `n` of the test, and returns its execution.
     pub(crate) fn tick(&mut self, id: &str, n: u64) -> ExecutionId {
         self.now = self.now.max(minute(n));
         let next = plan(minute(n), Some(minute(n + 1)));
@@ -146,7 +146,7 @@ impl StateFixture {
         id_in(self.one(command.into()))
     }
 
-    /// The command that adds one member.
+    /// Builds a command that submits one job to `batch`.
     pub(crate) fn a_member(&self, batch: &BatchId, by: Option<&ExecutionId>) -> Command {
         let (batch, by) = (batch.clone(), by.cloned());
         submit_command(SubmitExecution {

@@ -42,7 +42,7 @@ pub(crate) fn is_sound(state: &MemoryState, store: &dyn View) {
     attempts_are_limited(state, &executions);
 }
 
-/// Asserts that executions are parked only at keys whose slots are all taken by leased or ready executions.
+/// Asserts that executions wait only for concurrency keys whose slots are all taken by leased or ready executions.
 fn keys_are_full_or_empty_of_parked(state: &MemoryState, executions: &[Execution]) {
     let mut offered: BTreeMap<(TenantNo, String), (u64, u64)> = BTreeMap::new();
     for e in executions {

@@ -23,7 +23,7 @@ pub(crate) const fn minute(n: u64) -> Timestamp {
     START.plus(Millis::minutes(n))
 }
 
-/// Builds a plan with this cursor and next occurrence, without jitter.
+/// Builds a plan in which occurrences up to `cursor` are handled and the next one is at `next`, without jitter.
 pub(crate) fn plan(cursor: Timestamp, next: Option<Timestamp>) -> Plan {
     Plan {
         cursor,
@@ -106,7 +106,7 @@ impl StateFixture {
         self.schedule(id).1
     }
 
-    /// Returns the schedule's current versions and cursor, as a planner would read them.
+    /// Returns the schedule's current versions and progress, which commands carry as their precondition.
     pub(crate) fn seen(&self, id: &str) -> Seen {
         let (schedule, status) = self.schedule(id);
         Seen {
@@ -117,7 +117,7 @@ impl StateFixture {
         }
     }
 
-    /// Creates or replaces a schedule, with `seen` set to its current state.
+    /// Creates or replaces a schedule, using its current state as the command's precondition.
     pub(crate) fn put_seen(&mut self, mut put: PutSchedule) -> Outcome {
         put.seen = self
             .find_schedule(put.id.as_str())
@@ -125,13 +125,13 @@ impl StateFixture {
         self.one(Command::Schedule(ScheduleCommand::Put(Box::new(put))))
     }
 
-    /// Fires a schedule, with `seen` set to its current state.
+    /// Fires a schedule, using its current state as the command's precondition.
     pub(crate) fn fire(&mut self, id: &str, steps: Vec<Step>, plan: Plan) -> Outcome {
         let seen = self.seen(id);
         self.fire_seen(id, seen, steps, plan)
     }
 
-    /// Fires a schedule with an explicit `seen`, which may be outdated.
+    /// Fires a schedule with the given precondition `seen`, which may be outdated.
     pub(crate) fn fire_seen(
         &mut self,
         id: &str,
@@ -166,13 +166,13 @@ impl StateFixture {
         })))
     }
 
-    /// Resumes a schedule, with `seen` set to its current state.
+    /// Resumes a schedule, using its current state as the command's precondition.
     pub(crate) fn resume(&mut self, id: &str, steps: Vec<Step>, plan: Plan) -> Outcome {
         let command = self.a_resume(id, steps, plan);
         self.one(command)
     }
 
-    /// Builds a resume command, with `seen` set to the schedule's current state.
+    /// Builds a resume command, using the schedule's current state as its precondition.
     pub(crate) fn a_resume(&self, id: &str, steps: Vec<Step>, plan: Plan) -> Command {
         Command::Schedule(ScheduleCommand::Resume(ResumeSchedule {
             tenant: TenantId::default_tenant(),
@@ -210,7 +210,7 @@ impl StateFixture {
         }
     }
 
-    /// Returns the skip records of all schedules, oldest bucket first.
+    /// Returns the skip records of all schedules, starting with the oldest time bucket of the history.
     pub(crate) fn skips(&self) -> Vec<SkipRecord> {
         let tagged = |key: &[u8]| key.get(9) == Some(&keys::OCCURRENCE);
         let rows = self.rows(Family::History, &[]).into_iter();

@@ -11,7 +11,7 @@ use punctual_model::host::Host;
 use punctual_model::schedule::Schedule;
 use punctual_store::{Family, keys};
 
-/// The first key byte of each kind of batch, join and host row in `live`.
+/// The first key byte of each kind of row for batches, chained runs and hosts in the `live` column family.
 pub(super) const TAGS: [u8; 6] = [
     keys::BATCH,
     keys::BLOCKED_BATCH,
@@ -161,7 +161,7 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Whether a batch or join has exactly this due entry.
+    /// Whether `entry` is the current timer of the batch or chained run that it names.
     pub(super) fn group_wants(&mut self, entry: &DueEntry) -> Result<bool, Fault> {
         let key = |tag| [&keys::of_tenant(tag, entry.tenant), entry.id.as_bytes()].concat();
         let own = match entry.kind {
@@ -175,7 +175,7 @@ impl StateVerifier<'_> {
         Ok(own == Some(entry.key))
     }
 
-    /// Checks that each parent of a schedule lists it.
+    /// Checks that a chained schedule appears in each parent's list of the schedules that run after it.
     pub(super) fn is_listed_as_follower(&mut self, schedule: &Schedule) {
         let (tenant, id) = (schedule.tenant, &schedule.id);
         for parent in schedule
@@ -195,7 +195,7 @@ impl StateVerifier<'_> {
         }
     }
 
-    /// Checks that each listed follower names its parent.
+    /// Checks that each schedule listed as running after a parent has that parent in its rule.
     pub(super) fn followers(&mut self) -> Result<(), Fault> {
         let memory = self.memory;
         for row in memory.followers.values() {

@@ -1,4 +1,4 @@
-//! Checks that the channels' delayed notifications match the due index.
+//! Checks that the channels' delayed notifications match the stored timers.
 
 use super::StateVerifier;
 use punctual_base::fault::Fault;
@@ -19,7 +19,7 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Whether a delayed notification refers to exactly this entry.
+    /// Whether `entry` is the current timer of a delayed notification.
     pub(super) fn channel_wants(&self, entry: &DueEntry) -> bool {
         let delayed = parse_timer_id(&entry.id).and_then(|(id, source)| {
             self.memory

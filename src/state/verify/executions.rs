@@ -13,7 +13,7 @@ use punctual_model::lease::Lease;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Returns the due index entry that an open execution should have.
+/// Returns the timer that an open execution should have.
 pub(super) fn due_of(execution: &Execution) -> Option<DueEntry> {
     let kind = match execution.state {
         ExecutionState::Ready => DueKind::StartDeadline,
@@ -27,7 +27,7 @@ pub(super) fn due_of(execution: &Execution) -> Option<DueEntry> {
     })
 }
 
-/// Returns the key that a ready execution should have in its ready queue or parked list.
+/// Returns the key that a ready execution should have in its ready queue or its concurrency key's waiting list.
 pub(super) fn queue_key_of(execution: &Execution) -> Option<Vec<u8>> {
     let at = execution.line_at?;
     let (tenant, priority, id) = (execution.tenant, execution.template.priority, &execution.id);
@@ -127,7 +127,8 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Checks that an unleased execution is in a ready queue, a parked list or the due index, as its state requires.
+    /// Checks that an unleased execution is in a ready queue, is in a concurrency key's waiting list, or has a timer,
+    /// as its state requires.
     fn waits_somewhere(&mut self, execution: &Execution) -> Result<(), Fault> {
         let name = || name(execution);
         let counts = self
@@ -320,7 +321,7 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Whether the object that a due entry names refers to exactly this entry.
+    /// Whether `entry` is the current timer of the object that it names.
     pub(super) fn is_wanted(&mut self, entry: &DueEntry) -> Result<bool, Fault> {
         let tenant: TenantNo = entry.tenant;
         match entry.kind {

@@ -1,4 +1,4 @@
-//! Verifies that every entry in the ready queues, parked lists and due index belongs to an object.
+//! Verifies that every timer, and every entry in a ready queue or concurrency key's waiting list, belongs to an object.
 
 use super::executions::queue_key_of;
 use super::{StateVerifier, row_name};
@@ -10,7 +10,7 @@ use punctual_model::execution::{Execution, ExecutionState};
 use punctual_store::{Family, due_keys, keys};
 
 impl StateVerifier<'_> {
-    /// Checks that each entry in a ready queue or parked list matches a ready, unleased execution.
+    /// Checks that each entry in a ready queue or concurrency key's waiting list matches a ready, unleased execution.
     pub(super) fn queue_entries(&mut self) -> Result<(), Fault> {
         self.each(Family::Queues, |check, key, bytes| {
             let is_ready = key.first() == Some(&keys::READY);
@@ -40,7 +40,7 @@ impl StateVerifier<'_> {
         })
     }
 
-    /// Checks that each due entry at or above its watermark is the one that its object refers to.
+    /// Checks that each stored timer is its object's current timer. Timers before the deletion cutoff are skipped.
     pub(super) fn due_index(&mut self) -> Result<(), Fault> {
         for level in Level::ALL {
             let from = self.memory.cluster.due_from.get(level.index()).copied();
@@ -68,8 +68,8 @@ impl StateVerifier<'_> {
     }
 }
 
-/// Parses the tenant and execution id from a ready key (`R queue tenant order`) or a parked key
-/// (`P tenant name 0 order`).
+/// Parses the tenant and execution id from the key of a ready queue entry (`R queue tenant order`) or of an entry that
+/// waits for a concurrency key (`P tenant name 0 order`).
 fn owner_of_queue_entry(key: &[u8]) -> Option<(TenantNo, ExecutionId)> {
     let (tag, rest) = key.split_first()?;
     let (first, rest) = rest.split_at_checked(4)?;

@@ -11,7 +11,7 @@ use punctual_model::schedule::{
 };
 use punctual_store::{Family, keys};
 
-/// The due index entry that a schedule must have, given its status.
+/// The timer that a schedule must have, given its status.
 pub(super) fn due_entry(
     schedule: (TenantNo, &ScheduleId),
     status: &ScheduleStatus,
@@ -29,7 +29,7 @@ pub(super) fn due_entry(
     })
 }
 
-/// The due index entry for a schedule's `not_succeeded_within` timer, if that is set.
+/// Returns a schedule's `not_succeeded_within` timer, if it is set.
 pub(super) fn alarm_entry(
     schedule: (TenantNo, &ScheduleId),
     status: &ScheduleStatus,
@@ -131,7 +131,7 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Checks that a schedule's next occurrence and due index entries match its state.
+    /// Checks that a schedule's next occurrence and timers match its state.
     fn next_event(&mut self, schedule: &Schedule, status: &ScheduleStatus) -> Result<(), Fault> {
         let (tenant, id) = (schedule.tenant, &schedule.id);
         let name = || format!("schedule {}/{id}", tenant.0);
@@ -223,8 +223,8 @@ impl StateVerifier<'_> {
         Ok(())
     }
 
-    /// Checks that an earlier definition belongs to the schedule's current incarnation, and is recent enough to be
-    /// kept.
+    /// Checks that an earlier definition belongs to the existing schedule rather than a deleted one with the same name,
+    /// and is recent enough to be kept.
     pub(super) fn generation(&mut self, key: &[u8], former: &Schedule) -> Result<(), Fault> {
         self.count("earlier definitions");
         let (tenant, id) = (former.tenant, &former.id);

@@ -29,7 +29,7 @@ const TENANTS_SEARCHED_MAX: usize = 16;
 /// Finds the results for reports on ended leases. One is created for each command.
 #[derive(Debug, Default)]
 pub(super) struct LateReportLookup {
-    /// Retention classes that hold rows, found when first needed.
+    /// The retention periods in use, which determine where to search the history. Computed when first needed.
     classes: Option<BTreeSet<RetentionClass>>,
 }
 

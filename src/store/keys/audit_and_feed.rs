@@ -8,7 +8,7 @@ use punctual_model::retention::RetentionClass;
 pub const FEED: &[u8] = b"F";
 /// Key of the audit log's latest chained hash, in the `meta` column family.
 pub const CHAIN_HEAD: &[u8] = b"H";
-/// First key byte for a bucket's starting audit hash, in the `meta` column family.
+/// First key byte for the audit log's chained hash at the start of a time bucket, in the `meta` column family.
 pub const CHAIN_ANCHOR: u8 = b'h';
 /// Key tag for change feed events, in the `history` column family.
 pub const EVENTS: u8 = b'F';
@@ -84,7 +84,7 @@ pub fn audit(
     key
 }
 
-/// Key of the audit hash from which a bucket starts, in the `meta` column family.
+/// Key of the audit log's chained hash at the start of a time bucket, in the `meta` column family.
 #[must_use]
 pub fn chain_anchor(bucket: u32) -> Vec<u8> {
     with_u32(CHAIN_ANCHOR, bucket)

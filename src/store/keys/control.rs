@@ -14,7 +14,7 @@ pub const PLAN: u8 = b'P';
 pub const PART: u8 = b'p';
 /// The one-byte key of the control plane's global state.
 pub const STATE: u8 = b'X';
-/// Key prefix of the index of pruned resources, ordered by when their deletion hold ends.
+/// Key prefix of the index of resources that await deletion, ordered by the end of their grace period (hold).
 pub const HOLD: u8 = b'x';
 pub const PROVIDER: u8 = b'Y';
 pub const RECONCILIATION: u8 = b'y';
@@ -22,7 +22,7 @@ pub const RECONCILIATION: u8 = b'y';
 pub const EXTERNAL: u8 = b'j';
 /// The one-byte key of the list of provider requests in flight.
 pub const FLIGHTS: u8 = b'J';
-/// Offset of the resource name in a hold's key.
+/// Offset of the resource name in a key built by [`hold`].
 pub const HOLD_PREFIX_LEN: usize = 10;
 
 fn named(prefix: &[u8], name: &ResourceName) -> Vec<u8> {
@@ -75,7 +75,7 @@ pub fn part(hash: &str, number: u32) -> Vec<u8> {
     [&[PART], plan_id(hash).as_bytes(), &number.to_be_bytes()].concat()
 }
 
-/// The smallest key of holds that end at or after `at`.
+/// The smallest key of the resources whose grace period before deletion ends at or after `at`.
 #[must_use]
 pub fn holds_from(at: Timestamp) -> Vec<u8> {
     let mut key = vec![HOLD];
@@ -83,7 +83,8 @@ pub fn holds_from(at: Timestamp) -> Vec<u8> {
     key
 }
 
-/// Key of a pruned resource's hold. For equal end times, a schedule sorts before its queue.
+/// Key that schedules a resource's deletion for `until`, when its grace period ends. For equal times, a schedule sorts
+/// before its queue.
 #[must_use]
 pub fn hold(until: Timestamp, name: &ResourceName) -> Vec<u8> {
     let mut prefix = holds_from(until);
@@ -110,10 +111,10 @@ pub fn external(provider: &str, name: &str) -> Vec<u8> {
 pub const ARCHIVED: u8 = 0xFE;
 /// Second key byte, after [`VERSION`], for the list of deleted resources in order of deletion.
 pub const DELETION: u8 = 0xFF;
-/// Offset of the resource name in a deletion's key.
+/// Offset of the resource name in a key built by [`deletion`].
 pub const DELETION_PREFIX_LEN: usize = 10;
 
-/// Prefix of the key of deletion `number`.
+/// Key prefix of entry `number` in the list of deleted resources.
 #[must_use]
 pub fn deletions(number: u64) -> Vec<u8> {
     [[VERSION, DELETION].as_slice(), &number.to_be_bytes()].concat()
@@ -130,7 +131,8 @@ pub fn archives(name: &ResourceName) -> Vec<u8> {
     [named(&[VERSION, ARCHIVED], name).as_slice(), &[0]].concat()
 }
 
-/// Prefix of the versions that deletion `number` archived. The newest deletion sorts first.
+/// Key prefix of a deleted resource's archived versions. `number` is the deletion's sequence number, and the newest
+/// deletion sorts first.
 #[must_use]
 pub fn archive(name: &ResourceName, number: u64) -> Vec<u8> {
     [archives(name).as_slice(), &(!number).to_be_bytes()].concat()

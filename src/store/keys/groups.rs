@@ -10,7 +10,7 @@ pub const FOLLOWERS: u8 = b'f';
 pub const BATCH: u8 = b'B';
 /// First key byte for a batch's member, in the `live` column family.
 pub const MEMBER: u8 = b'b';
-/// First key byte for a batch's follow-ups, in the `live` column family.
+/// First key byte for the jobs to submit when a batch ends, in the `live` column family.
 pub const FOLLOW_UPS: u8 = b'F';
 /// First key byte for an entry in the index of blocked batches, in the `live` column family.
 pub const BLOCKED_BATCH: u8 = b'k';
@@ -43,7 +43,7 @@ pub fn blocked_batch(tenant: TenantNo, id: &BatchId) -> Vec<u8> {
     named(BLOCKED_BATCH, tenant, id.as_str())
 }
 
-/// Key of a batch's follow-ups, in the `live` column family.
+/// Key of the jobs to submit when a batch ends, in the `live` column family.
 #[must_use]
 pub fn follow_ups(tenant: TenantNo, id: &BatchId) -> Vec<u8> {
     named(FOLLOW_UPS, tenant, id.as_str())

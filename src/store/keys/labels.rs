@@ -7,11 +7,11 @@ use punctual_model::retention::RetentionClass;
 /// Identifies label index keys: the first byte in the `live` column family, and the tag in `history`.
 pub const LABEL: u8 = b'I';
 
-/// A retention class and one of its buckets; `None` for an open execution.
+/// Where a finished execution is stored: its retention period and time bucket. `None` for an unfinished execution.
 type HistoryLocation = Option<(RetentionClass, u32)>;
 
-/// The start of the keys of all executions in `place` that have this label. The value is hashed to keep keys short, so a
-/// reader must compare it with the execution's own.
+/// Key prefix of the index entries for executions in `place` that have this label. The label's value is hashed to keep
+/// keys short, so a reader must check it against the execution's actual label.
 #[must_use]
 pub fn label_prefix(place: HistoryLocation, tenant: TenantNo, name: &str, value: &str) -> Vec<u8> {
     let mut key = match place {

@@ -1,4 +1,4 @@
-//! Records which data directory belongs to each node id, and the cluster's id, in the file `directory_ids`.
+//! Records which data directory belongs to each node id, and the cluster's id, in the file `births`.
 //!
 //! A node that lost its disk must not return under its old id, because it has forgotten its votes and acknowledged
 //! entries. So each data directory gets a random id on first use, and nodes compare these ids in every handshake.

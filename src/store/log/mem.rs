@@ -159,7 +159,7 @@ pub struct MemLog {
 }
 
 impl MemLog {
-    /// Opens what is durable on `disk`.
+    /// Opens the log on `disk`.
     #[must_use]
     pub fn open(disk: &MemDisk, device: Arc<dyn SyncDevice>) -> Self {
         let life = disk.inner.lock().epoch;

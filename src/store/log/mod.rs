@@ -5,7 +5,7 @@
 //! 1. Writes take effect in the order of [`LogStore::submit`]. Each is visible to every reader when that call returns.
 //! 2. A [`SyncCallback`] runs only after its write and all earlier ones are on stable storage. After a crash, the log
 //!    holds a prefix of the submitted writes that includes every write whose callback ran.
-//! 3. The log has no gaps. It holds every index after the purge watermark, up to the last entry.
+//! 3. The log has no gaps. It holds every index after the last purged one, up to the last entry.
 //! 4. A failed write or sync is permanent. Every later call returns an error, and the node must stop.
 
 use bytes::Bytes;
@@ -51,7 +51,7 @@ pub struct LogVote {
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogBody {
-    /// A leader's first entry.
+    /// The empty entry that a new leader appends first.
     Blank,
     /// A membership in `raft`'s own format.
     Membership(#[serde(with = "punctual_base::record::shared")] Bytes),

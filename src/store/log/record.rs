@@ -1,5 +1,6 @@
-//! Encodes and decodes the stored values of the Raft log: votes, entries and the purge watermark. Each value has an
-//! envelope (format byte, kind, version, body, checksum) that is independent of the Raft library's types.
+//! Encodes and decodes the stored values of the Raft log: votes, entries and the last purged position (the watermark).
+//! Each value has an envelope (format byte, kind, version, body, checksum) that is independent of the Raft library's
+//! types.
 //!
 //! Invariants:
 //! 1. A released layout never changes; a change needs a new version. The tests contain the golden bytes.
@@ -28,13 +29,13 @@ pub struct StoredEntry {
     pub record: LogRecord,
     /// Number of log bytes before this entry.
     pub offset: u64,
-    /// Checksum of the previous entry, or of the watermark.
+    /// Checksum of the previous entry, even if that entry has been purged.
     pub before: u64,
     /// Checksum of this entry, seeded with `before`.
     pub chain: u64,
 }
 
-/// The purge watermark: where the log begins.
+/// Marks where the log begins, by describing the last entry that was purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
     /// Last purged entry.
@@ -131,7 +132,7 @@ pub fn decode_vote(bytes: &Bytes) -> Result<LogVote, Fault> {
     Ok(vote)
 }
 
-/// Encodes the purge watermark and appends its checksum.
+/// Encodes the record of the last purged entry and appends its checksum.
 pub fn encode_watermark(mark: &Watermark) -> Vec<u8> {
     let mut w = Writer::with_capacity(64);
     envelope(&mut w, KIND_PURGED);

@@ -13,7 +13,7 @@ use punctual_model::schedule::{
     JobTemplate, RecentOutcome, Schedule, ScheduleSpec, ScheduleState, ScheduleStatus,
 };
 
-/// A row that is read or replaced several times for one job.
+/// A row type that is read or replaced several times for each job, and so is worth keeping decoded in memory.
 pub trait HotRow: StoredRow + PartialEq + Debug + Send + Sync {
     /// Estimates the row's heap memory in bytes. Returns `None` if the row uses a rare field that is not counted here.
     fn heap_bytes(&self) -> Option<usize>;

@@ -88,7 +88,7 @@ impl RowBuffer {
         }
     }
 
-    /// `None` if the store must be read.
+    /// Looks up a key in the buffer. Returns `None` if the store must be read, and `Some(None)` if the key was deleted.
     pub(super) fn get(&self, family: Family, key: &InlineKey) -> Option<Option<&Row>> {
         Some(self.slots.get(family).get(key)?.row.as_ref())
     }

@@ -1,5 +1,5 @@
-//! Tests which reads and writes the buffer saves the underlying store. The conformance suite covers its other
-//! behaviour.
+//! Tests which reads and writes the buffer keeps from reaching the underlying store. The conformance suite covers its
+//! other behaviour.
 
 use proptest::prelude::*;
 

@@ -166,7 +166,7 @@ fn canonical_form_ignores_order_blanks_and_escapes() {
     assert_ne!(a, canonical(br#"{"a":null,"b":[1,{"x":"B","y":2}]}"#));
 }
 
-/// Stored fingerprints are hashes of this text, so it must never change.
+/// Repeated requests are recognised by stored hashes of their canonical JSON, so that text must never change.
 #[test]
 fn canonical_text_escapes_only_quotes_backslashes_and_control_characters() {
     let sent = r#"{"é":"ü/","z":1,"z":1.50,"o":{"\u0061\"\n":"\u00fc\/\u0001","\\":[]}}"#;

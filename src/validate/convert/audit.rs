@@ -44,7 +44,8 @@ pub struct AuditTarget<'a> {
     pub id: &'a str,
 }
 
-/// The name in a record's target, and the filter that follows it if the record begins an operation.
+/// Splits an audit record's target into the object's name and, if the record starts a bulk operation, that operation's
+/// filter.
 fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
     match record.target.split_once(' ') {
         Some((name, filter)) if record.action == "operation.create" => (name, Some(filter)),
@@ -96,7 +97,7 @@ pub fn audit_out(audited: &IndexedAuditRecord, sees_payloads: bool) -> v1::Audit
 #[must_use]
 pub fn link_out(checked: AuditCheckItem) -> wire::AuditLink {
     let record = |record: AuditRecord| wire::LinkedRecord {
-        // Keep log time rather than calendar time, because the hash covers this value.
+        // Return the stored timestamp without clock corrections, because the audit hash covers this value.
         at: wire::Instant(record.at),
         actor: record.actor.as_str().to_owned(),
         action: record.action,

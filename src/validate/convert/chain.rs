@@ -57,7 +57,8 @@ pub fn after(
     })
 }
 
-/// Rejects the rule fields of a chained schedule. Empty values pass, because responses show them.
+/// Rejects timing fields such as `cron` on a schedule that runs after others. Empty values are accepted, because
+/// responses include them.
 fn reject_times(issues: &mut ValidationErrors, at: &FieldPath<'_>, rule: &wire::Rule) {
     let has_items = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
     let given = [

@@ -95,7 +95,7 @@ pub fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
     })
 }
 
-/// The stored form of a definition: JSON without the fields that the server sets.
+/// The stored form of a notification channel's definition: JSON without the fields that the server sets.
 ///
 /// # Errors
 /// `invalid_request`, with every wrong field.

@@ -165,7 +165,6 @@ fn due_at(
 /// The data that an execution response needs besides the stored rows.
 pub struct ExecutionDetails<'a> {
     pub tenant: &'a TenantId,
-    /// Name of the queue.
     pub queue: String,
     /// The payload; `None` omits it from the response.
     pub payload: Option<Vec<u8>>,

@@ -29,7 +29,7 @@ pub fn state_filter(word: &str) -> Option<ExecutionState> {
     }
 }
 
-/// Formats a dead letter group's id for responses.
+/// Formats the id of a group of dead letters with similar errors, for responses.
 #[must_use]
 pub fn group_name(group: u64) -> String {
     format!("{group:016x}")

@@ -160,8 +160,8 @@ pub fn misfire(
     let catch_up_max = wire.catch_up_max.map_or(base.catch_up_max, |v| {
         issues.count(&at.key("catch_up_max"), v, &limits::CATCH_UP_MAX)
     });
-    // Both fields apply only to `fire_all`. Their defaults are accepted with any policy, because responses include
-    // them.
+    // `catch_up_max` and `catch_up_rate` apply only to the policy `fire_all`. Their defaults are accepted with any
+    // policy, because responses include them.
     let rate = (catch_up_rate, catch_up_rate_per);
     let is_default_rate = rate == (base.catch_up_rate, base.catch_up_rate_per);
     for (name, is_default) in [

@@ -1,7 +1,7 @@
-//! Separates a stored result from the types that a client library has reported with it.
+//! Separates a job's stored result from the type information that a client library reported with it.
 //!
-//! The libraries report both in one envelope, which servers of every version can store. Readers that know nothing of the
-//! types, such as earlier libraries, still get the plain result.
+//! The libraries wrap both in one JSON object, which servers of every version can store. The server unwraps it, so
+//! readers that know nothing of the types, such as older libraries, still get the plain result.
 
 use punctual_wire::Json;
 use serde::Deserialize;
@@ -11,11 +11,12 @@ struct Envelope {
     #[serde(rename = "$punctual.types")]
     types: Json,
     value: Json,
-    /// Makes an earlier library fail if an earlier server shows it the envelope.
+    /// If an older server returns this wrapper as is, this flag makes an older client library fail instead of treating
+    /// the wrapper as the result.
     result_left_out: bool,
 }
 
-/// The fields `result` and `result_types`.
+/// Splits a stored result into the response fields `result` and `result_types`.
 #[must_use]
 pub fn result_out(stored: &[u8]) -> (Json, Option<Json>) {
     if stored.starts_with(br#"{"$punctual.types":"#)

@@ -13,15 +13,16 @@ use punctual_wire::{self as wire, limits};
 /// The inputs needed to validate and compile a rule.
 #[derive(Clone, Copy)]
 pub struct RuleContext<'a> {
-    /// Zone data in use.
+    /// The time zone database that the cluster uses.
     pub zones: &'a ZoneData,
     /// Looks up the tenant's calendars.
     pub calendars: &'a CalendarLookup<'a>,
-    /// The cluster's current time, which is the default anchor of an interval.
+    /// The cluster's current time. An `every` rule counts its intervals from here unless it sets `anchor`.
     pub now: Timestamp,
-    /// The stored rule that this one replaces: its anchor is kept.
+    /// The stored rule that is being replaced. If the new rule has the same interval and sets no `anchor`, it counts
+    /// its intervals from the same time.
     pub previous: Option<&'a RuleSpec>,
-    /// `tenant/schedule`: resolves `H` and jitter.
+    /// The text `tenant/schedule`, from which jitter and cron `H` values are hashed.
     pub identity: &'a str,
 }
 
@@ -35,7 +36,8 @@ pub fn rule(
     rule_or_parents(issues, at, wire, None, context)
 }
 
-/// Like [`rule`]. A chained schedule has `after` in place of the rule's times.
+/// Like [`rule`], but also for a schedule that runs after other schedules. `after` names them, and replaces the rule's
+/// own times.
 pub fn rule_or_parents(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
@@ -197,7 +199,7 @@ fn when(
     wire.iso8601.clone().map(When::Iso8601)
 }
 
-/// The anchor of the rule that is replaced, when its interval is the same.
+/// The time from which the previous rule counted its intervals, if its interval equals `wanted`.
 fn kept_anchor(wanted: Millis, previous: Option<&RuleSpec>) -> Option<Timestamp> {
     match previous?.when {
         When::Every { every, anchor } if every == wanted => Some(anchor),
@@ -270,13 +272,12 @@ pub fn rule_out(model: &RuleSpec) -> wire::Rule {
         When::AfterEnd(delay) => out.after_end = Some((*delay).into()),
         When::Rrule(text) => out.rrule = Some(text.clone()),
         When::Iso8601(text) => out.iso8601 = Some(text.clone()),
-        // In JSON, the parents are fields of the schedule, not of its rule.
+        // In JSON, the schedules to run after are a field of the schedule, not of its rule.
         When::After { .. } => {}
     }
     out
 }
 
-/// Warnings about a rule.
 #[must_use]
 pub fn warnings(compiled: &CompiledRule, now: Timestamp) -> Vec<wire::Warning> {
     compiled

@@ -158,7 +158,6 @@ pub struct JobTemplateInput<'a> {
     pub prefers: Option<wire::Preference>,
     pub retry: Option<wire::RetryPolicy>,
     pub timeouts: Option<wire::Timeouts>,
-    /// Notification settings.
     pub notify: Option<wire::Notify>,
 }
 
@@ -227,9 +226,7 @@ pub fn template(
 
 /// The data that a schedule response needs in addition to the stored rows.
 pub struct ScheduleResponseContext<'a> {
-    /// Name of the tenant.
     pub tenant: &'a TenantId,
-    /// Name of the queue.
     pub queue: String,
     /// Leave the payload out.
     pub basic: bool,

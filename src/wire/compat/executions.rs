@@ -260,7 +260,7 @@ released! {
     }
 }
 
-/// The released name of [`v1::SubmitBatch`].
+/// The name of [`v1::SubmitBatch`] in earlier releases.
 pub use v1::SubmitBatch as KeyedBatch;
 
 impl Lease {

@@ -13,11 +13,11 @@ use crate::{
     Severity, StepPurpose, v1,
 };
 
-/// A released response type together with the fields that it gained. In JSON both are one object.
+/// A response type from release 0.1.0, together with the fields added in 0.2.0. In JSON both are one object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Extended<T, A> {
-    /// The released fields.
+    /// The fields that the type had in release 0.1.0.
     #[serde(flatten)]
     pub base: T,
     /// The added fields. They have their defaults if the server is older.
@@ -32,7 +32,8 @@ impl<T, A> Extended<T, A> {
     }
 }
 
-/// Parses the object once for each part, because serde's `flatten` cannot read a type that contains a [`Json`](crate::Json).
+/// Parses the object twice, for `base` and for `added`, because serde's `flatten` cannot read a type that contains a
+/// [`Json`](crate::Json).
 impl<'de, T: DeserializeOwned, A: DeserializeOwned> Deserialize<'de> for Extended<T, A> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let object = Box::<RawValue>::deserialize(deserializer)?;

@@ -5,8 +5,9 @@
 
 #![allow(missing_docs, reason = "the fields are documented once, in v1")]
 
-/// Declares a released struct and its conversion from the `v1` struct, which drops the newer fields. `and into` adds the
-/// opposite conversion, which gives them their defaults. `=> function` converts a field that contains released structs.
+/// Declares a struct as an earlier release defined it, and its conversion from the `v1` struct, which drops the newer
+/// fields. `and into` adds the opposite conversion, which gives them their defaults. `=> function` converts a field
+/// that contains such structs.
 macro_rules! released {
     ($(#[$meta:meta])* pub struct $name:ident: from and into $flat:ident {
         $($(#[$field_meta:meta])* pub $field:ident: $type:ty $(=> $convert:ident)?,)+

@@ -15,7 +15,7 @@ pub(super) const STEADY_PER_SECOND: usize = 60;
 const TENANTS: usize = 1_000;
 /// Every n-th batch of schedules belongs to the hot tenant, which causes the burst.
 const HOT_EVERY: usize = 10;
-/// Maximum burst size: the number of schedules that the hot tenant has at the benchmark's full size.
+/// Maximum number of schedules that fire together: all those of the bursting tenant, at the benchmark's full size.
 const BURST_MAX: usize = 5_000_000;
 
 /// The benchmark's schedules. Most are idle. Those that fire are spread evenly among them, so that their rows are not
@@ -28,7 +28,7 @@ pub struct ScheduleSet {
 }
 
 impl ScheduleSet {
-    /// Describes `schedules` schedules, of which `burst` belong to the hot tenant and fire together every `minutes`
+    /// Describes `schedules` schedules, of which `burst` belong to one tenant and fire together every `minutes`
     /// minutes.
     ///
     /// # Errors

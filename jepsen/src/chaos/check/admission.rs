@@ -5,10 +5,11 @@ use serde_json::Value;
 use super::{CheckResult, HistoryView, RunningMax};
 use crate::chaos::JsonFields;
 
-/// Maximum delay after which a rate limit may catch up.
+/// How much earlier a lease may be granted than the rate limit allows, because the leader may catch up after a delay
+/// this long.
 const RATE_SLACK_MS: i64 = 100;
-/// Maximum number of grants that may overtake the waiting job of a tenant with no lease. Some grants are already in
-/// progress when the job arrives. A flood has 20 or more jobs.
+/// Maximum number of a flooding tenant's jobs that may start ahead of the waiting job of a tenant with nothing running.
+/// Some are already being granted when that job arrives. A flood has 20 or more jobs.
 const PASSED_MAX: usize = 8;
 
 /// Checks that no more than `limit` of the time spans overlap.

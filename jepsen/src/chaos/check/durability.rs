@@ -57,7 +57,7 @@ pub(super) fn nothing_lost(facts: &HistoryView, row: &mut CheckResult) {
             "lost",
         );
     }
-    // Each key has only about 20 schedules, so the nested loop is cheap.
+    // Each `key` groups only about 20 schedules, so the nested loop is cheap.
     let added = grouped(facts.ok("add"), |add| add.value.int("key"));
     for list in facts.ok("list") {
         let listed = names(list.response.list("items"));
@@ -258,7 +258,7 @@ pub(super) fn plans(facts: &HistoryView, row: &mut CheckResult) {
         "schedules are missing",
     );
     for schedule in schedules {
-        // The run may have ended in the middle of the next plan.
+        // The chaos run may have ended while the next plan was partly applied, so accept that plan's payload too.
         let is_current = (round..=round + 1).contains(&schedule.int("payload"));
         row.check_record(
             is_current && schedule["generation"] == schedule["payload"],
@@ -311,7 +311,8 @@ pub(super) fn one_effect(facts: &HistoryView, row: &mut CheckResult) {
         .final_state
         .list("audit")
         .iter()
-        // Skip plan steps: the server generates their reasons, and may retry a step.
+        // Skip the audit records of changes to external jobs (`step.*`): the server generates their reasons, and may
+        // retry them.
         .filter(|record| {
             record["reason"].is_string() && !record.text("action").starts_with("step.")
         });

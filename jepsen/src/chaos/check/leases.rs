@@ -156,7 +156,8 @@ pub(super) fn fenced(facts: &HistoryView, row: &mut CheckResult) {
             );
         }
     }
-    // Overlapping attempts are only measured. A stalled worker cannot be stopped, which is why fencing tokens exist.
+    // Overlapping attempts are reported, but are not a violation. A stalled worker cannot be stopped, which is why
+    // fencing tokens exist.
     let mut overlaps = Vec::new();
     for mut runs in grouped(facts.ok("run").map(|run| &run.value), |run| id(run)).into_values() {
         runs.sort_by_key(|run| run.int("start"));

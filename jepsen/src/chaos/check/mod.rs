@@ -309,7 +309,7 @@ pub(super) struct HistoryView<'a> {
     /// The first node's final state, or null if the run ended before reading it.
     final_state: &'a Value,
     executions: BTreeMap<&'a str, &'a Value>,
-    /// A lower bound on the cluster's log time at each point in the history.
+    /// A lower bound on the cluster's replicated clock at each point in the history.
     log_time: RunningMax,
     leaps: RunningMax,
 }
@@ -373,7 +373,7 @@ impl<'a> HistoryView<'a> {
             .saturating_sub(1)
     }
 
-    /// Converts a history time to the correct wall-clock time, in Unix milliseconds.
+    /// Converts nanoseconds since the run began to the correct wall-clock time, in Unix milliseconds.
     pub(super) fn wall_ms(&self, time: i64) -> i64 {
         self.setting.int("epoch_ms") + time / MS + self.leaps.before(time)
     }
@@ -442,8 +442,8 @@ pub(super) fn all(calls: &[HistoryOp]) -> Vec<CheckResult> {
                 claim,
                 ..CheckResult::default()
             };
-            // Without the final state, these checks would report everything as lost. Check F1 or V1 reports why it is
-            // missing.
+            // Without the final state, these checks would report everything as lost. The recovery check (F1) or the
+            // run's self-check (V1) reports why it is missing.
             let compares = "D1 D2 D4 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5".contains(id);
             for facts in parts
                 .iter()

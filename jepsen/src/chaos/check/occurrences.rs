@@ -198,8 +198,8 @@ pub(super) fn misfire(facts: &HistoryView, row: &mut CheckResult) {
             .filter(|record| record["reason"] == "misfire")
         {
             let length = last(gap) - nominal(gap) + (keeps + 1) * period;
-            // The `skip` policy decides each time separately. The next execution is created in that decision or a later
-            // one.
+            // The `skip` policy judges each missed time separately. The next execution was created no earlier than the
+            // skip, so its creation time limits how late the skipped run can have been.
             let next = records.iter().find(|it| nominal(it) == last(gap) + period);
             let created_at = next.and_then(|next| facts.execution(next)["created_at"].as_i64());
             let is_late = match keeps {

@@ -20,10 +20,10 @@ use super::run::{ChaosRun, Phase};
 use super::seeded_rng::SeededRng;
 use super::{ChaosResult, sleep_ms};
 
-/// The comments are what `--help` shows.
+/// A kind of fault to inject. The variants' comments are shown by `--help`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Nemesis {
-    /// Every nemesis that the cluster allows, but outages and the upgrade
+    /// Every fault that this cluster supports, except outage and upgrade
     All,
     /// No faults: you break the cluster yourself
     None,
@@ -33,9 +33,9 @@ pub enum Nemesis {
     KillAtDue,
     /// SIGSTOP for one node, a majority or all
     Pause,
-    /// SIGTERM and a new start, node by node
+    /// A rolling restart with SIGTERM
     Restart,
-    /// A node runs for 10 ms in every 200
+    /// A node is starved of CPU: it runs for only 10 ms in every 200
     Starve,
     /// A node can open no more files or connections
     Descriptors,
@@ -43,7 +43,7 @@ pub enum Nemesis {
     Partition,
     /// A node can only send, or only receive
     OneWay,
-    /// Two halves that share one node
+    /// The network splits into two halves, and one node can reach both
     Bridge,
     /// Each node reaches only its two neighbours; needs five nodes
     Ring,
@@ -71,11 +71,12 @@ pub enum Nemesis {
     Membership,
     /// A node is away until the others have purged the log that it needs
     Snapshot,
-    /// All nodes are down for 7 s. If misfire is the only workload, all clocks leap meanwhile, once by a million seconds
+    /// All nodes are down for 7 s. If misfire is the only workload, all clocks also jump forward, the first time by a
+    /// million seconds
     Outage,
-    /// Node by node restarts as the next version
+    /// A rolling upgrade to a simulated next release
     Upgrade,
-    /// The leader is asked to hand over; works with --servers
+    /// The leader is asked to transfer leadership; works with --servers
     Transfer,
     /// Workers stall beyond their lease, vanish, give work back, repeat reports and renew in bursts; works with --servers
     Workers,

@@ -5,7 +5,8 @@ use crate::chaos::network::DirectedLink;
 use crate::chaos::{ChaosResult, sleep_ms};
 
 impl ActiveFault<'_> {
-    /// The one-way links selected by `is_hit`, whose arguments are positions in `order`.
+    /// The one-way network links that `is_hit` selects. It gets the sender's and receiver's positions in `order`, where
+    /// 0 is the fault's target.
     fn links(&self, is_hit: impl Fn(usize, usize) -> bool) -> Vec<DirectedLink> {
         let size = self.order.len();
         let pairs = (0..size).flat_map(|a| (0..size).map(move |b| (a, b)));

@@ -126,8 +126,8 @@ impl ActiveFault<'_> {
         try_join_all(all.iter().map(|node| node.stop(SIGKILL))).await?;
         let (down, leapt) = (self.run.history.now(), all[0].read(FaultSetting::LeapMs)?);
         sleep_ms(7000).await;
-        // Jump the clocks only if `misfire` runs alone. A jump would expire other workloads' idempotency keys and
-        // leases.
+        // Jump the clocks only if `misfire` is the only workload. A jump would expire other workloads' idempotency keys
+        // and leases.
         let seconds = match (self.run.options.workloads() == [Workload::Misfire], leapt) {
             (false, _) => 0,
             (true, 0) => 1_000_000,

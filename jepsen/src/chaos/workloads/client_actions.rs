@@ -9,7 +9,7 @@ use crate::chaos::history::HistoryOp;
 use crate::chaos::seeded_rng::SeededRng;
 use crate::chaos::{JsonFields, signed, sleep_ms};
 
-/// The page size. It is small, so that lists need cursors.
+/// The page size. It is small, so that lists span several pages.
 pub(super) const PAGE: usize = 4;
 
 /// Number of manifests per plan. They need several log entries, so that a leader can crash in the middle of a plan.
@@ -191,7 +191,7 @@ impl WorkloadClient<'_> {
             .await;
     }
 
-    /// A `POST` of `object:verb` that is repeated under one idempotency key.
+    /// Sends `POST object:verb`, and retries it with the same idempotency key.
     async fn command(&mut self, object: &str, verb: &str, mut body: Value) {
         let reason = format!("{verb}-{}", self.number);
         body["reason"] = reason.as_str().into();
@@ -257,7 +257,7 @@ impl WorkloadClient<'_> {
     }
 
     /// Applies a plan that writes `round` to every schedule's payload, so each payload must equal the schedule's
-    /// generation.
+    /// version number (`generation`).
     async fn plan(&mut self, round: i64) {
         let (tenant, mut spec) = (&self.stage.queue, self.dormant());
         spec["payload"] = round.into();

@@ -16,10 +16,10 @@ use super::JsonFields;
 use super::history::HistoryOp;
 use super::nemesis::{Nemesis, name};
 
-/// The comments are what `--help` shows.
+/// What the clients do during a chaos run. The variants' comments are shown by `--help`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Workload {
-    /// Every workload that brings no nemesis of its own
+    /// Every workload that does not require a particular fault
     All,
     /// Read, write and compare-and-set on schedules
     Register,
@@ -27,15 +27,15 @@ pub enum Workload {
     Set,
     /// Schedules fire every 1, 2 and 3 seconds; each time must run once
     Targets,
-    /// Executions, some delayed or dependent, are submitted and drained to the last
+    /// Executions are submitted, some with delays or dependencies, and all must finish
     Queue,
-    /// Workers stall beyond their leases and write to a fenced resource
+    /// Workers stall until their leases expire, then write to a resource that checks fencing tokens
     Lease,
     /// Clients race with the same idempotency keys
     Idempotency,
     /// More work than a quota, a rate and two concurrency limits allow
     Limits,
-    /// Cancels race with workers, pauses with due times
+    /// Cancellations race with workers, and pauses race with due times
     Races,
     /// Executions fail, back off, become dead letters and are replayed
     Retries,
@@ -45,15 +45,15 @@ pub enum Workload {
     Feed,
     /// One tenant floods a queue that another one shares
     Noisy,
-    /// Targets, with the nemesis kill-at-due
+    /// The targets workload, with the leader killed at due times (kill-at-due)
     Failover,
-    /// Plans change 120 schedules, again and again, with the nemesis kill-at-due
+    /// Manifest plans repeatedly change 120 schedules, while leaders are killed (kill-at-due)
     Plans,
-    /// Plans move six crons between the cluster and a faulty HTTP provider, with the nemesis kill-at-due
+    /// Six cron jobs move between the cluster and a faulty external scheduler, while leaders are killed (kill-at-due)
     Moves,
-    /// A schedule for each misfire policy, with the nemesis outage
+    /// One schedule for each policy on missed runs, while the whole cluster goes down (outage)
     Misfire,
-    /// Targets and a field of the next version, with the nemesis upgrade
+    /// The targets workload, plus writes of a field from the next release, during a rolling upgrade
     Upgrade,
 }
 

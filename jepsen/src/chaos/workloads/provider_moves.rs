@@ -18,8 +18,8 @@ use crate::chaos::seeded_rng::SeededRng;
 use crate::chaos::{ChaosResult, JsonFields, require, sleep_ms, wait_for};
 use crate::fault_server::{FaultConfig, FaultServer};
 
-/// Each cron job's name and period in seconds. Periods cannot be much shorter, because a move happens at least 5 s
-/// after a due time, and a third of the period before the next.
+/// Each cron job's name and period in seconds. Periods cannot be much shorter, because a job moves between schedulers
+/// at least 5 s after a due time, and a third of the period before the next.
 const CRONS: [(&str, i64); 6] = [
     ("a", 10),
     ("b", 10),
@@ -132,8 +132,8 @@ impl WorkloadRunner<'_> {
         }})
     }
 
-    /// Creates cron job `n`, and moves it back and forth until draining begins. It waits for the last move to finish,
-    /// which could otherwise take effect after the final read.
+    /// Creates cron job `n`, and moves it between Punctual and the external scheduler until the run winds down. It
+    /// waits for the last move to finish, which could otherwise take effect after the final read.
     async fn move_repeatedly(&self, n: usize) {
         let (run, (id, period)) = (self.run, CRONS[n]);
         let (mut client, mut dice) = (

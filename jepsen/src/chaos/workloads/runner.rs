@@ -31,7 +31,7 @@ pub(in crate::chaos) struct WorkloadRunner<'a> {
     pub(super) fence: RefCell<BTreeMap<String, i64>>,
     /// The fake HTTP provider. Only the `moves` workload has one.
     pub(super) provider: OnceCell<FaultServer>,
-    /// Number of cron jobs that have finished their last move.
+    /// Number of cron jobs that have finished their last move between Punctual and the external scheduler.
     pub(super) settled: Cell<usize>,
 }
 

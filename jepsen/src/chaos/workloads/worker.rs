@@ -50,7 +50,8 @@ impl WorkloadRunner<'_> {
             );
             let max = if is_slow { 1 } else { 3 };
             let lease_ms = match self.workload {
-                // While draining, leases must be long enough for the slowest machine.
+                // While the remaining jobs are finished at the end of the run, leases must be long enough for the
+                // slowest machine.
                 _ if self.run.phase() >= Phase::Draining => 20_000,
                 Workload::Lease => 1500,
                 _ => 4000,

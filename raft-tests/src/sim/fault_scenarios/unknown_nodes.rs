@@ -117,7 +117,7 @@ pub(in crate::sim) fn send_forged_request(world: &World, rng: &mut SmallRng) {
         leader: from,
         index: rng.random::<u64>() >> rng.random_range(0..64),
     };
-    // Appends, votes and snapshots all begin with these two fields.
+    // Append, vote and snapshot requests all begin with a vote and a log position, so one encoding serves all three.
     let variant: u32 = [0, 1, 4][rng.random_range(0..3)];
     let mut request = Vec::new();
     record::encode(&(variant, 2_u8, vote, Some(at)), &mut request).expect("plain numbers");

@@ -50,12 +50,12 @@ pub(super) const SLOTS: u32 = 6;
 pub(super) struct ClientExpectations {
     acked: Mutex<BTreeSet<ExecutionId>>,
     undrained: Mutex<Option<String>>,
-    /// Cursors with which each schedule may have been created.
+    /// Each schedule's possible start times: one for each attempt to create it.
     planned: Mutex<BTreeMap<String, Vec<Timestamp>>>,
 }
 
 impl ClientExpectations {
-    /// Cursors with which a schedule may have been created.
+    /// The schedule's possible start times: one for each attempt to create it.
     pub(super) fn plans(&self, schedule: &str) -> Vec<Timestamp> {
         self.planned
             .lock()
@@ -305,7 +305,7 @@ impl Client {
             .await
     }
 
-    /// Edits, pauses and resumes until the faults are over.
+    /// Edits, pauses and resumes random schedules until fault injection ends.
     async fn edit(mut self) {
         while !self.world.is_chaos_over() {
             self.pause(100..900).await;
@@ -437,7 +437,7 @@ impl Client {
                 last_attempt_confirmation: None,
                 reports: reports.clone(),
             };
-            // Some callers hang up early.
+            // Sometimes the worker disconnects before its claim gets a response.
             let patience = match self.rng.random_range(0..12) {
                 0 => Duration::from_millis(self.rng.random_range(1..40)),
                 _ => REQUEST_TIMEOUT,

@@ -1,8 +1,9 @@
-//! Checks each log entry against facts that only the harness knows: the true time, and each node's feature level.
+//! Checks each log entry against facts that only the harness knows: the true time, and the data version that each node
+//! supports.
 //!
 //! Time is checked in every fault scenario. With random faults, it is checked only until the first clock fault, because
-//! the cluster trusts a majority of equally wrong clocks. Leases use log time, so the limit on log time covers them
-//! too.
+//! the cluster trusts a majority of equally wrong clocks. Leases use the cluster's replicated clock, so checking that
+//! clock covers them too.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -24,10 +25,11 @@ use crate::sim::fault_scenarios::FaultScenario;
 const EARLY_MAX: Millis = Millis(10);
 /// Maximum accepted lateness. It allows for a few delayed reads and slow commits in a row.
 const LATE_MAX: Millis = Millis::secs(10);
-/// The default of `max_clock_leap`.
+/// The largest clock jump that a leader accepts on its own: the default of `max_clock_leap`.
 const LEAP_MAX: Millis = Millis::minutes(1);
 
-/// Call after `batch` was applied for the first time.
+/// Checks a log entry against the true time and the nodes' versions. Call it when `batch` has been applied for the
+/// first time.
 pub(super) fn check(
     world: &World,
     replica: &Replica,
@@ -59,7 +61,8 @@ pub(super) fn check(
     let offset = memory.cluster.corrections.offset();
     has_come("log time", answer.now);
     has_come("calendar time", answer.now.shifted(-offset));
-    // Only this scenario checks for lag, because in others an entry may wait a long time for a majority.
+    // Only the `ClocksSetBack` scenario checks that the cluster's time keeps up. In the others, an entry may wait a
+    // long time for a majority.
     if world.options().scenario == Some(FaultScenario::ClocksSetBack)
         && count("ills") > 0
         && truth.since(answer.now) > LATE_MAX

@@ -84,7 +84,7 @@ pub(super) fn check(
         };
         wrong.extend(found.iter().map(|what| format!("batch {id}: {what}")));
     }
-    // After a clock was set back, a timed schedule can itself skip a nominal time twice.
+    // After a clock was set back, even an unchained schedule can record the same time as skipped twice.
     let is_corrected = replica.memory().cluster.corrections.latest().is_some();
     for (id, parents, run_if) in CHAIN {
         let mut found = history.chained_runs(id, parents, run_if, counters);
@@ -119,8 +119,8 @@ impl History {
             &mut collect,
         )?;
         let mut history = Self::default();
-        // Key layout (see STORAGE.md): class, bucket, tenant, tag. Occurrence keys continue with the schedule id and a
-        // zero byte.
+        // A history key starts with the retention period, time bucket, tenant and row type (see STORAGE.md). Occurrence
+        // keys continue with the schedule id and a zero byte.
         for (key, bytes) in rows {
             match key.get(9..) {
                 Some([b'E', ..]) => history.ended.push(value::decode(&bytes)?),
@@ -185,8 +185,8 @@ impl History {
                 })
                 .collect();
             counters.add("follow_ups", submitted.len() as u64);
-            // Each failure after a retry can repeat the follow-ups. This includes failures of members that a replayed
-            // job added.
+            // A batch that fails again after a retry can resubmit its follow-up jobs. This includes failures of jobs
+            // that a replayed job added to the batch.
             let first = submitted.iter().map(|job| job.created_at).min();
             let later_failures = self.members(batch).filter(|done| {
                 let job = &done.execution;
@@ -256,7 +256,7 @@ impl History {
         wrong
     }
 
-    /// A schedule's executions by nominal time, including replays.
+    /// A schedule's executions by scheduled time, including replays.
     fn runs(&self, schedule: &str) -> BTreeMap<Timestamp, Vec<&FinalExecution>> {
         let mut runs: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for done in &self.ended {

@@ -16,7 +16,7 @@ use crate::sim::World;
 
 /// Maximum time that claims may skip a ready execution, in milliseconds: normally, and with delayed background reads.
 const PASSED_OVER_MAX: [u64; 2] = [1_000, 10_000];
-/// Number of log entries after which a grant in progress must have been applied, however slow the disks are.
+/// Number of log entries after which a lease that is being granted must have been applied, however slow the disks are.
 const ENTRIES: u64 = 10;
 
 /// The leader's term, an execution's id, and the fencing token of its last lease.

@@ -28,7 +28,8 @@ impl FieldReader<'_, '_, '_> {
 impl<'de> de::SeqAccess<'de> for FieldReader<'_, 'de, '_> {
     type Error = Error;
 
-    /// Derived types request each field once. A type that keeps requesting fields gets an error when the zeros run out.
+    /// Reads the next field, from a buffer of zeros if the input omits it. Derived `Deserialize` code requests each
+    /// field once; code that keeps requesting fields gets an error at the end of that buffer.
     #[inline(always)]
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,

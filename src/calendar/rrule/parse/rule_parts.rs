@@ -235,7 +235,8 @@ fn last_local_time(until: IcalDateTime, zone: Option<&Zone>) -> i64 {
         return until.label + if until.is_date { DAY - 1 } else { 0 };
     };
     let label = zone.local_time_at(until.label);
-    // If `UNTIL` is in the second pass of a repeated hour, it includes the whole first pass.
+    // A clock change can make an hour happen twice. If `UNTIL` falls in the second of the two, the rule includes all of
+    // the first.
     let seen = zone
         .spans()
         .get(zone.index_at(until.label))

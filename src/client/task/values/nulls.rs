@@ -7,15 +7,16 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::describe_path;
 
-/// Which of these values to look for.
+/// Which values to look for, among those that `serde_json` writes as `null` although they are not `None`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Search {
     All,
-    /// Only `Some` of NaN or an infinity. A type may have its own way to read the others back from `null`.
+    /// Only NaN or an infinity inside `Some`. A custom deserializer may restore other values, such as `Some(None)`,
+    /// from `null`.
     Unreadable,
 }
 
-/// Describes the first such value.
+/// Describes the first part of `value` that `serde_json` would write as `null` although it is not `None`.
 pub(super) fn find<T: Serialize>(value: &T, search: Search) -> Option<String> {
     let LossyValue { path, what } = value.serialize(NullFinder::new(search)).err()?;
     Some(format!(

@@ -36,8 +36,8 @@ impl AddressPolicy {
         self.check_host(tenant, host, host)
     }
 
-    /// Like `check`, but the error does not name the host. It also checks the address of `localhost`, which needs no
-    /// lookup.
+    /// Checks a URL without a DNS lookup, before any request is sent. Unlike `check`, the error does not name the host,
+    /// and `localhost` is checked as a loopback address.
     pub(super) fn check_in_advance(&self, tenant: &str, url: &Url) -> Result<(), String> {
         const SHOWN: &str = "the host";
         let host = url.host_str().unwrap_or_default();

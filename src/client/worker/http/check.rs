@@ -9,7 +9,7 @@ use super::placeholders::SecretExpander;
 use super::request::url_of;
 use punctual_wire::{HttpCall, Warning};
 
-/// The warning about a placeholder without a secret. It is also stored with the attempt.
+/// The warning for a `${NAME}` in the request body that matches no secret. It is also stored with the job's attempt.
 pub(super) const UNFILLED: &str = "body: contains a ${NAME} placeholder for which no secret exists; the placeholder is sent unchanged";
 
 impl HttpHandler {

@@ -35,7 +35,7 @@ impl HttpHandler {
 }
 
 impl Delivery<'_> {
-    /// Replaces each `${NAME}` by the encoded secret.
+    /// Replaces each `${NAME}` in `text` with the secret of that name, escaped by `encode`.
     ///
     /// # Errors
     /// Why a secret cannot be read.

@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// How long requests wait for a permit, counted from when the host's last permit was granted. With a separate timeout
-/// for each request, a thousand requests to a hanging host would block the other slots for a thousand seconds.
+/// How long requests wait while their host is at its concurrency limit, counted from when a request to that host last
+/// started. With a separate timeout for each request, a thousand requests to a hanging host would block the worker's
+/// other slots for a thousand seconds.
 const PERMIT_WAIT: Duration = Duration::from_secs(1);
 /// Number of tracked hosts above which idle ones are forgotten.
 const IDLE_MAX: usize = 256;

@@ -121,7 +121,8 @@ impl HttpHandler {
     /// # Errors
     /// [`Error::Settings`] when the HTTP library cannot start.
     pub fn with_proxy(mut self, proxy: &Proxy, bypass: Vec<String>) -> Result<Self, Error> {
-        // This client connects to the proxy only, which is usually in a private network.
+        // Allow private addresses for this client. It connects only to the proxy, which is usually in a private
+        // network.
         let proxied = client(self.tls.clone(), AddressPolicy::default(), Some(proxy))?;
         self.proxied = Some((proxied, bypass));
         Ok(self)

@@ -83,8 +83,8 @@ impl<'a> SecretExpander<'a> {
         Ok(path + &self.fill(query, OnMissingSecret::FailsIfName, segment)?)
     }
 
-    /// Substitutes secrets into the body's JSON source, so an escaped dollar sign stays as text. If the body is a
-    /// string, `media_type` (in lower case) decides how secrets are escaped.
+    /// Substitutes secrets into the body's raw JSON text, so a dollar sign written as `\u0024` starts no placeholder.
+    /// If the body is a string, `media_type` (in lower case) decides how secrets are escaped.
     pub(super) fn body(&mut self, body: &Json, media_type: &str) -> Result<Json, String> {
         let is_string = body.text().starts_with('"');
         let encode = |value: &str| match media_type {

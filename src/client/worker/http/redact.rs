@@ -12,11 +12,12 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 const MASK: &str = "[secret]";
 /// Maximum number of nested escaping layers to undo, such as a URL inside HTML inside JSON.
 const LAYERS_MAX: usize = 3;
-/// Practical maximum for the length of one byte after escaping.
+/// The assumed maximum factor by which escaping lengthens a secret.
 const GROWTH: usize = 12;
-/// Minimum length for searching a secret's Base64 and hexadecimal forms. Shorter ones would match ordinary text.
+/// A secret's Base64 and hexadecimal forms are redacted only if it has at least this many bytes. Shorter ones would
+/// match ordinary text.
 const ENCODED_MIN: usize = 6;
-/// Named character references for ASCII punctuation.
+/// The HTML entities for ASCII punctuation, such as `&amp;`.
 const ENTITIES: [(&str, char); 33] = [
     ("amp", '&'),
     ("lt", '<'),
@@ -134,7 +135,8 @@ fn encodings(secret: &[u8]) -> Vec<Vec<u8>> {
     let mut forms = vec![hex.into_bytes()];
     for offset in 0..3 {
         let shifted = [&vec![0; offset], secret].concat();
-        // Only these characters are independent of the neighbouring bytes.
+        // Keep only the Base64 characters that depend on the secret alone. Those at either end also encode bits of the
+        // surrounding text.
         let own = (offset * 8).div_ceil(6)..shifted.len() * 8 / 6;
         for engine in [STANDARD_NO_PAD, URL_SAFE_NO_PAD] {
             let encoded = engine.encode(&shifted).into_bytes();

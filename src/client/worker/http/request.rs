@@ -35,7 +35,7 @@ pub(super) fn url_of(call: &HttpCall) -> Result<Url, Outcome> {
     Ok(url)
 }
 
-/// The whole request, for a URL that [`url_of`] has accepted.
+/// Builds an HTTP job's request, with secrets substituted. [`url_of`] must already have accepted its URL.
 pub(super) fn build(
     lease: &Lease,
     call: &HttpCall,
@@ -47,7 +47,8 @@ pub(super) fn build(
     let mut request = Request::new(method_of(call)?, url);
     let given = given_headers(call, filler)?;
     if let Some(name) = &call.sign {
-        // Look up the signing secret first, because the body's placeholders could use up the limit of lookups.
+        // Look up the signing secret first, because the body's placeholders could use up the limit on secrets per
+        // request.
         filler.value(name).map_err(no_secret)?;
     }
     let (body, media_type) = body_of(lease, call, &given, filler)?;
@@ -55,7 +56,8 @@ pub(super) fn build(
     if let Some(media_type) = media_type {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     }
-    // The HTTP library leaves out a length of 0, and IIS, Azure and Google respond to that with 411.
+    // Set `Content-Length` even if it is 0. The HTTP library would omit it, and IIS, Azure and Google then respond
+    // with 411.
     let has_content = matches!(
         *request.method(),
         Method::POST | Method::PUT | Method::PATCH
@@ -63,7 +65,7 @@ pub(super) fn build(
     if has_content || call.body.is_some() {
         headers.insert(CONTENT_LENGTH, body.len().into());
     }
-    // This replaces the defaults of the same names, and keeps repeated headers.
+    // The job's headers replace default headers of the same name. Repeated headers keep all their values.
     headers.extend(given);
     if let Some(name) = &call.sign {
         let secret = filler.value(name).map_err(no_secret)?;
@@ -117,7 +119,7 @@ fn given_headers(call: &HttpCall, filler: &mut SecretExpander<'_>) -> Result<Hea
     Ok(headers)
 }
 
-/// The bytes that are sent, and their default media type.
+/// Builds an HTTP job's request body, and returns it with its default media type.
 fn body_of(
     lease: &Lease,
     call: &HttpCall,
@@ -131,7 +133,8 @@ fn body_of(
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok());
     let media_type = media_type.unwrap_or_default().to_ascii_lowercase();
-    // The body of a notification quotes a job's error, and that text must not be able to read secrets.
+    // Never substitute secrets into a notification's body. It quotes a job's error, which could contain `${NAME}` to
+    // leak a secret.
     let body = match lease.cause {
         Cause::Notification => body.clone(),
         _ if is_event(body) => body.clone(),
@@ -156,8 +159,8 @@ fn is_event(body: &punctual_wire::Json) -> bool {
     body.parse::<Event>().is_ok()
 }
 
-/// Returns the idempotency key, which is the same for every attempt. Executions created before feature level 3 use
-/// their execution id.
+/// Returns the idempotency key, which is the same for every attempt. Executions from before the cluster supported
+/// delivery ids (feature level 3) use their execution id.
 fn delivery_id(lease: &Lease) -> &str {
     let unique = lease.labels.get(DELIVERY_ID_LABEL);
     unique.unwrap_or(&lease.execution_id)

@@ -66,7 +66,7 @@ pub(super) fn sign(
     body: &[u8],
 ) -> Result<[(&'static str, String); 3], String> {
     let key = match secret.strip_prefix("whsec_") {
-        // The reference libraries accept a secret without padding.
+        // Accept Base64 without padding, as the Standard Webhooks reference libraries do.
         Some(encoded) => STANDARD_NO_PAD.decode(encoded.trim_end_matches('=')),
         None => Ok(secret.as_bytes().to_vec()),
     };

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use punctual_wire::{LeaseRef, LogItem};
 
 const BUFFER_BYTES: usize = 1 << 20;
-/// Bytes at the start of a log that are never dropped here.
+/// This many bytes at the start of a job's log are kept even when the buffer overflows.
 const HEAD_BYTES: u64 = 1 << 19;
 /// Maximum bytes of output in one `LogItem`, so that a long log can be spread over several requests.
 const ITEM_BYTES: usize = 64 * 1024;
@@ -39,7 +39,7 @@ impl LogSegment {
 /// store logs.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct LogBuffer {
-    /// Wakes the sending task; `None`: output is discarded.
+    /// Wakes the task that sends logs to the server. While it is `None`, output is discarded.
     wake: Option<Arc<Notify>>,
     head: LogSegment,
     tail: LogSegment,

@@ -19,7 +19,8 @@ pub(in crate::worker) fn size_of(items: &[LogItem]) -> usize {
     encoded.map(|data| data.len() / 4 * 3).sum()
 }
 
-/// Sends `body` with `logs` in the request `call`. If the request is rejected, it is sent again without them.
+/// Sends the request `call` with `body` and the job output in `logs`. If it is rejected, sends it again without the
+/// output.
 pub(in crate::worker) async fn post_with_logs<B: Serialize + Sync, T: DeserializeOwned>(
     client: &Client,
     call: Call,
@@ -46,7 +47,8 @@ pub(in crate::worker) async fn post_with_logs<B: Serialize + Sync, T: Deserializ
     client.call_once(call.json(body)?).await
 }
 
-/// Splits off the items that do not fit into one request. The last item of each lease stays, because it tells the log's length.
+/// Splits log output into the items that do not fit into one request, and those that do. Each job's last item stays in
+/// the request, because the server learns the log's length from it.
 fn split(logs: Vec<LogItem>) -> (Vec<LogItem>, Vec<LogItem>) {
     let (mut surplus, mut kept, mut size) = (Vec::new(), Vec::new(), size_of(&logs));
     let mut all = logs.into_iter().peekable();

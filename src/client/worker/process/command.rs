@@ -51,7 +51,7 @@ pub struct Command {
     pub directory: Option<PathBuf>,
     /// The bytes to write to the command's standard input.
     pub stdin: Vec<u8>,
-    /// Standard error goes into the pipe of standard output, which keeps their order.
+    /// Whether standard error shares the pipe of standard output, so that their lines stay in order.
     pub joins_output: bool,
     /// The user to switch to. `None` keeps the worker's user.
     pub other_user: Option<String>,

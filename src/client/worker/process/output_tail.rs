@@ -24,7 +24,8 @@ pub struct Output {
 }
 
 impl Output {
-    /// The last line that is not blank, shortened and as plain text; for a one-line reason.
+    /// The last non-blank line of the output, truncated and without terminal codes. It is used in one-line error
+    /// messages.
     pub(super) fn last_line(&self) -> String {
         let text = punctual_wire::terminal::plain(self.text.as_bytes());
         let line = text.lines().rev().find(|l| !l.trim().is_empty());

@@ -233,7 +233,7 @@ async fn many_children_leave_neither_zombies_nor_open_files() {
     for _ in 0..30 {
         run("echo x; exit 1").await;
     }
-    // Other tests of this process open and close files meanwhile.
+    // Allow a margin, because other tests in this process open and close files at the same time.
     assert!(open() < before + 30, "{before} before, {} after", open());
 }
 
@@ -245,7 +245,7 @@ impl Observer for PidRecorder {
     }
 }
 
-/// No process of the group is left, zombies included.
+/// Asserts that all processes of the process group, including zombies, disappear within five seconds.
 async fn assert_gone(group: u32) {
     let group = nix::unistd::Pid::from_raw(i32::try_from(group).unwrap());
     for _ in 0..100 {

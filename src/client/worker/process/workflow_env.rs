@@ -1,8 +1,8 @@
-//! Builds the environment variables that tell a command about its parent jobs, its batch and its host.
+//! Builds the environment variables that tell a command about the jobs that it ran after, its batch and its host.
 
 use punctual_wire::{Json, LeaseAdded, ParentResult};
 
-/// Linux cannot start a program with a variable of 128 KiB or more.
+/// Maximum size of `PUNCTUAL_PARENTS`. Linux cannot start a program with an environment variable of 128 KiB or more.
 const PARENTS_BYTES: usize = 120 << 10;
 
 /// Returns the environment variables, omitting those without a value.
@@ -19,7 +19,8 @@ pub(super) fn variables(added: &LeaseAdded) -> impl Iterator<Item = (String, Str
     pairs.filter_map(|(name, value)| Some((name.to_owned(), value?)))
 }
 
-/// The parents as JSON. The largest results are left out until it fits, and marked as `truncated`.
+/// Formats the jobs that this one ran after as JSON. The largest results are omitted and marked as `truncated`, until
+/// the text fits into [`PARENTS_BYTES`].
 fn parents(mut parents: Vec<ParentResult>) -> Option<String> {
     while !parents.is_empty() {
         let text = serde_json::to_string(&parents).ok()?;

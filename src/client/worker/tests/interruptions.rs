@@ -4,7 +4,8 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// Starts a job of two seconds. From the first second on, claims and reports get this error.
+/// Starts a worker with one job that takes two seconds. After one second, its claims and reports start failing with
+/// `status` and `code`.
 async fn interrupted(
     fake: &FakeServer,
     status: u16,

@@ -65,7 +65,8 @@ async fn jobs_behind_a_slow_one_are_released_unspent() {
     }
 }
 
-/// The server takes back an unconfirmed lease without spending its attempt.
+/// A renewal confirms that a prefetched job is starting. Without one, the server requeues the job without using up an
+/// attempt.
 #[tokio::test(start_paused = true)]
 async fn prefetched_jobs_are_confirmed_before_they_start_and_waiting_last_attempts_never() {
     // Claims differ in size, so vary the position at which jobs on their last attempt start to appear.

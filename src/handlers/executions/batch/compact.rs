@@ -39,11 +39,11 @@ fn swap_payloads(items: [&mut wire::SubmitExecution; 2], payloads: &mut [wire::J
     }
 }
 
-/// Finds runs of consecutive items that differ only in payload and were created by one log entry.
+/// Finds groups of consecutive items in a batch request that differ only in payload and were created by one Raft entry.
 pub(super) struct SimilarItems<'a> {
     results: &'a [ItemResult],
     alike: &'a [bool],
-    /// Items before this index belong to a run that was already examined.
+    /// Items before this index have already been examined as part of a group of similar items.
     examined: usize,
 }
 
@@ -56,8 +56,9 @@ impl<'a> SimilarItems<'a> {
         }
     }
 
-    /// The ids and revisions of the run that follows item `first`, whose execution has `revision`. `read` gives the revision
-    /// of another item. `None` if the next item must be read.
+    /// Returns the execution ids and revisions of the similar items that directly follow item `first`, whose execution
+    /// has `revision`. `read` looks up another item's revision. Returns `None` if the next item's execution must be
+    /// read from the store.
     pub(super) fn after(
         &mut self,
         first: usize,
@@ -78,8 +79,9 @@ impl<'a> SimilarItems<'a> {
             .number()
             .checked_sub(Revision::new(index, 0).number())?;
         let last = u32::try_from(place.checked_add(width::to_u64(run.len()))?).ok()?;
-        // Commands keep their order. So if the first and last revision are as far apart as their items, the revisions
-        // between them are consecutive. The check fails if a worker has already changed either execution.
+        // Revisions are assigned in command order. So if the first and last revisions differ by the distance between
+        // their items, all revisions between them are consecutive. The check fails if a worker has already changed the
+        // first or last execution.
         if read(run.last()?.0)? != Revision::new(index, last) {
             return None;
         }

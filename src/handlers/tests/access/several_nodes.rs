@@ -10,7 +10,7 @@ async fn the_leader_authorizes_forwarded_requests() {
     let follower = following_with(&leader, "", AuthMode::Required).await;
     let denied = ask(&follower, &root, "PUT", "/v1/queues/q", "{}").await;
     assert_eq!(denied.must(401).code(), "unauthenticated");
-    // A follower that requires no tokens vouches for the requests that it forwards.
+    // If a follower requires no tokens, the leader accepts its forwarded requests without one.
     let trusting = following_with(&leader, "", AuthMode::Optional).await;
     trusting.ask("PUT", "/v1/queues/q", "{}").await.must(201);
     // A client cannot use the internal `credential` header.
@@ -70,7 +70,8 @@ async fn a_new_cluster_announces_one_admin_token_and_all_nodes_authorize_alike()
                 .await
                 .must(403);
         }
-        // Names in the body are checked on the node that handles the request, which also records the denial.
+        // Access to a queue named in the body is checked on the node that handles the request, which also records the
+        // denial.
         let body = r#"{"token": "w", "roles": ["worker"], "queues": ["a"]}"#;
         let made = ask_node(&nodes, 0, root, "POST /v1/tokens", body)
             .await

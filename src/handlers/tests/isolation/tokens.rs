@@ -1,4 +1,5 @@
-//! Tests that a derived token is audited under its parent's name, and expires with the parent's secret.
+//! Tests that a token derived from another token is audited under its parent's name, and expires with the parent's
+//! secret.
 
 use serde_json::{Value, json};
 

@@ -18,7 +18,7 @@ async fn claim(node: &TestNode, token: &str, worker: &str) -> Value {
     claimed.must(200).body
 }
 
-/// Claims as a node's built-in worker does.
+/// Requests jobs without a token, as a node's built-in worker does.
 async fn claim_as_node(node: &TestNode) -> Value {
     let body = claim_body("node-1").to_string();
     let request = Request {

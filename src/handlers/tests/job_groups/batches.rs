@@ -1,4 +1,4 @@
-//! Tests batches: members, follow-ups, retries, cancellation and expiry.
+//! Tests batches: adding jobs, follow-up jobs that run when a batch ends, retries, cancellation and expiry.
 
 use serde_json::{Value, json};
 

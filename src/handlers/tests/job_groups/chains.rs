@@ -6,8 +6,8 @@ use super::{ClusterFixture, GUIDE, text};
 use crate::testing::each;
 use crate::tests::operations::example;
 
-/// Creates the user guide's example chain, and lets both parents fire once. Returns the leases of `extract` and
-/// `clean`.
+/// Creates the user guide's example chain, in which `report` runs after `extract` and `clean`. Lets those two fire
+/// once, and returns their leases.
 async fn guide_chain(seed: u64) -> (ClusterFixture, [Value; 2]) {
     let site = ClusterFixture::new(seed).await;
     let rule = json!({"rule": {"every": "1h", "anchor": "2020-01-01T00:00:00Z"}});

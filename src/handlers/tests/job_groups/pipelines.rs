@@ -40,7 +40,8 @@ impl ClusterFixture {
     }
 }
 
-/// `report` follows `extract` at 02:00 and `clean` at 02:30, and `mail` follows `report`.
+/// Creates four schedules. `extract` runs at 02:00 and `clean` at 02:30. `report` runs after both, and `mail` after
+/// `report`.
 async fn pipeline(seed: u64) -> ClusterFixture {
     let site = ClusterFixture::new(seed).await;
     site.put("extract", nightly("0 2")).await;
@@ -257,7 +258,7 @@ async fn two_machines_with_one_host_name_need_attention() {
         site.concerns().await
     };
     assert_eq!(poll(&["web-1-aa.b1", "web-2-bb.b1"]).await.len(), 0);
-    // The machine has restarted.
+    // The worker has a new boot id (`b2`) because its machine restarted. That must not count as a second machine.
     assert_eq!(poll(&["web-1-cc.b2"]).await.len(), 0);
     let concerns = poll(&["web-1-cc.b2", "web-1-dd.b3"]).await;
     assert_eq!(each(&concerns, "id"), ["web"]);

@@ -37,7 +37,8 @@ async fn parents_come_first_and_an_applied_chain_plans_to_nothing() {
     let spelled_out = with(after("a", "b"), "spec.run_if", json!("succeeded"));
     assert!(order(&admin.plan(json!([spelled_out]), &[]).await).is_empty());
 
-    // If the last plan were applied in name order, its first change would form a cycle.
+    // The second set of manifests reverses the chain. If it were applied in name order, its first change would form a
+    // cycle.
     admin
         .apply(json!([job("a", 3), after("b", "a"), after("c", "b")]), &[])
         .await;

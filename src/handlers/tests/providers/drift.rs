@@ -1,9 +1,11 @@
-//! Tests provider scans, drift classes, and jobs that Punctual does not manage.
+//! Tests scanning an external scheduler's jobs: the ways in which they can differ from their manifests (drift), and
+//! jobs that Punctual does not manage.
 
 use super::*;
 
 impl FakeProvider {
-    /// Reports `body` as the result of the next scan, and runs the steps that this causes.
+    /// Reports `body` as the result of the next scan of the external scheduler's jobs, and makes the changes that
+    /// Punctual then asks for.
     async fn scan_as(&mut self, body: Value) -> Value {
         self.wait(70);
         let answer = self

@@ -1,5 +1,5 @@
-//! Tests the health of managed resources: run results, retries by `apply`, unfinished plans, and the summaries of all
-//! these.
+//! Tests the health reported for resources that manifests manage: run results, retries by `apply`, unfinished plans,
+//! and the summaries of all these.
 
 use super::*;
 use punctual_base::feature;
@@ -9,7 +9,7 @@ fn native() -> Value {
 }
 
 impl FakeProvider {
-    /// Like `with`, but also waits for the newest feature level.
+    /// Like [`FakeProvider::with`], but also waits until the cluster has enabled all features.
     pub(super) async fn current(manifests: Value) -> Self {
         let site = Self::with(manifests).await;
         let node = &site.admin.0;
@@ -62,7 +62,8 @@ impl FakeProvider {
         all.iter().map(ToString::to_string).collect()
     }
 
-    /// Checks that the resource, the list, the summary and the overview agree on the state of `a`.
+    /// Checks that the schedule `a` has the health `state` in its own response, the drift list, the drift summary and
+    /// the overview.
     async fn is(&self, state: &str) {
         let health = self.health().await;
         assert_eq!(health["health"], state, "{health:#}");

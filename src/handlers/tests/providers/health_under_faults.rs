@@ -1,5 +1,5 @@
-//! Tests health reporting under random provider faults. A job may be reported as healthy only if, at some time in the
-//! last three scan periods, the provider had it enabled and matching its manifest.
+//! Tests health reporting under random faults of an external scheduler. A job may be reported as healthy only if, at
+//! some time in the last three scan periods, that scheduler had it enabled and matching its manifest.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use punctual_base::time::Timestamp;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const CLASSES: [&str; 4] = ["automatic", "approval", "ignore", "quarantine"];
-/// Three times the `scan_every` of [`provider`].
+/// How outdated a job's reported health may be: three times the scan interval that [`provider`] configures.
 const STALENESS: Millis = Millis::minutes(3);
 
 struct FaultSimulation {
@@ -16,9 +16,10 @@ struct FaultSimulation {
     rng_state: u64,
     /// The `sql` in each job's manifest.
     wanted: BTreeMap<&'static str, u64>,
-    /// When each job at the provider last matched its current manifest.
+    /// When each job in the external scheduler last matched its current manifest.
     matched_at: BTreeMap<&'static str, Timestamp>,
-    /// Whether the worker handles scans and steps, respectively. A worker fault lasts for several turns.
+    /// Whether the worker currently scans the external scheduler (index 0), and writes changes to it (index 1). A fault
+    /// in either lasts for several rounds of the simulation.
     serves: [bool; 2],
     seen: BTreeSet<String>,
 }
@@ -35,7 +36,8 @@ impl FaultSimulation {
         with(job(name, &sql.to_string()), "drift", json!(class))
     }
 
-    /// Applies a new version of a job. A quarantined job gets no plan, and keeps its version.
+    /// Applies a changed manifest for the job `name`. If Punctual has quarantined the job, planning is rejected and the
+    /// old manifest stays.
     async fn deploy(&mut self, name: &'static str) {
         let sql = self.wanted[name] + 1;
         let admin = &self.site.admin;
@@ -60,7 +62,8 @@ impl FaultSimulation {
         }
     }
 
-    /// Runs a scan, which may fail or omit jobs, but never lists a job that does not exist.
+    /// Reports the external scheduler's list of jobs. The scan may fail or omit jobs, but never lists a job that does
+    /// not exist.
     async fn scan(&mut self) {
         let Some(lease) = self.site.claim("sys.scan").await else {
             return;
@@ -86,7 +89,8 @@ impl FaultSimulation {
         if call.is_null() {
             return;
         }
-        // A provider may also confirm a write that it drops. Without an outcome, the worker has crashed.
+        // Choose whether the write happens, and what the worker reports. The external scheduler may confirm a write
+        // that it drops. `None` means that the worker crashes.
         let (is_written, outcome) = match self.below(10) {
             0 => (false, Some("rejected")),
             1 => (false, Some("applied")),

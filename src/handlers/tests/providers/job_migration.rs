@@ -1,5 +1,5 @@
-//! Tests moving a job between Punctual and providers. The job is due every minute, and each minute must run on exactly
-//! one side.
+//! Tests moving a job between Punctual and external schedulers. The job is due every minute, and each minute must run
+//! in exactly one scheduler.
 
 use super::*;
 use punctual_base::time::Timestamp;
@@ -8,7 +8,7 @@ fn native() -> Value {
     json!({"kind": "Schedule", "name": "default/a", "spec": {"rule": {"cron": "* * * * *"}}})
 }
 
-/// A fake provider that runs its job every minute, with or without a run history.
+/// A fake external scheduler that runs its job every minute, with or without a run history.
 struct MigrationFixture {
     site: FakeProvider,
     has_history: bool,
@@ -17,7 +17,8 @@ struct MigrationFixture {
 }
 
 impl MigrationFixture {
-    /// Sets up a job and applies the plan that moves it, ten seconds after a run.
+    /// Creates a job from the manifest `from`. Ten seconds after a run, applies the manifest `to`, which moves it to
+    /// another scheduler.
     async fn moving(from: Value, to: Value, has_history: bool) -> Self {
         let mut this = Self {
             site: FakeProvider::with(json!([from])).await,
@@ -64,7 +65,8 @@ impl MigrationFixture {
         }
     }
 
-    /// Attempts one step. The write and its response each take a minute, so the lease expires.
+    /// Attempts one write to the external scheduler. The write and its response each take a minute, so the worker's
+    /// lease expires.
     async fn slow_step(&mut self) {
         let Some(lease) = self.site.claim("sys.step").await else {
             return self.pass().await;

@@ -32,7 +32,8 @@ impl FakeProvider {
         who.ask("POST", &path, json!({"action": action})).await.body
     }
 
-    /// Disables jobs directly at the provider, and lets the worker detect the drift.
+    /// Disables jobs directly in the external scheduler, and lets the worker detect that they differ from their
+    /// manifests.
     pub(super) async fn disable(&mut self, numbers: std::ops::Range<usize>) {
         self.wait(10);
         for name in numbers.map(|i| format!("j{i}")) {
@@ -78,7 +79,7 @@ fn starter() -> Value {
 
 #[tokio::test]
 async fn automatic_repair_beyond_the_blast_radius_becomes_a_plan() {
-    // A limit that would deny an ordinary plan makes repairs wait for approval instead.
+    // Exceeding `max_changes` would deny an ordinary plan. Automatic repairs of changed jobs wait for approval instead.
     for policies in [starter(), json!([policy(json!({"max_changes": 5}))])] {
         let mut site = FakeProvider::with_jobs(8).await;
         site.set_policies(policies).await;
@@ -243,7 +244,8 @@ async fn a_rollout_goes_in_waves_and_stops_when_its_budget_is_spent() {
     .await;
     let plan = site.admin.plan(many(9, "two"), &[]).await;
     for applied in [1, 4] {
-        // The second request finds the wave still running.
+        // The plan is applied in waves. The second request finds the current wave still running, so it must not start
+        // the next.
         for _ in 0..2 {
             assert_eq!(site.admin.decide("apply", &plan).await, "applying");
         }

@@ -1,4 +1,5 @@
-//! Tests the control plane with tokens that are limited to a tenant. Also tests bulk repairs and renaming.
+//! Tests managing resources through manifests with tokens that are limited to a tenant. Also tests bulk repairs and
+//! renaming.
 
 use super::policy_checks::many;
 use super::*;

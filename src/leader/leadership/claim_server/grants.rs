@@ -59,7 +59,8 @@ impl ClaimServer {
             }
         }
         if items.is_empty() {
-            // Another worker with the same filter may have a slot for a tenant that has used up its share of this one.
+            // This worker may have got nothing only because a tenant has used up its share of the worker's slots.
+            // Return `NoSlot` then, so that other workers with the same filter are still tried.
             return want
                 .shares
                 .map_or(GrantAttempt::Nothing, |_| GrantAttempt::NoSlot);
@@ -106,7 +107,7 @@ impl ClaimServer {
         }
     }
 
-    /// How many leases a claim may get now; `None`: its worker has no slot.
+    /// Returns how many leases a claim may get now, or `None` if its worker has no free slot.
     fn free_slots_of(
         &self,
         term: &TermContext,
@@ -142,7 +143,7 @@ impl ClaimServer {
         (free > 0).then_some(free)
     }
 
-    /// Leases under a claim's worker id that belong to another tenant's worker with the same id.
+    /// Counts the leases that have this claim's worker id, but belong to another tenant's worker with the same id.
     fn held_by_others(&self, term: &TermContext, memory: &MemoryState, claim: &Claim) -> usize {
         let others = match claim.tenants {
             Some(_) => BTreeSet::new(),

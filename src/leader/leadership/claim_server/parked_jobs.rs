@@ -1,4 +1,5 @@
-//! Finds parked executions that a waiting worker can run when their concurrency key has a free slot.
+//! When a concurrency key has a free slot, searches the executions that wait for it ("parked" ones) for any that a
+//! polling worker can run.
 //!
 //! The state machine offers a free slot to the key's first parked execution, without knowing whether any worker accepts
 //! it. If none does, this module offers the first ones that a waiting worker accepts and that no pause or circuit
@@ -34,11 +35,11 @@ use punctual_state::memory::MemoryState;
 use punctual_state::replica::Replica;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
 
-/// Minimum interval between searches of the same key.
+/// Minimum interval between searches of the same concurrency key's waiting list.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A search stops after finding this many executions. Finding several saves a search for each of the next free slots.
 const FOUND_MAX: usize = 64;
-/// Number of parked executions whose rows are read in one batch.
+/// Number of executions read at a time from a concurrency key's waiting list.
 const CHUNK: usize = 256;
 
 /// Conditions that can block a whole queue or kind for a long time. When one ends, all keys are checked again.
@@ -55,7 +56,7 @@ pub(super) type KeyName = (TenantNo, String);
 /// The filters of the waiting claims, by queue.
 type FiltersByQueue = BTreeMap<QueueNo, Vec<Arc<ClaimFilter>>>;
 
-/// Concurrency keys that have parked work and may have a free slot, each with the earliest time for its next search.
+/// Concurrency keys that have waiting jobs and may have a free slot, each with the earliest time for its next search.
 #[derive(Debug, Default)]
 pub(super) struct FreeSlots {
     keys: BTreeMap<KeyName, Instant>,
@@ -65,7 +66,7 @@ pub(super) struct FreeSlots {
 }
 
 impl FreeSlots {
-    /// Collects every key that has parked executions.
+    /// Collects every concurrency key that has executions waiting for a slot.
     pub(super) fn rebuild(memory: &MemoryState) -> Self {
         let now = Instant::now();
         let parked = memory.keys.iter().filter(|(_, state)| state.parked > 0);
@@ -76,14 +77,14 @@ impl FreeSlots {
         }
     }
 
-    /// Rebuilds the list of keys after limits changed or effects were lost.
+    /// Rebuilds the list of concurrency keys after limits changed or the leader missed state changes.
     pub(super) fn review(&mut self, memory: &MemoryState) {
         let searching = self.searching;
         *self = Self::rebuild(memory);
         self.searching = searching;
     }
 
-    /// Schedules a search of the key after one of its leases has ended.
+    /// Schedules a search of a concurrency key's waiting list after one of its leases has ended.
     pub(super) fn freed(&mut self, memory: &MemoryState, tenant: TenantNo, key: String) {
         let name = (tenant, key);
         if memory.keys.get(&name).is_some_and(|state| state.parked > 0) {
@@ -92,7 +93,7 @@ impl FreeSlots {
         }
     }
 
-    /// A search has ended.
+    /// Records that the running search of a concurrency key's waiting list has ended.
     pub(super) fn searched(&mut self) {
         self.searching = false;
         self.changed = true;
@@ -100,7 +101,8 @@ impl FreeSlots {
 }
 
 impl ClaimServer {
-    /// Starts a search for a key with a free slot, if a worker waits that may take what is parked there.
+    /// Starts searching the waiting list of a concurrency key with a free slot, if a polling worker might accept one of
+    /// its jobs.
     pub(crate) fn search_parked(&mut self, term: &TermContext) {
         if !self.free_slots.changed || self.free_slots.searching {
             return;
@@ -141,7 +143,7 @@ impl ClaimServer {
         }
     }
 
-    /// Whether a search is due that may find something for a claim.
+    /// Whether a pending search of a concurrency key's waiting list may find a job for claim `id`.
     pub(super) fn may_find_parked(&self, memory: &MemoryState, id: u64) -> bool {
         let now = Instant::now();
         let Some(waiter) = self
@@ -169,7 +171,7 @@ impl ClaimServer {
         })
     }
 
-    /// Adds the executions that a search found to the in-memory ready queues.
+    /// Adds the executions found in a concurrency key's waiting list to the in-memory ready queues.
     pub(crate) fn take_parked(&mut self, term: &TermContext, found: Vec<ReadyItem>) {
         self.free_slots.searched();
         let replica = Arc::clone(&term.shared.replica);
@@ -181,7 +183,7 @@ impl ClaimServer {
     }
 }
 
-/// Returns the filters of the claims that wait on queues where the tenant has parked executions.
+/// Returns the filters of the claims that wait on queues where the tenant has executions waiting for a concurrency key.
 fn waiting_filters(
     claims: &crate::claims::Claims,
     memory: &MemoryState,
@@ -208,7 +210,7 @@ fn waiting_filters(
     takers
 }
 
-/// Returns the first executions parked at a key that a waiting worker accepts. Blocks on the disk.
+/// Returns the first executions in a concurrency key's waiting list that a polling worker accepts. Blocks on the disk.
 fn search(
     replica: &Replica,
     now: Timestamp,

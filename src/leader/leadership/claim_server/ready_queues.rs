@@ -1,4 +1,5 @@
-//! Keeps the heads of the ready queues in memory: applies effects to them, and prefetches more from the store.
+//! Keeps the first jobs of each ready queue in memory: updates them as the state changes, and prefetches more from the
+//! store.
 
 use std::sync::Arc;
 
@@ -159,7 +160,7 @@ impl ClaimServer {
     }
 
     /// Checks the leader's lease counts. Skipped on a multi-threaded runtime, where the state may be ahead of the
-    /// handled effects.
+    /// changes that the leader has processed.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn check_leased(&self, term: &TermContext) {
         use tokio::runtime::{Handle, RuntimeFlavor};

@@ -1,4 +1,4 @@
-//! Tests ready queues that have more job classes than fit in memory.
+//! Tests ready queues that have more groups of similar jobs (classes) than fit in memory.
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn put(line: &mut ReadyQueue, stored: &mut FakeStoredQueue, n: u64, value: LineV
     line.offer(offer(order(n), value));
 }
 
-/// Work for hosts `0..hosts`, one item each.
+/// Adds one job for each host in `0..hosts`.
 fn one_job_per_host(mut line: ReadyQueue, hosts: u64) -> (ReadyQueue, FakeStoredQueue) {
     let mut stored = FakeStoredQueue::default();
     for n in 0..hosts {
@@ -63,7 +63,8 @@ fn with_too_many_classes_a_worker_scans_the_queue_once() {
     );
 }
 
-/// A fully blocked queue is offered to no worker, so it must read on by itself.
+/// No worker is offered a queue whose cached jobs are all blocked, so the queue must load further jobs without being
+/// asked.
 #[test]
 fn a_paused_kind_of_too_many_classes_is_passed_by() {
     let (mut line, mut stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 1_000);

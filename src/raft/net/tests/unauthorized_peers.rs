@@ -257,7 +257,8 @@ async fn a_newer_handshake_is_read_as_far_as_it_is_known() {
         .await
         .expect("reads");
     assert_eq!((read.hello, read.version), (stranger(), 4));
-    // Version 9 has one more byte, and still speaks version 4.
+    // Imitate a future node with protocol version 9, whose message has an extra byte but which still supports
+    // version 4.
     bytes[4] = 9;
     bytes[6] += 1;
     bytes.push(7);
@@ -265,7 +266,7 @@ async fn a_newer_handshake_is_read_as_far_as_it_is_known() {
         .await
         .expect("reads");
     assert_eq!((read.hello, read.version), (stranger(), 4));
-    // Version 2 has another layout after its first byte.
+    // Protocol version 2 has a different layout after the version byte, so it must be rejected from that byte alone.
     let refused = IncomingHandshake::receive(&mut b"PNCT\x02".as_slice()).await;
     assert_eq!(refused, Err(Some(HandshakeStatus::Version)));
 }

@@ -252,7 +252,8 @@ fn a_missing_parent_notifies_and_a_parents_own_skip_does_not() {
     assert!(String::from_utf8_lossy(&sent[0].template.payload).contains("parent_missing"));
 }
 
-/// `c` follows `a` and the latest run of `b` within two minutes.
+/// Creates a schedule `c` that runs after `a`, and after the latest run of `b` scheduled within two minutes of `a`'s
+/// run.
 fn windowed() -> StateFixture {
     let mut world = chain(&[("a", &[]), ("b", &[])]);
     let put = a_follower("c", &["a", "b"], RunIf::Succeeded);

@@ -32,7 +32,7 @@ pub struct StepAttempt<'a> {
     pub lease: u64,
     /// When the lease was granted. The worker observed the job at or after this time.
     pub leased_at: Timestamp,
-    /// Now, in calendar time.
+    /// The current time as schedule rules see it, including clock corrections.
     pub clock: Timestamp,
     pub policies: &'a ControlState,
     pub provider: &'a mut ProviderInstance,
@@ -54,8 +54,8 @@ pub enum NextStepAction {
     Dead,
 }
 
-/// Moves the cutover time forward to the source's last run if that is later, so that the target does not repeat the
-/// run.
+/// Returns the time at which a moved schedule switches schedulers: `cut`, or the old scheduler's last run if that is
+/// later. This keeps the new scheduler from repeating that run.
 #[must_use]
 pub fn cut_after(
     cut: Option<Timestamp>,
@@ -81,7 +81,8 @@ impl Reconciler<'_> {
         self.row.operation.blocked = None;
         self.record_response(attempt);
         let is_native = self.row.subject().address().is_none();
-        // The source is known to be disabled, so an outage there must not stop the schedule from running in Punctual.
+        // The job in the old scheduler is known to be disabled, so an outage there must not stop the schedule from
+        // running in Punctual.
         if seen.error.is_some() && !(is_native && self.row.step() == Some(EnableTarget)) {
             return self.unreadable(attempt);
         }
@@ -203,8 +204,8 @@ impl Reconciler<'_> {
         self.retry_after_failure()
     }
 
-    /// Resolves the pending request from the observed job, and returns the request if it took effect. `Err` ends the
-    /// attempt with that action.
+    /// Determines from the provider's job whether the pending request took effect, and returns the request if so. `Err`
+    /// holds the action with which to end this attempt.
     fn resolve(
         &mut self,
         attempt: &mut StepAttempt<'_>,
@@ -256,7 +257,7 @@ impl Reconciler<'_> {
         self.unapplied(attempt, &sent).map(|()| None)
     }
 
-    /// Handles a request that had no effect. `Err` ends the attempt with that action.
+    /// Handles a request that had no effect at the provider. `Err` holds the action with which to end this attempt.
     fn unapplied(
         &mut self,
         attempt: &StepAttempt<'_>,
@@ -298,7 +299,7 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Waits if the observation may be older than the last step.
+    /// Returns a wait if the worker read the provider's job so soon after the last step that the result may be stale.
     fn unsettled(&self, attempt: &StepAttempt<'_>) -> Option<NextStepAction> {
         let from = self
             .row
@@ -407,12 +408,13 @@ impl Reconciler<'_> {
         (wait > Millis::ZERO).then(|| self.block(BlockedBy::DueTime, Some(wait)))
     }
 
-    /// Handles a step on Punctual's own side of a move. The worker's observation is of the job at the external
-    /// provider.
+    /// Handles a step that changes Punctual's own copy of a schedule that is moving between schedulers. The worker's
+    /// report describes the external scheduler's copy.
     fn native(&mut self, attempt: &StepAttempt<'_>, step: StepKind) -> NextStepAction {
         let (job, place) = (attempt.seen.job.as_ref(), self.row.operation.step);
         if step == EnableTarget && place > 0 {
-            // Give a run that began just before the source was disabled time to appear in the source's history.
+            // A run may have begun just before the job was disabled in the old scheduler. Wait for it to appear in that
+            // scheduler's history.
             let is_close = attempt
                 .aid
                 .resume

@@ -81,7 +81,7 @@ impl Reconciler<'_> {
         self.note_with("step.sent", &text, seen.detail.clone());
     }
 
-    /// Records the operation's new evaluation.
+    /// Writes an audit note with the operation's new policy evaluation.
     pub(super) fn note_evaluation(&mut self) {
         let evaluation = &self.row.operation.evaluation;
         let text = if !feature::POLICY_EVIDENCE.is_in(self.level) {
@@ -119,7 +119,8 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Records the request of `step`, and the fields of `job` that it replaces.
+    /// Writes an audit note about the request that `step` sends to the provider, including the fields of `job` that it
+    /// overwrites.
     pub(super) fn note_sending(&mut self, step: StepKind, token: &str, job: Option<&ObservedJob>) {
         let (desired, operation) = (&self.row.subject().desired, &self.row.operation);
         let head = format!("to {}, token {token}", desired.provider);

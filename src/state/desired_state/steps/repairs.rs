@@ -76,8 +76,8 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Cancels a takeover that has sent no request yet. The next operation must not inherit it, because policies would
-    /// not treat that operation as an adoption.
+    /// Cancels the takeover of another owner's job if no request has been sent yet. The next operation must not inherit
+    /// it, because policies would not treat that operation as an adoption.
     pub(super) fn end_unapproved_takeover(&mut self) {
         let operation = &self.row.operation;
         let is_unsent = operation.attempt == 0 || approvals_missing(operation) > 0;
@@ -86,7 +86,7 @@ impl Reconciler<'_> {
         }
     }
 
-    /// Adds the operation to the earlier ones, before another replaces it.
+    /// Saves the resource's current operation in its list of past operations, before a new one replaces it.
     pub(super) fn archive(&mut self) {
         let (operation, earlier) = (&self.row.operation, &mut self.row.earlier);
         if !feature::GOVERNED_REPAIRS.is_in(self.level) || operation.number == 0 {

@@ -13,7 +13,7 @@ use punctual_model::provider::{CallsInFlight, ProviderInstance, Reconciliation};
 
 /// The dimensions by which a policy can limit concurrent requests.
 pub const DIMENSIONS: [&str; 5] = ["tenant", "region", "cluster", "class", "total"];
-/// Interval between the retries of steps that the same limit has blocked, however many they are.
+/// Steps that wait for the same concurrency limit retry one at a time, this far apart.
 const SPACING: Millis = Millis(50);
 
 fn key(words: [&str; 3]) -> u64 {

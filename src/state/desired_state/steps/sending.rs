@@ -49,8 +49,8 @@ impl Reconciler<'_> {
                     .repair_at
                     .map(|_| attempt.provider.settings.scan_every),
             ),
-            // Enabling the target ignores change windows. A window that closed just after the cutover would leave both
-            // sides disabled.
+            // Enabling a moved job in its new scheduler ignores the policy's change windows. A window that closed just
+            // after the cutover would leave the job disabled in both schedulers.
             (
                 says(RuleEffect::Wait) && step != StepKind::EnableTarget,
                 BlockedBy::Window,
@@ -94,7 +94,8 @@ impl Reconciler<'_> {
             return self.block(BlockedBy::Limit, Some(wait));
         }
         let (site, version) = (self.row.subject(), operation.resource_version);
-        // In a takeover, exceed the previous owner's fencing number, which came from a different log.
+        // When taking over another owner's job, exceed the previous owner's fencing number, which came from a different
+        // log.
         let theirs = job.and_then(|job| job.fence).filter(|_| site.takes_over);
         let fence = operation
             .fence

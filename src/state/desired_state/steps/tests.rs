@@ -116,8 +116,8 @@ impl Simulation {
         });
     }
 
-    /// Abandons a move, but only before its new job runs. In other cases the operator becomes responsible for the
-    /// invariants checked here.
+    /// Abandons a move between schedulers, but only before the new job runs. Abandoning anything else is allowed to
+    /// break the invariants that this test checks.
     fn abandon(&mut self, i: usize) {
         let row = &mut self.rows[i];
         let is_early = !matches!(row.step(), None | Some(Soak | DeleteSource));

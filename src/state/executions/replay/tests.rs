@@ -150,7 +150,8 @@ fn from_level_3_force_runs_a_succeeded_execution_again() {
     assert_eq!(done.template.payload, wanted.template.payload);
 }
 
-/// For example, a replayed billing run must know which day it is for, and must block the next run from overlapping it.
+/// A replay keeps its scheduled time and counts for the overlap policy. For example, a replayed billing run must know
+/// which day it is for, and must block the next run.
 #[test]
 fn a_replay_stands_for_the_occurrence_and_counts_as_open() {
     let mut world = StateFixture::new();

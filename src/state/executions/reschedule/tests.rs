@@ -104,7 +104,7 @@ fn a_leased_execution_cannot_be_postponed() {
     );
 }
 
-/// Postponing a ready execution lets the next parked execution of its concurrency key become ready.
+/// Postponing a ready execution lets the next execution that waits for its concurrency key become ready.
 #[test]
 fn postponing_an_execution_promotes_the_next_of_its_key() {
     let mut world = StateFixture::new();

@@ -1,4 +1,4 @@
-//! Tests the overlap policies that buffer occurrences.
+//! Tests the overlap policies that make a new run wait for an earlier one.
 
 use super::*;
 use crate::testkit::{StateFixture, a_put, complete, fail, minute, plan, renew};

@@ -16,7 +16,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::history::{AuditRecord, DeletedTenant};
 use punctual_store::{Family, keys, value};
 
-/// Length in bytes of the bucket number that starts a page position.
+/// Length in bytes of the time bucket number at the start of a pagination position.
 const BUCKET_LEN: usize = 4;
 
 /// The tenants and time range of an audit log query.
@@ -156,7 +156,7 @@ fn place(bucket: u32, before: &[u8]) -> Vec<u8> {
     [&bucket.to_be_bytes(), before].concat()
 }
 
-/// Extracts the log index from an audit record's key suffix, which holds the log index and the slot.
+/// Extracts the log index from an audit record's key suffix, which holds the log index and a sequence number.
 fn log_index_in_key(end: &[u8]) -> Result<u64, Fault> {
     let token = end.first_chunk().copied().map(u64::from_be_bytes);
     token.ok_or_else(|| Fault::corrupt("the key of an audit record cannot be decoded"))

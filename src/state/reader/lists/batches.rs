@@ -36,7 +36,8 @@ impl ListReader {
         )
     }
 
-    /// A batch's members after `after`, in the order in which they were added; hosts by name.
+    /// Lists a batch's members from page position `after`, in the order in which they were added. The members of a run
+    /// on every host are sorted by host name.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].

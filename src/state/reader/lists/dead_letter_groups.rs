@@ -1,4 +1,4 @@
-//! Lists a tenant's dead letter groups, summed over all retained history buckets.
+//! Lists a tenant's dead letter counts, grouped by error and summed over the whole retained history.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

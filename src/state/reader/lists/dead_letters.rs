@@ -1,4 +1,4 @@
-//! Finds the dead letters that need maintenance: those over their queue's limit, and those without a group.
+//! Finds the dead letters that need maintenance: those over their queue's limit, and those not yet grouped by error.
 //!
 //! Invariant: a dead letter is reported as over the limit only after `max` newer ones of its tenant and queue were
 //! read.
@@ -46,11 +46,11 @@ impl ExcessDeadLetters {
     }
 }
 
-/// The dead letters without a group that were found in one part of the history.
+/// The dead letters that are not yet grouped by error, as found in one part of the history.
 #[derive(Debug, Default)]
 pub struct UngroupedDeadLetters {
     pub items: Vec<DeadLetterRef>,
-    /// The key at which the search continues; `None`: it reached the end.
+    /// The key at which the search continues, or `None` if it reached the end of the history.
     pub next: Option<Vec<u8>>,
     /// Whether the scanned part of the history has any finished execution.
     pub has_history: bool,
@@ -73,7 +73,8 @@ fn lacks_group(done: &FinalExecution) -> bool {
 }
 
 impl ListReader {
-    /// Finds the dead letters beyond the newest `limits[queue]` of each tenant.
+    /// Finds the dead letters that exceed their queue's limit. Each tenant keeps its newest `limits[queue]` dead
+    /// letters in each queue.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -110,8 +111,8 @@ impl ListReader {
         Ok(found)
     }
 
-    /// Sums the dead letter groups, with two seeks per tenant and bucket. The overflow group has no queue, so it counts
-    /// towards every queue with a limit.
+    /// Counts dead letters by summing the counters of their error groups, with two seeks per tenant and time bucket.
+    /// The catch-all group for excess errors has no queue, so it counts towards every queue with a limit.
     fn count_dead_letters(
         &self,
         limits: &BTreeMap<QueueNo, u64>,
@@ -168,7 +169,8 @@ impl ListReader {
         outcome.map(drop)
     }
 
-    /// Scans a limited number of history rows, starting at key `from`, for dead letters without a group.
+    /// Scans a limited number of history rows, starting at key `from`, for dead letters that are not yet grouped by
+    /// error.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
@@ -209,8 +211,8 @@ impl ListReader {
         fault.map_or(Ok(found), Err)
     }
 
-    /// Whether every dead letter of a tenant is known to be in a group. Until the leader has grouped the old ones, this
-    /// reads one page of the tenant's history and returns false if that does not settle it.
+    /// Whether all of a tenant's dead letters are known to be grouped by error. Until the leader has grouped those from
+    /// older versions, this reads one page of the tenant's history, and returns `false` if that is inconclusive.
     ///
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].

@@ -1,4 +1,4 @@
-//! Merges the history's buckets into one list, ordered by key suffix.
+//! Merges the history's time buckets into one list, ordered by the part of each key that follows the bucket's prefix.
 
 use std::collections::VecDeque;
 

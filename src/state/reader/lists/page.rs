@@ -73,7 +73,8 @@ impl PageLimits {
         self.items == 0 || self.bytes == 0
     }
 
-    /// Returns the counted size of an item of `stored` bytes. An unwanted payload is dropped and not counted.
+    /// Returns how many bytes an item of `stored` bytes counts towards the page's limit. If payloads were not
+    /// requested, clears `payload` and does not count it.
     pub(super) fn weigh(&self, payload: &mut Vec<u8>, stored: usize) -> usize {
         match self.payloads {
             true => stored,
@@ -93,7 +94,8 @@ impl PageLimits {
 /// An item's size in bytes, and the item.
 pub(super) type SizedItem<T> = (usize, T);
 
-/// Pairs an execution with its counted size, given that its row has `stored` bytes.
+/// Pairs an execution with the number of bytes that it counts towards the page's limit. `stored` is the size of its
+/// row.
 pub(super) fn with_size(
     mut found: StoredExecution,
     stored: usize,

@@ -1,5 +1,5 @@
 //! Searches executions with filters that narrow the scan. An id prefix selects a key range, a finish time or dead
-//! letter group selects buckets, and a label can use its index.
+//! letter group selects time buckets of the history, and a label can use its index.
 
 use super::labels::LabelSearch;
 use super::page::{PageBuilder, with_size};
@@ -14,15 +14,15 @@ use punctual_store::{Family, keys, value};
 pub struct ExecutionSearch {
     /// Required prefix of the execution id. Page positions are ids without this prefix.
     pub prefix: String,
-    /// Text in lower case that the id, the kind or the schedule's name contains, ignoring case.
+    /// A lowercase substring to find in the execution's id, kind or schedule name, ignoring case.
     pub contains: Option<String>,
     /// Earliest finish time, inclusive.
     pub finished_from: Option<Timestamp>,
     /// Latest finish time, exclusive.
     pub finished_to: Option<Timestamp>,
-    /// Restricts the search to the buckets that contain this dead letter group.
+    /// Searches only the time buckets of the history that contain dead letters of this error group.
     pub group: Option<u64>,
-    /// The name and value of a label whose index is ready. Only executions with it are read.
+    /// The name and value of a label whose index is fully built. Only executions with this label are read.
     pub indexed_label: Option<(String, String)>,
 }
 
@@ -33,7 +33,7 @@ impl ExecutionSearch {
         self.finished_from.is_none() && self.finished_to.is_none()
     }
 
-    /// Whether the id, the names and the finish time match.
+    /// Whether an execution passes the search's id prefix, substring and finish time filters.
     #[must_use]
     pub fn matches(&self, found: &StoredExecution) -> bool {
         let in_time = match found {

@@ -86,7 +86,7 @@ impl BatchAndChainRows {
     }
 }
 
-/// Returns the due entry for the next step of every batch and join.
+/// Returns the timer of every batch, and of every row that tracks a chained run's parents.
 pub(super) fn due(model: &Model) -> impl Iterator<Item = DueEntry> {
     let batches = model.batches.iter();
     let batches = batches.map(|(name, group)| (name, group.row.due_key, DueKind::Batch));

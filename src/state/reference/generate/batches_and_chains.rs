@@ -86,7 +86,7 @@ fn command(model: &Model, dice: &mut TestRng) -> Command {
     if let Some(step) = tenants::step(model, dice) {
         return step;
     }
-    // The newest tenant, which can be deleted.
+    // Use the newest tenant, because unlike `default` it can be deleted.
     let (no, row) = model.tenants.iter().next_back().expect("default");
     let tenant = (*no, &row.id);
     let own = |name: &&(u32, String)| name.0 == *no;
@@ -121,7 +121,7 @@ fn worker() -> WorkerId {
 fn grants(model: &Model, dice: &mut TestRng) -> Command {
     let rows = model.open.values().filter(|open| open.lease.is_none());
     let rows = rows.map(|open| &open.row);
-    // The host h3 is mostly absent.
+    // Simulate an unreliable host: `h3` rarely claims its jobs.
     let taken = rows.filter(|row| {
         row.state == ExecutionState::Ready && (row.host() != Some("h3") || dice.once_in(12))
     });
@@ -221,8 +221,8 @@ fn put(model: &Model, (no, tenant): (u32, &TenantId), dice: &mut TestRng) -> Com
     .into()
 }
 
-/// Plans the next minute. All timed schedules share their scheduled times, so that a child can match runs of several
-/// parents.
+/// Plans an occurrence one minute after `cursor`. All time-based schedules use the same times, so that a chained
+/// schedule can match the runs of several parents.
 fn plan(cursor: Timestamp) -> Plan {
     let at = cursor.plus(MINUTE);
     let next = Some(Next {
@@ -232,7 +232,7 @@ fn plan(cursor: Timestamp) -> Plan {
     Plan { cursor, next }
 }
 
-/// Runs or skips the next time of a timed schedule, or triggers it.
+/// Generates a command that runs or skips a time-based schedule's next occurrence, or triggers it manually.
 fn start(model: &Model, dice: &mut TestRng) -> Option<Command> {
     let timed = model.schedules.values();
     let timed: Vec<_> = timed

@@ -17,7 +17,7 @@ fn channel(dice: &mut TestRng) -> ChannelId {
     ChannelId::new(dice.word(&["ops", "pager"])).expect("a name")
 }
 
-/// Adds channels and the events of feature level 3.
+/// Adds random channels to `notify`, along with the `recovered` event and sometimes a long-running job event.
 pub(super) fn extend(mut notify: Notify, dice: &mut TestRng) -> Notify {
     notify.on.insert(NoticeEvent::Recovered);
     notify.running_longer_than = dice.maybe(|dice| Millis(*dice.pick(&[500, 2_000])));

@@ -7,7 +7,7 @@ use punctual_model::command::admin::CorrectClock;
 use punctual_model::command::schedules::{Plan, RetimeSchedule};
 use punctual_model::schedule::Planned;
 
-/// Sometimes generates a clock correction, or a command that retimes a schedule.
+/// Sometimes generates a clock correction, or a command that adjusts a schedule to one.
 pub(super) fn command(model: &Model, dice: &mut TestRng) -> Option<Command> {
     if dice.once_in(30) {
         let offset = *dice.pick(&[0, 90_000, -90_000]);

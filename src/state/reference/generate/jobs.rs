@@ -95,7 +95,7 @@ pub(super) fn notify(dice: &mut TestRng) -> Notify {
     }
 }
 
-/// The tenant and id of an execution that is open, or final, or unknown.
+/// Picks the tenant and id of a random execution, which may be unfinished, finished or nonexistent.
 fn target(model: &Model, dice: &mut TestRng) -> (TenantId, ExecutionId) {
     let open: Vec<&OpenExecution> = model.open.values().collect();
     if !open.is_empty() && !dice.once_in(5) {

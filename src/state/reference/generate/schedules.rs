@@ -126,7 +126,8 @@ fn seen(known: Option<&ModelSchedule>, dice: &mut TestRng) -> Option<Seen> {
     seen
 }
 
-/// Generates a plan that continues from `cursor`, or occasionally an invalid one that goes backwards.
+/// Generates a schedule's next occurrence after `cursor`, the time handled so far. Occasionally it moves `cursor`
+/// backwards, which is invalid.
 fn plan(cursor: Timestamp, dice: &mut TestRng) -> Plan {
     let cursor = if dice.once_in(25) {
         cursor.minus(Millis(1))

@@ -18,7 +18,8 @@ use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::{Outcome, Quota, Refusal};
 use punctual_model::control::PlanStatus;
 
-/// Newest first, so that the first line of each name is its latest released shape.
+/// The files with the released type definitions. The newest comes first, so the first line for each type is its latest
+/// released definition.
 const RELEASED_SHAPES: [&str; 2] = ["shapes3.txt", "shapes.txt"];
 const SHAPES: &str = "shapes4.txt";
 /// Number of random samples needed to see every variant of a type. Outcomes are nested more deeply, and need more.
@@ -51,13 +52,13 @@ fn kept(name: &str) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
-/// Whether a word of a shape is marked with a level that no release has.
+/// Whether a field or variant in a type definition is tagged `@N` with a feature level that has not been released.
 fn is_unreleased(word: &str) -> bool {
     let level = word.rsplit_once('@').and_then(|(_, n)| n.parse().ok());
     level.is_some_and(|level: u16| level > RELEASED_LEVEL)
 }
 
-/// The shapes that differ from the released ones. Fails unless they only grew.
+/// Returns the type definitions that differ from the released ones. Panics unless all differences are additions.
 fn grown() -> Vec<String> {
     let (released, mut now) = (RELEASED_SHAPES.map(kept).concat(), present());
     assert_eq!(broken(&released, &now), Vec::<String>::new());
@@ -65,7 +66,7 @@ fn grown() -> Vec<String> {
     now
 }
 
-/// Lists the incompatible differences between the old shapes `then` and the current shapes `now`.
+/// Lists the incompatible differences between the old type definitions `then` and the current ones `now`.
 fn broken(then: &[String], now: &[String]) -> Vec<String> {
     let name = |line: &str| line.split(['@', ' ']).next().map(str::to_owned);
     let line_of = |lines: &[String], wanted: &str| {

@@ -82,7 +82,7 @@ fn claim(worker: &WorkerId, wait: Millis, reports: Vec<ReportItem>) -> Claim {
     }
 }
 
-/// The schedules, children before parents, so that every child follows every run of its parents.
+/// The workload's schedules. Chained ones are created before those that they run after, so that they miss no run.
 fn schedules() -> Vec<(&'static str, ScheduleSpec)> {
     let children = CHAIN.iter().map(|(id, parents, run_if)| {
         let schedules = parents.iter().map(|id| name(ScheduleId::new(id))).collect();
@@ -101,13 +101,14 @@ fn schedules() -> Vec<(&'static str, ScheduleSpec)> {
     children.chain(timed).collect()
 }
 
-/// Whether nothing is open, and no batch or chain has a step left.
+/// Whether all executions and batches have ended, and no chained run is still waiting.
 fn is_settled(replica: &Replica) -> bool {
     let usage = replica.memory().usage.get(&TenantNo::DEFAULT).copied();
     let is_decided = |id: &str| {
         let id = name(ScheduleId::new(id));
         let joins = replica.read().joins(TenantNo::DEFAULT, &id, 1_000);
-        // A join row (a chained run's parent states) is due in weeks if only kept for a replay, else within an hour.
+        // A chained run that still waits for its parents has a timer within an hour. One that is only kept in case of a
+        // replay has a timer weeks away.
         let soon = replica.read().now().plus(Millis::days(1));
         joins.is_ok_and(|all| {
             all.iter()
@@ -129,7 +130,8 @@ impl Client {
         }
     }
 
-    /// Registers the dead host, waits until the other hosts have registered, and then creates the schedules.
+    /// Registers a host that will never claim a job again, waits until the other hosts have registered, and then
+    /// creates the schedules.
     async fn put_schedules(mut self) {
         let dead = name(WorkerId::new(DEAD_HOST));
         loop {
@@ -163,7 +165,7 @@ impl Client {
                 let replay = ReplayExecution {
                     tenant: TenantId::default_tenant(),
                     id,
-                    // A second replay must not run a child again.
+                    // Sometimes replay a run a second time, which must not rerun the schedules chained after it.
                     force: self.rng.random_ratio(1, 20),
                     traceparent: None,
                 };
@@ -191,7 +193,8 @@ impl Client {
             .collect()
     }
 
-    /// Creates and fills batches. Most are sealed, some are cancelled, the rest expire, and earlier ones are retried.
+    /// Creates batches and adds jobs to them. Most are then sealed (closed to new jobs from clients), some are
+    /// cancelled, and the rest expire. Earlier batches are also retried.
     async fn run_batches(mut self) {
         let mut created: Vec<BatchId> = Vec::new();
         while !self.world.is_chaos_over()
@@ -254,7 +257,7 @@ impl Client {
         self.send(steer.into()).await;
     }
 
-    /// Adds `count` members, and records those that are acknowledged.
+    /// Adds `count` jobs to `batch`, and records those that are acknowledged.
     async fn add(&mut self, batch: &BatchId, by: Option<&ExecutionId>, count: usize) {
         let Some((leader, _)) = self.leader() else {
             return;
