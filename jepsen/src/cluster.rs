@@ -18,7 +18,7 @@ use crate::http::Api;
 use crate::peer_proxies::PeerProxies;
 use crate::port::Port;
 use crate::process::NodeProcess;
-use crate::procfs::{self, Usage};
+use crate::procfs::{self, ProcessUsage};
 use crate::wait;
 
 /// The binary under test: `PUNCTUAL_BIN`, else the release build of this workspace.
@@ -308,8 +308,8 @@ impl Cluster {
 
     /// The total CPU time and memory of all running nodes.
     #[must_use]
-    pub fn usage(&self) -> Usage {
-        let mut total = Usage::default();
+    pub fn usage(&self) -> ProcessUsage {
+        let mut total = ProcessUsage::default();
         for i in 0..self.nodes.len() {
             if let Some(pid) = self.pid(i) {
                 let one = procfs::usage(pid);

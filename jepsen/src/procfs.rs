@@ -4,7 +4,7 @@ use std::fs;
 
 /// CPU time and memory of a process.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Usage {
+pub struct ProcessUsage {
     /// User and system time since its start, in milliseconds.
     pub cpu_ms: u64,
     /// Resident memory in bytes.
@@ -13,8 +13,8 @@ pub struct Usage {
 
 /// Reads the usage of process `pid`. Returns zeros if it has exited.
 #[must_use]
-pub fn usage(pid: u32) -> Usage {
-    Usage {
+pub fn usage(pid: u32) -> ProcessUsage {
+    ProcessUsage {
         cpu_ms: cpu_ms(pid).unwrap_or(0),
         rss_bytes: status_bytes(pid, "VmRSS:").unwrap_or(0),
     }

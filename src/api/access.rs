@@ -1,6 +1,6 @@
 //! Authenticates requests and checks their permissions.
 //!
-//! [`Api::rights_of`] turns a bearer token into [`Rights`]. `dispatch` checks those against the route's requirements
+//! [`Api::rights_of`] turns a bearer token into [`CallerPermissions`]. `dispatch` checks those against the route's requirements
 //! ([`authorize`]), and against the execution or schedule in the path (`check_path_object`). Handlers only check the
 //! objects named in a request body, and filter lists to the items that the caller can access.
 //!
@@ -14,7 +14,7 @@ pub mod first_token;
 pub mod recorder;
 pub mod token_scope;
 
-pub use first_token::{FirstToken, new_secret};
+pub use first_token::{BootstrapToken, new_secret};
 pub use recorder::{AccessRecorder, PATH as NOTES_PATH};
 
 use std::fmt;
@@ -137,7 +137,7 @@ fn constant_time_eq(a: &SecretHash, b: &SecretHash) -> bool {
 
 /// The permission that an endpoint requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Right {
+pub enum Permission {
     /// No token is needed: health checks and public information.
     Open,
     /// Any valid token is enough.
@@ -156,7 +156,7 @@ pub enum Right {
     Administer,
 }
 
-impl Right {
+impl Permission {
     /// The roles that have this right. Empty if no role is needed. Error messages and the OpenAPI document list them.
     #[must_use]
     pub const fn roles(self) -> &'static [Role] {
@@ -175,7 +175,7 @@ impl Right {
 
 /// A caller's identity and permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rights {
+pub struct CallerPermissions {
     /// The caller's name in the audit log.
     pub actor: Actor,
     /// The caller's token. `None` means that no token was required, and everything is allowed.
@@ -185,7 +185,7 @@ pub struct Rights {
     pub share: Option<Arc<str>>,
 }
 
-impl Rights {
+impl CallerPermissions {
     /// Whether the token was granted access to specific collections (named sets of manifests).
     pub(crate) fn has_grants(&self) -> bool {
         self.token
@@ -205,7 +205,7 @@ impl Rights {
 
     /// Whether one of the caller's roles has `right`.
     #[must_use]
-    pub fn may(&self, right: Right) -> bool {
+    pub fn may(&self, right: Permission) -> bool {
         let roles = right.roles();
         let has = |token: &Arc<Token>| token.spec.roles.iter().any(|role| roles.contains(role));
         roles.is_empty() || self.token.as_ref().is_none_or(has)
@@ -304,7 +304,7 @@ pub fn covers(wanted: &str, name: &str) -> bool {
 ///
 /// # Errors
 /// `tenant_not_found`, `queue_not_found`, `forbidden`.
-pub fn authorize(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
+pub fn authorize(rights: &CallerPermissions, route: &Route, call: &Call) -> Result<(), Error> {
     if call
         .path
         .get("tenant")
@@ -329,7 +329,7 @@ pub fn authorize(rights: &Rights, route: &Route, call: &Call) -> Result<(), Erro
         return Err(Error::new(Code::Forbidden, detail));
     }
     if route.is_cluster_wide()
-        && right > Right::AnyToken
+        && right > Permission::AnyToken
         && !rights.is_unscoped()
         && !(route.takes_grants && rights.has_grants())
     {
@@ -363,7 +363,7 @@ fn no_token() -> Error {
 impl Api {
     /// Looks up a token's rights. This is the only place where a bearer token becomes rights. Returns `None` if the
     /// token is unknown or has expired.
-    pub fn rights_of(&self, hash: &SecretHash) -> Option<Rights> {
+    pub fn rights_of(&self, hash: &SecretHash) -> Option<CallerPermissions> {
         let now = self.leader.now();
         let memory = self.replica.memory();
         let token = memory.token_by_hash_prefix(hash)?;
@@ -378,10 +378,12 @@ impl Api {
                 .get(id)
                 .is_some_and(|row| row.is_valid_at(now))
         };
-        (is_meant && token.is_valid_at(now) && parent.is_none_or(has_parent)).then(|| Rights {
-            actor: actor_of(token),
-            share: share_of(&memory, token),
-            token: Some(Arc::new(token.clone())),
+        (is_meant && token.is_valid_at(now) && parent.is_none_or(has_parent)).then(|| {
+            CallerPermissions {
+                actor: actor_of(token),
+                share: share_of(&memory, token),
+                token: Some(Arc::new(token.clone())),
+            }
         })
     }
 
@@ -408,7 +410,7 @@ impl Api {
         route: Option<&Route>,
         header: Option<&str>,
     ) -> Result<Credential, Error> {
-        let is_guarded = |route: &&Route| route.right() != Right::Open;
+        let is_guarded = |route: &&Route| route.right() != Permission::Open;
         let guarded = route.filter(is_guarded);
         let found = match header {
             Some(_) if self.config.login == AuthMode::Off => {
@@ -435,16 +437,18 @@ impl Api {
         call: &mut Call,
         origin: RequestOrigin,
     ) -> Result<(), Error> {
-        if self.config.login == AuthMode::Off || route.right() == Right::Open {
+        if self.config.login == AuthMode::Off || route.right() == Permission::Open {
             return Ok(());
         }
         let is_trusting = self.config.login == AuthMode::Optional;
         let rights = match call.request.credential {
             Credential::None if is_trusting => {
                 call.request.credential = Credential::Vouched;
-                Ok(Rights::everything())
+                Ok(CallerPermissions::everything())
             }
-            Credential::Vouched if origin != RequestOrigin::Client => Ok(Rights::everything()),
+            Credential::Vouched if origin != RequestOrigin::Client => {
+                Ok(CallerPermissions::everything())
+            }
             Credential::None | Credential::Vouched => Err(no_token()),
             Credential::Token(hash) => self.look_up(&hash).await,
         };
@@ -477,7 +481,7 @@ impl Api {
     }
 
     /// Looks up a token's rights. A follower catches up with the leader before it rejects a token, which may be new.
-    async fn look_up(&self, hash: &SecretHash) -> Result<Rights, Error> {
+    async fn look_up(&self, hash: &SecretHash) -> Result<CallerPermissions, Error> {
         if let Some(rights) = self.rights_of(hash) {
             return Ok(rights);
         }
@@ -521,7 +525,7 @@ impl Api {
 
 /// Checks that the caller may define a notification channel. Notifications quote job logs, so the token must be allowed
 /// to read those.
-pub fn may_define_channel(rights: &Rights) -> Result<(), Error> {
+pub fn may_define_channel(rights: &CallerPermissions) -> Result<(), Error> {
     let detail = "a channel receives the errors and logs of jobs, so defining one needs a token that may see payloads";
     match rights.sees_payloads() {
         true => Ok(()),

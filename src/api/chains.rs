@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::Api;
-use crate::access::Rights;
+use crate::access::CallerPermissions;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
 use punctual_base::limits::CHAIN_REACH;
@@ -25,7 +25,7 @@ const TIMES_COMPARED: usize = 400;
 /// Reads a schedule. Returns `None` if it does not exist, or if the caller cannot access its queue.
 pub fn visible(
     reader: &StateReader<'_>,
-    rights: &Rights,
+    rights: &CallerPermissions,
     tenant: TenantNo,
     id: &ScheduleId,
 ) -> Result<Option<(Schedule, ScheduleStatus)>, Fault> {
@@ -37,7 +37,7 @@ pub fn visible(
 /// the caller cannot access counts as missing, because its results would go to the caller's workers.
 pub(crate) fn check_parents(
     reader: &StateReader<'_>,
-    rights: &Rights,
+    rights: &CallerPermissions,
     tenant: TenantNo,
     rule: &RuleSpec,
     former: Option<&RuleSpec>,
@@ -67,7 +67,7 @@ pub(crate) fn check_parents(
 /// that schedule's failures.
 fn check_ancestors(
     reader: &StateReader<'_>,
-    rights: &Rights,
+    rights: &CallerPermissions,
     tenant: TenantNo,
     rule: &RuleSpec,
 ) -> Result<(), Error> {
@@ -104,7 +104,7 @@ pub fn note_missing(issues: &mut ValidationErrors, index: usize, parent: &str) {
 /// the token cannot access the schedule. Must not be called with the state lock held.
 pub fn times_of(
     api: &Api,
-    rights: &Rights,
+    rights: &CallerPermissions,
     tenant: &TenantId,
     id: &ScheduleId,
 ) -> Option<CompiledRule> {

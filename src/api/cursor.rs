@@ -212,7 +212,7 @@ mod tests {
             path: BTreeMap::new(),
             query: parse_query(query).unwrap(),
             actor: Actor::Anonymous,
-            rights: std::sync::Arc::new(crate::access::Rights::everything()),
+            rights: std::sync::Arc::new(crate::access::CallerPermissions::everything()),
             dry_run: None,
         }
     }

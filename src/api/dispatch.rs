@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Api;
-use crate::access::Rights;
+use crate::access::CallerPermissions;
 use crate::access::token_scope::check_path_object;
 use crate::forward::{self, with_leader_id};
 use crate::offload::{Caller, is_expensive};
@@ -25,7 +25,7 @@ use punctual_base::time::Millis;
 use punctual_base::time::corrections::Corrections;
 use punctual_leader::clock::age;
 use punctual_model::command::Actor;
-use punctual_raft::BarrierError;
+use punctual_raft::ReadBarrierError;
 use punctual_validate::problem::{Code, Error};
 use punctual_validate::query::parse_query;
 
@@ -55,12 +55,12 @@ enum Consistency {
 
 /// How up to date the state must be to serve a read.
 #[derive(Clone, Copy, Debug)]
-struct Freshness {
+struct ReadFreshness {
     consistency: Consistency,
     min_index: Option<u64>,
 }
 
-impl Freshness {
+impl ReadFreshness {
     /// Reads the parameters `consistency` and `min_index`. Routes without them get the defaults.
     fn of(route: &Route, call: &Call) -> Result<Self, Error> {
         let consistency = match call.param("consistency")? {
@@ -204,7 +204,7 @@ impl Api {
             path,
             query,
             actor: Actor::Anonymous,
-            rights: Arc::new(Rights::everything()),
+            rights: Arc::new(CallerPermissions::everything()),
             dry_run: None,
         };
         Ok((route, call))
@@ -216,7 +216,7 @@ impl Api {
         call: Call,
         origin: RequestOrigin,
     ) -> Result<Reply, Error> {
-        let fresh = Freshness::of(route, &call)?;
+        let fresh = ReadFreshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
         // Large branches are boxed: every request's future is as large as the largest branch, and is copied several
         // times.
@@ -297,7 +297,7 @@ impl Api {
         self: &Arc<Self>,
         route: &Route,
         call: Call,
-        fresh: Freshness,
+        fresh: ReadFreshness,
     ) -> Result<Reply, Error> {
         if let Some(index) = fresh.min_index {
             self.wait_for_index(index).await?;
@@ -347,7 +347,7 @@ impl Api {
                     return Ok(());
                 }
                 if !status.running {
-                    return Err(BarrierError::Stopped.into());
+                    return Err(ReadBarrierError::Stopped.into());
                 }
                 self.consensus.changed(status.revision).await;
             }

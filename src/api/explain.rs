@@ -19,7 +19,7 @@ pub use queue::explain_queue;
 pub use schedule::explain_schedule;
 
 use crate::Api;
-use crate::access::Rights;
+use crate::access::CallerPermissions;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Timestamp, duration};
 use punctual_leader::KnownWorker;
@@ -42,11 +42,11 @@ struct Explainer<'a> {
     workers: Vec<KnownWorker>,
     /// General remarks to add to the explanation, besides its list of conditions.
     notes: Vec<String>,
-    rights: &'a Rights,
+    rights: &'a CallerPermissions,
 }
 
 impl<'a> Explainer<'a> {
-    fn of(api: &'a Api, rights: &'a Rights) -> Self {
+    fn of(api: &'a Api, rights: &'a CallerPermissions) -> Self {
         // Query the leader before taking the state lock, because the leader takes that lock too.
         let (workers, now, clock) = (api.leader.workers(), api.leader.now(), api.leader.clock());
         let doubt = "no other node confirms the leader's clock, so times of day may be wrong; `punctual cluster status` shows by how much";

@@ -33,13 +33,13 @@ use punctual_wire::limits;
 
 /// The idempotency keys of the requests that this node is handling.
 #[derive(Clone, Debug, Default)]
-pub struct KeysInProgress(Arc<Mutex<BTreeSet<[u8; 16]>>>);
+pub struct ActiveIdempotencyKeys(Arc<Mutex<BTreeSet<[u8; 16]>>>);
 
 /// Marks a request's idempotency key as in progress until dropped.
 #[derive(Debug)]
 pub struct IdempotencyGuard {
     key: Option<Idempotency>,
-    in_progress: KeysInProgress,
+    in_progress: ActiveIdempotencyKeys,
 }
 
 impl IdempotencyGuard {
@@ -201,12 +201,12 @@ pub fn keys_of_items(
 ) -> Result<Vec<Option<Idempotency>>, Error> {
     /// The raw JSON of the items, so that each gets the same content hash as if it were submitted alone.
     #[derive(Deserialize)]
-    struct RawTextFields<'a> {
+    struct RawBatchItems<'a> {
         #[serde(borrow)]
         items: Vec<&'a RawValue>,
     }
     let request = &call.request;
-    let items = serde_json::from_slice::<RawTextFields<'_>>(&request.body)
+    let items = serde_json::from_slice::<RawBatchItems<'_>>(&request.body)
         .map_err(|error| Error::new(Code::MalformedJson, error.to_string()))?
         .items;
     let mut issues = ValidationErrors::default();

@@ -45,8 +45,8 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::access::{AuthMode, Credential, Rights};
-use crate::idempotency::KeysInProgress;
+use crate::access::{AuthMode, CallerPermissions, Credential};
+use crate::idempotency::ActiveIdempotencyKeys;
 use crate::locks::ObjectLocks;
 use crate::metrics::Metrics;
 use crate::pages::WebPages;
@@ -113,13 +113,13 @@ pub struct Api {
     pub routes: Routes,
     pub document: OnceLock<Bytes>,
     pub metrics: Metrics,
-    keys_in_progress: KeysInProgress,
+    keys_in_progress: ActiveIdempotencyKeys,
     pub locks: ObjectLocks,
     pub logs: logs::JobLogLimits,
     pub access: access::AccessRecorder,
     /// Limits the number of concurrent backup downloads.
     pub backups: Arc<Semaphore>,
-    pub shares: tenant_shares::TenantShares,
+    pub shares: tenant_shares::TenantRequestLimits,
     /// Limits the number of threads that run expensive requests.
     threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn WebPages>>,
@@ -145,12 +145,12 @@ impl Api {
             compiler: RuleCompiler::default(),
             free_bytes: parts.free_bytes,
             certificate_expiry: parts.certificate_expiry,
-            shares: tenant_shares::TenantShares::new(parts.config.waiting_max),
+            shares: tenant_shares::TenantRequestLimits::new(parts.config.waiting_max),
             config: parts.config,
             metrics: Metrics::new(&routes),
             routes,
             document: OnceLock::new(),
-            keys_in_progress: KeysInProgress::default(),
+            keys_in_progress: ActiveIdempotencyKeys::default(),
             locks: ObjectLocks::default(),
             logs: logs::JobLogLimits::default(),
             access: access::AccessRecorder::default(),
@@ -225,11 +225,11 @@ impl Api {
         Some(format!("{permissions:?}"))
     }
 
-    fn rights_by(&self, credential: Credential) -> Option<Rights> {
+    fn rights_by(&self, credential: Credential) -> Option<CallerPermissions> {
         match credential {
             Credential::Token(hash) => self.rights_of(&hash),
             _ if self.config.login == AuthMode::Required => None,
-            _ => Some(Rights::everything()),
+            _ => Some(CallerPermissions::everything()),
         }
     }
 

@@ -14,7 +14,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Api;
-use crate::access::Right;
+use crate::access::Permission;
 use crate::request::Call;
 use crate::routes::Route;
 use punctual_base::rt::blocking;
@@ -57,7 +57,7 @@ impl Caller {
             .concat(),
         };
         // Workers get a separate limit, so that they do not wait behind their tenant's lists and previews.
-        if route.right() == Right::Work {
+        if route.right() == Permission::Work {
             name.push('!');
         }
         Self {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::access::{Credential, Rights};
+use crate::access::{CallerPermissions, Credential};
 use punctual_base::ids::{ExecutionId, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::{Actor, Expect};
@@ -110,7 +110,7 @@ pub struct Call {
     pub query: Vec<(String, String)>,
     /// The caller's name for the audit log.
     pub actor: Actor,
-    pub rights: Arc<Rights>,
+    pub rights: Arc<CallerPermissions>,
     /// The copy of the state that a dry run reads and changes; `None`: it is not a dry run.
     pub dry_run: Option<Arc<DryRunState>>,
 }

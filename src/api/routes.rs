@@ -11,7 +11,7 @@ use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use crate::Api;
-use crate::access::Right;
+use crate::access::Permission;
 use crate::reply::Reply;
 use crate::request::{Call, wait};
 use punctual_base::time::Millis;
@@ -137,8 +137,8 @@ pub struct Route {
     pub tag: &'static str,
     pub summary: &'static str,
     pub access: ServedBy,
-    /// The right that the caller needs. `None` means [`Right::Administer`].
-    pub needs: Option<Right>,
+    /// The right that the caller needs. `None` means [`Permission::Administer`].
+    pub needs: Option<Permission>,
     /// Whether the handler limits itself to the tenants and queues that the caller can access.
     pub scoped: bool,
     /// Whether the route accepts a token that is limited to specific collections (named sets of manifests).
@@ -224,7 +224,7 @@ impl Route {
     #[must_use]
     pub fn reads(mut self) -> Self {
         self.access = ServedBy::Read;
-        self.needs = self.needs.or(Some(Right::Read));
+        self.needs = self.needs.or(Some(Permission::Read));
         self.params.retain(|param| *param != DRY_RUN);
         self.params.extend_from_slice(READ_PARAMS);
         self
@@ -232,7 +232,7 @@ impl Route {
 
     /// Sets the right that the caller needs.
     #[must_use]
-    pub fn needs(mut self, right: Right) -> Self {
+    pub fn needs(mut self, right: Permission) -> Self {
         self.needs = Some(right);
         self
     }
@@ -246,8 +246,8 @@ impl Route {
 
     /// The right that the caller needs.
     #[must_use]
-    pub fn right(&self) -> Right {
-        self.needs.unwrap_or(Right::Administer)
+    pub fn right(&self) -> Permission {
+        self.needs.unwrap_or(Permission::Administer)
     }
 
     /// Whether the route applies to all tenants and queues.
@@ -259,7 +259,7 @@ impl Route {
     /// Whether the route applies to all queues of a tenant, as operator actions on a tenant do.
     #[must_use]
     pub fn is_tenant_wide(&self) -> bool {
-        self.right() == Right::Operate && self.path_names().any(|name| name == "tenant")
+        self.right() == Permission::Operate && self.path_names().any(|name| name == "tenant")
     }
 
     /// Marks the route as a read of data that only the leader has.

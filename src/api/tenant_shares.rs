@@ -196,7 +196,7 @@ impl PerCallerLimit {
 
 /// The limits that apply after a request was authenticated, on the node that handles it.
 #[derive(Debug)]
-pub struct TenantShares {
+pub struct TenantRequestLimits {
     /// Limits concurrent long polls, including those that other nodes forward.
     pub waiting: Arc<CapacityPool>,
     pub consumers: Arc<CapacityPool>,
@@ -208,7 +208,7 @@ pub struct TenantShares {
     pub reports: PerCallerLimit,
 }
 
-impl TenantShares {
+impl TenantRequestLimits {
     pub(crate) fn new(waiting_max: usize) -> Self {
         Self {
             waiting: CapacityPool::new("waiting requests", waiting_max),

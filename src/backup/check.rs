@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_model::cluster::ClusterState;
-use punctual_rocks::{RocksMemory, read_image};
+use punctual_rocks::{RocksResourceLimits, read_image};
 use punctual_state::backup::manifest::{BackupFile, FOLDER, Manifest, NAME};
 use punctual_state::verify::{VerifyReport, verify};
 
@@ -52,7 +52,7 @@ pub fn check(path: &Path) -> Result<VerifyReport, Fault> {
     for listed in &manifest.files {
         read_file(path, listed, |_| Ok(()))?;
     }
-    let memory = RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES);
+    let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
     let image = read_image(&path.join(FOLDER), &memory)?;
     verify(image.as_ref())
 }

@@ -19,16 +19,16 @@
 
 mod backup_directory;
 mod check;
+mod input_directory;
 mod receive;
 mod restore;
 mod scheduled;
-mod source;
 #[cfg(test)]
 mod tests;
 
 pub use backup_directory::{Found, list};
 pub use check::{check, manifest};
+pub use input_directory::Source;
 pub use receive::Incoming;
 pub use restore::{RestoreError, Restored, restore};
 pub use scheduled::on_schedule;
-pub use source::Source;

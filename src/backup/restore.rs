@@ -14,9 +14,9 @@ use punctual_config::ServeConfig;
 use punctual_node::{DataDir, DataDirError, own_address};
 use punctual_raft::sole_member;
 use punctual_rocks::log::RocksLog;
-use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::backup::manifest::Manifest;
-use punctual_state::backup::restore::{NewCluster, RestorePlan, plan_restore};
+use punctual_state::backup::restore::{NewClusterParams, RestorePlan, plan_restore};
 use punctual_state::verify::verify;
 use punctual_store::log::identity::{DirectoryClaimError, NodeIdentity};
 use punctual_store::{StateStore, View};
@@ -77,7 +77,7 @@ pub fn restore(
         return Err(RestoreError::Clock { wall, log_time });
     }
     let data = DataDir::begin_restore(&config.data_dir)?;
-    let memory = RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES);
+    let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
     let store = RocksStore::open(data.path(), &memory)?;
     let mut staging = store.stage()?;
     for listed in &manifest.files {
@@ -89,7 +89,7 @@ pub fn restore(
         return Err(RestoreError::Unsound(report.problem_count));
     }
     store.install(staging)?;
-    let new = NewCluster {
+    let new = NewClusterParams {
         cluster_id: draw.max(1),
         node: config.node_id,
         members: sole_member(config.node_id, own_address(config))?,

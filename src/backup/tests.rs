@@ -15,7 +15,7 @@ use punctual_model::command::{Actor, Command, CommandBatch, Envelope, Expect, co
 use punctual_model::tenant::TenantSpec;
 use punctual_node::{DataDir, DataDirError};
 use punctual_rocks::log::RocksLog;
-use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::backup::archive::ArchiveWriter;
 use punctual_state::backup::manifest::{FOLDER, Manifest, NAME};
 use punctual_state::replica::Replica;
@@ -24,8 +24,8 @@ use punctual_store::log::{LogBody, LogRecord, LogStore, Position};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
-fn memory() -> RocksMemory {
-    RocksMemory::new(1 << 20, 1 << 20)
+fn memory() -> RocksResourceLimits {
+    RocksResourceLimits::new(1 << 20, 1 << 20)
 }
 
 /// The archive of a state with a tenant `acme`, made at `taken_at`.

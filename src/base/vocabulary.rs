@@ -234,7 +234,7 @@ words! {
         DeadLettered: "dead_lettered",
         /// An execution became a dead letter, or expired.
         Failed: "failed",
-        /// Scheduled times were skipped because of an overlap, a misfire or a quota.
+        /// Scheduled times were skipped because of an overlap, a misfire, a quota or a parent schedule.
         Skipped: "skipped",
         /// A schedule has paused itself.
         PausedItself: "paused_itself",

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::local_time::DAY;
 use super::local_time_set::LocalTimeSet;
 use super::zone::{OffsetSpan, Zone};
-use crate::excluded_days::Exclusions;
+use crate::excluded_days::DayExclusions;
 use punctual_base::rule::{DstGap, DstOverlap};
 
 /// Largest forward clock change, in seconds, whose skipped times are caught up. Larger jumps, such as a skipped day,
@@ -68,7 +68,7 @@ pub(crate) struct RawOccurrence {
 
 /// The matching local times that one forward clock change skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RawLostTimes {
+pub(crate) struct RawDstGapTimes {
     /// The instant of the clock change.
     pub(crate) at: i64,
     pub(crate) first: i64,
@@ -78,7 +78,7 @@ pub(crate) struct RawLostTimes {
 
 /// How a rule behaves at clock changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClockPolicy {
+pub(crate) struct DstPolicy {
     pub(crate) wildcard: bool,
     pub(crate) gap: DstGap,
     pub(crate) overlap: DstOverlap,
@@ -89,9 +89,9 @@ pub(crate) struct ClockPolicy {
 pub(crate) struct ZonedRule<'a> {
     pub(crate) labels: LocalTimeSet<'a>,
     pub(crate) zone: &'a Zone,
-    pub(crate) policy: ClockPolicy,
+    pub(crate) policy: DstPolicy,
     /// Days on which nothing fires.
-    pub(crate) excluded: &'a Exclusions,
+    pub(crate) excluded: &'a DayExclusions,
 }
 
 impl ZonedRule<'_> {
@@ -146,7 +146,7 @@ impl ZonedRule<'_> {
 
     /// The local times that clock changes in `from..to` skipped and that get no substitute run. Returns one entry per
     /// change, up to `max`.
-    pub(crate) fn lost(&self, from: i64, to: i64, max: usize) -> Vec<RawLostTimes> {
+    pub(crate) fn lost(&self, from: i64, to: i64, max: usize) -> Vec<RawDstGapTimes> {
         // A wildcard rule that matches every hour keeps its interval in elapsed time, so it loses no runs.
         if from >= to || self.policy.wildcard && self.labels.has_every_hour() {
             return Vec::new();
@@ -263,7 +263,7 @@ impl ZonedRule<'_> {
         n
     }
 
-    fn lost_at(&self, span: &OffsetSpan) -> Option<RawLostTimes> {
+    fn lost_at(&self, span: &OffsetSpan) -> Option<RawDstGapTimes> {
         let (mut low, high) = (span.seen_until, span.local_start());
         let stands_in = self.next_substitute(span, span.start);
         match stands_in {
@@ -274,7 +274,7 @@ impl ZonedRule<'_> {
         }
         let first = self.labels.next(low, self.excluded).filter(|l| *l < high)?;
         let last = self.labels.prev(high - 1, self.excluded)?;
-        Some(RawLostTimes {
+        Some(RawDstGapTimes {
             at: span.start,
             first,
             last,
@@ -283,14 +283,14 @@ impl ZonedRule<'_> {
     }
 
     /// The times lost under the `shift` policy: those whose shifted time coincides with another occurrence.
-    fn lost_by_shift(&self, span: &OffsetSpan) -> Option<RawLostTimes> {
+    fn lost_by_shift(&self, span: &OffsetSpan) -> Option<RawDstGapTimes> {
         let high = span.local_start();
         let moved = span.offset - span.offset_before;
-        let mut lost: Option<RawLostTimes> = None;
+        let mut lost: Option<RawDstGapTimes> = None;
         let mut label = self.labels.next(span.seen_until, self.excluded);
         while let Some(l) = label.filter(|l| *l < high) {
             if self.labels.matches(l + moved, self.excluded) {
-                let so_far = lost.get_or_insert(RawLostTimes {
+                let so_far = lost.get_or_insert(RawDstGapTimes {
                     at: span.start,
                     first: l,
                     last: l,

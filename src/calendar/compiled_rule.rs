@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use super::clock_changes::ClockPolicy;
+use super::clock_changes::DstPolicy;
 use super::cron::matcher::CronMatcher;
 use super::cron::{CronExpr, parse};
 use super::error::{Code, RuleError};
-use super::excluded_days::{CalendarDays, Exclusions, NONE};
+use super::excluded_days::{CalendarDays, DayExclusions, NONE};
 use super::instant;
 use super::interval::Interval;
 use super::iso_repeat::{CalendarRepeat, IsoRepeat};
@@ -36,7 +36,7 @@ pub struct CompiledRule {
     pub(super) from: i64,
     /// No occurrence after this instant, in milliseconds.
     pub(super) until: i64,
-    pub(super) excluded: Exclusions,
+    pub(super) excluded: DayExclusions,
     pub(super) roll: Option<Roll>,
     pub(super) jitter: i64,
     pub(super) seed: HashSeed,
@@ -61,7 +61,7 @@ pub(super) enum RuleKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CronRule {
     pub(super) matcher: CronMatcher,
-    pub(super) policy: ClockPolicy,
+    pub(super) policy: DstPolicy,
     /// The expression's source. It is reparsed for descriptions and warnings, to save memory when many compiled rules
     /// are cached.
     text: Box<str>,
@@ -261,7 +261,7 @@ fn build(
                 .as_ref()
                 .map(|name| zones.zone(name, parse::POINTER));
             let zone = zone.cloned().or(prefixed.transpose().map_err(one)?);
-            let policy = ClockPolicy {
+            let policy = DstPolicy {
                 wildcard: expr.is_wildcard(),
                 gap: spec.dst_gap,
                 overlap: spec.dst_overlap,
@@ -343,8 +343,11 @@ fn check_limits(spec: &RuleSpec) -> Vec<RuleError> {
     errors
 }
 
-fn excluded_days(spec: &RuleSpec, calendars: &CalendarLookup<'_>) -> Result<Exclusions, RuleError> {
-    let mut days = Exclusions::of_dates(&spec.exclude_dates);
+fn excluded_days(
+    spec: &RuleSpec,
+    calendars: &CalendarLookup<'_>,
+) -> Result<DayExclusions, RuleError> {
+    let mut days = DayExclusions::of_dates(&spec.exclude_dates);
     for (i, name) in spec.calendars.iter().enumerate() {
         let Some(dates) = calendars(name) else {
             let shown: String = name

@@ -131,18 +131,18 @@ const fn easter(year: i64) -> i64 {
 
 /// The days on which a rule does not fire.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Exclusions {
+pub(crate) struct DayExclusions {
     /// The rule's own excluded dates in days since 1970, sorted.
     pub(crate) own: Vec<i64>,
     pub(crate) named: Vec<(String, Arc<CalendarDays>)>,
 }
 
-pub(crate) static NONE: Exclusions = Exclusions {
+pub(crate) static NONE: DayExclusions = DayExclusions {
     own: Vec::new(),
     named: Vec::new(),
 };
 
-impl Exclusions {
+impl DayExclusions {
     pub(crate) fn of_dates(dates: &[CivilDate]) -> Self {
         let mut own: Vec<i64> = dates.iter().map(|date| day_of_date(*date)).collect();
         own.sort_unstable();

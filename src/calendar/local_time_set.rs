@@ -5,7 +5,7 @@
 
 use super::cron::matcher::CronMatcher;
 use super::rrule::Rrule;
-use crate::excluded_days::Exclusions;
+use crate::excluded_days::DayExclusions;
 
 /// The set of local times that a cron expression or a recurrence matches.
 #[derive(Clone, Copy)]
@@ -18,7 +18,7 @@ pub(crate) enum LocalTimeSet<'a> {
 
 impl LocalTimeSet<'_> {
     /// The first matching local time at or after `from`.
-    pub(crate) fn next(self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(crate) fn next(self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         match self {
             Self::Cron(labels) => labels.next(from, excluded),
             Self::Rrule(rule) => rule.next(from, excluded),
@@ -26,7 +26,7 @@ impl LocalTimeSet<'_> {
     }
 
     /// The last matching local time at or before `from`.
-    pub(crate) fn prev(self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(crate) fn prev(self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         match self {
             Self::Cron(labels) => labels.prev(from, excluded),
             Self::Rrule(rule) => rule.prev(from, excluded),
@@ -34,13 +34,13 @@ impl LocalTimeSet<'_> {
     }
 
     /// Whether the rule matches a local time.
-    pub(crate) fn matches(self, label: i64, excluded: &Exclusions) -> bool {
+    pub(crate) fn matches(self, label: i64, excluded: &DayExclusions) -> bool {
         self.next(label, excluded) == Some(label)
     }
 
     /// Counts the matching local times in `from..to`. A recurrence is counted one by one, so callers must keep the
     /// range small.
-    pub(crate) fn count(self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
+    pub(crate) fn count(self, from: i64, to: i64, excluded: &DayExclusions) -> u64 {
         match self {
             Self::Cron(labels) => labels.count(from, to, excluded),
             Self::Rrule(rule) => {

@@ -125,7 +125,7 @@ pub fn plan_fire(
 
 /// The old rule's occurrences that are still unhandled when an edit replaces the rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeftoverOccurrences {
+pub struct UnhandledOccurrences {
     /// Scheduled times that will not run, because of an excluded date, a clock change or an ongoing pause.
     pub skipped: Vec<SkipRecord>,
     /// An occurrence whose scheduled time has passed, but which is not yet due because of jitter.
@@ -139,9 +139,9 @@ pub fn leftovers(
     status: &ScheduleStatus,
     former: &CompiledRule,
     now: Timestamp,
-) -> LeftoverOccurrences {
+) -> UnhandledOccurrences {
     if former.after_end().is_some() {
-        return LeftoverOccurrences::default();
+        return UnhandledOccurrences::default();
     }
     let end = now.plus(Millis(1));
     let mut skipped = calendar_skips(former, status.cursor.plus(Millis(1)), end);
@@ -159,7 +159,7 @@ pub fn leftovers(
         ScheduleState::Completed { .. } => {}
     }
     skipped.sort_by_key(|record| record.from);
-    LeftoverOccurrences { skipped, kept }
+    UnhandledOccurrences { skipped, kept }
 }
 
 /// The scheduled times up to `now` that were skipped because of an excluded date or a clock change, but are not yet

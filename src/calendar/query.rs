@@ -6,12 +6,12 @@
 //! 2. Ranges are half-open: they include `from` and exclude `to`.
 //! 3. No query reads a clock, so equal arguments give equal results.
 
-use super::clock_changes::{ClockPolicy, FireReason, RawLostTimes, RawOccurrence, ZonedRule};
+use super::clock_changes::{DstPolicy, FireReason, RawDstGapTimes, RawOccurrence, ZonedRule};
 use super::compiled_rule::{CompiledRule, RuleKind, wall_at};
 use super::local_time::{DAY, END_LOCAL_TIME, WallTime, day_of};
 use super::local_time_set::LocalTimeSet;
 use super::zone::{ResolvedTime, Zone, offset_text};
-use crate::excluded_days::{Exclusions, NONE};
+use crate::excluded_days::{DayExclusions, NONE};
 use punctual_base::rule::{DstGap, DstOverlap};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -22,7 +22,7 @@ const RECORDS_MAX: usize = 1_000;
 
 /// The clock change policy of RFC 5545: a skipped local time uses the offset before the gap, and a repeated one means
 /// its first occurrence.
-const RFC_5545: ClockPolicy = ClockPolicy {
+const RFC_5545: DstPolicy = DstPolicy {
     wildcard: false,
     gap: DstGap::Shift,
     overlap: DstOverlap::First,
@@ -51,7 +51,7 @@ pub struct OccurrenceCount {
 
 /// The matching local times that one clock change skipped, and that get no substitute run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LostLocalTimes {
+pub struct DstGapTimes {
     /// The instant of the clock change.
     pub at: Timestamp,
     /// The first of the rule's local times that the clock change skipped, such as `2026-03-08T02:30:00`.
@@ -93,7 +93,7 @@ impl CompiledRule {
         self.prev_rolled(before, regular).or(regular)
     }
 
-    pub(super) fn prev_in(&self, before: Timestamp, excluded: &Exclusions) -> Option<FireTime> {
+    pub(super) fn prev_in(&self, before: Timestamp, excluded: &DayExclusions) -> Option<FireTime> {
         let before = before.millis().min(self.until.saturating_add(1));
         let fire = match &self.kind {
             RuleKind::At(at) => self
@@ -162,14 +162,14 @@ impl CompiledRule {
     /// The local times that clock changes in `from..to` skipped and that get no substitute run. Returns one entry per
     /// change, up to 1,000. Only cron rules and RFC 5545 recurrences can lose times.
     #[must_use]
-    pub fn lost_between(&self, from: Timestamp, to: Timestamp) -> Vec<LostLocalTimes> {
+    pub fn lost_between(&self, from: Timestamp, to: Timestamp) -> Vec<DstGapTimes> {
         let Some(fires) = self.fires(&self.excluded) else {
             return Vec::new();
         };
         let from = from.millis().max(self.from);
         let to = to.millis().min(self.until.saturating_add(1));
         let lost = fires.lost(ceil_seconds(from), ceil_seconds(to), RECORDS_MAX);
-        let entry = |l: RawLostTimes| LostLocalTimes {
+        let entry = |l: RawDstGapTimes| DstGapTimes {
             at: seconds(l.at),
             local: WallTime(l.first).to_string(),
             local_last: WallTime(l.last).to_string(),
@@ -253,7 +253,7 @@ impl CompiledRule {
         )
     }
 
-    pub(super) fn next_in(&self, after: Timestamp, excluded: &Exclusions) -> Option<FireTime> {
+    pub(super) fn next_in(&self, after: Timestamp, excluded: &DayExclusions) -> Option<FireTime> {
         let from = after.millis().saturating_add(1).max(self.from);
         let found = match &self.kind {
             RuleKind::At(at) => self.plain(*at).filter(|_| *at >= from)?,
@@ -280,7 +280,7 @@ impl CompiledRule {
     }
 
     /// The first occurrence after the excluded dates that begin at `at`.
-    fn next_past(&self, mut at: i64, excluded: &Exclusions) -> Option<FireTime> {
+    fn next_past(&self, mut at: i64, excluded: &DayExclusions) -> Option<FireTime> {
         loop {
             let resume = self.stretch(at).1;
             let found = match &self.kind {
@@ -300,7 +300,7 @@ impl CompiledRule {
         }
     }
 
-    pub(super) fn fires<'a>(&'a self, excluded: &'a Exclusions) -> Option<ZonedRule<'a>> {
+    pub(super) fn fires<'a>(&'a self, excluded: &'a DayExclusions) -> Option<ZonedRule<'a>> {
         let (labels, policy) = match &self.kind {
             RuleKind::Cron(rule) => (LocalTimeSet::Cron(&rule.matcher), rule.policy),
             RuleKind::Rrule(rule) => (LocalTimeSet::Rrule(rule), RFC_5545),
@@ -365,7 +365,7 @@ impl CompiledRule {
         around.map_or((at, at + 1), |(a, b)| (a * 1_000, b * 1_000))
     }
 
-    fn count_in(&self, from: Timestamp, to: Timestamp, cap: u64, excluded: &Exclusions) -> u64 {
+    fn count_in(&self, from: Timestamp, to: Timestamp, cap: u64, excluded: &DayExclusions) -> u64 {
         let low = from.millis().max(self.from);
         let high = to
             .millis()
@@ -405,7 +405,7 @@ impl CompiledRule {
 /// End of the last supported year in UTC, in milliseconds, exclusive.
 const HORIZON_END: i64 = END_LOCAL_TIME * 1_000;
 
-fn excludes(zone: &Zone, excluded: &Exclusions, at: i64) -> bool {
+fn excludes(zone: &Zone, excluded: &DayExclusions, at: i64) -> bool {
     !excluded.is_empty() && excluded.has(day_of(wall_at(zone, at).0))
 }
 

@@ -1,7 +1,7 @@
 //! Lists other schedulers' notations that Punctual recognises but does not support, so that errors can say what to
 //! write instead.
 //!
-//! Invariant: every `rule_unsupported` error corresponds to an entry of [`Notation::ALL`].
+//! Invariant: every `rule_unsupported` error corresponds to an entry of [`UnsupportedNotation::ALL`].
 
 use super::error::{Code, RuleError};
 
@@ -9,9 +9,9 @@ macro_rules! notations {
     ($($(#[$doc:meta])* $name:ident: $what:literal, $instead:literal;)*) => {
         /// A schedule notation that is recognised but not supported.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Notation { $($(#[$doc])* $name,)* }
+        pub enum UnsupportedNotation { $($(#[$doc])* $name,)* }
 
-        impl Notation {
+        impl UnsupportedNotation {
             /// All unsupported notations.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
@@ -53,7 +53,7 @@ notations! {
         "use the rule parts of RFC 5545 itself";
 }
 
-impl Notation {
+impl UnsupportedNotation {
     /// Builds the error for this notation. `pointer` is relative to the rule.
     pub(crate) fn to_error(self, pointer: &str) -> RuleError {
         let detail = format!("{}: {}", self.what(), self.instead());

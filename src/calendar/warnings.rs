@@ -5,7 +5,7 @@
 use super::clock_changes::FireReason;
 use super::compiled_rule::{CompiledRule, CronRule, RuleKind};
 use super::cron::field::{CronField, CronItem};
-use super::cron::{CronExpr, DayRule, render};
+use super::cron::{CronExpr, DayFieldCombination, render};
 use super::interval::Interval;
 use super::local_time::WallTime;
 use punctual_base::rule::Dialect;
@@ -140,7 +140,7 @@ fn days(rule: &CronRule, e: &CronExpr, out: &mut Vec<Warning>) {
         render::field(&e.day_of_week, CronField::DayOfWeek),
     );
     if e.restricts_both_day_fields() && rule.day_match.is_none() {
-        if e.day_rule(None) == DayRule::Either {
+        if e.day_rule(None) == DayFieldCombination::Either {
             let detail = format!(
                 "both day fields are set, so the rule fires on days that match either (day of month {dom}, day of week \
                  {dow}); to fire only on days that match both, set day_match to \"and\""

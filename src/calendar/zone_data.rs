@@ -37,7 +37,7 @@ enum ZoneSource {
 /// Error for an invalid time zone file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("zone {name}: {detail}")]
-pub struct ReleaseError {
+pub struct InvalidZoneFile {
     pub name: String,
     pub detail: String,
 }
@@ -89,7 +89,7 @@ impl ZoneData {
         &self,
         name: &str,
         files: &[(String, Vec<u8>)],
-    ) -> Result<ZoneRelease, ReleaseError> {
+    ) -> Result<ZoneRelease, InvalidZoneFile> {
         let mut all = BTreeMap::new();
         for (name, bytes) in files {
             all.insert(name.to_ascii_lowercase(), (name, table_of(bytes)));
@@ -103,7 +103,7 @@ impl ZoneData {
         }
         let mut zones: BTreeMap<ZoneTable, Vec<String>> = BTreeMap::new();
         for (name, table) in all.into_values() {
-            let table = table.map_err(|e| ReleaseError {
+            let table = table.map_err(|e| InvalidZoneFile {
                 name: name.clone(),
                 detail: e.0,
             })?;

@@ -22,7 +22,7 @@ use super::message::NotificationMessage;
 use super::{TIMEOUT, invalid};
 use punctual_client::worker::Outcome;
 use punctual_client::worker::http::Delivery;
-use punctual_validate::convert::channel::{Encryption, MailServer};
+use punctual_validate::convert::channel::{MailServer, SmtpEncryption};
 use punctual_wire::Channel;
 
 /// Maximum number of log bytes in an email.
@@ -38,7 +38,7 @@ pub(super) async fn send(
     let server = MailServer::parse(channel.url.as_deref().unwrap_or_default());
     let server = server.map_err(|why| invalid(format!("url {why}")))?;
     let login = channel.username.clone().zip(channel.password.clone());
-    if login.is_some() && server.encryption == Encryption::None {
+    if login.is_some() && server.encryption == SmtpEncryption::None {
         return Err(invalid(
             "the password would be sent unencrypted; use smtp:// or smtps:// in the URL".to_owned(),
         ));
@@ -94,13 +94,13 @@ fn compose(
 
 /// The mail server's responses to one email.
 #[derive(Default)]
-struct Receipt {
+struct SmtpResponses {
     /// The mail server's response to the email's content. `None` if it rejected every recipient.
     response: Option<String>,
     rejected: Vec<(Address, Error)>,
 }
 
-impl Receipt {
+impl SmtpResponses {
     /// Converts the mail server's responses to a job outcome. Any rejected recipient fails the attempt, so that the
     /// channel's status shows that address.
     fn outcome(&self, delivery: &Delivery<'_>) -> Outcome {
@@ -141,16 +141,16 @@ async fn transmit(
     addresses: &[SocketAddr],
     credentials: Option<&Credentials>,
     email: &lettre::Message,
-) -> Result<Receipt, Error> {
+) -> Result<SmtpResponses, Error> {
     let tls = || TlsParameters::new(server.host.trim_matches(['[', ']']).to_owned());
-    let from_start = (server.encryption == Encryption::Tls)
+    let from_start = (server.encryption == SmtpEncryption::Tls)
         .then(tls)
         .transpose()?;
     // Give each of the mail server's IP addresses a third of the timeout, so that there is time to try the next one.
     let (hello, patience) = (greeting(email), Some(TIMEOUT.to_duration() / 3));
     let mut connection =
         AsyncSmtpConnection::connect_tokio1(addresses, patience, &hello, from_start, None).await?;
-    if server.encryption == Encryption::StartTls {
+    if server.encryption == SmtpEncryption::StartTls {
         connection.starttls(tls()?, &hello).await?;
     }
     if let Some(credentials) = credentials {
@@ -167,7 +167,7 @@ async fn transmit(
 async fn submit(
     connection: &mut AsyncSmtpConnection,
     email: &lettre::Message,
-) -> Result<Receipt, Error> {
+) -> Result<SmtpResponses, Error> {
     let (envelope, content) = (email.envelope(), email.formatted());
     let mut options = Vec::new();
     if envelope
@@ -184,7 +184,7 @@ async fn submit(
     connection
         .command(Mail::new(envelope.from().cloned(), options))
         .await?;
-    let mut receipt = Receipt::default();
+    let mut receipt = SmtpResponses::default();
     for to in envelope.to() {
         match connection.command(Rcpt::new(to.clone(), Vec::new())).await {
             Ok(_) => {}

@@ -268,10 +268,10 @@ pub(super) enum CliCommand {
     Queue(queue::QueueCommand),
     /// Manage concurrency keys, which limit related jobs across queues.
     #[command(subcommand)]
-    Key(concurrency_key::KeyCommand),
+    Key(concurrency_key::ConcurrencyKeyCommand),
     /// Pause and resume all jobs of one kind.
     #[command(subcommand)]
-    Kind(job_kind::KindCommand),
+    Kind(job_kind::JobKindCommand),
     /// Temporarily slow down the cluster, a tenant, a queue, a kind or a key.
     #[command(subcommand)]
     Throttle(throttle::ThrottleCommand),

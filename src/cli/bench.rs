@@ -43,7 +43,7 @@ pub(super) struct BenchArgs {
 
 /// The measurements of one benchmark step.
 #[derive(Debug, Serialize)]
-struct Measurements {
+struct BenchStepResult {
     step: &'static str,
     executions: u32,
     per_second: u128,
@@ -92,7 +92,7 @@ pub(super) async fn run(
         output.json(&json!({"callers": bench.callers, "payload_bytes": bench.payload_bytes, "steps": steps}));
     } else {
         let ms = |us: u128| format!("{}.{} ms", us / 1_000, us / 100 % 10);
-        let row = |it: &Measurements| {
+        let row = |it: &BenchStepResult| {
             vec![
                 it.step.to_owned(),
                 it.per_second.to_string(),
@@ -114,7 +114,7 @@ async fn measure(
     client: &Client,
     queue: &str,
     output: &Output,
-) -> Result<Vec<Measurements>, Failure> {
+) -> Result<Vec<BenchStepResult>, Failure> {
     let item =
         json!({"kind": "bench", "queue": queue, "payload": "x".repeat(bench.payload_bytes.into())});
     let mut all = Vec::new();
@@ -213,7 +213,7 @@ impl BenchStep<'_> {
         }
     }
 
-    fn metrics(&self, step: &'static str, began: Instant) -> Measurements {
+    fn metrics(&self, step: &'static str, began: Instant) -> BenchStepResult {
         let mut calls = self.latencies.take();
         calls.sort_unstable();
         let at = |percent: usize| {
@@ -222,7 +222,7 @@ impl BenchStep<'_> {
                 .map_or(0, Duration::as_micros)
         };
         let took = (self.moved_at.get() - began).as_micros().max(1);
-        Measurements {
+        BenchStepResult {
             step,
             executions: self.done.get(),
             per_second: u128::from(self.done.get()) * 1_000_000 / took,

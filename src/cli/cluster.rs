@@ -97,11 +97,9 @@ pub(super) async fn run(
             let answer = client
                 .transfer_leadership(&TransferLeadership { to })
                 .await?;
-            output.response(&answer, |t| {
-                let leader = t
-                    .leader
-                    .map_or_else(|| "no node".into(), |n| format!("node {n}"));
-                output.line(&format!("{leader} is the leader"));
+            output.response(&answer, |t| match t.leader {
+                Some(node) => output.line(&format!("node {node} is the leader")),
+                None => output.line("no node is the leader"),
             });
         }
         ClusterCommand::Pause(pause) => {

@@ -15,7 +15,7 @@ use punctual_wire::{KeyLimits, Rate};
 
 /// The subcommands of `punctual key`.
 #[derive(Debug, Subcommand)]
-pub(super) enum KeyCommand {
+pub(super) enum ConcurrencyKeyCommand {
     /// Set a key's limits, which apply across the tenant's queues. Omitted limits are removed.
     Put {
         /// Concurrency key.
@@ -113,12 +113,12 @@ fn rate(text: &str) -> Result<(u32, String), String> {
 }
 
 pub(super) async fn run(
-    verb: KeyCommand,
+    verb: ConcurrencyKeyCommand,
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
     let answer = match verb {
-        KeyCommand::Put {
+        ConcurrencyKeyCommand::Put {
             key,
             max_leased,
             rate,
@@ -136,10 +136,14 @@ pub(super) async fn run(
             write.put::<KeyLimits>(&body, client, output).await?;
             return Ok(Code::Ok);
         }
-        KeyCommand::Get { key } => client.get_key(&key).await?,
-        KeyCommand::Pause { key, pause } => client.pause_key(&key, true, &pause.body()).await?,
-        KeyCommand::Resume { key, resume } => client.pause_key(&key, false, &resume.body()).await?,
-        KeyCommand::List(page) => {
+        ConcurrencyKeyCommand::Get { key } => client.get_key(&key).await?,
+        ConcurrencyKeyCommand::Pause { key, pause } => {
+            client.pause_key(&key, true, &pause.body()).await?
+        }
+        ConcurrencyKeyCommand::Resume { key, resume } => {
+            client.pause_key(&key, false, &resume.body()).await?
+        }
+        ConcurrencyKeyCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_keys(Some(size), cursor.as_deref()).await
             };

@@ -13,7 +13,7 @@ use punctual_wire::KindPause;
 
 /// The subcommands of `punctual kind`.
 #[derive(Debug, Subcommand)]
-pub(super) enum KindCommand {
+pub(super) enum JobKindCommand {
     /// List paused kinds.
     List(PageArgs),
     /// Stop starting executions of this kind, in all queues and tenants.
@@ -33,23 +33,23 @@ pub(super) enum KindCommand {
 }
 
 pub(super) async fn run(
-    verb: KindCommand,
+    verb: JobKindCommand,
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
     match verb {
-        KindCommand::List(page) => {
+        JobKindCommand::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_kinds(Some(size), cursor.as_deref()).await
             };
             let headings = ["KIND", "PAUSED BY", "SINCE", "UNTIL", "WHY"];
             paging::list(&page, output, &headings, fetch, row_of_kind).await?;
         }
-        KindCommand::Pause { kind, pause } => {
+        JobKindCommand::Pause { kind, pause } => {
             let answer = client.pause_kind(&kind, true, &pause.body()).await?;
             output.response(&answer, |_| output.line(&format!("paused {kind}")));
         }
-        KindCommand::Resume { kind, resume } => {
+        JobKindCommand::Resume { kind, resume } => {
             let answer = client.pause_kind(&kind, false, &resume.body()).await?;
             output.response(&answer, |_| output.line(&format!("resumed {kind}")));
         }

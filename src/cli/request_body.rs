@@ -18,12 +18,12 @@ use punctual_wire::Json;
 
 /// A JSON object that is being built. The file's fields come first, in their order, followed by those that flags added.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Body(Vec<(String, Member)>);
+pub(super) struct Body(Vec<(String, BodyField)>);
 
 /// The value of one field in a [`Body`].
 #[derive(Clone, Debug, Serialize)]
 #[serde(untagged)]
-enum Member {
+enum BodyField {
     /// Raw JSON, exactly as the user wrote it.
     Given(Json),
     /// A flag's value.
@@ -51,14 +51,14 @@ impl Body {
     /// Sets a field when there is a value.
     pub(super) fn set(&mut self, name: &str, value: Option<impl Into<Value>>) {
         if let Some(value) = value {
-            self.put(name, Member::Flag(value.into()));
+            self.put(name, BodyField::Flag(value.into()));
         }
     }
 
     /// Sets a field to raw JSON, if there is a value.
     pub(super) fn set_json(&mut self, name: &str, value: Option<Json>) {
         if let Some(value) = value {
-            self.put(name, Member::Given(value));
+            self.put(name, BodyField::Given(value));
         }
     }
 
@@ -67,7 +67,7 @@ impl Body {
         if value.is_some() {
             let mut inner = self.inner(outer);
             inner.set(name, value);
-            self.put(outer, Member::Object(inner));
+            self.put(outer, BodyField::Object(inner));
         }
     }
 
@@ -80,7 +80,7 @@ impl Body {
         let mut inner = self.inner(outer);
         if inner.has(name) {
             inner.0.retain(|(n, _)| n != name);
-            self.put(outer, Member::Object(inner));
+            self.put(outer, BodyField::Object(inner));
         }
     }
 
@@ -108,14 +108,14 @@ impl Body {
     /// Returns a copy of the nested object `name`. It is empty if the field is missing or is not an object.
     fn inner(&self, name: &str) -> Self {
         match self.0.iter().find(|(n, _)| n == name) {
-            Some((_, Member::Object(body))) => body.clone(),
-            Some((_, Member::Given(json))) => json.parse().unwrap_or_default(),
+            Some((_, BodyField::Object(body))) => body.clone(),
+            Some((_, BodyField::Given(json))) => json.parse().unwrap_or_default(),
             _ => Self::default(),
         }
     }
 
     /// Replaces the first field with this name, or adds one. A duplicate is kept, so that the server rejects it.
-    fn put(&mut self, name: &str, member: Member) {
+    fn put(&mut self, name: &str, member: BodyField) {
         match self.0.iter_mut().find(|(n, _)| n == name) {
             Some((_, slot)) => *slot = member,
             None => self.0.push((name.to_owned(), member)),
@@ -142,7 +142,7 @@ impl<'de> Deserialize<'de> for Body {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Body, A::Error> {
                 let mut body = Body::default();
                 while let Some((name, json)) = map.next_entry()? {
-                    body.0.push((name, Member::Given(json)));
+                    body.0.push((name, BodyField::Given(json)));
                 }
                 Ok(body)
             }

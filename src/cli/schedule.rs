@@ -1,14 +1,14 @@
 //! Implements `punctual schedule`, which creates, inspects and controls schedules.
 
 mod chain;
-mod define;
+mod put_and_set;
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use self::define::{PutScheduleArgs, SetScheduleArgs};
+use self::put_and_set::{PutScheduleArgs, SetScheduleArgs};
 use super::args::{future, span};
 use super::execution::{WAIT, wait_for};
 use super::exit::Code;
@@ -160,8 +160,8 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<Code, Failure> {
     match verb {
-        ScheduleCommand::Put(put) => define::put(*put, client, output).await?,
-        ScheduleCommand::Set(set) => define::set(*set, client, output).await?,
+        ScheduleCommand::Put(put) => put_and_set::put(*put, client, output).await?,
+        ScheduleCommand::Set(set) => put_and_set::set(*set, client, output).await?,
         ScheduleCommand::Get { schedule } => {
             let answer = client.v1().get_schedule(&schedule).await?;
             output.response(&answer, |s| show(s, output));

@@ -1,6 +1,6 @@
 //! Implements `punctual store`, which verifies the data directory of a stopped node.
 
-mod live_peer;
+mod verify_peer;
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use super::output::Output;
 use punctual_base::fault::Fault;
 use punctual_node::DataDir;
 use punctual_rocks::log::{RocksLog, read_status};
-use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::digest::compare::{REPLAY_BYTES_MAX, StateAndLog, compare};
 use punctual_state::verify::{Problem, VerifyReport, verify};
 use punctual_store::StateStore;
@@ -53,7 +53,7 @@ pub(super) fn run(
     let (mut report, log) = check(own.path()).map_err(failed)?;
     if let Some(peer) = peer {
         let index = match peer.to_str().filter(|text| text.contains("://")) {
-            Some(url) => live_peer::compare(own.path(), url, connection, &mut report)?,
+            Some(url) => verify_peer::compare(own.path(), url, connection, &mut report)?,
             None => compare_stopped(own.path(), lock(peer, "--peer")?.path(), &mut report)
                 .map_err(failed)?,
         };
@@ -79,7 +79,10 @@ fn lock(data_dir: &Path, flag: &str) -> Result<DataDir, Failure> {
 }
 
 fn open(data_dir: &Path) -> Result<RocksStore, Fault> {
-    RocksStore::open(data_dir, &RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES))
+    RocksStore::open(
+        data_dir,
+        &RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES),
+    )
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "the form that map_err takes")]

@@ -49,13 +49,13 @@ struct QueuedSubmission {
 type Batch = Vec<(Arc<Call>, oneshot::Sender<(usize, RequestOutcome)>)>;
 
 /// A permit for one request in flight. When dropped, it passes to the waiting items, even if its holder was cancelled.
-struct RequestSlot {
+struct RequestPermit {
     client: Client,
     batcher: Arc<Batcher>,
     has_started: bool,
 }
 
-impl Drop for RequestSlot {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
         let mut state = self.batcher.0.lock();
         // If this slot's task was dropped before it started, the runtime is shutting down. Do not spawn another task
@@ -92,7 +92,7 @@ impl Client {
             let mut state = batcher.0.lock();
             if state.busy_slots < REQUEST_SLOTS {
                 state.busy_slots += 1;
-                _slot = Some(RequestSlot {
+                _slot = Some(RequestPermit {
                     client: self.clone(),
                     batcher: Arc::clone(batcher),
                     has_started: true,
@@ -124,7 +124,7 @@ impl Client {
     }
 }
 
-impl RequestSlot {
+impl RequestPermit {
     async fn send_waiting(mut self) {
         self.has_started = true;
         let batch = self.take();
@@ -221,7 +221,7 @@ fn lacks_item_keys(response: &Response) -> bool {
 }
 
 #[derive(Deserialize)]
-struct Results {
+struct BatchResults {
     items: Vec<ItemResult>,
 }
 
@@ -237,7 +237,7 @@ struct ItemResult {
 }
 
 fn distribute(batch: Batch, response: &Response, at: usize, server: &str) {
-    let results = serde_json::from_slice::<Results>(&response.body).ok();
+    let results = serde_json::from_slice::<BatchResults>(&response.body).ok();
     let Some(results) = results.filter(|results| results.items.len() == batch.len()) else {
         return;
     };

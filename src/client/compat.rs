@@ -3,7 +3,7 @@
 //!
 //! Do not add methods here. The CLI does not use them.
 
-mod keep_fields;
+mod preserve_newer_fields;
 
 use std::time::Duration;
 

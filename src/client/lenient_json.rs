@@ -245,17 +245,17 @@ mod tests {
     #[test]
     fn lists_and_required_fields_may_hold_unknown_values_but_wrong_types_still_fail() {
         #[derive(serde::Deserialize)]
-        struct Holder {
+        struct RoleFields {
             roles: Vec<Role>,
             main: Role,
         }
         let (holder, unknown) =
-            read::<Holder>(r#"{"roles": ["auditor", "worker"], "main": "auditor"}"#).unwrap();
+            read::<RoleFields>(r#"{"roles": ["auditor", "worker"], "main": "auditor"}"#).unwrap();
         assert_eq!(
             (holder.roles, holder.main),
             (vec![Role::Worker], Role::Viewer)
         );
         assert_eq!(unknown.len(), 2);
-        assert!(read::<Holder>(r#"{"roles": ["auditor"], "main": 1}"#).is_err());
+        assert!(read::<RoleFields>(r#"{"roles": ["auditor"], "main": 1}"#).is_err());
     }
 }

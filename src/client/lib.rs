@@ -113,7 +113,7 @@ use request::RequestOutcome;
 /// Compiles the README's example with the documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("README.md")]
-struct Readme;
+struct ReadmeDoctests;
 
 /// The body of a batch request. Items are serialised directly, so payloads keep their exact JSON text.
 #[derive(Serialize)]

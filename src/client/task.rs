@@ -43,13 +43,13 @@ use crate::{Answer, Client, Error};
 use punctual_wire::{Cancel, CancelResult, Execution, ExecutionState, Span, SubmitExecution};
 
 mod bulk;
-mod new_job;
+mod job_builder;
 mod registry;
 mod values;
 
 pub use bulk::Bulk;
-pub(crate) use new_job::KeyLimitCache;
-pub use new_job::NewJob;
+pub(crate) use job_builder::KeyLimitCache;
+pub use job_builder::NewJob;
 pub use registry::{TaskError, Tasks};
 use values::RoundTripCheck;
 

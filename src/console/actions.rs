@@ -25,7 +25,7 @@ pub(crate) struct Action {
     /// Whether the form previews the result with a dry run first.
     pub(crate) is_tried: bool,
     pub(crate) fields: &'static [FormField],
-    pub(crate) then: NextPage,
+    pub(crate) then: RedirectTarget,
 }
 
 /// The source of a form's initial values.
@@ -41,7 +41,7 @@ pub(crate) enum InitialValues {
 
 /// The page to show after an action succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NextPage {
+pub(crate) enum RedirectTarget {
     /// The page that the user came from.
     Back,
     /// The page of the execution that the API's response names.
@@ -186,7 +186,7 @@ const fn action(
         source: InitialValues::Nothing,
         is_tried: false,
         fields,
-        then: NextPage::Back,
+        then: RedirectTarget::Back,
     }
 }
 
@@ -212,19 +212,19 @@ const MAX_FAILED: FormField = field(
 const ACTIONS: &[Action] = &[
     Action {
         is_tried: true,
-        then: NextPage::Schedule,
+        then: RedirectTarget::Schedule,
         ..action("createSchedule", "New schedule", "Created.", NEW_SCHEDULE)
     },
     Action {
         source: InitialValues::Present("getSchedule"),
         is_tried: true,
-        then: NextPage::Schedule,
+        then: RedirectTarget::Schedule,
         ..action("patchSchedule", "Edit", "Saved.", SCHEDULE)
     },
     Action {
         source: InitialValues::Generation,
         is_tried: true,
-        then: NextPage::Schedule,
+        then: RedirectTarget::Schedule,
         ..action(
             "putSchedule",
             "Restore",
@@ -248,7 +248,7 @@ const ACTIONS: &[Action] = &[
         ],
     ),
     Action {
-        then: NextPage::Execution,
+        then: RedirectTarget::Execution,
         ..action(
             "triggerSchedule",
             "Run now",
@@ -266,7 +266,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_tried: true,
-        then: NextPage::Operation,
+        then: RedirectTarget::Operation,
         ..action(
             "backfillSchedule",
             "Backfill",
@@ -299,7 +299,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_tried: true,
-        then: NextPage::Operation,
+        then: RedirectTarget::Operation,
         ..action(
             "createOperation",
             "Start operation",
@@ -320,7 +320,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_grave: true,
-        then: NextPage::List("schedules"),
+        then: RedirectTarget::List("schedules"),
         ..action(
             "deleteSchedule",
             "Delete",
@@ -329,7 +329,7 @@ const ACTIONS: &[Action] = &[
         )
     },
     Action {
-        then: NextPage::Execution,
+        then: RedirectTarget::Execution,
         ..action(
             "submitExecution",
             "New execution",
@@ -382,7 +382,7 @@ const ACTIONS: &[Action] = &[
         ],
     ),
     Action {
-        then: NextPage::Execution,
+        then: RedirectTarget::Execution,
         ..action(
             "replayExecution",
             "Replay",
@@ -392,7 +392,7 @@ const ACTIONS: &[Action] = &[
     },
     Action {
         is_grave: true,
-        then: NextPage::List("executions"),
+        then: RedirectTarget::List("executions"),
         ..action(
             "deleteExecution",
             "Delete",

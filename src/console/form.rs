@@ -15,7 +15,7 @@ use crate::json_pointers::at;
 use crate::layout::Layout;
 use crate::pages::{redirect_to, render};
 use crate::session;
-use crate::visitor::{ActionEndpoint, PageError, Visitor, read};
+use crate::visitor::{ActionEndpoint, PageError, RequestContext, read};
 use punctual_api::reply::Reply;
 use punctual_validate::query::parse_query;
 use punctual_wire::v1::{Operation, Schedule};
@@ -165,7 +165,7 @@ impl FormPage<'_> {
 
 /// The action and target object that a URL names.
 struct ActionContext<'a> {
-    visitor: &'a Visitor,
+    visitor: &'a RequestContext,
     action: &'static Action,
     target: ActionEndpoint,
     /// `present` is the object as it is currently stored, and `begin` holds the form's initial values.
@@ -174,7 +174,7 @@ struct ActionContext<'a> {
 }
 
 impl<'a> ActionContext<'a> {
-    async fn new(visitor: &'a Visitor) -> Result<Self, PageError> {
+    async fn new(visitor: &'a RequestContext) -> Result<Self, PageError> {
         let call = visitor.path().strip_prefix("/do/").unwrap_or_default();
         let action = Action::named(call).ok_or_else(PageError::no_page)?;
         let named = |name: &str| visitor.param(name).map(str::to_owned);
@@ -333,7 +333,7 @@ fn plain(text: &str) -> String {
 }
 
 /// Reads the earlier schedule definition that the parameter `generation` names.
-async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, PageError> {
+async fn earlier(visitor: &RequestContext, schedule: &str) -> Result<Json, PageError> {
     let wanted = visitor.param("generation");
     let path = format!("{schedule}/generations");
     // Read raw JSON, so that every field of the definition is restored.
@@ -350,14 +350,14 @@ async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, PageError> {
 }
 
 /// Renders an action's form.
-pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let doing = ActionContext::new(visitor).await?;
     let f = Layout::new(visitor, "", doing.verb()).await.every(0);
     doing.draw(&f, None, Ok(None))
 }
 
 /// Handles a submitted form.
-pub(crate) async fn posted(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn posted(visitor: &RequestContext) -> Result<Reply, PageError> {
     match visitor.path() {
         "/sign-in" => return session::sign_in(visitor).await,
         "/sign-out" => return session::sign_out(visitor).await,

@@ -13,7 +13,7 @@ use crate::actions::{self, Action};
 use crate::formatting::{self, HtmlEscaped, StatusBadge, TimeDisplay, encoded};
 use crate::job_report::JobReport;
 use crate::navigation::{Tenants, list_address};
-use crate::visitor::Visitor;
+use crate::visitor::RequestContext;
 
 /// The data for a page's header, menu and footer, with formatting helpers for its template.
 pub(crate) struct Layout {
@@ -43,7 +43,7 @@ pub(crate) struct Layout {
 impl Layout {
     /// The full layout for a page under the menu entry `place`.
     pub(crate) async fn new(
-        visitor: &Visitor,
+        visitor: &RequestContext,
         place: &'static str,
         title: impl Into<String>,
     ) -> Self {
@@ -71,7 +71,7 @@ impl Layout {
     }
 
     /// A layout without a menu, for users who may not be signed in.
-    pub(crate) fn bare(visitor: &Visitor, title: impl Into<String>) -> Self {
+    pub(crate) fn bare(visitor: &RequestContext, title: impl Into<String>) -> Self {
         let mut parts = visitor.path().split('/').skip(1);
         let tenant = (parts.next() == Some("t")).then(|| parts.next()).flatten();
         Self {
@@ -254,7 +254,7 @@ impl fmt::Display for Button {
     }
 }
 
-impl Visitor {
+impl RequestContext {
     /// A button for the action with the route id `call`, on the object that `named` identifies.
     pub(crate) fn button(&self, call: &str, named: &[(&str, &str)]) -> Button {
         let action = Action::named(call).filter(|_| self.may(call) && !self.has_no_leader());

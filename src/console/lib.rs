@@ -37,7 +37,7 @@ use punctual_api::pages::{PageRequest, WebPages};
 use punctual_api::reply::Reply;
 
 use crate::page_cache::PageCache;
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 const STYLE: &str = concat!(
     include_str!("assets/console.css"),
@@ -102,7 +102,7 @@ async fn answer(api: Arc<Api>, visit: PageRequest, recent: Arc<PageCache>) -> Re
         "/console/console.js" => return asset("text/javascript; charset=utf-8", SCRIPT),
         _ => {}
     }
-    let visitor = Visitor::new(api, visit);
+    let visitor = RequestContext::new(api, visit);
     let answered = match visitor.method() {
         "GET" | "HEAD" => render_cached(&visitor, &recent).await,
         "POST" if visitor.is_from_here() => form::posted(&visitor).await,
@@ -128,7 +128,7 @@ async fn answer(api: Arc<Api>, visit: PageRequest, recent: Arc<PageCache>) -> Re
 }
 
 /// Renders the requested page. A refresh may get a recently cached copy from a user with the same permissions.
-async fn render_cached(visitor: &Visitor, recent: &PageCache) -> Result<Reply, PageError> {
+async fn render_cached(visitor: &RequestContext, recent: &PageCache) -> Result<Reply, PageError> {
     let key = visitor.cache_key();
     if let Some(page) = key.as_deref().and_then(|key| recent.get(key)) {
         return Ok(Reply::raw(200, pages::HTML, page));

@@ -9,7 +9,7 @@ use punctual_wire::{Page, Tenant};
 
 use crate::formatting::encoded;
 use crate::layout::Layout;
-use crate::visitor::{Visitor, read};
+use crate::visitor::{RequestContext, read};
 
 /// The list pages that can show either one tenant or all tenants.
 pub(crate) const LISTS: [&str; 6] = [
@@ -72,7 +72,7 @@ pub(crate) struct Tenants {
 
 impl Tenants {
     /// Lists the tenants with a stale read, so that the menu also works without a leader.
-    pub(crate) async fn of(visitor: &Visitor) -> Self {
+    pub(crate) async fn of(visitor: &RequestContext) -> Self {
         if !visitor.may("listTenants") {
             return Self::default();
         }

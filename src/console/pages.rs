@@ -29,7 +29,7 @@ use serde::de::DeserializeOwned;
 use crate::formatting::encoded;
 use crate::layout::Layout;
 use crate::navigation::{LISTS, Tenants, list_address};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 use crate::{form, session};
 
 pub(crate) const HTML: &str = "text/html; charset=utf-8";
@@ -37,7 +37,7 @@ pub(crate) const HTML: &str = "text/html; charset=utf-8";
 const ROWS: &str = "50";
 
 /// Renders the page for the requested URL.
-pub(crate) async fn route_page(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn route_page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let parts: Vec<String> = visitor.path().split('/').skip(1).map(decoded).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     match parts.as_slice() {
@@ -86,7 +86,7 @@ pub(crate) async fn route_page(visitor: &Visitor) -> Result<Reply, PageError> {
 }
 
 /// Renders the list page `list` for one tenant or, if `tenant` is empty, for all tenants.
-async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, PageError> {
+async fn list_in(visitor: &RequestContext, tenant: &str, list: &str) -> Result<Reply, PageError> {
     match list {
         "schedules" => schedules::all(visitor, tenant).await,
         "executions" => executions::all(visitor, tenant).await,
@@ -123,7 +123,7 @@ struct ErrorPage<'a> {
 }
 
 /// Turns a failure into an error page or a redirect.
-pub(crate) async fn error_response(visitor: &Visitor, refused: PageError) -> Reply {
+pub(crate) async fn error_response(visitor: &RequestContext, refused: PageError) -> Reply {
     let problem = match refused {
         PageError::Redirect(address) => return redirect_to(&address),
         PageError::Problem(problem) if problem.status == 401 => {
@@ -169,7 +169,7 @@ impl<T> PagedList<T> {
 
 /// Reads one page of a list. `filters` names the parameters to copy from the page's URL, and `fixed` are always sent.
 async fn list<T: DeserializeOwned>(
-    visitor: &Visitor,
+    visitor: &RequestContext,
     path: &str,
     filters: &[&str],
     fixed: &[(&str, &str)],

@@ -16,7 +16,7 @@ use crate::form::FormValues;
 use crate::formatting::{encoded, is_local};
 use crate::layout::Layout;
 use crate::pages::{redirect_to, render};
-use crate::visitor::{PageError, Visitor, problem, read};
+use crate::visitor::{PageError, RequestContext, problem, read};
 
 /// Lifetime of the session cookie and its token, in seconds.
 const KEPT_SECONDS: u64 = 12 * 60 * 60;
@@ -64,12 +64,12 @@ struct SignInPage<'a> {
 }
 
 /// Where to go after signing in.
-fn return_url(visitor: &Visitor) -> &str {
+fn return_url(visitor: &RequestContext) -> &str {
     visitor.param("to").filter(|to| is_local(to)).unwrap_or("/")
 }
 
 /// Renders the sign-in page, or redirects a visitor who already has access.
-pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let is_in = visitor.has_token()
         && visitor
             .try_get::<Token>("/v1/tokens:self", &[])
@@ -85,7 +85,7 @@ pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
 
 /// Returns a message if the cluster has no leader, which signing in needs because it writes a session token. The
 /// message reveals no more than `/readyz`, which is public.
-async fn outage(visitor: &Visitor) -> Option<String> {
+async fn outage(visitor: &RequestContext) -> Option<String> {
     let why = punctual_api::quorum::leader_problem(visitor.api()).await?;
     Some(format!(
         "Signing in is not possible, because {why}. Run \"punctual cluster status\" for details."
@@ -93,7 +93,7 @@ async fn outage(visitor: &Visitor) -> Option<String> {
 }
 
 fn draw(
-    visitor: &Visitor,
+    visitor: &RequestContext,
     to: &str,
     problem: Option<&str>,
     was_lost: bool,
@@ -109,18 +109,18 @@ fn draw(
 }
 
 /// The sign-in page with the reason for a failure.
-fn failed(visitor: &Visitor, to: &str, why: &str) -> Result<Reply, PageError> {
+fn failed(visitor: &RequestContext, to: &str, why: &str) -> Result<Reply, PageError> {
     draw(visitor, to, Some(&format!("Sign-in failed: {why}.")), false)
 }
 
 /// Sets the session cookie, and redirects to a page that checks that the browser stored it.
-fn signed_in(visitor: &Visitor, to: &str, secret: &str, seconds: u64) -> Reply {
+fn signed_in(visitor: &RequestContext, to: &str, secret: &str, seconds: u64) -> Reply {
     redirect_to(&format!("/sign-in?kept=1&to={}", encoded(to)))
         .with("set-cookie", cookie(visitor.cluster(), secret, seconds))
 }
 
 /// Handles the sign-in form: derives a session token from the entered token, and stores it in a cookie.
-pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn sign_in(visitor: &RequestContext) -> Result<Reply, PageError> {
     let fields = FormValues::of(visitor.body());
     let token = fields.get("token").unwrap_or_default().trim().to_owned();
     let credential = match Credential::of_header(&format!("Bearer {token}")) {
@@ -167,7 +167,7 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, PageError> {
 }
 
 /// Clears the session cookie and revokes the session's token.
-pub(crate) async fn sign_out(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn sign_out(visitor: &RequestContext) -> Result<Reply, PageError> {
     if let Some(token) = visitor.try_get::<Token>("/v1/tokens:self", &[]).await
         && token.parent.is_some()
     {

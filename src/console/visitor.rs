@@ -62,7 +62,7 @@ impl PageError {
 }
 
 /// The context of one console request: its parameters, the user's credential and access to the API.
-pub(crate) struct Visitor {
+pub(crate) struct RequestContext {
     api: Arc<Api>,
     visit: PageRequest,
     /// The query, decoded.
@@ -75,7 +75,7 @@ pub(crate) struct Visitor {
     pub(crate) commands: Arc<Mutex<String>>,
 }
 
-impl Visitor {
+impl RequestContext {
     pub(crate) fn new(api: Arc<Api>, visit: PageRequest) -> Self {
         let credential = match visit.request.credential {
             Credential::None => session::token_in(&visit.cookies, &api.config.cluster)
@@ -290,7 +290,7 @@ impl Visitor {
         }
     }
 
-    /// Like [`Visitor::get`], but returns `None` on an error. Use it for optional parts of a page.
+    /// Like [`RequestContext::get`], but returns `None` on an error. Use it for optional parts of a page.
     pub(crate) async fn try_get<T: DeserializeOwned>(
         &self,
         path: &str,

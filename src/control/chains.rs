@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::native_resources;
 use punctual_api::Api;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::chains::{depths, mismatch_warning, note_missing, times_of};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::limits::CHAIN_REACH;
@@ -23,13 +23,13 @@ use punctual_wire::{Manifest, Warning};
 /// Returns the parent schedules that a manifest names, or `None` if it does not describe a Punctual schedule.
 fn parents(name: &ResourceName, state: Option<&DesiredState>) -> Option<Vec<ResourceName>> {
     #[derive(Default, Deserialize)]
-    struct Spec {
+    struct ChainFields {
         after_schedules: Vec<String>,
     }
     let state =
         state.filter(|state| name.kind == ResourceKind::Schedule && state.foreign.is_none())?;
     let (tenant, _) = name.name.split_once('/')?;
-    let spec: Spec = serde_json::from_str(&state.spec).unwrap_or_default();
+    let spec: ChainFields = serde_json::from_str(&state.spec).unwrap_or_default();
     let named = |id: &String| ResourceName::new(ResourceKind::Schedule, format!("{tenant}/{id}"));
     Some(spec.after_schedules.iter().map(named).collect())
 }
@@ -75,7 +75,7 @@ pub(super) fn order(request: &PlannerInput, changes: &mut [PlannedChange]) {
 /// Warnings about the chained schedules in `manifests` whose parents share no upcoming time.
 pub(crate) fn warnings(
     api: &Api,
-    rights: &Rights,
+    rights: &CallerPermissions,
     manifests: &[Manifest],
 ) -> Result<Vec<Warning>, Error> {
     let checker = native_resources::checker(api, api.leader.now())?;

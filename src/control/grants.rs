@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::responses;
 use punctual_api::Api;
-use punctual_api::access::{Rights, covers};
+use punctual_api::access::{CallerPermissions, covers};
 use punctual_api::request::Call;
 use punctual_api::routes::Route;
 use punctual_model::access::TokenSpec;
@@ -52,22 +52,22 @@ pub(crate) fn guarded(route: Route) -> Route {
     }
 }
 
-fn is_granted(rights: &Rights, name: &str, list: fn(&TokenSpec) -> &[String]) -> bool {
+fn is_granted(rights: &CallerPermissions, name: &str, list: fn(&TokenSpec) -> &[String]) -> bool {
     let mut granted = rights.token.iter().flat_map(|token| list(&token.spec));
     rights.is_unscoped() || granted.any(|pattern| covers(pattern, name))
 }
 
-fn can_access_collection(rights: &Rights, name: &str) -> bool {
+fn can_access_collection(rights: &CallerPermissions, name: &str) -> bool {
     is_granted(rights, name, |spec| &spec.collections)
 }
 
-pub(crate) fn can_access_provider(rights: &Rights, name: &str) -> bool {
+pub(crate) fn can_access_provider(rights: &CallerPermissions, name: &str) -> bool {
     name == NATIVE || is_granted(rights, name, |spec| &spec.providers)
 }
 
 /// Returns the reason why the token may not use a resource with this desired state, or `None` if it may.
 fn denial_reason(
-    rights: &Rights,
+    rights: &CallerPermissions,
     name: &ResourceName,
     state: &DesiredState,
 ) -> Option<&'static str> {
@@ -98,19 +98,22 @@ fn denial_reason(
     }
 }
 
-pub(crate) fn can_access_resource(rights: &Rights, row: &ResourceSpec) -> bool {
+pub(crate) fn can_access_resource(rights: &CallerPermissions, row: &ResourceSpec) -> bool {
     can_access_collection(rights, &row.collection)
         && denial_reason(rights, &row.name, &row.desired).is_none()
 }
 
-fn change_denial_reason(rights: &Rights, change: &PlannedChange) -> Option<&'static str> {
+fn change_denial_reason(
+    rights: &CallerPermissions,
+    change: &PlannedChange,
+) -> Option<&'static str> {
     let mut sides = change.before.iter().chain(&change.after);
     sides.find_map(|side| denial_reason(rights, &change.name, side))
 }
 
 /// Whether the token may see the plan, which requires access to all of its changes.
 pub(crate) fn can_access_plan(
-    rights: &Rights,
+    rights: &CallerPermissions,
     registry: ResourceRegistry<'_>,
     plan: &ChangePlan,
 ) -> Result<bool, Error> {
@@ -130,7 +133,7 @@ fn forbidden(name: &ResourceName, why: &str) -> Error {
     )
 }
 
-pub(super) fn check_collection(rights: &Rights, collection: &str) -> Result<(), Error> {
+pub(super) fn check_collection(rights: &CallerPermissions, collection: &str) -> Result<(), Error> {
     if can_access_collection(rights, collection) {
         return Ok(());
     }
@@ -143,7 +146,7 @@ pub(super) fn check_collection(rights: &Rights, collection: &str) -> Result<(), 
 /// Checks that the token may access everything in a plan request. It runs before planning, so that no planning error
 /// reveals another team's resources.
 pub(super) fn check_request(
-    rights: &Rights,
+    rights: &CallerPermissions,
     registry: ResourceRegistry<'_>,
     request: &PlannerInput,
 ) -> Result<(), Error> {
@@ -184,7 +187,10 @@ pub(super) fn check_request(
 
 /// Checks that the token may access each object before and after its change. Checking the manifests is not enough,
 /// because a plan can take over an existing object that no manifest describes.
-pub(super) fn check_changes(rights: &Rights, changes: &[PlannedChange]) -> Result<(), Error> {
+pub(super) fn check_changes(
+    rights: &CallerPermissions,
+    changes: &[PlannedChange],
+) -> Result<(), Error> {
     changes.iter().try_for_each(|change| {
         change_denial_reason(rights, change).map_or(Ok(()), |why| Err(forbidden(&change.name, why)))
     })
@@ -192,7 +198,7 @@ pub(super) fn check_changes(rights: &Rights, changes: &[PlannedChange]) -> Resul
 
 /// A plan or resource that the token cannot access is reported as not found.
 pub(super) fn check_names(
-    rights: &Rights,
+    rights: &CallerPermissions,
     registry: ResourceRegistry<'_>,
     plan: Option<&String>,
     resource: Option<&String>,

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use super::responses::{self, attribution};
 use super::{grants, run_health};
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_base::time::Timestamp;
 use punctual_manifest::cron_expressions;
 use punctual_model::circuit_breaker::{Brake, BrakeScope, BrakeState};
@@ -27,7 +27,7 @@ use punctual_wire::{self as wire, SyncState, limits, system, v1};
 /// Computes health from one view of the state, with one caller's permissions, at one time.
 pub(crate) struct HealthReader<'a> {
     pub(crate) reader: &'a StateReader<'a>,
-    pub(crate) rights: &'a Rights,
+    pub(crate) rights: &'a CallerPermissions,
     pub(crate) now: Timestamp,
 }
 

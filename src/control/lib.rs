@@ -34,7 +34,7 @@ mod unhealthy_jobs;
 use std::sync::Arc;
 
 use crate::endpoints::{plans, providers, resources};
-use punctual_api::access::{Right, Rights};
+use punctual_api::access::{CallerPermissions, Permission};
 use punctual_api::request::Call;
 use punctual_api::routes::Route;
 use punctual_model::command::Actor;
@@ -46,7 +46,7 @@ use punctual_validate::problem::{Code, Error};
 fn as_leader(call: &Call) -> Call {
     Call {
         actor: Actor::Leader,
-        rights: Arc::new(Rights::everything()),
+        rights: Arc::new(CallerPermissions::everything()),
         query: Vec::new(),
         ..call.clone()
     }
@@ -64,14 +64,14 @@ pub(crate) fn hidden_from_approver(name: &punctual_model::control::ResourceName)
 fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
     for kind in kinds {
         let (right, role) = match kind {
-            ResourceKind::Schedule => (Right::Produce, "producer"),
-            ResourceKind::Queue | ResourceKind::Calendar => (Right::Operate, "operator"),
+            ResourceKind::Schedule => (Permission::Produce, "producer"),
+            ResourceKind::Queue | ResourceKind::Calendar => (Permission::Operate, "operator"),
             ResourceKind::Channel => {
                 punctual_api::access::may_define_channel(&call.rights)?;
-                (Right::Operate, "operator")
+                (Permission::Operate, "operator")
             }
             ResourceKind::Tenant | ResourceKind::Policy | ResourceKind::Provider => {
-                (Right::Administer, "admin")
+                (Permission::Administer, "admin")
             }
         };
         if !call.rights.may(right) {

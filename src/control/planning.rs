@@ -10,7 +10,7 @@ use super::native_resources::{self, plan_item};
 use super::{chains, grants, quota, repairs, responses, rollout, unhealthy_jobs};
 use crate::provider_checks;
 use punctual_api::Api;
-use punctual_api::access::{Rights, principal_name};
+use punctual_api::access::{CallerPermissions, principal_name};
 use punctual_api::actions::{ROUNDS, WriteContext, unexpected};
 use punctual_api::request::Call;
 use punctual_base::feature;
@@ -61,7 +61,7 @@ struct ValidatedPlanRequest {
 impl ValidatedPlanRequest {
     fn of(
         source: &PlanSource,
-        rights: &Rights,
+        rights: &CallerPermissions,
         reader: &StateReader<'_>,
         checker: &ManifestChecker,
     ) -> Result<Self, Error> {
@@ -112,7 +112,7 @@ impl ValidatedPlanRequest {
     fn planned(
         &mut self,
         source: &PlanSource,
-        rights: &Rights,
+        rights: &CallerPermissions,
         reader: &StateReader<'_>,
         checker: &ManifestChecker,
     ) -> Result<PlannerOutput, Error> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::planning::{PlanSource, create_plan};
 use super::{as_leader, grants, native_resources};
 use punctual_api::Api;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::actions::WriteContext;
 use punctual_api::request::Call;
 use punctual_base::limits;
@@ -97,7 +97,7 @@ fn is_held_automatic(row: &Reconciliation) -> bool {
 /// whose update failed.
 pub(super) fn request(
     registry: ResourceRegistry<'_>,
-    rights: &Rights,
+    rights: &CallerPermissions,
     fix: &wire::FixDrift,
 ) -> Result<PlannerInput, Error> {
     let members = registry.resources(Some(&fix.collection), None, usize::MAX)?;

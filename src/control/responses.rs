@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_base::time::Timestamp;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::control::{
@@ -62,7 +62,7 @@ pub(super) fn rejection(plan: &ChangePlan) -> String {
 }
 
 /// Whether a change sets a field that the token cannot read.
-pub(super) fn has_hidden_fields(rights: &Rights, change: &PlannedChange) -> bool {
+pub(super) fn has_hidden_fields(rights: &CallerPermissions, change: &PlannedChange) -> bool {
     let is_hidden = |shown: &wire::PlanChange| shown.fields.iter().any(|field| field.hidden);
     change.after.is_some()
         && changes(rights, std::slice::from_ref(change), 1)
@@ -232,7 +232,7 @@ pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> v1::Plan {
 
 /// Converts as many of `changes` to their API type as fit on one page.
 pub(crate) fn changes(
-    rights: &Rights,
+    rights: &CallerPermissions,
     changes: &[PlannedChange],
     max: usize,
 ) -> Vec<wire::PlanChange> {
@@ -291,7 +291,7 @@ pub(crate) fn changes(
     shown.collect()
 }
 
-pub(crate) fn resource(rights: &Rights, row: &ResourceSpec) -> wire::ResourceSpec {
+pub(crate) fn resource(rights: &CallerPermissions, row: &ResourceSpec) -> wire::ResourceSpec {
     let (desired, options) = (&row.desired, row.desired.foreign.as_ref());
     wire::ResourceSpec {
         resource: row.name.to_string(),

@@ -367,11 +367,8 @@ fn add_move_inputs(
             });
         }
         (Some(cut), None) => {
-            let between = rule.count(
-                cut.plus(Millis(1)),
-                enabled_at.max(cut).plus(Millis(1)),
-                limits::PREVIEW_COUNT.max,
-            );
+            let (from, to) = (cut.plus(Millis(1)), enabled_at.max(cut).plus(Millis(1)));
+            let between = rule.count(from, to, limits::PREVIEW_COUNT.max);
             aid.missed = u32::try_from(between.n).unwrap_or(u32::MAX);
         }
     }

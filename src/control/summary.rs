@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use super::health::HealthReader;
 use punctual_api::Api;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::request::Call;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::{
@@ -166,7 +166,7 @@ pub(crate) fn control_summary(api: &Api) -> Result<ControlSummary, Error> {
     let reader = &copy.read();
     let onlooker = HealthReader {
         reader,
-        rights: &Rights::everything(),
+        rights: &CallerPermissions::everything(),
         now,
     };
     let (registry, mut all) = (reader.registry(), ControlSummary::default());

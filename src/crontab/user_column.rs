@@ -121,7 +121,7 @@ fn is_program(word: &str) -> bool {
 
 /// The role of the first word after the time fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FirstWord {
+enum FirstWordRole {
     User,
     Program,
     Unknown,
@@ -129,31 +129,31 @@ enum FirstWord {
 
 /// Whether the text after the time fields definitely starts with a user name.
 pub(super) fn begins_with_user(rest: &str) -> bool {
-    first(rest) == FirstWord::User
+    first(rest) == FirstWordRole::User
 }
 
-fn first(rest: &str) -> FirstWord {
+fn first(rest: &str) -> FirstWordRole {
     let (word, more) = split_word(rest);
     if listed(USERS, word) {
-        return FirstWord::User;
+        return FirstWordRole::User;
     }
     let has_command = more.starts_with('/') || is_program(split_word(more).0);
     let is_program = is_program(word) && !(listed(PROGRAMS_AND_USERS, word) && has_command);
     // cronie takes the option -n between the user and the command.
     let command = more.strip_prefix("-n ").unwrap_or(more);
     if !is_user(word) || is_program || !begins_command(command) {
-        return FirstWord::Program;
+        return FirstWordRole::Program;
     }
     // In `cricket test -x …` or `deploy cd /srv && …`, the first word must be a user, because no program takes such
     // arguments.
     let (next, after) = split_word(more);
     let test = matches!(next, "[" | "[[") || (next == "test" && after.starts_with('-'));
     if test || (next == "cd" && !after.is_empty()) || is_own_program(word, next) {
-        FirstWord::User
+        FirstWordRole::User
     } else if listed(SUBCOMMANDS, next) || (next.contains(':') && !next.contains('/')) {
-        FirstWord::Program
+        FirstWordRole::Program
     } else {
-        FirstWord::Unknown
+        FirstWordRole::Unknown
     }
 }
 
@@ -257,7 +257,7 @@ pub(super) fn column<'a>(
     }
     let jobs = jobs.filter(|rest| !rest.is_empty() && !looks_like_field(split_word(rest).0));
     let mut have_commands = true;
-    let found: Vec<FirstWord> = jobs
+    let found: Vec<FirstWordRole> = jobs
         .map(|rest| {
             let (command, _) = split_word(split_word(rest).1);
             have_commands &= command.starts_with('/') || is_program(command);
@@ -267,13 +267,13 @@ pub(super) fn column<'a>(
     if found.is_empty() {
         return (Some(false), "no line has a command to judge by");
     }
-    if found.contains(&FirstWord::Program) {
+    if found.contains(&FirstWordRole::Program) {
         return (
             Some(false),
             "a line has a program right after its time fields",
         );
     }
-    if found.contains(&FirstWord::User) {
+    if found.contains(&FirstWordRole::User) {
         return (Some(true), "a user name comes before the commands");
     }
     // A comment copied from a template may name a user column that the file lacks, so the job lines must fit it too.

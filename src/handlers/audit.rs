@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{range_filter, words};
 use punctual_api::Api;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::cursor::ListQuery;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -58,7 +58,7 @@ struct AuditFilter {
     tenant: Option<String>,
     objects: Option<Vec<&'static str>>,
     id: Option<String>,
-    rights: Arc<Rights>,
+    rights: Arc<CallerPermissions>,
 }
 
 impl AuditFilter {

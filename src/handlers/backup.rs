@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc::{Sender, channel};
 
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::reply::{Reply, StreamedBody};
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
@@ -49,7 +49,7 @@ pub(crate) fn routes() -> Vec<Route> {
                  others; a backup without it is incomplete. `punctual backup` verifies and restores it.",
             )
             .reads()
-            .needs(Right::Administer)
+            .needs(Permission::Administer)
             .raw_response(200, "The backup.", TAR)
             .errors(&[Code::TooManyRequests]),
         Route::new("GET", "/v1/cluster/log", "getLog", handler!(log))
@@ -57,7 +57,7 @@ pub(crate) fn routes() -> Vec<Route> {
              by `punctual store verify --peer`.")
             .reads()
             .param("from_index", "integer", "Index of the first entry to return. If that entry was purged, the oldest remaining entry is first.")
-            .needs(Right::Administer)
+            .needs(Permission::Administer)
             .raw_response(200, "The entries.", BYTES),
     ]
 }

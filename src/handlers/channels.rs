@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{deleted_reply, precondition, written_reply};
 use punctual_api::Api;
-use punctual_api::access::{Rights, may_define_channel};
+use punctual_api::access::{CallerPermissions, may_define_channel};
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::http_jobs::{channel_warnings, lacks_channel_senders};
@@ -282,7 +282,7 @@ async fn wait_for_test(
 
 /// Lists the channels that cannot deliver, for the overview. They count as cluster problems, because the released enum
 /// `ConcernObject` cannot gain a variant.
-pub(super) fn concerns(api: &Api, rights: &Rights) -> Vec<Concern> {
+pub(super) fn concerns(api: &Api, rights: &CallerPermissions) -> Vec<Concern> {
     let (now, state) = (api.leader.now(), api.replica.memory());
     let mut all = Vec::new();
     let mut add = |tenant: &str, id: &ChannelId, problem: String| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::pauses::submit_pause;
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::members::change_members;
 use punctual_api::quorum::REPORT_MAX_AGE;
 use punctual_api::reply::Reply;
@@ -79,7 +79,7 @@ fn members_and_log() -> Vec<Route> {
             handler!(transfer),
             "Hands leadership to another voter.",
         )
-        .needs(Right::Operate)
+        .needs(Permission::Operate)
         .optional_request::<wire::TransferLeadership>()
         .response::<wire::Transferred>(200, "Whether another node is now the leader."),
         act(
@@ -111,7 +111,7 @@ fn pauses() -> Vec<Route> {
             handler!(pause),
             "Pauses the cluster: no schedule fires and no lease is granted until it is resumed.",
         )
-        .needs(Right::Operate)
+        .needs(Permission::Operate)
         .writes()
         .optional_request::<wire::Pause>()
         .errors(&[Code::QuotaReached])
@@ -122,7 +122,7 @@ fn pauses() -> Vec<Route> {
             handler!(resume),
             "Resumes firing schedules and granting leases.",
         )
-        .needs(Right::Operate)
+        .needs(Permission::Operate)
         .writes()
         .optional_request::<wire::Pause>()
         .errors(&[Code::QuotaReached])

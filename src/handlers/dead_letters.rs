@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::operations;
 use crate::operations::read_operation;
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
@@ -49,7 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit))
             .summary("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current limit.")
             .writes()
-            .needs(Right::Operate)
+            .needs(Permission::Operate)
             .request::<wire::DeadLetterLimit>()
             .response::<wire::DeadLetterLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::QueueNotFound]),

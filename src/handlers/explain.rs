@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::explain::{explain_execution, explain_queue, explain_schedule};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Vec<Route> {
     let both = |(get, id): (Route, &'static str)| {
         let get = get
             .asks_leader()
-            .needs(Right::Read)
+            .needs(Permission::Read)
             .scoped()
             .response::<wire::Explanation>(200, "The explanation.");
         let post = Route {

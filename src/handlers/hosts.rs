@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::deleted_reply;
 use punctual_api::Api;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::actions::WriteResult;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::leases::EVERY_QUEUE;
@@ -60,7 +60,7 @@ fn known(api: &Api, call: &Call, tenant: &TenantId) -> Result<BTreeMap<String, V
     Ok(hosts)
 }
 
-fn host_out(rights: &Rights, name: &str, rows: &[Host]) -> wire::Host {
+fn host_out(rights: &CallerPermissions, name: &str, rows: &[Host]) -> wire::Host {
     let described = rows
         .iter()
         .filter(|row| row.tenant.is_some() || rights.allows_all_tenants());

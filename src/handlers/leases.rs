@@ -5,7 +5,7 @@ mod claim_response;
 use std::sync::Arc;
 use std::time::Duration;
 
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::actions::{self, WriteContext};
 use punctual_api::logs::write::{self, JobOutput, last_logs};
 use punctual_api::reads::tenant_no;
@@ -130,7 +130,7 @@ fn reports() -> Vec<Route> {
             handler!(revoke),
             "Revokes leases at an operator's request; each counts as a lease loss.",
         )
-        .needs(Right::Operate)
+        .needs(Permission::Operate)
         .param("reason", "string", "A reason for the audit log.")
         .request::<wire::RevokeLeases>()
         .response::<wire::RevokeResult>(200, "The number of leases revoked.")

@@ -59,7 +59,7 @@ mod tests;
 
 use serde::Serialize;
 
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::actions::{WriteResult, unexpected};
 use punctual_api::cursor::ListQuery;
 use punctual_api::reply::Reply;
@@ -75,29 +75,29 @@ use punctual_wire::Instant;
 /// All routes of the API.
 #[must_use]
 pub fn all() -> Vec<Route> {
-    let mut rows = needing(Right::Produce, schedules::routes());
-    rows.extend(needing(Right::Produce, executions::routes()));
-    rows.extend(needing(Right::Produce, dead_letters::routes()));
-    rows.extend(needing(Right::Produce, operations::routes()));
-    rows.extend(needing(Right::Produce, batches::routes()));
-    rows.extend(needing(Right::Operate, hosts::routes()));
+    let mut rows = needing(Permission::Produce, schedules::routes());
+    rows.extend(needing(Permission::Produce, executions::routes()));
+    rows.extend(needing(Permission::Produce, dead_letters::routes()));
+    rows.extend(needing(Permission::Produce, operations::routes()));
+    rows.extend(needing(Permission::Produce, batches::routes()));
+    rows.extend(needing(Permission::Operate, hosts::routes()));
     rows.extend(punctual_control::routes());
     rows.extend(explain::routes());
-    rows.extend(needing(Right::Operate, calendars::routes()));
-    rows.extend(needing(Right::Operate, channels::routes()));
-    rows.extend(needing(Right::Operate, subscriptions::routes()));
+    rows.extend(needing(Permission::Operate, calendars::routes()));
+    rows.extend(needing(Permission::Operate, channels::routes()));
+    rows.extend(needing(Permission::Operate, subscriptions::routes()));
     rows.extend(tzdata::routes());
     rows.push(forecast::route());
-    rows.extend(needing(Right::Operate, queues::routes()));
-    rows.extend(needing(Right::Operate, kinds::routes()));
-    rows.extend(needing(Right::Operate, throttles::routes()));
-    rows.extend(needing(Right::Operate, circuit_breakers::routes()));
-    rows.extend(needing(Right::Operate, tenants::routes()));
-    rows.extend(needing(Right::Operate, label_index::routes()));
+    rows.extend(needing(Permission::Operate, queues::routes()));
+    rows.extend(needing(Permission::Operate, kinds::routes()));
+    rows.extend(needing(Permission::Operate, throttles::routes()));
+    rows.extend(needing(Permission::Operate, circuit_breakers::routes()));
+    rows.extend(needing(Permission::Operate, tenants::routes()));
+    rows.extend(needing(Permission::Operate, label_index::routes()));
     rows.push(tenant_deletion::route());
-    rows.extend(needing(Right::Work, leases::routes()));
+    rows.extend(needing(Permission::Work, leases::routes()));
     rows.extend(logs::routes());
-    rows.extend(needing(Right::Operate, workers::routes()));
+    rows.extend(needing(Permission::Operate, workers::routes()));
     rows.extend(audit::routes());
     rows.extend(feed::routes());
     rows.extend(tokens::routes());
@@ -111,7 +111,7 @@ pub fn all() -> Vec<Route> {
 }
 
 /// Makes `right` the required right of every route in `rows` that declares none.
-fn needing(right: Right, mut rows: Vec<Route>) -> Vec<Route> {
+fn needing(right: Permission, mut rows: Vec<Route>) -> Vec<Route> {
     for row in &mut rows {
         row.needs = row.needs.or(Some(right));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::mpsc::{Sender, channel};
 
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::actions::{self, unexpected};
 use punctual_api::logs::read::LogReader;
 use punctual_api::logs::write::{self, append_logs};
@@ -43,7 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .asks_leader()
             .scoped()
-            .needs(Right::Work)
+            .needs(Permission::Work)
             .request::<wire::AppendLogs>()
             .response::<wire::AppendLogsResult>(200, "A result for each item, in order."),
         Route::new("GET", LIMIT, "getLogLimit", handler!(get_limit))
@@ -61,7 +61,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "Sets how much of each attempt's log a queue keeps; `{}` restores the default.",
             )
             .writes()
-            .needs(Right::Operate)
+            .needs(Permission::Operate)
             .request::<wire::LogLimit>()
             .response::<wire::LogLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .errors(&[Code::QueueNotFound]),

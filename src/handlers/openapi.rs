@@ -24,7 +24,7 @@ use utoipa::openapi::{
 
 use crate::openapi::schemas::SchemaUsage;
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::reply::PROBLEM;
 use punctual_api::routes::{BodySchema, QueryParam, Route, Routes, ServedBy};
 use punctual_validate::defaults;
@@ -192,7 +192,7 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
         .tag(route.tag)
         .summary(Some(route.summary))
         .description(Some(description(route)));
-    if route.right() == Right::Open {
+    if route.right() == Permission::Open {
         builder = builder.security(SecurityRequirement::default());
     }
     for name in route.path_names() {
@@ -270,7 +270,7 @@ fn description(route: &Route) -> String {
         .map(|role| role.as_str())
         .collect();
     let who = match (route.right(), roles.as_slice()) {
-        (Right::Open, _) => format!("{who} No token needed."),
+        (Permission::Open, _) => format!("{who} No token needed."),
         (_, []) => format!("{who} Any token is accepted."),
         (_, roles) => format!("{who} Requires the role {}.", roles.join(" or ")),
     };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use punctual_api::Api;
-use punctual_api::access::{Right, Rights};
+use punctual_api::access::{CallerPermissions, Permission};
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reads::tenant_no;
@@ -178,14 +178,14 @@ pub(super) fn written_operation(done: &WriteResult) -> Result<(Written, Operatio
     }
 }
 
-fn can_access(rights: &Rights, queue: Option<&str>) -> bool {
+fn can_access(rights: &CallerPermissions, queue: Option<&str>) -> bool {
     rights.allows_all_queues() || queue.is_some_and(|name| rights.allows_queue(name))
 }
 
 /// Converts an operation for a response. Returns `None` if the caller cannot access it.
 pub(super) fn shown(
     memory: &MemoryState,
-    rights: &Rights,
+    rights: &CallerPermissions,
     row: &Operation,
 ) -> Option<v1::Operation> {
     let tenant = match &row.deletion {
@@ -252,7 +252,7 @@ async fn change_state(api: Arc<Api>, call: Call, to: Steer) -> Result<Reply, Err
     let id = id_in_path(&call)?;
     // This fails with "not found" if the caller cannot access the operation.
     let action = read_operation(&api, &call, id)?.action;
-    if action == OperationAction::DeleteTenant && !call.rights.may(Right::Administer) {
+    if action == OperationAction::DeleteTenant && !call.rights.may(Permission::Administer) {
         let detail = "deleting a tenant needs a token with the role admin";
         return Err(Error::new(Code::Forbidden, detail));
     }

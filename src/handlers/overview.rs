@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::backup_status::backup_status;
 use crate::{cluster, operations};
 use punctual_api::Api;
-use punctual_api::access::{Right, Rights};
+use punctual_api::access::{CallerPermissions, Permission};
 use punctual_api::disk::DiskSpace;
 use punctual_api::reads::show_execution;
 use punctual_api::reply::Reply;
@@ -49,7 +49,7 @@ pub(super) fn route() -> Route {
     Route::new("GET", "/v1/overview", "getOverview", handler!(get))
         .summary("cluster", "Shows problems that need attention, most severe first, and the load and lateness of the last hour.")
         .asks_leader()
-        .needs(Right::Read)
+        .needs(Permission::Read)
         .scoped()
         .response::<wire::Overview>(200, "Dead letters are listed for up to 50 tenants. The list of queues has the 50 queues with the most ready jobs.")
 }
@@ -169,7 +169,7 @@ fn control(summary: &v1::ControlSummary) -> Vec<Concern> {
 /// Finds the problems that one caller may see.
 struct ProblemFinder<'a> {
     api: &'a Api,
-    rights: &'a Rights,
+    rights: &'a CallerPermissions,
     now: Timestamp,
 }
 

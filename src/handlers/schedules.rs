@@ -6,7 +6,7 @@ mod lifecycle;
 mod read;
 mod write;
 
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::routes::{Route, handler};
 use punctual_validate::problem::Code;
 use punctual_wire::{self as wire, v1};
@@ -198,7 +198,7 @@ fn reads() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/upcoming", "listUpcoming", handler!(read::list_upcoming))
             .summary("schedules", "Lists upcoming occurrences, by time.")
-            .needs(Right::Read)
+            .needs(Permission::Read)
             .scoped()
             .reads()
             .param("count", "integer", "How many.")
@@ -325,7 +325,7 @@ fn times() -> Vec<Route> {
             handler!(read::preview),
         )
         .summary("schedules", "Previews a rule without storing it.")
-        .needs(Right::AnyToken)
+        .needs(Permission::AnyToken)
         .request::<wire::Preview>()
         .response::<wire::PreviewResult>(200, "The occurrences and any warnings.")
         .errors(&[Code::NotSupported]),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::tokens::{lock_children, write};
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::access::recorder::note_denial;
 use punctual_api::actions::WriteContext;
 use punctual_api::reply::Reply;
@@ -25,7 +25,7 @@ use punctual_wire::{self as wire, v1};
 pub(super) fn routes() -> Vec<Route> {
     let signs_in = |route: Route| {
         route
-            .needs(Right::Open)
+            .needs(Permission::Open)
             .asks_leader()
             .response::<v1::NewToken>(201, "The token with its secret, which is shown only once.")
             .errors(&[
@@ -43,7 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/sso", "getSso", handler!(provider))
             .summary("tokens", "Shows where people sign in with OpenID Connect.")
-            .needs(Right::Open)
+            .needs(Permission::Open)
             .response::<wire::SsoProvider>(200, "The identity provider.")
             .errors(&[Code::SsoNotConfigured, Code::IssuerUnavailable]),
         redeem_code,

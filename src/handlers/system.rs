@@ -7,7 +7,7 @@ use crate::dev_clock;
 use crate::metrics::metrics_text;
 use punctual_api::Api;
 use punctual_api::access::first_token::has_admin;
-use punctual_api::access::{AuthMode, Right};
+use punctual_api::access::{AuthMode, Permission};
 use punctual_api::forward::with_leader_id;
 use punctual_api::http_jobs::http_worker_runs;
 use punctual_api::quorum::leader_problem;
@@ -30,23 +30,23 @@ pub(crate) fn routes() -> Vec<Route> {
     let page = |pattern, id, handler, media, summary| {
         Route::new("GET", pattern, id, handler)
             .summary("system", summary)
-            .needs(Right::Open)
+            .needs(Permission::Open)
             .raw_response(200, "The page.", media)
     };
     vec![
         Route::new("GET", "/healthz", "health", handler!(health))
             .summary("system", "Liveness check: whether the process is working.")
-            .needs(Right::Open)
+            .needs(Permission::Open)
             .vital()
             .response::<wire::Health>(200, "It does.")
             .response::<wire::Health>(503, "It does not."),
         Route::new("GET", "/readyz", "readiness", handler!(readiness))
             .summary("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
-            .needs(Right::Open)
+            .needs(Permission::Open)
             .vital()
             .response::<wire::Health>(200, "It can.")
             .response::<wire::Health>(503, "It cannot."),
-        page("/metrics", "metrics", handler!(metrics), TEXT, "Metrics in the Prometheus text format.").needs(Right::Read),
+        page("/metrics", "metrics", handler!(metrics), TEXT, "Metrics in the Prometheus text format.").needs(Permission::Read),
         page("/openapi.json", "openapi", handler!(openapi), "application/json", "This document."),
         page("/", "home", handler!(home), HTML, "Links to the main endpoints."),
         page("/docs", "docs", handler!(docs), HTML, "Interactive API documentation."),
@@ -60,11 +60,11 @@ pub(crate) fn routes() -> Vec<Route> {
         ),
         Route::new("GET", "/v1/limits", "getLimits", handler!(get_limits))
             .summary("system", "Lists all limits and defaults of the API.")
-            .needs(Right::Open)
+            .needs(Permission::Open)
             .response::<limits::Limits>(200, "The bounds."),
         Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries))
             .summary("executions", "Previews the delays of a retry policy.")
-            .needs(Right::AnyToken)
+            .needs(Permission::AnyToken)
             .request::<wire::RetryPreview>()
             .response::<wire::RetryPreviewResult>(200, "The delays."),
         dev_clock::route(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{pauses, precondition, written_reply};
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::actions::{self, WriteResult, unexpected};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reads::tenant_no;
@@ -50,7 +50,7 @@ fn tenants() -> Vec<Route> {
                 "tenants",
                 "Creates or replaces a tenant; sending the same content again changes nothing.",
             )
-            .needs(Right::Administer)
+            .needs(Permission::Administer)
             .writes()
             .conditional()
             .request::<wire::Tenant>()

@@ -33,8 +33,8 @@ use punctual_model::access::{TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken};
 use punctual_model::command::{Command, Envelope, Expect};
 use punctual_raft::{
-    BarrierError, CommittedProposal, Consensus, ConsensusStatus, ForwardError, MembershipError,
-    NodeAddress, PeerClock, ProposeError, RequestForwarder, Role,
+    CommittedProposal, Consensus, ConsensusStatus, ForwardError, MembershipError, NodeAddress,
+    PeerClock, ProposeError, ReadBarrierError, RequestForwarder, Role,
 };
 
 /// Time at which every test begins: a Sunday, 2026-03-01T08:00:00Z.
@@ -45,7 +45,7 @@ pub const START: Timestamp = Timestamp::from_millis(1_772_352_000_000);
 pub struct FakeConsensus {
     pub status: Mutex<ConsensusStatus>,
     /// If set, read barriers (the leadership checks before consistent reads) fail with this error.
-    pub barrier: Mutex<Option<BarrierError>>,
+    pub barrier: Mutex<Option<ReadBarrierError>>,
     /// The number of calls to `read_barrier`.
     pub barriers: AtomicU64,
     /// The number of membership changes, leadership transfers and snapshots requested.
@@ -61,7 +61,7 @@ impl Consensus for FakeConsensus {
         futures::future::ready(Err(ProposeError::Stopped)).boxed()
     }
 
-    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, BarrierError>> {
+    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         self.barriers.fetch_add(1, Ordering::SeqCst);
         let said = self.barrier.lock().clone();
         futures::future::ready(said.map_or(Ok(1), Err)).boxed()
@@ -79,7 +79,7 @@ impl Consensus for FakeConsensus {
         futures::future::pending().boxed()
     }
 
-    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, BarrierError>> {
+    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         match index < 1_000 {
             true => futures::future::ready(Ok(index)).boxed(),
             false => futures::future::pending().boxed(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use punctual_api::Api;
 use punctual_api::access::{
-    Credential, Right, Rights, hash, is_subset, new_secret, unauthenticated,
+    CallerPermissions, Credential, Permission, hash, is_subset, new_secret, unauthenticated,
 };
 use punctual_api::actions::{self, WriteContext};
 use punctual_api::cursor::{ListQuery, page_of};
@@ -49,7 +49,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(derive_token),
             "Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent does.",
         ))
-        .needs(Right::AnyToken)
+        .needs(Permission::AnyToken)
         .optional_request::<v1::CreateToken>()
         .errors(&[Code::AlreadyExists, Code::QuotaReached, Code::Forbidden]),
         makes(row(
@@ -62,13 +62,13 @@ pub(crate) fn routes() -> Vec<Route> {
         .optional_request::<wire::RotateToken>()
         .errors(&[Code::TokenNotFound, Code::Forbidden]),
         row("GET", "/v1/tokens", "listTokens", handler!(list), "Lists tokens by name.")
-            .needs(Right::Administer)
+            .needs(Permission::Administer)
             .reads()
             .lists()
             .page_response::<v1::Token>("A page.")
             .errors(&[Code::InvalidCursor]),
         row("GET", "/v1/tokens:self", "getOwnToken", handler!(own), "The token that the caller sent.")
-            .needs(Right::AnyToken)
+            .needs(Permission::AnyToken)
             .reads()
             .response::<v1::Token>(200, "The token.")
             .errors(none),
@@ -79,7 +79,7 @@ pub(crate) fn routes() -> Vec<Route> {
             handler!(revoke),
             "Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those derived from it.",
         )
-        .needs(Right::AnyToken)
+        .needs(Permission::AnyToken)
         .asks_leader()
         .param("reason", "string", "A reason for the audit log.")
         .raw_response(204, "Revoked.", "")
@@ -419,9 +419,9 @@ async fn own(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 /// Whether the caller may revoke a token. An admin may revoke any; other callers only their own token and those derived
 /// from it.
-fn may_revoke(rights: &Rights, row: &Token) -> bool {
+fn may_revoke(rights: &CallerPermissions, row: &Token) -> bool {
     let is_own = |own: &Arc<Token>| own.id == row.id || row.spec.parent.as_ref() == Some(&own.id);
-    rights.may(Right::Administer) || rights.token.as_ref().is_some_and(is_own)
+    rights.may(Permission::Administer) || rights.token.as_ref().is_some_and(is_own)
 }
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::access::token_scope::workers_of;
 use punctual_api::actions::WriteContext;
 use punctual_api::cursor::{ListQuery, page_of};
@@ -28,7 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 "Lists the workers seen since the current leader was elected, by id.",
             )
             .asks_leader()
-            .needs(Right::Read)
+            .needs(Permission::Read)
             .scoped()
             .lists()
             .page_response::<wire::Worker>("A page.")
@@ -41,7 +41,7 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .summary("workers", "Drains a worker: asks it to stop claiming work.")
         .asks_leader()
-        .needs(Right::SignOff)
+        .needs(Permission::SignOff)
         .scoped()
         .response::<wire::Worker>(200, "The worker.")
         .errors(&[Code::WorkerNotFound]),
@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Signs a worker off: ends its polls and releases its leases without using an attempt.",
         )
         .asks_leader()
-        .needs(Right::SignOff)
+        .needs(Permission::SignOff)
         .scoped()
         .response::<wire::SignedOff>(200, "How many leases were released.")
         .errors(&[Code::WorkerNotFound]),
@@ -111,7 +111,7 @@ fn not_found(worker: &WorkerId) -> Error {
 /// The workers with this id that the caller may stop. Only operators may stop a node's built-in worker.
 fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<KnownWorker> {
     let mut found = workers_of(api, &call.rights, Some(worker));
-    found.retain(|seen| seen.owner.is_some() || call.rights.may(Right::Operate));
+    found.retain(|seen| seen.owner.is_some() || call.rights.may(Permission::Operate));
     // A worker that stops itself must not also stop other tenants' workers that have the same worker id.
     let own = call.rights.owner();
     if found.iter().any(|seen| seen.owner == own) {

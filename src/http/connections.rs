@@ -77,7 +77,7 @@ struct ConnectionState {
     /// The number of responses completely sent.
     ended: u64,
     /// Set while the node is handling a request.
-    work: Option<HandlingMode>,
+    work: Option<RequestMode>,
     /// The number of this connection's HTTP/2 streams whose requests the node is handling.
     streams: usize,
     /// Whether the latest response is still being sent.
@@ -90,7 +90,7 @@ struct ConnectionState {
 
 /// How the node is handling a connection's current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HandlingMode {
+pub(super) enum RequestMode {
     /// The node responds as soon as it can.
     Immediate,
     /// The request waits for jobs or a result.
@@ -224,7 +224,7 @@ impl Connection {
 
     /// Whether the current request is a long poll.
     pub(super) fn waits(&self) -> bool {
-        self.state.lock().work == Some(HandlingMode::LongPoll)
+        self.state.lock().work == Some(RequestMode::LongPoll)
     }
 
     /// Registers the reading task, to be woken when the current response has been sent.
@@ -341,10 +341,10 @@ impl ActiveRequest {
     }
 
     /// Marks the request as being handled, which protects its connection from being closed.
-    pub(super) fn work(&self, work: HandlingMode) {
+    pub(super) fn work(&self, work: RequestMode) {
         self.connection.change(|turn| turn.work = Some(work));
         self.connection.update_carrier(|turn| turn.streams += 1);
-        if work == HandlingMode::LongPoll {
+        if work == RequestMode::LongPoll {
             // Check whether the client has already disconnected, which matters only for a long poll.
             self.connection.reader.wake();
         }

@@ -48,7 +48,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::tls::Tls;
-use connections::{ActiveRequest, Connection, Connections, HandlingMode};
+use connections::{ActiveRequest, Connection, Connections, RequestMode};
 use punctual_api::Api;
 use punctual_api::dispatch::RequestOrigin;
 use punctual_api::reply::{JSON, Reply, StreamedBody};
@@ -409,8 +409,8 @@ async fn handle_request(
     let body = request_reader::body(exchange, &mut body, shared.config.body).await?;
     let request = request_reader::request(head, credential, body, id, began)?;
     exchange.work(match manner.waits {
-        true => HandlingMode::LongPoll,
-        false => HandlingMode::Immediate,
+        true => RequestMode::LongPoll,
+        false => RequestMode::Immediate,
     });
     let _place = shared.take_slot(manner, share)?;
     // HTTP/2 requests do not count against the tenant's limit on busy connections, because they share a connection.

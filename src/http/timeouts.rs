@@ -45,12 +45,12 @@ pub(super) struct TimeoutStream<S> {
     write_deadline: Deadline,
     /// The unsent part of the error response to headers that hyper could not parse.
     rejection: Option<Bytes>,
-    linger: Option<LingerLimits>,
+    linger: Option<RequestDrainLimits>,
 }
 
 /// The time and byte limits for discarding the rest of a rejected request.
 #[derive(Debug)]
-struct LingerLimits {
+struct RequestDrainLimits {
     until: Pin<Box<Sleep>>,
     left: usize,
 }
@@ -316,7 +316,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
             return Poll::Ready(Ok(()));
         }
         let until = Instant::now() + this.config.linger;
-        let linger = this.linger.get_or_insert_with(|| LingerLimits {
+        let linger = this.linger.get_or_insert_with(|| RequestDrainLimits {
             until: Box::pin(tokio::time::sleep_until(until)),
             left: LINGER_BYTES,
         });
@@ -338,7 +338,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
-    use crate::connections::{ActiveRequest, ConnectionGuard, Connections, HandlingMode};
+    use crate::connections::{ActiveRequest, ConnectionGuard, Connections, RequestMode};
 
     fn config() -> ServerConfig {
         ServerConfig {
@@ -426,7 +426,7 @@ mod tests {
         link.far.write_all(GET.as_bytes()).await.unwrap();
         assert_eq!(link.seen().await, GET);
         let waiting = link.begin();
-        waiting.work(HandlingMode::LongPoll);
+        waiting.work(RequestMode::LongPoll);
         link.far.write_all(b"\r\n").await.unwrap();
         let mut buffer = [0; 8];
         let goes_on = tokio::time::timeout(Duration::from_secs(60), link.timed.read(&mut buffer));

@@ -17,7 +17,7 @@ use punctual_base::limits;
 use punctual_base::time::Timestamp;
 use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil};
 use punctual_crontab::{MONTHS, WEEKDAYS};
-use selection::{Action, Labels, Selection};
+use selection::{Action, EventSelector, Labels};
 
 pub use selection::Filters;
 
@@ -49,7 +49,7 @@ pub struct Holidays {
 #[derive(Default)]
 struct ParsedHolidays {
     today: i64,
-    selection: Selection,
+    selection: EventSelector,
     days: DaySet,
     workdays: DaySet,
     patterns: BTreeSet<YearlyPattern>,
@@ -93,7 +93,7 @@ pub fn is_json_calendar(text: &str) -> bool {
 pub fn read(text: &str, filters: Filters, now: Timestamp) -> Result<Holidays, String> {
     let mut found = ParsedHolidays {
         today: now.millis().div_euclid(DAY_MS),
-        selection: Selection::new(filters),
+        selection: EventSelector::new(filters),
         ..ParsedHolidays::default()
     };
     let start = text.trim_start().get(..6);

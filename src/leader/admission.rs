@@ -12,8 +12,8 @@
 mod blocked_jobs;
 mod grant_conditions;
 mod grant_outcomes;
-mod slot_shares;
 mod tenant_order;
+mod tenant_slot_limits;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ use crate::admission::grant_conditions::{
     CircuitBreakerUsage, GrantCheck, ageing, is_limited, is_priority_first, weight,
 };
 use crate::ready_queue::page::{ReadyPage, ReadyPageRequest};
-use crate::ready_queue::{ClaimFilter, ClassBlocker, QueuePosition, ReadyJob, ReadyQueue};
+use crate::ready_queue::{ClaimFilter, JobClassBlocker, QueuePosition, ReadyJob, ReadyQueue};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{LineValue, ReadyItem};
@@ -69,14 +69,14 @@ struct QueueAdmission {
 enum WakeTarget {
     Queue(QueueNo),
     Tenant(TenantNo),
-    Held(QueueNo, TenantNo, ClassBlocker),
+    Held(QueueNo, TenantNo, JobClassBlocker),
 }
 
-pub use slot_shares::SlotShares;
+pub use tenant_slot_limits::TenantSlotUsage;
 
 /// The filter and remaining limits of a worker's request for jobs, while the leader picks jobs for it.
 #[derive(Debug)]
-pub struct PickRequest<'a> {
+pub struct JobPickRequest<'a> {
     /// Selects the jobs that the worker accepts.
     pub filter: &'a ClaimFilter,
     /// Leases still wanted.
@@ -86,7 +86,7 @@ pub struct PickRequest<'a> {
     /// Whether no job has been picked for the claim yet. The first job may exceed the byte limit.
     pub first: bool,
     /// Each tenant's share of the worker's slots. With `None`, any tenant may use all slots.
-    pub shares: Option<SlotShares>,
+    pub shares: Option<TenantSlotUsage>,
 }
 
 #[derive(Debug, Default)]
@@ -181,7 +181,7 @@ impl Admission {
         memory: &MemoryState,
         now: Timestamp,
         queue: QueueNo,
-        want: &mut PickRequest<'_>,
+        want: &mut JobPickRequest<'_>,
     ) -> Vec<ReadyItem> {
         let mut picked = Vec::new();
         let mut after: Option<TenantSortKey> = None;
@@ -206,16 +206,16 @@ impl Admission {
                 }
             }
             match self.pick_from_tenant(memory, now, queue, tenant, want) {
-                PickResult::Item(item) => {
+                JobPickResult::Item(item) => {
                     self.count_pick(memory, now, &item);
                     if let Some(shares) = &mut want.shares {
                         shares.take(tenant);
                     }
                     picked.push(item);
                 }
-                PickResult::Held => {}
-                PickResult::Nothing => after = Some(seat),
-                PickResult::TooLarge => break,
+                JobPickResult::Held => {}
+                JobPickResult::Nothing => after = Some(seat),
+                JobPickResult::TooLarge => break,
             }
         }
         picked
@@ -238,9 +238,9 @@ impl Admission {
         now: Timestamp,
         queue: QueueNo,
         tenant: TenantNo,
-        want: &mut PickRequest<'_>,
-    ) -> PickResult {
-        let mut taken = PickResult::Nothing;
+        want: &mut JobPickRequest<'_>,
+    ) -> JobPickResult {
+        let mut taken = JobPickResult::Nothing;
         let tenants = want.filter.tenants.as_ref();
         if tenants.is_some_and(|tenants| !tenants.contains(&tenant))
             || want
@@ -266,12 +266,12 @@ impl Admission {
             if let Some((by, _)) = &held {
                 let value = value.clone();
                 sharer.ready.hold(by.clone(), order.0, &value);
-                taken = PickResult::Held;
+                taken = JobPickResult::Held;
                 return;
             }
             let bytes = u64::from(value.payload_len);
             if bytes > want.bytes && !want.first {
-                taken = PickResult::TooLarge;
+                taken = JobPickResult::TooLarge;
                 return;
             }
             let Some(hint) = sharer.ready.take(&order) else {
@@ -285,7 +285,7 @@ impl Admission {
             sharer.virtual_time = sharer
                 .virtual_time
                 .saturating_add(UNIT / sharer.weight.max(1));
-            taken = PickResult::Item(item_of(queue, tenant, order, hint));
+            taken = JobPickResult::Item(item_of(queue, tenant, order, hint));
         });
         (self.picked, self.under_way) = (picked, under_way);
         self.wakes
@@ -463,7 +463,7 @@ impl Admission {
     }
 }
 
-enum PickResult {
+enum JobPickResult {
     Item(ReadyItem),
     Held,
     Nothing,

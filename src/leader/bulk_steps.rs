@@ -29,7 +29,7 @@ use punctual_model::operation::{BackfillRange, Operation, OperationAction, Opera
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::StoredExecution;
-use punctual_state::reader::lists::{self, JobSelector, ListReader, PageLimits, PageOf};
+use punctual_state::reader::lists::{self, JobSelector, ListPage, ListReader, PageLimits};
 use punctual_state::replica::Replica;
 
 /// Maximum number of pages scanned to count matches.
@@ -93,7 +93,7 @@ pub fn count(
     tenant: TenantNo,
     spec: &OperationSpec,
 ) -> Result<MatchCount, Fault> {
-    let search = MatchSearch::new(replica, tenant, spec, None);
+    let search = BulkTargetSearch::new(replica, tenant, spec, None);
     let mut count = MatchCount::default();
     let mut cursor = Vec::new();
     for _ in 0..PAGES_COUNTED {
@@ -146,7 +146,7 @@ fn times_of(
 }
 
 /// Searches for the objects that match a bulk operation's filter.
-struct MatchSearch<'a> {
+struct BulkTargetSearch<'a> {
     listing: ListReader,
     selector: JobSelector,
     tenant: TenantNo,
@@ -155,7 +155,7 @@ struct MatchSearch<'a> {
     operation: Option<&'a Operation>,
 }
 
-impl<'a> MatchSearch<'a> {
+impl<'a> BulkTargetSearch<'a> {
     fn new(
         replica: &Replica,
         tenant: TenantNo,
@@ -178,7 +178,7 @@ impl<'a> MatchSearch<'a> {
         cursor: &[u8],
         size: PageLimits,
         mut keep: impl FnMut() -> bool,
-    ) -> Result<PageOf<MatchedObject>, Fault> {
+    ) -> Result<ListPage<MatchedObject>, Fault> {
         let place = Some(cursor).filter(|cursor| !cursor.is_empty());
         let keep_execution = |found: &StoredExecution| self.matches(found) && keep();
         let executions = match self.spec.action {
@@ -251,8 +251,8 @@ impl<'a> MatchSearch<'a> {
     }
 }
 
-fn as_matches<T>(page: PageOf<T>, make: impl Fn(T) -> MatchedObject) -> PageOf<MatchedObject> {
-    PageOf {
+fn as_matches<T>(page: ListPage<T>, make: impl Fn(T) -> MatchedObject) -> ListPage<MatchedObject> {
+    ListPage {
         items: page.items.into_iter().map(make).collect(),
         next: page.next,
         bytes: page.bytes,
@@ -269,14 +269,14 @@ pub fn next_step(
     now: Timestamp,
     row: &Operation,
 ) -> Result<Option<StepOperation>, Fault> {
-    let making = StepBuilder::new(replica, rules, now, row)?;
+    let making = BulkStepBuilder::new(replica, rules, now, row)?;
     if row.deletion.is_some() {
         return Ok(Some(making.step(Vec::new(), None)));
     }
     if let Some(range) = row.spec.range {
         return making.backfill(range);
     }
-    let search = MatchSearch::new(replica, row.tenant, &row.spec, Some(row));
+    let search = BulkTargetSearch::new(replica, row.tenant, &row.spec, Some(row));
     let size = PageLimits {
         bytes: STEP_BYTES,
         payloads: true,
@@ -302,7 +302,7 @@ pub fn next_step(
 }
 
 /// Builds the items of a bulk operation's next step.
-struct StepBuilder<'a> {
+struct BulkStepBuilder<'a> {
     row: &'a Operation,
     tenant: TenantId,
     rules: &'a RuleCache,
@@ -310,7 +310,7 @@ struct StepBuilder<'a> {
     now: Timestamp,
 }
 
-impl<'a> StepBuilder<'a> {
+impl<'a> BulkStepBuilder<'a> {
     fn new(
         replica: &'a Replica,
         rules: &'a RuleCache,

@@ -33,7 +33,7 @@ const SAVE_THRESHOLD: Millis = Millis::secs(1);
 
 /// The result of comparing this node's clock with those of the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PeerVerdict {
+pub enum ClockAgreement {
     /// There are no other voters.
     Alone,
     /// A majority of the cluster's clocks lies within `max_clock_skew` of ours.
@@ -47,7 +47,7 @@ pub enum PeerVerdict {
 /// Compares this node's clock with readings from the other nodes.
 pub trait PeerClocks: Send + Sync + 'static {
     /// Compares `wall` with the other nodes' clock readings of the last few seconds. Must not block.
-    fn compare(&self, wall: Timestamp) -> PeerVerdict;
+    fn compare(&self, wall: Timestamp) -> ClockAgreement;
 }
 
 /// Persists trusted time, the reference against which the wall clock is checked, across process restarts. The `node`
@@ -63,9 +63,9 @@ pub trait TrustedTimeStore: Send + Sync + 'static {
 
 /// Saves nothing, so every process start looks like a reboot.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoTrustedTimeStore;
+pub struct NoopTrustedTimeStore;
 
-impl TrustedTimeStore for NoTrustedTimeStore {
+impl TrustedTimeStore for NoopTrustedTimeStore {
     fn save(&self, _: Timestamp) {}
 
     fn zero(&self) -> Option<Timestamp> {
@@ -181,7 +181,7 @@ impl LogTimeClock {
     /// this regularly, so that they can check their wall clock if they are elected.
     pub fn observe(&mut self, replicated: Timestamp) {
         let (wall, now) = (self.wall(), self.clock.monotonic());
-        if self.peers.compare(self.calendar_time(wall)) == PeerVerdict::Agree {
+        if self.peers.compare(self.calendar_time(wall)) == ClockAgreement::Agree {
             self.trust(wall.minus(now), now);
         }
         // The first log entry seen after startup has an unknown age, so prefer the reference time saved on disk.
@@ -212,17 +212,17 @@ impl LogTimeClock {
         let (mut accepted, verdict) = self.check_wall_clock(wall, now);
         if !accepted {
             let is_young = elapsed(now, self.begun) < PEER_CLOCK_WAIT;
-            if verdict == PeerVerdict::Unknown && is_young {
+            if verdict == ClockAgreement::Unknown && is_young {
                 return LeadershipDecision::Waits;
             }
-            if verdict != PeerVerdict::Alone && self.may_hand_over(now) {
+            if verdict != ClockAgreement::Alone && self.may_hand_over(now) {
                 self.last_handover = Some(now);
                 return LeadershipDecision::HandsOver;
             }
             if self.zero.is_none() {
                 self.calendar.assumed = Some(now);
                 self.trust(wall.minus(now), now);
-                accepted = verdict != PeerVerdict::Disagree;
+                accepted = verdict != ClockAgreement::Disagree;
             }
         }
         self.last = replicated;
@@ -275,7 +275,7 @@ impl LogTimeClock {
                 !accepted || !is_near(zero, wall.minus(now), self.limits.skew)
             }
             TimeSource::Monotonic { .. } => {
-                accepted || (verdict == PeerVerdict::Disagree && self.may_hand_over(now))
+                accepted || (verdict == ClockAgreement::Disagree && self.may_hand_over(now))
             }
         }
     }
@@ -283,14 +283,14 @@ impl LogTimeClock {
     /// Checks whether timestamps may follow the wall clock. A confirmation also moves the reference for future checks
     /// to the wall clock. It can come from a majority of the cluster's clocks, from an operator, or, on a single node,
     /// from a reboot once the clock has had time to synchronise.
-    fn check_wall_clock(&mut self, wall: Timestamp, now: Millis) -> (bool, PeerVerdict) {
+    fn check_wall_clock(&mut self, wall: Timestamp, now: Millis) -> (bool, ClockAgreement) {
         let zero = wall.minus(now);
         let verdict = self.peers.compare(self.calendar_time(wall));
         let is_told = self
             .confirmed
             .is_some_and(|told| is_near(told, self.calendar_time(zero), self.limits.skew));
         // Downtime can explain a clock that is ahead of the expected time, but not one that is behind.
-        let has_settled = verdict == PeerVerdict::Alone
+        let has_settled = verdict == ClockAgreement::Alone
             && self.is_new_boot
             && now >= BOOT_SYNC_TIME
             && self.zero.is_some_and(|known| known < zero);
@@ -299,10 +299,10 @@ impl LogTimeClock {
         }
         let has_word = is_told
             || has_settled
-            || (verdict == PeerVerdict::Alone && self.is_initial_sync(zero, now))
-            || verdict == PeerVerdict::Agree
+            || (verdict == ClockAgreement::Alone && self.is_initial_sync(zero, now))
+            || verdict == ClockAgreement::Agree
             || planted("unconfirmed_clock_leads");
-        let is_expected = verdict != PeerVerdict::Disagree
+        let is_expected = verdict != ClockAgreement::Disagree
             && self
                 .zero
                 .is_some_and(|known| is_near(known, zero, self.limits.leap));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::command_queues::EncodedCommand;
-use crate::firing::{self, PlanTask};
+use crate::firing::{self, FiringCheck};
 use crate::handle::SharedLeaderState;
 use crate::inbox::Message;
 use punctual_base::fault::Fault;
@@ -159,10 +159,10 @@ fn page(
     ))
 }
 
-fn task_of(name: &[u8]) -> Option<PlanTask> {
+fn task_of(name: &[u8]) -> Option<FiringCheck> {
     let (tenant, id) = name.split_first_chunk()?;
     let id = ScheduleId::new(str::from_utf8(id).ok()?).ok()?;
-    Some(PlanTask {
+    Some(FiringCheck {
         owner: (TenantNo(u32::from_be_bytes(*tenant)), id),
         entry: None,
     })

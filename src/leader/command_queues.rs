@@ -77,7 +77,7 @@ impl<O> Default for CommandQueues<O> {
 }
 
 #[derive(Clone, Copy)]
-struct EntryBudget {
+struct LogEntryBudget {
     commands: usize,
     bytes: usize,
     weight: usize,
@@ -132,19 +132,19 @@ impl<O> CommandQueues<O> {
     /// Takes the commands of the next entry.
     pub fn compose(&mut self) -> Vec<QueuedCommand<O>> {
         let mut entry = Vec::new();
-        let all = EntryBudget {
+        let all = LogEntryBudget {
             commands: COMMANDS_MAX,
             bytes: BYTES_SOFT,
             weight: WEIGHT_MAX,
         };
         let keep = if self.api.is_empty() { 0 } else { 1 };
-        let urgent = EntryBudget {
+        let urgent = LogEntryBudget {
             commands: all.commands - keep * all.commands / API_SHARE,
             bytes: all.bytes - keep * all.bytes / API_SHARE,
             weight: all.weight - keep * all.weight / API_SHARE,
         };
         let used = take(&mut self.urgent, urgent, &mut entry);
-        let space_left = EntryBudget {
+        let space_left = LogEntryBudget {
             commands: all.commands.saturating_sub(used.commands),
             bytes: all.bytes.saturating_sub(used.bytes),
             weight: all.weight.saturating_sub(used.weight),
@@ -166,16 +166,16 @@ impl<O> CommandQueues<O> {
 /// Moves as many commands as fit from the front of a queue into `entry`. An entry's first command always fits.
 fn take<O>(
     priority: &mut VecDeque<QueuedCommand<O>>,
-    space_left: EntryBudget,
+    space_left: LogEntryBudget,
     entry: &mut Vec<QueuedCommand<O>>,
-) -> EntryBudget {
-    let mut used = EntryBudget {
+) -> LogEntryBudget {
+    let mut used = LogEntryBudget {
         commands: 0,
         bytes: 0,
         weight: 0,
     };
     while let Some(first) = priority.front() {
-        let mut group = EntryBudget {
+        let mut group = LogEntryBudget {
             commands: 1,
             bytes: first.command.frame.len(),
             weight: first.command.weight,

@@ -49,7 +49,7 @@ pub type ScheduleKey = (TenantNo, ScheduleId);
 
 /// A request to check a schedule for due work.
 #[derive(Clone, Debug)]
-pub struct PlanTask {
+pub struct FiringCheck {
     pub owner: ScheduleKey,
     /// The timer that triggered the check, or `None` if an API request triggered it.
     pub entry: Option<Arc<DueEntry>>,
@@ -58,7 +58,7 @@ pub struct PlanTask {
 /// The result of checking a schedule for due work.
 #[derive(Debug)]
 pub struct PlannedFiring {
-    pub task: PlanTask,
+    pub task: FiringCheck,
     /// The command to propose, or `None` if nothing is due.
     pub command: Option<EncodedCommand>,
 }
@@ -80,8 +80,8 @@ pub struct FiringQueue {
     /// command of other timers.
     batches: FairQueue<Arc<DueEntry>>,
     batches_in_flight: usize,
-    schedules: FairQueue<PlanTask>,
-    settling: VecDeque<PlanTask>,
+    schedules: FairQueue<FiringCheck>,
+    settling: VecDeque<FiringCheck>,
     busy: BTreeMap<ScheduleKey, ScheduleInFlight>,
 }
 
@@ -107,7 +107,7 @@ impl FiringQueue {
                 } else {
                     let tenant = entry.tenant;
                     let entry = Some(entry);
-                    self.schedules.push(tenant, PlanTask { owner, entry });
+                    self.schedules.push(tenant, FiringCheck { owner, entry });
                 }
             }
         }
@@ -156,7 +156,7 @@ impl FiringQueue {
 
     /// Processes the schedule's due work, and responds on `reply` when none is left.
     pub fn settle(&mut self, owner: ScheduleKey, reply: Reply<()>) {
-        let task = PlanTask {
+        let task = FiringCheck {
             owner: owner.clone(),
             entry: None,
         };
@@ -170,8 +170,8 @@ impl FiringQueue {
     }
 
     /// Returns the schedules to plan next, and marks them as busy.
-    pub fn next_tasks(&mut self) -> Vec<PlanTask> {
-        let mut tasks: Vec<PlanTask> = Vec::new();
+    pub fn next_tasks(&mut self) -> Vec<FiringCheck> {
+        let mut tasks: Vec<FiringCheck> = Vec::new();
         while tasks.len() < JOB_MAX {
             let Some(task) = self.settling.pop_front() else {
                 break;
@@ -194,7 +194,7 @@ impl FiringQueue {
 
     /// Finishes one planning round of a schedule, and returns the timers that it has handled. Another round follows if
     /// more timers became due, or if `again` is set and a request is waiting for the schedule.
-    pub fn decided(&mut self, task: PlanTask, again: bool) -> Vec<Arc<DueEntry>> {
+    pub fn decided(&mut self, task: FiringCheck, again: bool) -> Vec<Arc<DueEntry>> {
         let mut done: Vec<Arc<DueEntry>> = task.entry.into_iter().collect();
         let Some(busy) = self.busy.get_mut(&task.owner) else {
             return done;
@@ -204,7 +204,7 @@ impl FiringQueue {
         let wanted = entry.is_some() || (again && !busy.waiters.is_empty());
         if wanted && busy.tries < TRIES_MAX {
             let owner = task.owner;
-            self.settling.push_back(PlanTask { owner, entry });
+            self.settling.push_back(FiringCheck { owner, entry });
             return done;
         }
         done.extend(entry);
@@ -233,13 +233,13 @@ pub fn plan_tasks(
     replica: &Replica,
     rules: &RuleCache,
     now: Timestamp,
-    mut tasks: Vec<PlanTask>,
+    mut tasks: Vec<FiringCheck>,
 ) -> Result<Vec<PlannedFiring>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
     let (view, _, _) = replica.view();
     // Read the context after taking the view, so that it has every calendar that the rows refer to.
-    let context = PlanContext::read(replica, now, &tasks);
-    let name = |t: &PlanTask| (t.owner.0, t.owner.1.clone());
+    let context = FiringContext::read(replica, now, &tasks);
+    let name = |t: &FiringCheck| (t.owner.0, t.owner.1.clone());
     let names: Vec<ScheduleKey> = tasks.iter().map(name).collect();
     let definitions = names.iter().map(|(tenant, id)| keys::schedule(*tenant, id));
     let statuses = names.iter().map(|(tenant, id)| keys::status(*tenant, id));
@@ -270,7 +270,7 @@ pub fn plan_tasks(
 }
 
 /// The parts of the in-memory state that planning needs.
-struct PlanContext {
+struct FiringContext {
     corrections: Corrections,
     level: u16,
     calendars: Arc<CalendarData>,
@@ -278,8 +278,8 @@ struct PlanContext {
     paused: BTreeSet<TenantNo>,
 }
 
-impl PlanContext {
-    fn read(replica: &Replica, now: Timestamp, tasks: &[PlanTask]) -> Self {
+impl FiringContext {
+    fn read(replica: &Replica, now: Timestamp, tasks: &[FiringCheck]) -> Self {
         let memory = replica.memory();
         let mut new = Self {
             corrections: memory.cluster.corrections.clone(),
@@ -306,7 +306,7 @@ impl PlanContext {
         &self,
         rules: &RuleCache,
         now: Timestamp,
-        task: &PlanTask,
+        task: &FiringCheck,
         schedule: &Schedule,
         status: &ScheduleStatus,
     ) -> Option<ScheduleCommand> {

@@ -7,20 +7,20 @@
 
 use std::sync::Arc;
 
-use crate::clock::{PeerClocks, PeerVerdict};
+use crate::clock::{ClockAgreement, PeerClocks};
 use punctual_base::time::{Clock, Millis, Timestamp};
 use punctual_raft::{Consensus, PeerClock};
 
 /// Age at which a measurement no longer counts. They are taken once a second.
 const FRESH: Millis = Millis::secs(5);
 
-pub struct MeasuredClocks {
+pub struct MeasuredPeerClocks {
     consensus: Arc<dyn Consensus>,
     clock: Arc<dyn Clock>,
     max_skew: Millis,
 }
 
-impl MeasuredClocks {
+impl MeasuredPeerClocks {
     /// `bound` is the largest difference at which two clocks still agree (`max_clock_skew`).
     #[must_use]
     pub fn new(consensus: Arc<dyn Consensus>, clock: Arc<dyn Clock>, bound: Millis) -> Self {
@@ -32,8 +32,8 @@ impl MeasuredClocks {
     }
 }
 
-impl PeerClocks for MeasuredClocks {
-    fn compare(&self, wall: Timestamp) -> PeerVerdict {
+impl PeerClocks for MeasuredPeerClocks {
+    fn compare(&self, wall: Timestamp) -> ClockAgreement {
         let status = self.consensus.status();
         let others = status
             .members
@@ -66,9 +66,9 @@ fn verdict(
     wall: Timestamp,
     now: Millis,
     bound: Millis,
-) -> PeerVerdict {
+) -> ClockAgreement {
     if others == 0 {
-        return PeerVerdict::Alone;
+        return ClockAgreement::Alone;
     }
     let majority = others.div_ceil(2) + 1;
     let (mut within, mut outside) = (1, 0);
@@ -81,11 +81,11 @@ fn verdict(
         }
     }
     if within >= majority {
-        PeerVerdict::Agree
+        ClockAgreement::Agree
     } else if outside >= majority {
-        PeerVerdict::Disagree
+        ClockAgreement::Disagree
     } else {
-        PeerVerdict::Unknown
+        ClockAgreement::Unknown
     }
 }
 
@@ -110,17 +110,17 @@ mod tests {
         (2..).zip(clocks).map(one).collect()
     }
 
-    fn verdict_for(others: usize, clocks: &[(i64, u64)]) -> PeerVerdict {
+    fn verdict_for(others: usize, clocks: &[(i64, u64)]) -> ClockAgreement {
         let wall = Timestamp::from_millis(1_800_000_000_000);
         verdict(others, &measured(clocks), wall, NOW, Millis(500))
     }
 
     /// The number of other voters, their measurements, and the expected verdict.
-    type Case = (usize, &'static [(i64, u64)], PeerVerdict);
+    type Case = (usize, &'static [(i64, u64)], ClockAgreement);
 
     #[test]
     fn a_majority_of_the_clocks_decides() {
-        use PeerVerdict::{Agree, Alone, Disagree, Unknown};
+        use ClockAgreement::{Agree, Alone, Disagree, Unknown};
         let cases: [Case; 12] = [
             (0, &[], Alone),
             (2, &[], Unknown),
@@ -142,9 +142,9 @@ mod tests {
 
     #[test]
     fn old_measurements_are_ignored() {
-        assert_eq!(verdict_for(2, &[(0, 5_000)]), PeerVerdict::Agree);
-        assert_eq!(verdict_for(2, &[(0, 5_001)]), PeerVerdict::Unknown);
+        assert_eq!(verdict_for(2, &[(0, 5_000)]), ClockAgreement::Agree);
+        assert_eq!(verdict_for(2, &[(0, 5_001)]), ClockAgreement::Unknown);
         let stale = [(9_000, 5_001), (9_000, 5_001)];
-        assert_eq!(verdict_for(2, &stale), PeerVerdict::Unknown);
+        assert_eq!(verdict_for(2, &stale), ClockAgreement::Unknown);
     }
 }

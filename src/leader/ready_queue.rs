@@ -54,7 +54,7 @@ pub type QueuePosition = (u8, Timestamp, ExecutionId);
 
 /// The reason why some of a queue's jobs are blocked while others may run.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ClassBlocker {
+pub enum JobClassBlocker {
     /// A pause, throttle or circuit breaker on this job kind.
     Kind(Kind),
     /// The limits of a concurrency key.
@@ -105,10 +105,10 @@ impl ReadBoundary {
 
 /// The cached first jobs of one class: a group with the same kind, required labels and limited concurrency key.
 #[derive(Debug, Default)]
-struct ClassCache {
+struct JobClassCache {
     items: BTreeMap<QueuePosition, LineValue>,
     boundary: ReadBoundary,
-    held: Option<ClassBlocker>,
+    held: Option<JobClassBlocker>,
     /// Position of this group's first job, under which the group is listed in [`ReadyQueue::heads`].
     head: Option<QueuePosition>,
 }
@@ -125,14 +125,14 @@ struct PendingPageRead {
 
 #[derive(Debug, Default)]
 pub struct ReadyQueue {
-    classes: BTreeMap<Arc<JobClass>, ClassCache>,
+    classes: BTreeMap<Arc<JobClass>, JobClassCache>,
     /// Number of job groups in `classes` that have a concurrency key.
     keyed: usize,
     /// How long a job must wait to gain one priority level, if the queue has ageing enabled.
     ageing: Option<Millis>,
     /// The first job of each unblocked group of similar jobs, sorted by [`order::aged`].
     heads: BTreeMap<QueuePosition, Arc<JobClass>>,
-    held: BTreeMap<ClassBlocker, BTreeSet<Arc<JobClass>>>,
+    held: BTreeMap<JobClassBlocker, BTreeSet<Arc<JobClass>>>,
     /// How far the stored queue has been read. Job groups that are missing from `classes` have no jobs before this
     /// position.
     boundary: ReadBoundary,
@@ -141,11 +141,11 @@ pub struct ReadyQueue {
     /// Number of consecutive pages that added no jobs.
     empty_pages: u32,
     loading: Option<PendingPageRead>,
-    limits: overflow::ClassLimits,
+    limits: overflow::JobClassLimits,
     /// How far each filtered search has read the stored queue, beyond `boundary`.
-    searched: BTreeMap<overflow::ClassSearch, ReadBoundary>,
+    searched: BTreeMap<overflow::JobClassSearch, ReadBoundary>,
     /// Filtered searches of the stored queue that need to read another page.
-    pending_searches: BTreeSet<overflow::ClassSearch>,
+    pending_searches: BTreeSet<overflow::JobClassSearch>,
 }
 
 impl ReadyQueue {
@@ -231,8 +231,8 @@ impl ReadyQueue {
 
     /// Blocks a job, and the similar jobs grouped with it, until [`ReadyQueue::release`]. A block by concurrency key
     /// only affects jobs with that key.
-    pub fn hold(&mut self, by: ClassBlocker, rank: u8, value: &LineValue) {
-        let is_limited = matches!(by, ClassBlocker::Key(_));
+    pub fn hold(&mut self, by: JobClassBlocker, rank: u8, value: &LineValue) {
+        let is_limited = matches!(by, JobClassBlocker::Key(_));
         let Ok(class) = self.class_for(rank, value, is_limited) else {
             return;
         };
@@ -249,7 +249,7 @@ impl ReadyQueue {
     }
 
     /// Unblocks the jobs that `by` blocked.
-    pub fn release(&mut self, by: &ClassBlocker) {
+    pub fn release(&mut self, by: &JobClassBlocker) {
         for class in self.held.remove(by).unwrap_or_default() {
             let edge = self.change(&class, |w| {
                 w.held = None;
@@ -261,7 +261,7 @@ impl ReadyQueue {
 
     /// Unblocks all jobs.
     pub fn release_all(&mut self) {
-        let held: Vec<ClassBlocker> = self.held.keys().cloned().collect();
+        let held: Vec<JobClassBlocker> = self.held.keys().cloned().collect();
         for by in &held {
             self.release(by);
         }
@@ -328,7 +328,7 @@ impl ReadyQueue {
     }
 
     fn refill_empty_classes(&mut self, classes: impl Fn(&JobClass) -> bool) {
-        let is_short = |(class, w): &(&Arc<JobClass>, &ClassCache)| {
+        let is_short = |(class, w): &(&Arc<JobClass>, &JobClassCache)| {
             w.items.is_empty() && w.held.is_none() && classes(class)
         };
         let short = self.classes.iter().filter(is_short);

@@ -23,18 +23,18 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::clock::{NoTrustedTimeStore, PeerVerdict};
+use crate::clock::{ClockAgreement, NoopTrustedTimeStore};
 use crate::{Claim, Leader, LeaderDependencies, LeaderSettings};
 pub use clocks::PausedClock;
-use clocks::{FixedPeerVerdict, NodeClock};
+use clocks::{FixedClockAgreement, NodeClock};
 use fake_members::FakeMembers;
 pub use log_recorder::LogRecorder;
 use punctual_base::ids::{QueueId, WorkerId};
 use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::{Clock, Millis, Timestamp};
 use punctual_raft::{
-    BarrierError, CommittedProposal, Consensus, ConsensusStatus, MembershipError, NodeAddress,
-    PeerClock, ProposeError, RevisionCounter, Role,
+    CommittedProposal, Consensus, ConsensusStatus, MembershipError, NodeAddress, PeerClock,
+    ProposeError, ReadBarrierError, RevisionCounter, Role,
 };
 use punctual_state::replica::{CommandBatchResult, Replica};
 use punctual_state::state_machine::ReplicatedStateMachine;
@@ -198,7 +198,7 @@ impl Consensus for FakeConsensus {
         Box::pin(async move { told.await.unwrap_or(Err(ProposeError::Unknown)) })
     }
 
-    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, BarrierError>> {
+    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         let committed = self.shared.log.lock().committed;
         Box::pin(async move { Ok(committed) })
     }
@@ -235,7 +235,7 @@ impl Consensus for FakeConsensus {
         Box::pin(self.shared.changes[self.id as usize].above(seen))
     }
 
-    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, BarrierError>> {
+    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         Box::pin(async move { Ok(index) })
     }
 
@@ -326,7 +326,7 @@ pub struct FakeCluster {
     pub clock: Arc<PausedClock>,
     /// Each node's own clock, which can differ from the shared one.
     own_clocks: Vec<Arc<NodeClock>>,
-    verdict: Arc<FixedPeerVerdict>,
+    verdict: Arc<FixedClockAgreement>,
     /// Random numbers for the test itself.
     pub rng: SeededRng,
 }
@@ -348,7 +348,7 @@ impl FakeCluster {
         let clock = Arc::new(clock);
         let job_us = if clock.is_manual() { 0 } else { 2_000 };
         let own_clocks: Vec<_> = (0..nodes).map(|_| NodeClock::of(&clock)).collect();
-        let verdict = Arc::new(FixedPeerVerdict::default());
+        let verdict = Arc::new(FixedClockAgreement::default());
         let open = |_| {
             let store = Arc::new(MemStore::default());
             Arc::new(Replica::open(store).expect("an empty store opens"))
@@ -376,8 +376,8 @@ impl FakeCluster {
                 consensus: Arc::new(consensus),
                 replica: Arc::clone(&shared.replicas[id as usize]),
                 runtime: Arc::new(runtime),
-                peers: Arc::<FixedPeerVerdict>::clone(&verdict),
-                time_store: Arc::new(NoTrustedTimeStore),
+                peers: Arc::<FixedClockAgreement>::clone(&verdict),
+                time_store: Arc::new(NoopTrustedTimeStore),
                 on_unfit: Box::new(|| {}),
                 settings: LeaderSettings::new(id),
             })
@@ -416,7 +416,7 @@ impl FakeCluster {
     }
 
     /// Sets the result that every node gets when it compares its clock with the others.
-    pub fn set_peer_verdict(&self, verdict: PeerVerdict) {
+    pub fn set_peer_verdict(&self, verdict: ClockAgreement) {
         self.verdict.set(verdict);
     }
 

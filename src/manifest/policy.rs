@@ -11,7 +11,7 @@ use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
     PolicyVersion, ResourceName, ResourceSpec, StepPurpose, Waves,
 };
-use punctual_state::desired_state::rules::{self, PolicyInput, TimeCalculator};
+use punctual_state::desired_state::rules::{self, PolicyInput, PolicyTimeCalculator};
 use punctual_state::desired_state::steps::DIMENSIONS;
 use punctual_validate::convert::labels;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
@@ -260,7 +260,7 @@ impl RuleTimeCalculator<'_> {
     }
 }
 
-impl TimeCalculator for RuleTimeCalculator<'_> {
+impl PolicyTimeCalculator for RuleTimeCalculator<'_> {
     fn shortest_interval(
         &mut self,
         name: &ResourceName,

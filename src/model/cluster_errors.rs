@@ -40,7 +40,7 @@ pub enum Unavailable {
 
 /// Why a node could not confirm, before a read, that its data is up to date.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BarrierError {
+pub enum ReadBarrierError {
     /// No leader is known or reachable now; a retry is safe.
     #[error("no leader is known or reachable")]
     NoLeader,

@@ -14,7 +14,7 @@ use punctual_api::disk::DiskSpace;
 use punctual_base::width;
 use punctual_config::ServeConfig;
 use punctual_raft::Consensus;
-use punctual_rocks::RocksMemory;
+use punctual_rocks::RocksResourceLimits;
 
 /// Minimum size of RocksDB's table files, which is used on the smallest disks.
 const FILE_BYTES_MIN: u64 = 2 << 20;
@@ -39,7 +39,10 @@ pub(super) fn file_bytes(path: &Path) -> usize {
 }
 
 fn file_bytes_on(disk: u64) -> u64 {
-    (disk / 128).clamp(FILE_BYTES_MIN, width::to_u64(RocksMemory::FILE_BYTES))
+    (disk / 128).clamp(
+        FILE_BYTES_MIN,
+        width::to_u64(RocksResourceLimits::FILE_BYTES),
+    )
 }
 
 /// Adapts the configuration to the disk that contains `path`. Sets `disk_reserve` if it is unset, and lowers any
@@ -74,7 +77,7 @@ fn fit_to(config: &mut ServeConfig, disk: u64) {
     // takes space: its payload is copied into history before a compaction frees the first copy.
     let buffer = store.write_buffer_bytes;
     let full_size = burst(
-        width::to_u64(RocksMemory::FILE_BYTES),
+        width::to_u64(RocksResourceLimits::FILE_BYTES),
         buffer.max(usual.store.write_buffer_bytes),
     );
     config.disk_reserve.get_or_insert(full_size.min(disk / 2));
@@ -82,7 +85,7 @@ fn fit_to(config: &mut ServeConfig, disk: u64) {
 
 /// Returns how many bytes one compaction, two state flushes and the Raft log may write at the same time.
 fn burst(file: u64, write_buffer: u64) -> u64 {
-    (width::to_u64(RocksMemory::COMPACTION_FILES) + LOG_FILES) * file + 2 * write_buffer
+    (width::to_u64(RocksResourceLimits::COMPACTION_FILES) + LOG_FILES) * file + 2 * write_buffer
 }
 
 /// Monitors free disk space until dropped. When it is low, logs a warning and takes a snapshot to release old files.

@@ -19,7 +19,8 @@
 
 mod boot_clock;
 mod certificates;
-mod data_dir;
+mod clock_sync_wait;
+mod data_dir_lock;
 mod disk;
 mod environment;
 mod full_disk;
@@ -35,14 +36,13 @@ mod resource_limits;
 mod settings;
 mod stop;
 mod store_maintenance;
-mod time_service;
 
-pub use data_dir::{DataDir, DataDirError};
+pub use data_dir_lock::{DataDir, DataDirError};
 pub use environment::environment;
 pub use settings::own_address;
 
 use certificates::Certificates;
-use punctual_api::access::{Credential, FirstToken};
+use punctual_api::access::{BootstrapToken, Credential};
 use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
@@ -115,9 +115,9 @@ fn run_node(mut config: ServeConfig, tell: Tell, background: Background) -> Resu
     // Leave one core for Raft and the log. Another API thread would mostly wake up just to steal tasks.
     let api_threads = runtime("api", (threads - 1).clamp(1, 8))?;
     if !config.dev {
-        api_threads.block_on(time_service::wait(
+        api_threads.block_on(clock_sync_wait::wait(
             SystemClock.monotonic(),
-            time_service::ask,
+            clock_sync_wait::ask,
         ));
     }
     let raft_handle = raft_threads.handle().clone();
@@ -136,10 +136,10 @@ fn run_node(mut config: ServeConfig, tell: Tell, background: Background) -> Resu
     outcome
 }
 
-fn first_token(config: &ServeConfig, tell: Tell) -> Result<FirstToken, NodeError> {
+fn first_token(config: &ServeConfig, tell: Tell) -> Result<BootstrapToken, NodeError> {
     let given = given_token(config);
     let given = given.map_err(|why| NodeError::Config(format!("admin_token_file: {why}")))?;
-    Ok(FirstToken {
+    Ok(BootstrapToken {
         given,
         announce: tell,
     })

@@ -19,7 +19,7 @@ use crate::resource_limits::recent_free_bytes;
 use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
 use crate::stop::{ShutdownSignals, end_process, raft_hook};
 use crate::{DataDir, NodeError, disk, reload, store_maintenance};
-use punctual_api::access::FirstToken;
+use punctual_api::access::BootstrapToken;
 use punctual_api::access::first_token::maintain_access;
 use punctual_api::forward::{self, ForwardReceiver};
 use punctual_api::members::audit_members;
@@ -30,8 +30,8 @@ use punctual_base::width;
 use punctual_client::worker::Shutdown;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
-use punctual_leader::clock::{NoTrustedTimeStore, TrustedTimeStore};
-use punctual_leader::peer_clocks::MeasuredClocks;
+use punctual_leader::clock::{NoopTrustedTimeStore, TrustedTimeStore};
+use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies};
 use punctual_oidc::Sso;
 use punctual_raft::net::{ListenerDependencies, TcpTransport, handshake_with_all, listen};
@@ -39,13 +39,13 @@ use punctual_raft::{
     Consensus, ForwardHandler, RaftDependencies, RequestForwarder, TokioNode, other_voters,
 };
 use punctual_rocks::log::RocksLog;
-use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::replica::Replica;
 use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
 use punctual_store::log::LogStore;
 use punctual_store::log::high_water_mark::REJOIN_INSTRUCTIONS;
 use punctual_store::log::peer_positions::PeerLogPositions;
-use punctual_store::{ErrorReportingStore, StateStore, WriteBack};
+use punctual_store::{ErrorReportingStore, StateStore, WriteBackStore};
 
 /// How long a graceful shutdown waits for another node to become leader.
 const HAND_OVER: Duration = Duration::from_secs(3);
@@ -55,7 +55,7 @@ pub(super) async fn serve(
     config: ServeConfig,
     data: &DataDir,
     open_files: u16,
-    first: FirstToken,
+    first: BootstrapToken,
     background: crate::Background,
     raft_handle: Handle,
 ) -> Result<(), NodeError> {
@@ -72,13 +72,10 @@ pub(super) async fn serve(
     let raft = start_raft(&config, data, &replica, &late, &tls, (&rt, raft_handle)).await?;
     unreadable.set_consensus(Arc::downgrade(&raft.node) as _);
     let settings = leader_settings(&config);
-    let peers = MeasuredClocks::new(
-        Arc::clone(&raft.node) as Arc<dyn Consensus>,
-        rt.clock(),
-        settings.clock.skew,
-    );
+    let consensus = Arc::clone(&raft.node) as Arc<dyn Consensus>;
+    let peers = MeasuredPeerClocks::new(Arc::clone(&consensus), rt.clock(), settings.clock.skew);
     let leader = Leader::start(LeaderDependencies {
-        consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
+        consensus: Arc::clone(&consensus),
         replica: Arc::clone(&replica),
         runtime: Arc::clone(&rt),
         peers: Arc::new(peers),
@@ -90,7 +87,7 @@ pub(super) async fn serve(
     let _upkeep = start_maintenance(data, reserve, &replica, &raft, &rt);
     let api = Api::new(ApiComponents {
         leader,
-        consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
+        consensus,
         replica: Arc::clone(&replica),
         forward: Arc::clone(&raft.node) as Arc<dyn RequestForwarder>,
         runtime: Arc::clone(&rt),
@@ -131,7 +128,7 @@ fn issuers(config: &ServeConfig) -> Result<Sso, NodeError> {
 fn start_tasks(
     config: &ServeConfig,
     api: &Arc<Api>,
-    first: FirstToken,
+    first: BootstrapToken,
     background: crate::Background,
 ) -> Vec<AbortOnDrop> {
     let rt = &api.runtime;
@@ -218,7 +215,7 @@ fn open_state(
     open_files: u16,
 ) -> Result<(Arc<Replica>, Arc<ReadFailureHandler>), NodeError> {
     let size = width::to_usize;
-    let memory = RocksMemory::new(
+    let memory = RocksResourceLimits::new(
         size(config.store.cache_bytes),
         size(config.store.write_buffer_bytes),
     )
@@ -230,7 +227,7 @@ fn open_state(
     // Keep the write-back buffer small, because the state machine waits while a full buffer is written to RocksDB.
     let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
     let read_ahead = size(config.store.cache_bytes / 3).min(64 << 20);
-    let store = WriteBack::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
+    let store = WriteBackStore::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
     let store = ErrorReportingStore::new(Arc::new(store), Arc::new(move |fault| met.handle(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
     Ok((Arc::new(replica), unreadable))
@@ -241,7 +238,7 @@ fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore>
         ClockMode::System => Arc::new(BootClock::new(data.path())),
         // The last known time is saved only to detect clock jumps. A manual clock restarts with each process and never
         // jumps, so save nothing.
-        ClockMode::Manual => Arc::new(NoTrustedTimeStore),
+        ClockMode::Manual => Arc::new(NoopTrustedTimeStore),
     }
 }
 

@@ -14,7 +14,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use crate::NodeError;
 use punctual_config::ServeConfig;
 use punctual_raft::net::CONNECTIONS_MAX as PEER_CONNECTIONS_MAX;
-use punctual_rocks::RocksMemory;
+use punctual_rocks::RocksResourceLimits;
 use punctual_rocks::log::RocksLog;
 
 /// File descriptors reserved for standard streams, listeners, runtimes, locks and RocksDB's files other than tables.
@@ -90,7 +90,7 @@ fn share(limit: u64, wanted: u32, peers: bool) -> Option<OpenFileBudget> {
     let rest = limit.saturating_sub(fixed(peers));
     // A state store gets a quarter of the remaining files, because two stores are open while a snapshot is installed.
     let store = u16::try_from(rest / 4).unwrap_or(u16::MAX);
-    let store = store.clamp(STORE_MIN, RocksMemory::OPEN_FILES);
+    let store = store.clamp(STORE_MIN, RocksResourceLimits::OPEN_FILES);
     let left = rest.saturating_sub(2 * u64::from(store));
     let connections = u32::try_from(left).unwrap_or(u32::MAX).min(wanted);
     Some(OpenFileBudget { store, connections })
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn a_configured_limit_that_fits_is_kept() {
         let ample = OpenFileBudget {
-            store: RocksMemory::OPEN_FILES,
+            store: RocksResourceLimits::OPEN_FILES,
             connections: 20_000,
         };
         assert_eq!(share(1 << 20, 20_000, true), Some(ample));

@@ -20,8 +20,8 @@ use super::runtime::NodeRuntime;
 use super::transport::{ConnectionKind, PeerError};
 use super::types::{EntryId, TypeConfig};
 use super::{
-    BarrierError, CommittedProposal, Consensus, ConsensusStatus, ForwardError, MembershipError,
-    NodeAddress, PeerClock, ProposeError, RequestForwarder,
+    CommittedProposal, Consensus, ConsensusStatus, ForwardError, MembershipError, NodeAddress,
+    PeerClock, ProposeError, ReadBarrierError, RequestForwarder,
 };
 use punctual_base::fault::Fault;
 use punctual_store::log::LogRecord;
@@ -33,7 +33,7 @@ const FORWARD_BYTES_MAX: usize = 8 * 1024 * 1024 + 64 * 1024;
 
 impl<R: NodeRuntime> SharedRaftState<R> {
     /// Waits until this node has applied `index`.
-    pub(super) async fn applied_at_least(&self, index: u64) -> Result<u64, BarrierError> {
+    pub(super) async fn applied_at_least(&self, index: u64) -> Result<u64, ReadBarrierError> {
         let mut watching = self.raft.metrics();
         loop {
             let (applied, running) = {
@@ -43,11 +43,11 @@ impl<R: NodeRuntime> SharedRaftState<R> {
             };
             match applied {
                 Some(applied) if applied >= index => return Ok(applied),
-                _ if !running => return Err(BarrierError::Stopped),
+                _ if !running => return Err(ReadBarrierError::Stopped),
                 _ => {}
             }
             if watching.changed().await.is_err() {
-                return Err(BarrierError::Stopped);
+                return Err(ReadBarrierError::Stopped);
             }
         }
     }
@@ -342,7 +342,7 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         self.proposals.propose(term, payload)
     }
 
-    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, BarrierError>> {
+    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         Box::pin(self.barrier.clone().pass())
     }
 
@@ -390,7 +390,7 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         Box::pin(self.shared.changes.above(seen))
     }
 
-    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, BarrierError>> {
+    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, ReadBarrierError>> {
         let shared = self.shared.clone();
         Box::pin(async move { shared.applied_at_least(index).await })
     }

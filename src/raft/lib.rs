@@ -69,7 +69,7 @@ pub use invite::Invitation;
 pub use lost_entries::{other_voters, unreadable};
 pub use node::{RaftDependencies, RaftNode};
 pub use peer_polling::PeerClock;
-pub use punctual_model::cluster_errors::{BarrierError, ForwardError, MembershipError};
+pub use punctual_model::cluster_errors::{ForwardError, MembershipError, ReadBarrierError};
 pub use replace::{ANY_NODE, configured_id, replacement_id};
 pub use revision_counter::RevisionCounter;
 pub use runtime::NodeRuntime;
@@ -231,7 +231,7 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// A linearizable read barrier by read-index: resolves to an index that covers every write acknowledged before the
     /// call, once this node has applied it. Concurrent calls share one round. A follower asks the leader.
-    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, BarrierError>>;
+    fn read_barrier(&self) -> BoxFuture<'static, Result<u64, ReadBarrierError>>;
 
     /// This node's current view of the cluster.
     fn status(&self) -> ConsensusStatus;
@@ -251,7 +251,7 @@ pub trait Consensus: Send + Sync + 'static {
     fn changed(&self, seen: u64) -> BoxFuture<'static, u64>;
 
     /// Resolves to the applied index once it is at least `index`.
-    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, BarrierError>>;
+    fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, ReadBarrierError>>;
 
     /// Reads applied entries from index `from`, up to about `bytes` in total. If `from` was purged, starts at the
     /// oldest remaining entry. Blocks on the disk.

@@ -440,7 +440,7 @@ pub(super) fn failed(fault: &Fault) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
+    use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog};
     use punctual_store::log::{LogVote, LogWrite};
     use tokio::time::{Instant, sleep_until};
 
@@ -467,7 +467,7 @@ mod tests {
             leader: 1,
             committed: true,
         };
-        let log = Arc::new(MemLog::open(&MemDisk::new(), Arc::new(InstantSync)));
+        let log = Arc::new(MemLog::open(&MemDisk::new(), Arc::new(InstantSyncDevice)));
         log.submit(LogWrite::Vote(vote(5)), Box::new(drop)).unwrap();
         let network = NetworkFactory::<openraft_rt_tokio::TokioRuntime>::new(
             Arc::new(AcceptingFollower),

@@ -22,7 +22,7 @@ use super::runtime::NodeRuntime;
 use super::server::PeerServer;
 use super::settings::RaftSettings;
 use super::snapshot_receiver::SnapshotReceiver;
-use super::state_machine::MachineAdapter;
+use super::state_machine::StateMachineAdapter;
 use super::stop_hook::{StopHandle, StopHook};
 use super::transport::{PeerHandler, PeerTransport};
 use super::types::{TypeConfig, fault_of, to_members, to_position, to_vote};
@@ -54,7 +54,7 @@ pub struct RaftDependencies {
     pub on_stop: StopHook,
 }
 
-pub(super) type RaftInstance<R> = Raft<TypeConfig<R>, MachineAdapter<R>>;
+pub(super) type RaftInstance<R> = Raft<TypeConfig<R>, StateMachineAdapter<R>>;
 
 /// State shared by all tasks of one Raft node.
 pub(super) struct SharedRaftState<R: NodeRuntime> {
@@ -144,10 +144,8 @@ impl<R: NodeRuntime> RaftNode<R> {
     pub async fn start(parts: RaftDependencies) -> Result<(Self, Arc<dyn PeerHandler>), Fault> {
         parts.check()?;
         super::lost_entries::compare(parts.log.as_ref(), parts.machine.as_ref())?;
-        let loss_check = super::data_loss_check::DataLossCheck::new(
-            &parts.log.status()?,
-            parts.peer_progress.is_copy(),
-        );
+        let is_copy = parts.peer_progress.is_copy();
+        let loss_check = super::data_loss_check::DataLossCheck::new(&parts.log.status()?, is_copy);
         let config = library_config(&parts.cluster, &parts.settings, loss_check.is_done())?;
         let stop = StopHandle::new(parts.on_stop);
         let network = NetworkFactory::new(
@@ -163,7 +161,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             network.heartbeats(),
         );
         let transfers = Arc::clone(&network.transfers);
-        let machine = MachineAdapter::new(Arc::clone(&parts.machine));
+        let machine = StateMachineAdapter::new(Arc::clone(&parts.machine));
         let raft = RaftInstance::<R>::new(parts.id, config, network, log, machine)
             .await
             .map_err(|e| fault_of(&e))?;

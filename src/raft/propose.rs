@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::node::{RaftInstance, SharedRaftState};
 use super::runtime::NodeRuntime;
 use super::settings::PROPOSAL_BYTES_MAX;
-use super::types::{BatchBytes, TypeConfig, to_position};
+use super::types::{EncodedBatch, TypeConfig, to_position};
 use super::{CommittedProposal, ProposeError};
 use punctual_base::rt::TaskHandle;
 
@@ -102,7 +102,7 @@ async fn hand_over<R: NodeRuntime>(
         term: next.term,
         node_id: node,
     };
-    raft.write(BatchBytes(next.payload))
+    raft.write(EncodedBatch(next.payload))
         .with_leader(leadership)
         .responder(next.responder)
         .await

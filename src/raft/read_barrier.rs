@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::BarrierError;
+use super::ReadBarrierError;
 use super::message::{Reply, Request};
 use super::node::SharedRaftState;
 use super::runtime::NodeRuntime;
@@ -19,7 +19,7 @@ use super::transport::ConnectionKind;
 use punctual_base::canary::planted;
 use punctual_base::rt::TaskHandle;
 
-type BarrierResult = Result<u64, BarrierError>;
+type BarrierResult = Result<u64, ReadBarrierError>;
 
 /// Delay before retrying a read barrier while no leader is known.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -34,9 +34,9 @@ impl ReadBarrier {
     pub(super) async fn pass(self) -> BarrierResult {
         let (tx, rx) = oneshot::channel();
         if self.ask.send(tx).is_err() {
-            return Err(BarrierError::Stopped);
+            return Err(ReadBarrierError::Stopped);
         }
-        rx.await.unwrap_or(Err(BarrierError::Stopped))
+        rx.await.unwrap_or(Err(ReadBarrierError::Stopped))
     }
 }
 
@@ -70,15 +70,15 @@ async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) -> BarrierResult {
             match ask_index(shared, within).await {
                 Ok(index) if planted("stale_read") => return Ok(index),
                 Ok(index) => return shared.applied_at_least(index).await,
-                Err(BarrierError::NoLeader) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(ReadBarrierError::NoLeader) => tokio::time::sleep(RETRY_PAUSE).await,
                 Err(other) => return Err(other),
             }
         }
     };
     match tokio::time::timeout(within, attempts).await {
         Ok(answer) => answer,
-        Err(_) if shared.status().leader.is_none() => Err(BarrierError::NoLeader),
-        Err(_) => Err(BarrierError::NoQuorum),
+        Err(_) if shared.status().leader.is_none() => Err(ReadBarrierError::NoLeader),
+        Err(_) => Err(ReadBarrierError::NoQuorum),
     }
 }
 
@@ -86,17 +86,17 @@ async fn round<R: NodeRuntime>(shared: &SharedRaftState<R>) -> BarrierResult {
 async fn ask_index<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     within: Duration,
-) -> Result<u64, BarrierError> {
+) -> Result<u64, ReadBarrierError> {
     let status = shared.status();
     if !status.running {
-        return Err(BarrierError::Stopped);
+        return Err(ReadBarrierError::Stopped);
     }
     let reply = match status.leader {
-        None => return Err(BarrierError::NoLeader),
+        None => return Err(ReadBarrierError::NoLeader),
         Some(leader) if leader == shared.id => read_index(shared).await,
         Some(leader) => {
             let Some(address) = status.leader_address() else {
-                return Err(BarrierError::NoLeader);
+                return Err(ReadBarrierError::NoLeader);
             };
             let request = Request::ReadIndex.encode();
             let call =
@@ -105,13 +105,13 @@ async fn ask_index<R: NodeRuntime>(
                     .call(leader, address, ConnectionKind::Control, request, within);
             match call.await.map(|bytes| Reply::decode(&bytes)) {
                 Ok(Ok(reply)) => reply,
-                Ok(Err(_)) | Err(_) => return Err(BarrierError::NoLeader),
+                Ok(Err(_)) | Err(_) => return Err(ReadBarrierError::NoLeader),
             }
         }
     };
     match reply {
         Reply::ReadIndex(index) => Ok(index),
-        Reply::NoQuorum => Err(BarrierError::NoQuorum),
-        _ => Err(BarrierError::NoLeader),
+        Reply::NoQuorum => Err(ReadBarrierError::NoQuorum),
+        _ => Err(ReadBarrierError::NoLeader),
     }
 }

@@ -54,7 +54,7 @@ struct CurrentSnapshot {
 }
 
 /// openraft's interface to the state machine. Clones share the state machine and the current snapshot.
-pub(super) struct MachineAdapter<R> {
+pub(super) struct StateMachineAdapter<R> {
     machine: Arc<dyn ReplicatedStateMachine>,
     kept: Arc<Mutex<Option<CurrentSnapshot>>>,
     /// Tracks how long small batches take. They become slow when their reads miss the cache.
@@ -62,7 +62,7 @@ pub(super) struct MachineAdapter<R> {
     runtime: PhantomData<fn() -> R>,
 }
 
-impl<R> Clone for MachineAdapter<R> {
+impl<R> Clone for StateMachineAdapter<R> {
     fn clone(&self) -> Self {
         Self {
             machine: Arc::clone(&self.machine),
@@ -116,7 +116,7 @@ impl<R: NodeRuntime> ApplyBatch<R> {
     }
 }
 
-impl<R: NodeRuntime> MachineAdapter<R> {
+impl<R: NodeRuntime> StateMachineAdapter<R> {
     pub(super) fn new(machine: Arc<dyn ReplicatedStateMachine>) -> Self {
         Self {
             machine,
@@ -208,7 +208,7 @@ impl<R: NodeRuntime> MachineAdapter<R> {
     }
 }
 
-impl<R: NodeRuntime> RaftSnapshotBuilder<TypeConfig<R>> for MachineAdapter<R> {
+impl<R: NodeRuntime> RaftSnapshotBuilder<TypeConfig<R>> for StateMachineAdapter<R> {
     type SnapshotData = SnapshotContents;
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
@@ -216,7 +216,7 @@ impl<R: NodeRuntime> RaftSnapshotBuilder<TypeConfig<R>> for MachineAdapter<R> {
     }
 }
 
-impl<R: NodeRuntime> RaftStateMachine<TypeConfig<R>> for MachineAdapter<R> {
+impl<R: NodeRuntime> RaftStateMachine<TypeConfig<R>> for StateMachineAdapter<R> {
     type SnapshotData = SnapshotContents;
     type SnapshotBuilder = Self;
 

@@ -62,14 +62,14 @@ impl<R> Ord for TypeConfig<R> {
 
 /// An encoded batch of commands, used as openraft's entry payload.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct BatchBytes(pub(super) Bytes);
+pub(super) struct EncodedBatch(pub(super) Bytes);
 
-impl fmt::Debug for BatchBytes {
+impl fmt::Debug for EncodedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "batch of {} bytes", self.0.len())
     }
 }
-impl fmt::Display for BatchBytes {
+impl fmt::Display for EncodedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -94,12 +94,12 @@ pub(super) type EntryId = LogId<RaftLeaderId>;
 pub(super) type MemberSet = Membership<u64, NodeAddress>;
 pub(super) type StoredMembers = StoredMembership<RaftLeaderId, u64, NodeAddress>;
 pub(super) type RaftSnapshotMeta = SnapshotMeta<RaftLeaderId, u64, NodeAddress>;
-pub(super) type RaftEntryBody = EntryPayload<BatchBytes, u64, NodeAddress>;
+pub(super) type RaftEntryBody = EntryPayload<EncodedBatch, u64, NodeAddress>;
 pub(super) type OpenraftEntry = openraft::Entry<RaftLeaderId, RaftEntryBody>;
 pub(super) type OpenraftVote = Vote<RaftLeaderId>;
 
 impl<R: NodeRuntime> RaftTypeConfig for TypeConfig<R> {
-    type D = BatchBytes;
+    type D = EncodedBatch;
     type R = ApplyResponse;
     type NodeId = u64;
     type Node = NodeAddress;
@@ -177,7 +177,7 @@ pub(super) fn from_record(record: LogRecord) -> Result<OpenraftEntry, Fault> {
         log_id: from_position(&record.position),
         payload: match record.body {
             LogBody::Blank => EntryPayload::Blank,
-            LogBody::Batch(bytes) => EntryPayload::Normal(BatchBytes(bytes)),
+            LogBody::Batch(bytes) => EntryPayload::Normal(EncodedBatch(bytes)),
             LogBody::Membership(bytes) => EntryPayload::Membership(decode_members(bytes)?),
         },
     })

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::directory::{Directory, io_fault, sync_dir};
 use super::file_list;
 use super::instance::{RocksInstance, fault};
-use super::options::RocksMemory;
+use super::options::RocksResourceLimits;
 use punctual_base::fault::Fault;
 use punctual_base::width;
 use punctual_store::{
@@ -34,7 +34,7 @@ const SETTINGS: &str = "OPTIONS-";
 pub(super) struct RocksCheckpoint {
     directory: Arc<Directory>,
     files: Vec<CheckpointFile>,
-    memory: RocksMemory,
+    memory: RocksResourceLimits,
     is_verified: Mutex<bool>,
 }
 
@@ -44,7 +44,7 @@ impl RocksCheckpoint {
     pub(super) fn take(
         instance: &RocksInstance,
         directory: Arc<Directory>,
-        memory: &RocksMemory,
+        memory: &RocksResourceLimits,
     ) -> Result<Self, Fault> {
         let path = directory.path();
         rocksdb::checkpoint::Checkpoint::new(instance.db())
@@ -121,7 +121,8 @@ impl Checkpoint for RocksCheckpoint {
             return Ok(());
         }
         // Use a separate cache, because intact blocks in the shared one would hide damage to the files.
-        let memory = RocksMemory::new(VERIFY_BYTES, VERIFY_BYTES).with_open_files(VERIFY_FILES);
+        let memory =
+            RocksResourceLimits::new(VERIFY_BYTES, VERIFY_BYTES).with_open_files(VERIFY_FILES);
         let image = RocksInstance::open_read_only(Arc::clone(&self.directory), &memory)?;
         for family in Family::ALL {
             let all = KeyRange::prefix(b"");
@@ -142,7 +143,7 @@ impl Checkpoint for RocksCheckpoint {
 }
 
 /// A checkpoint that is being received into a new numbered database directory.
-pub(super) struct RocksStaging {
+pub(super) struct RocksStagingArea {
     /// The number of the database directory (its generation), which `CURRENT` names once this checkpoint is installed.
     pub(super) number: u64,
     /// The opened database, once all files are received and verified.
@@ -150,15 +151,15 @@ pub(super) struct RocksStaging {
     /// The file being appended to.
     open: Option<(String, File)>,
     directory: Arc<Directory>,
-    memory: RocksMemory,
+    memory: RocksResourceLimits,
 }
 
-impl RocksStaging {
+impl RocksStagingArea {
     /// Creates an empty staging area in `directory`, which must not exist yet. It is deleted on drop unless installed.
     pub(super) fn new(
         number: u64,
         directory: Arc<Directory>,
-        memory: &RocksMemory,
+        memory: &RocksResourceLimits,
     ) -> Result<Self, Fault> {
         let path = directory.path();
         fs::create_dir(path).map_err(|e| io_fault("create", path, e))?;
@@ -181,7 +182,7 @@ impl RocksStaging {
     }
 }
 
-impl StagingArea for RocksStaging {
+impl StagingArea for RocksStagingArea {
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), Fault> {
         if !is_plain_file_name(name) {
             return Err(Fault::corrupt(format!("{name:?} is not a plain file name")));

@@ -16,7 +16,7 @@ use rocksdb::{
 use self_cell::self_cell;
 
 use super::directory::Directory;
-use super::options::{self, RocksMemory};
+use super::options::{self, RocksResourceLimits};
 use punctual_base::fault::Fault;
 use punctual_store::{Direction, Family, KeyRange, Row, ScanVisitor, View, WriteBatch};
 
@@ -41,7 +41,7 @@ pub(super) struct RocksInstance {
 
 impl RocksInstance {
     /// Creates an empty instance at `path` and closes it again.
-    pub(super) fn create(path: &Path, memory: &RocksMemory) -> Result<(), Fault> {
+    pub(super) fn create(path: &Path, memory: &RocksResourceLimits) -> Result<(), Fault> {
         let mut settings = options::instance(memory);
         settings.create_if_missing(true);
         settings.create_missing_column_families(true);
@@ -55,7 +55,10 @@ impl RocksInstance {
     }
 
     /// Opens the instance in `directory` for reading and writing.
-    pub(super) fn open(directory: Arc<Directory>, memory: &RocksMemory) -> Result<Self, Fault> {
+    pub(super) fn open(
+        directory: Arc<Directory>,
+        memory: &RocksResourceLimits,
+    ) -> Result<Self, Fault> {
         let path = directory.path();
         check_families(path)?;
         let settings = options::instance(memory);
@@ -67,7 +70,7 @@ impl RocksInstance {
     /// Opens the instance in `directory` without changing a file of it.
     pub(super) fn open_read_only(
         directory: Arc<Directory>,
-        memory: &RocksMemory,
+        memory: &RocksResourceLimits,
     ) -> Result<Self, Fault> {
         let path = directory.path();
         check_families(path)?;
@@ -224,7 +227,7 @@ type BorrowedSnapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 // A RocksDB snapshot borrows its database, and our view must own both. This is the crate's only self-referential
 // struct. The unsafe code that it needs comes from the `self_cell` crate, and is reviewed there.
 self_cell!(
-    struct Owned {
+    struct OwnedSnapshot {
         owner: Arc<RocksInstance>,
         #[covariant]
         dependent: BorrowedSnapshot,
@@ -235,12 +238,12 @@ self_cell!(
 /// taken.
 pub(super) struct Snapshot {
     read: ReadOptions,
-    owned: Owned,
+    owned: OwnedSnapshot,
 }
 
 impl Snapshot {
     pub(super) fn new(instance: Arc<RocksInstance>) -> Self {
-        let owned = Owned::new(instance, |instance| BorrowedSnapshot::new(&instance.db));
+        let owned = OwnedSnapshot::new(instance, |instance| BorrowedSnapshot::new(&instance.db));
         let mut read = options::read();
         read.set_snapshot(owned.borrow_dependent());
         Self { read, owned }

@@ -33,10 +33,10 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-pub use self::options::RocksMemory;
-pub use self::statistics::{FamilyStatistics, RocksStatistics};
+pub use self::options::RocksResourceLimits;
+pub use self::statistics::{ColumnFamilyStatistics, RocksStatistics};
 
-use self::checkpoints::{RocksCheckpoint, RocksStaging};
+use self::checkpoints::{RocksCheckpoint, RocksStagingArea};
 use self::directory::{Directory, StateDirLayout};
 use self::instance::{RocksInstance, Snapshot, fault};
 use punctual_base::fault::Fault;
@@ -47,14 +47,14 @@ use punctual_store::{
 /// A [`StateStore`] in `<data directory>/state`. The caller must ensure that a directory is only opened once at a time.
 pub struct RocksStore {
     layout: StateDirLayout,
-    memory: RocksMemory,
+    memory: RocksResourceLimits,
     /// The current database. Readers clone the `Arc` and release the lock immediately.
     live: RwLock<Arc<RocksInstance>>,
-    numbers: Mutex<DirectoryCounters>,
+    numbers: Mutex<NextDirectoryNumbers>,
 }
 
 /// Counters for directory names. A process never uses a number twice.
-struct DirectoryCounters {
+struct NextDirectoryNumbers {
     /// The last number given to a database directory, whether for a received snapshot or the live database.
     generation: u64,
     /// The last checkpoint number assigned.
@@ -69,7 +69,7 @@ impl RocksStore {
     /// [`Fault::UnknownFormat`] when a newer build wrote it; [`Fault::Corrupt`] when
     /// families, the marker or `CURRENT` are missing or damaged; [`Fault::Storage`] for the rest.
     /// Nothing is removed on an error.
-    pub fn open(data_dir: &Path, memory: &RocksMemory) -> Result<Self, Fault> {
+    pub fn open(data_dir: &Path, memory: &RocksResourceLimits) -> Result<Self, Fault> {
         let layout = StateDirLayout::open(data_dir)?;
         let number = match layout.current()? {
             Some(number) => number,
@@ -82,7 +82,7 @@ impl RocksStore {
             layout,
             memory: memory.clone(),
             live: RwLock::new(Arc::new(instance)),
-            numbers: Mutex::new(DirectoryCounters {
+            numbers: Mutex::new(NextDirectoryNumbers {
                 generation: number,
                 checkpoint: 0,
             }),
@@ -106,14 +106,14 @@ impl RocksStore {
 ///
 /// # Errors
 /// See [`RocksStore::open`].
-pub fn read_image(path: &Path, memory: &RocksMemory) -> Result<Arc<dyn View>, Fault> {
+pub fn read_image(path: &Path, memory: &RocksResourceLimits) -> Result<Arc<dyn View>, Fault> {
     let directory = Directory::new(path.to_owned(), false);
     Ok(Arc::new(RocksInstance::open_read_only(directory, memory)?))
 }
 
 /// Chooses the database directory when `CURRENT` is missing, and writes that file. Creates an empty database, or adopts
 /// the only existing one, which is complete if a crash happened just before `CURRENT` was written.
-fn first_generation(layout: &StateDirLayout, memory: &RocksMemory) -> Result<u64, Fault> {
+fn first_generation(layout: &StateDirLayout, memory: &RocksResourceLimits) -> Result<u64, Fault> {
     let number = match layout.generations()?.as_slice() {
         [] => {
             RocksInstance::create(&layout.creating()?, memory)?;
@@ -189,17 +189,17 @@ impl StateStore for RocksStore {
             numbers.generation
         };
         let directory = Directory::new(self.layout.generation(number), true);
-        let staging = RocksStaging::new(number, directory, &self.memory)?;
+        let staging = RocksStagingArea::new(number, directory, &self.memory)?;
         Ok(Box::new(staging))
     }
 
     fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault> {
         let staged = staged
             .into_any()
-            .downcast::<RocksStaging>()
+            .downcast::<RocksStagingArea>()
             .map_err(|_| Fault::invariant("a staging is installed in the store that made it"))?;
         let numbers = self.numbers.lock();
-        let RocksStaging { number, sealed, .. } = *staged;
+        let RocksStagingArea { number, sealed, .. } = *staged;
         let Some(next) = sealed else {
             return Err(Fault::invariant("only a sealed staging is installed"));
         };

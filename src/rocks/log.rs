@@ -105,7 +105,7 @@ impl RocksLog {
     /// # Errors
     /// [`Fault::Lost`], with recovery instructions, if the log is damaged or has lost entries; [`Fault::Storage`].
     pub fn open(data_dir: &Path) -> Result<Self, Fault> {
-        Self::open_sized(data_dir, crate::RocksMemory::FILE_BYTES)
+        Self::open_sized(data_dir, crate::RocksResourceLimits::FILE_BYTES)
     }
 
     /// [`Self::open`] with a write buffer and table files of at most `file_bytes`.

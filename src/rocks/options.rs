@@ -21,14 +21,14 @@ const TINY_FILE_BYTES: usize = 8 * MIB;
 /// The block cache (data, indexes and filters) and the memtables have separate limits. Charging memtables to a small
 /// cache would let a burst of writes evict every block.
 #[derive(Clone)]
-pub struct RocksMemory {
+pub struct RocksResourceLimits {
     cache: Cache,
     memtables: WriteBufferManager,
     open_files: u16,
     file_bytes: usize,
 }
 
-impl RocksMemory {
+impl RocksResourceLimits {
     /// Default size of the block cache.
     pub const CACHE_BYTES: usize = 64 * MIB;
     /// Default memtable budget. The caller flushes at 64 MiB, and the rest is for memtables that are still being
@@ -87,14 +87,14 @@ impl RocksMemory {
     }
 }
 
-impl Default for RocksMemory {
+impl Default for RocksResourceLimits {
     fn default() -> Self {
         Self::new(Self::CACHE_BYTES, Self::MEMTABLE_BYTES)
     }
 }
 
 /// Options of a whole instance.
-pub(super) fn instance(memory: &RocksMemory) -> Options {
+pub(super) fn instance(memory: &RocksResourceLimits) -> Options {
     let mut options = Options::default();
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
@@ -116,7 +116,7 @@ pub(super) fn instance(memory: &RocksMemory) -> Options {
 }
 
 /// The descriptors of all column families, with their options.
-pub(super) fn families(memory: &RocksMemory) -> Vec<ColumnFamilyDescriptor> {
+pub(super) fn families(memory: &RocksResourceLimits) -> Vec<ColumnFamilyDescriptor> {
     let families = Family::ALL.into_iter();
     families
         .map(|family| ColumnFamilyDescriptor::new(family.name(), of_family(family, memory)))
@@ -152,10 +152,10 @@ pub(super) fn size_files(options: &mut Options, file_bytes: usize) {
     options.set_write_buffer_size(file_bytes);
     options.set_target_file_size_base(file_bytes as u64);
     options.set_max_bytes_for_level_base(4 * file_bytes as u64);
-    options.set_max_compaction_bytes((RocksMemory::COMPACTION_FILES * file_bytes) as u64);
+    options.set_max_compaction_bytes((RocksResourceLimits::COMPACTION_FILES * file_bytes) as u64);
 }
 
-fn of_family(family: Family, memory: &RocksMemory) -> Options {
+fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
     let kind = access_pattern(family);
     let mut options = Options::default();
     size_files(&mut options, memory.file_bytes);
@@ -183,7 +183,7 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
             options.set_optimize_filters_for_hits(true);
             // A tombstone is tiny compared with the payload that it deletes, so level sizes hide how much compaction
             // would free. On a small disk, compact files with many tombstones early.
-            if memory.file_bytes < RocksMemory::FILE_BYTES {
+            if memory.file_bytes < RocksResourceLimits::FILE_BYTES {
                 options.add_compact_on_deletion_collector_factory(128, 64, 0.25);
             }
         }
@@ -199,7 +199,7 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
 
 /// Table options. Data, indexes and filters all use the block cache, so memory does not grow with the data. Indexes and
 /// filters are partitioned, so a lookup loads only a few KiB of them.
-fn table(kind: AccessPattern, memory: &RocksMemory) -> BlockBasedOptions {
+fn table(kind: AccessPattern, memory: &RocksResourceLimits) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&memory.cache);
     table.set_block_size(16 * 1024);

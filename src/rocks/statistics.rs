@@ -3,13 +3,13 @@
 use rocksdb::properties;
 
 use super::instance::{RocksInstance, fault};
-use super::options::RocksMemory;
+use super::options::RocksResourceLimits;
 use punctual_base::fault::Fault;
-use punctual_store::{Family, PerFamily};
+use punctual_store::{Family, PerColumnFamily};
 
 /// Statistics of one column family.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FamilyStatistics {
+pub struct ColumnFamilyStatistics {
     /// Live keys, estimated from entries and deletes.
     pub key_count_estimate: u64,
     /// Bytes of live table files.
@@ -23,7 +23,7 @@ pub struct FamilyStatistics {
 /// Statistics of the whole state store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RocksStatistics {
-    pub families: PerFamily<FamilyStatistics>,
+    pub families: PerColumnFamily<ColumnFamilyStatistics>,
     /// Bytes of blocks in the cache (shared by the process).
     pub cache_bytes: u64,
     /// Bytes of cached blocks that are in use right now.
@@ -46,9 +46,9 @@ pub struct RocksStatistics {
 
 pub(super) fn collect(
     instance: &RocksInstance,
-    memory: &RocksMemory,
+    memory: &RocksResourceLimits,
 ) -> Result<RocksStatistics, Fault> {
-    let families = PerFamily::try_build(|family| of_family(instance, family))?;
+    let families = PerColumnFamily::try_build(|family| of_family(instance, family))?;
     let whole = |name: &properties::PropName| {
         let value = instance.db().property_int_value(name);
         value
@@ -70,7 +70,7 @@ pub(super) fn collect(
     })
 }
 
-fn of_family(instance: &RocksInstance, family: Family) -> Result<FamilyStatistics, Fault> {
+fn of_family(instance: &RocksInstance, family: Family) -> Result<ColumnFamilyStatistics, Fault> {
     let handle = instance.family(family)?;
     let value = |name: &properties::PropName| {
         let value = instance.db().property_int_value_cf(handle, name);
@@ -78,7 +78,7 @@ fn of_family(instance: &RocksInstance, family: Family) -> Result<FamilyStatistic
             .map(Option::unwrap_or_default)
             .map_err(|e| fault("read statistics", e))
     };
-    Ok(FamilyStatistics {
+    Ok(ColumnFamilyStatistics {
         key_count_estimate: value(properties::ESTIMATE_NUM_KEYS)?,
         sst_bytes: value(properties::LIVE_SST_FILES_SIZE)?,
         memtable_bytes: value(properties::CUR_SIZE_ALL_MEM_TABLES)?,

@@ -14,8 +14,8 @@ use punctual_store::conformance::{StoreFixture, contents, copy, puts};
 use punctual_store::conformance_suite;
 
 /// A small memory budget, so that even small tests cause flushes and evictions.
-fn memory() -> RocksMemory {
-    RocksMemory::new(4 << 20, 8 << 20)
+fn memory() -> RocksResourceLimits {
+    RocksResourceLimits::new(4 << 20, 8 << 20)
 }
 
 /// Creates stores in a temporary directory. A restart closes and reopens the store; the `crash` module tests kills.

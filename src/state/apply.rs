@@ -167,7 +167,7 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
     if context.state.cluster.office_term != context.term && !planted("deposed_leader_writes") {
         return Ok(Outcome::Refused(Refusal::NotInOffice));
     }
-    let carry_out = |context: &mut Context<'_>| match tenant_deletion::reject_if_deleting(
+    let execute = |context: &mut Context<'_>| match tenant_deletion::reject_if_deleting(
         context,
         &envelope.command,
         command,
@@ -180,13 +180,13 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
         )),
     };
     let Some(key) = envelope.idempotency else {
-        return carry_out(context);
+        return execute(context);
     };
     let tenant = command.tenant(context.state).unwrap_or(NO_TENANT);
     if let Some(answer) = stored_outcome(context, tenant, key)? {
         return Ok(answer);
     }
-    let outcome = carry_out(context)?;
+    let outcome = execute(context)?;
     if !matches!(outcome, Outcome::Refused(_)) && !planted("idempotency_key_forgotten") {
         store_outcome(context, tenant, key, &outcome)?;
     }

@@ -8,7 +8,7 @@
 use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_runs;
 use crate::context::Context;
-use crate::finishing::{self, ExecutionEnd};
+use crate::finishing::{self, FinalOutcome};
 use crate::lease_end::{self, LeaseEnd};
 use crate::memory::MemoryState;
 use crate::preconditions;
@@ -111,7 +111,7 @@ pub(super) fn cancel_unleased(
     mut execution: Execution,
 ) -> Result<CancelDid, Fault> {
     record(context, &mut execution);
-    let end = ExecutionEnd::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
+    let end = FinalOutcome::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
     finishing::finish(context, execution, end)?;
     Ok(CancelDid::Cancelled)
 }

@@ -11,7 +11,7 @@ mod memory;
 mod ready_queue;
 mod rows;
 
-pub use memory::{CountedState, DELETED_QUEUES_MAX, QUEUES_MAX, TENANTS_MAX, adjust_count};
+pub use memory::{DELETED_QUEUES_MAX, QUEUES_MAX, QueueCounterKind, TENANTS_MAX, adjust_count};
 pub use ready_queue::{payload_len, ready_item};
 
 use std::cell::RefCell;

@@ -9,7 +9,7 @@
 //!    [`limits::DEPENDENTS`] rows.
 
 use crate::context::Context;
-use crate::finishing::{self, ExecutionEnd};
+use crate::finishing::{self, FinalOutcome};
 use crate::{executions, quotas};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -174,14 +174,14 @@ pub(super) fn notify_dependents(context: &mut Context<'_>, ended: &Execution) ->
 }
 
 /// Returns the final state for an execution whose dependencies can never be met, or `None` if it can still run.
-pub(super) fn unmet(execution: &Execution) -> Option<ExecutionEnd> {
+pub(super) fn unmet(execution: &Execution) -> Option<FinalOutcome> {
     let awaited = execution.awaited.as_ref()?;
     let state = match awaited.after.otherwise {
         Otherwise::Cancel => ExecutionState::Cancelled,
         Otherwise::DeadLetter => ExecutionState::DeadLettered,
     };
     (awaited.status() == DependencyStatus::Unmet)
-        .then(|| ExecutionEnd::plain(state, FinalReason::DependencyUnmet))
+        .then(|| FinalOutcome::plain(state, FinalReason::DependencyUnmet))
 }
 
 #[cfg(test)]

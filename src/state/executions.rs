@@ -18,7 +18,7 @@ use std::sync::Arc;
 use crate::apply::{Apply, ApplyResult};
 use crate::batches;
 use crate::chains;
-use crate::context::{Context, CountedState};
+use crate::context::{Context, QueueCounterKind};
 use crate::dead_letter_groups;
 use crate::dependencies;
 use crate::history::HistoryBucket;
@@ -154,7 +154,7 @@ pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Res
     };
     let id = execution.id.as_str();
     execution.due_key = next.map(|at| context.arm(tenant, DueKind::Execution, id, at));
-    context.count(execution.queue, tenant, CountedState::Waiting, 1)
+    context.count(execution.queue, tenant, QueueCounterKind::Waiting, 1)
 }
 
 /// Checks that the tenant may create one more execution.

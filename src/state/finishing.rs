@@ -12,7 +12,7 @@
 //! 3. The same log entry updates the schedule's open list, totals and recent outcomes, and pauses or completes the
 //!    schedule if needed.
 
-use crate::context::{Context, CountedState};
+use crate::context::{Context, QueueCounterKind};
 use crate::firing::overlap;
 use crate::label_index;
 use crate::notifications::{self, alarm};
@@ -37,7 +37,7 @@ use punctual_store::{Family, keys};
 
 /// The final state, reason and result with which an execution ends.
 #[derive(Debug)]
-pub(super) struct ExecutionEnd {
+pub(super) struct FinalOutcome {
     pub(super) state: ExecutionState,
     pub(super) reason: FinalReason,
     /// The JSON result that the worker returned, or empty if there is none.
@@ -46,8 +46,8 @@ pub(super) struct ExecutionEnd {
     pub(super) truncated: bool,
 }
 
-impl ExecutionEnd {
-    /// Creates an `ExecutionEnd` with no result from a worker.
+impl FinalOutcome {
+    /// Creates an `FinalOutcome` with no result from a worker.
     pub(super) const fn plain(state: ExecutionState, reason: FinalReason) -> Self {
         Self {
             state,
@@ -81,7 +81,7 @@ pub(super) struct ArchivedExecution {
 pub(super) fn finish(
     context: &mut Context<'_>,
     execution: Execution,
-    end: ExecutionEnd,
+    end: FinalOutcome,
 ) -> Result<(), Fault> {
     let ended = move_to_history(context, execution, end)?;
     // A single host's job does not update the schedule. A run on every host has one outcome and one notification, after
@@ -100,7 +100,7 @@ pub(super) fn finish(
 pub(super) fn move_to_history(
     context: &mut Context<'_>,
     mut execution: Execution,
-    mut end: ExecutionEnd,
+    mut end: FinalOutcome,
 ) -> Result<ArchivedExecution, Fault> {
     let was_offered = execution.state == ExecutionState::Ready && !execution.parked;
     remove_from_indexes(context, &mut execution)?;
@@ -177,14 +177,19 @@ pub(super) fn remove_from_indexes(
             DueKind::StartDeadline
         }
         ExecutionState::Waiting => {
-            context.count(execution.queue, execution.tenant, CountedState::Waiting, -1)?;
+            context.count(
+                execution.queue,
+                execution.tenant,
+                QueueCounterKind::Waiting,
+                -1,
+            )?;
             DueKind::Execution
         }
         ExecutionState::BackingOff => {
             context.count(
                 execution.queue,
                 execution.tenant,
-                CountedState::BackingOff,
+                QueueCounterKind::BackingOff,
                 -1,
             )?;
             DueKind::Execution

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use crate::apply::{Apply, ApplyResult};
-use crate::context::{Context, CountedState};
+use crate::context::{Context, QueueCounterKind};
 use crate::memory::MemoryState;
 use crate::notifications::overdue;
 use crate::prefetch::PrefetchKeys;
@@ -99,7 +99,12 @@ fn grant_one(
     }
     limits::spend(context, &execution, spending);
     context.dequeue(&execution, true)?;
-    context.count(execution.queue, execution.tenant, CountedState::Leased, 1)?;
+    context.count(
+        execution.queue,
+        execution.tenant,
+        QueueCounterKind::Leased,
+        1,
+    )?;
     if execution.parked || execution.due_key.is_some() {
         let execution = Arc::make_mut(&mut execution);
         execution.parked = false;

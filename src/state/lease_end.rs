@@ -9,8 +9,8 @@
 
 use crate::channels;
 use crate::circuit_breakers;
-use crate::context::{Context, CountedState};
-use crate::finishing::{self, ExecutionEnd};
+use crate::context::{Context, QueueCounterKind};
+use crate::finishing::{self, FinalOutcome};
 use crate::operations;
 use crate::parked_executions;
 use crate::retries::{self, RetryDecision, RetryHint};
@@ -102,7 +102,7 @@ pub(super) fn end(
         return Err(Fault::invariant(format!("{} has no lease", execution.id)));
     };
     context.delete(Family::Live, keys::lease(tenant, &lease.execution));
-    context.count(lease.queue, tenant, CountedState::Leased, -1)?;
+    context.count(lease.queue, tenant, QueueCounterKind::Leased, -1)?;
     let freed = parked_executions::release_slots(context, &lease);
     let next = count_attempt(context, &mut execution, &lease, &end, is_spared)?;
     let is_cut = end.truncated || end.error.len() > NOTE_MAX;
@@ -130,7 +130,7 @@ pub(super) fn end(
     execution.state = ExecutionState::Leased;
     let after = match next {
         RetryDecision::Final(state, reason) => {
-            let done = ExecutionEnd {
+            let done = FinalOutcome {
                 state,
                 reason,
                 result: end.result,
@@ -260,8 +260,8 @@ pub(super) fn wait(
     execution.parked = false;
     execution.due_key = Some(key);
     let counted = match state {
-        ExecutionState::BackingOff => CountedState::BackingOff,
-        _ => CountedState::Waiting,
+        ExecutionState::BackingOff => QueueCounterKind::BackingOff,
+        _ => QueueCounterKind::Waiting,
     };
     context.count(execution.queue, tenant, counted, 1)?;
     let row = keys::execution(tenant, &execution.id);

@@ -144,7 +144,7 @@ struct Caller {
 /// The record for a client-chosen execution id: a hash of the submitted request and, once the execution has finished,
 /// its location in the history.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct ChosenIdRecord {
+struct ClientChosenIdRecord {
     fingerprint: u64,
     history: Option<(u8, u32)>,
 }
@@ -168,7 +168,7 @@ struct Model {
     calendars: ByTenantAndName<Calendar>,
     zones: Zones,
     open: ByTenantAndName<OpenExecution>,
-    chosen: ByTenantAndName<ChosenIdRecord>,
+    chosen: ByTenantAndName<ClientChosenIdRecord>,
     batches: ByTenantAndName<batches::ModelBatch>,
     joins: ByTenantAndName<Join>,
     /// Hosts that serve all tenants are under tenant 0.

@@ -52,9 +52,9 @@ pub trait EffectSink: Send + Sync + 'static {
 
 /// Discards the state machine's hints for the leader. Used by nodes and tests without a leader loop.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoEffects;
+pub struct NoopEffectSink;
 
-impl EffectSink for NoEffects {
+impl EffectSink for NoopEffectSink {
     fn deliver(&self, _: Position, _: Vec<Effect>) {}
 
     fn replaced(&self) {}
@@ -88,7 +88,7 @@ impl Replica {
             has_defaults: AtomicBool::new(!memory.with_defaults.is_empty()),
             applied_time: AtomicI64::new(memory.applied.now.millis()),
             memory: RwLock::new(memory),
-            sink: RwLock::new(Arc::new(NoEffects)),
+            sink: RwLock::new(Arc::new(NoopEffectSink)),
             durable: AtomicU64::new(durable),
             unflushed_weight: AtomicU64::new(0),
             digests: Digests::default(),

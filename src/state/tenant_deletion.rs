@@ -235,7 +235,7 @@ fn next_live<T: StoredRow>(
         }
     }
     Err(Fault::invariant(format!(
-        "tenant {} counts rows that it does not have",
+        "tenant {} cannot be deleted: its counters say that rows remain, but the store has none; run `punctual store verify`",
         tenant.0
     )))
 }

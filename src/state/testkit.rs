@@ -32,8 +32,8 @@ use punctual_store::{
 
 mod admin;
 mod batches_and_chains;
+mod cpu_benchmark;
 mod invariants;
-mod measure;
 mod schedules;
 
 pub(crate) use admin::{a_pause, queue_id, tenant_id};
@@ -60,7 +60,7 @@ pub(crate) struct StateFixture {
     /// The writes of the last entry.
     pub(crate) writes: WriteBatch,
     index: u64,
-    earlier: invariants::EarlierState,
+    earlier: invariants::InvariantHistory,
 }
 
 /// Copies of a newly granted lease and its execution, which a test may change.
@@ -87,7 +87,7 @@ impl StateFixture {
             effects: Vec::new(),
             writes: WriteBatch::default(),
             index: 0,
-            earlier: invariants::EarlierState::default(),
+            earlier: invariants::InvariantHistory::default(),
         }
     }
 

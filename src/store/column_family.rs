@@ -67,9 +67,9 @@ impl Family {
 
 /// One `T` for each family; iterated in family order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PerFamily<T>([T; Family::COUNT]);
+pub struct PerColumnFamily<T>([T; Family::COUNT]);
 
-impl<T> PerFamily<T> {
+impl<T> PerColumnFamily<T> {
     /// Calls `build` to create each column family's value.
     ///
     /// # Errors
@@ -107,7 +107,7 @@ impl<T> PerFamily<T> {
     }
 }
 
-impl<T> IntoIterator for PerFamily<T> {
+impl<T> IntoIterator for PerColumnFamily<T> {
     type Item = (Family, T);
     type IntoIter = std::iter::Zip<
         std::array::IntoIter<Family, { Family::COUNT }>,
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn parts_are_built_found_and_iterated_by_family() {
-        let names = PerFamily::try_build(|f| Ok::<_, ()>(f.name())).unwrap();
+        let names = PerColumnFamily::try_build(|f| Ok::<_, ()>(f.name())).unwrap();
         assert_eq!(*names.get(Family::DueFar), "due_far");
         assert!(names.iter().all(|(family, name)| family.name() == *name));
         assert!(

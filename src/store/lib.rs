@@ -40,13 +40,13 @@ mod row;
 pub mod txn;
 mod write_back;
 
-pub use column_family::{Family, PerFamily};
+pub use column_family::{Family, PerColumnFamily};
 pub use inline_key::InlineKey;
 pub use mem::MemStore;
 pub use read_error_hook::{ErrorReportingStore, ReadErrorCallback};
 pub use row::{HotRow, Row};
 pub use txn::Txn;
-pub use write_back::WriteBack;
+pub use write_back::WriteBackStore;
 
 /// A half-open range of keys: `from` included, `to` excluded (`None`: to the end of the family).
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -256,7 +256,7 @@ impl StateStore for MemStore {
         let mut disk = self.alive()?;
         disk.check_fail_point(FailPoint::Stage)?;
         disk.staging = disk.staging.saturating_add(1);
-        Ok(Box::new(MemStaging {
+        Ok(Box::new(MemStagingArea {
             disk: Arc::clone(&self.disk),
             life: self.life,
             number: disk.staging,
@@ -268,7 +268,7 @@ impl StateStore for MemStore {
     fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault> {
         let staged = staged
             .into_any()
-            .downcast::<MemStaging>()
+            .downcast::<MemStagingArea>()
             .map_err(|_| Fault::invariant("a staging is installed in the store that made it"))?;
         let mut disk = self.alive()?;
         let own = Arc::ptr_eq(&self.disk, &staged.disk) && disk.staging == staged.number;
@@ -336,7 +336,7 @@ impl View for CrashedView {
 }
 
 /// Received files in memory. They do not survive a crash.
-struct MemStaging {
+struct MemStagingArea {
     disk: Arc<Mutex<SimulatedDisk>>,
     life: u64,
     number: u64,
@@ -344,7 +344,7 @@ struct MemStaging {
     sealed: Option<StoreImage>,
 }
 
-impl MemStaging {
+impl MemStagingArea {
     /// Fails if the process has crashed, if a newer staging area exists, or if a fault was injected for `step`.
     fn step(&self, step: FailPoint) -> Result<(), Fault> {
         let mut disk = lock_alive(&self.disk, self.life)?;
@@ -355,7 +355,7 @@ impl MemStaging {
     }
 }
 
-impl StagingArea for MemStaging {
+impl StagingArea for MemStagingArea {
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), Fault> {
         if !is_plain_file_name(name) {
             return Err(Fault::corrupt(format!("{name:?} is not a plain file name")));

@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use super::inline_key::InlineKey;
 use super::{
-    Direction, Family, HotRow, KeyRange, PerFamily, Row, ScanVisitor, View, WriteBatch, overlay,
+    Direction, Family, HotRow, KeyRange, PerColumnFamily, Row, ScanVisitor, View, WriteBatch,
+    overlay,
 };
 use crate::value::StoredRow;
 use punctual_base::fault::Fault;
@@ -41,8 +42,8 @@ type PrefetchedRows = Vec<(InlineKey, Option<Row>)>;
 /// Dropping the transaction discards the writes. Reads may block on the disk, unless the key was prefetched.
 pub struct Txn<'a> {
     base: BaseView<'a>,
-    pending: PerFamily<PendingWrites>,
-    fetched: PerFamily<PrefetchedRows>,
+    pending: PerColumnFamily<PendingWrites>,
+    fetched: PerColumnFamily<PrefetchedRows>,
     unchanged: Vec<(Family, InlineKey, Row)>,
 }
 
@@ -81,8 +82,8 @@ impl<'a> Txn<'a> {
     fn over(base: BaseView<'a>) -> Self {
         Self {
             base,
-            pending: PerFamily::default(),
-            fetched: PerFamily::default(),
+            pending: PerColumnFamily::default(),
+            fetched: PerColumnFamily::default(),
             unchanged: Vec::new(),
         }
     }
@@ -174,7 +175,7 @@ impl<'a> Txn<'a> {
         self.set(family, key.into(), Some(value.into()), false);
     }
 
-    /// [`Txn::put`] for a key that does not exist, so that [`WriteBack`](crate::WriteBack) can skip its later delete.
+    /// [`Txn::put`] for a key that does not exist, so that [`WriteBackStore`](crate::WriteBack) can skip its later delete.
     ///
     /// The caller must be sure: if the key does exist, that delete is lost. Only [`MemStore`](crate::MemStore) checks it.
     pub fn insert(&mut self, family: Family, key: Vec<u8>, value: impl Into<Row>) {

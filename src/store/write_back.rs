@@ -50,14 +50,14 @@ impl CachedRows {
 }
 
 /// A store with a write-back buffer. Dropping it loses the writes since the last flush, as a crash may.
-pub struct WriteBack<S> {
+pub struct WriteBackStore<S> {
     store: Arc<S>,
     memory: RwLock<CachedRows>,
     limit: usize,
     ahead_limit: usize,
 }
 
-impl<S: StateStore> WriteBack<S> {
+impl<S: StateStore> WriteBackStore<S> {
     /// The buffer is written to `store` when it has more than `limit` bytes.
     pub fn new(store: Arc<S>, limit: usize) -> Self {
         Self {
@@ -118,7 +118,7 @@ fn is_bulk_load(batch: &WriteBatch) -> bool {
     rows.len() >= BULK_ROWS && rows.all(|row| row.is_some_and(|row| !row.is_decoded()))
 }
 
-impl<S: StateStore> View for WriteBack<S> {
+impl<S: StateStore> View for WriteBackStore<S> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         if let Some(row) = self.memory.read().get(family, key) {
             return row.map(Row::to_vec).transpose();
@@ -155,7 +155,7 @@ impl<S: StateStore> View for WriteBack<S> {
     }
 }
 
-impl<S: StateStore> StateStore for WriteBack<S> {
+impl<S: StateStore> StateStore for WriteBackStore<S> {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
         if is_bulk_load(&batch) {
             self.drain()?;

@@ -9,7 +9,9 @@ mod rejections;
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::time::Millis;
-use punctual_model::cluster_errors::{BarrierError, ForwardError, MembershipError, Unavailable};
+use punctual_model::cluster_errors::{
+    ForwardError, MembershipError, ReadBarrierError, Unavailable,
+};
 use punctual_wire::{self as wire, FieldError};
 
 macro_rules! codes {
@@ -295,12 +297,12 @@ impl From<Unavailable> for Error {
     }
 }
 
-impl From<BarrierError> for Error {
-    fn from(why: BarrierError) -> Self {
+impl From<ReadBarrierError> for Error {
+    fn from(why: ReadBarrierError) -> Self {
         let code = match why {
-            BarrierError::NoLeader => Code::NoLeader,
-            BarrierError::NoQuorum => Code::NoQuorum,
-            BarrierError::Stopped => Code::Stopping,
+            ReadBarrierError::NoLeader => Code::NoLeader,
+            ReadBarrierError::NoQuorum => Code::NoQuorum,
+            ReadBarrierError::Stopped => Code::Stopping,
         };
         Self::new(code, why.to_string())
     }

@@ -204,10 +204,8 @@ async fn measure(
             }
         }
         "w13" => {
-            for one_is_hot in [false, true] {
-                print(
-                    high_concurrency::tenants(&fresh().await?, 500_000 / scale, one_is_hot).await?,
-                );
+            for has_hot in [false, true] {
+                print(high_concurrency::tenants(&fresh().await?, 500_000 / scale, has_hot).await?);
             }
         }
         "hot" => print(high_concurrency::hot_schedules(&fresh().await?, 100_000 / scale).await?),

@@ -35,7 +35,7 @@ const SLOW_RAFT: &str =
 /// A field in the control file through which `machine.c` injects clock and disk faults. The order must match
 /// `machine.c`.
 #[derive(Clone, Copy)]
-pub(super) enum FaultSetting {
+pub(super) enum FaultControlField {
     LeapMs,
     JumpMs,
     DriftPercent,
@@ -70,13 +70,13 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn set(&self, dial: FaultSetting, to: i64) -> ChaosResult {
+    pub(super) fn set(&self, dial: FaultControlField, to: i64) -> ChaosResult {
         Ok(self
             .control_file
             .write_all_at(&to.to_ne_bytes(), dial as u64 * 8)?)
     }
 
-    pub(super) fn read(&self, dial: FaultSetting) -> ChaosResult<i64> {
+    pub(super) fn read(&self, dial: FaultControlField) -> ChaosResult<i64> {
         let mut bytes = [0; 8];
         self.control_file
             .read_exact_at(&mut bytes, dial as u64 * 8)?;

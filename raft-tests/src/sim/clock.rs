@@ -10,7 +10,7 @@ use punctual_base::time::{Clock, Millis, Timestamp};
 pub const WALL_START_MS: i64 = 1_772_323_200_000;
 
 #[derive(Debug, Default)]
-struct Skew {
+struct ClockSkew {
     offset_ms: i64,
     drift_ppm: i64,
 }
@@ -19,7 +19,7 @@ struct Skew {
 #[derive(Clone)]
 pub struct SimClock {
     start: tokio::time::Instant,
-    skew: Arc<Mutex<Skew>>,
+    skew: Arc<Mutex<ClockSkew>>,
 }
 
 impl SimClock {
@@ -45,7 +45,7 @@ impl SimClock {
 
     /// Removes the offset and drift, so that the clock shows the true time again.
     pub fn heal(&self) {
-        *self.skew.lock() = Skew::default();
+        *self.skew.lock() = ClockSkew::default();
     }
 
     fn elapsed_ms(&self) -> i64 {

@@ -37,7 +37,7 @@ pub struct LinkQuality {
 
 /// Whether the network reports to peers that a node's process has exited ([`PeerTransport::wait_for_exit`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExitReporting {
+pub enum PeerExitDetection {
     /// Exits are not reported, as when a whole machine fails.
     Silent,
     /// Exits are reported.
@@ -48,7 +48,7 @@ pub enum ExitReporting {
 
 struct NetworkState {
     rng: SmallRng,
-    ends: ExitReporting,
+    ends: PeerExitDetection,
     usual: LinkQuality,
     links: BTreeMap<(u64, u64), LinkQuality>,
     handlers: BTreeMap<u64, (Arc<HandshakeEndpoint>, Arc<dyn PeerHandler>)>,
@@ -70,7 +70,7 @@ pub struct SimNetwork {
 impl SimNetwork {
     /// A network whose links all have quality `usual`.
     #[must_use]
-    pub fn new(rng: SmallRng, usual: LinkQuality, ends: ExitReporting, trace: Trace) -> Self {
+    pub fn new(rng: SmallRng, usual: LinkQuality, ends: PeerExitDetection, trace: Trace) -> Self {
         Self {
             closed: RevisionCounter::default(),
             inner: Arc::new(Mutex::new(NetworkState {
@@ -108,8 +108,8 @@ impl SimNetwork {
     /// Restores every link, and turns off message loss and false exit reports.
     pub fn heal_for_good(&self) {
         let mut inner = self.inner.lock();
-        if inner.ends == ExitReporting::FalsePositives {
-            inner.ends = ExitReporting::Accurate;
+        if inner.ends == PeerExitDetection::FalsePositives {
+            inner.ends = PeerExitDetection::Accurate;
         }
         inner.links.clear();
         inner.usual.loss_permille = 0;
@@ -207,7 +207,7 @@ impl SimNetwork {
         loop {
             let pause = self.inner.lock().rng.random_range(1..8_000);
             tokio::time::sleep(Duration::from_millis(pause)).await;
-            if self.inner.lock().ends == ExitReporting::FalsePositives {
+            if self.inner.lock().ends == PeerExitDetection::FalsePositives {
                 return;
             }
         }
@@ -344,9 +344,9 @@ impl PeerTransport for SimTransport {
         let ends = network.inner.lock().ends;
         Box::pin(async move {
             match ends {
-                ExitReporting::Silent => std::future::pending().await,
-                ExitReporting::Accurate => network.exit_reported(from, to).await,
-                ExitReporting::FalsePositives => tokio::select! {
+                PeerExitDetection::Silent => std::future::pending().await,
+                PeerExitDetection::Accurate => network.exit_reported(from, to).await,
+                PeerExitDetection::FalsePositives => tokio::select! {
                     biased;
                     () = network.exit_reported(from, to) => {}
                     () = network.false_exit_reported() => {}

@@ -5,7 +5,7 @@ use punctual_raft::RaftSettings;
 use rand::RngExt;
 
 use super::fault_scenarios::FaultScenario;
-use super::network::{ExitReporting, LinkQuality};
+use super::network::{LinkQuality, PeerExitDetection};
 use super::seed::Seed;
 
 /// The parameters of one simulation run.
@@ -24,7 +24,7 @@ pub struct Options {
     /// The delay and message loss of every network link while no fault affects it.
     pub link: LinkQuality,
     /// Whether the network reports a process's exit to its peers.
-    pub ends: ExitReporting,
+    pub ends: PeerExitDetection,
     /// Usual sync time, in microseconds.
     pub sync_us: std::ops::RangeInclusive<u64>,
     /// How many clients a workload should run.
@@ -110,10 +110,10 @@ impl Options {
         };
         let ends = match seed.stream("ends", 0).random_range(0..4) {
             // The leader must restart before an election begins, so its peers must not learn of the crash.
-            _ if over.only_fast_returns => ExitReporting::Silent,
-            0 => ExitReporting::Silent,
-            1 => ExitReporting::FalsePositives,
-            _ => ExitReporting::Accurate,
+            _ if over.only_fast_returns => PeerExitDetection::Silent,
+            0 => PeerExitDetection::Silent,
+            1 => PeerExitDetection::FalsePositives,
+            _ => PeerExitDetection::Accurate,
         };
         Self {
             nodes: over.nodes.unwrap_or(nodes),

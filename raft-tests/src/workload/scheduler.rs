@@ -30,8 +30,8 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{CompiledRule, ZoneData};
-use punctual_leader::clock::NoTrustedTimeStore;
-use punctual_leader::peer_clocks::MeasuredClocks;
+use punctual_leader::clock::NoopTrustedTimeStore;
+use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies, LeaderSettings};
 use punctual_raft::{Consensus, ForwardHandler};
 use punctual_state::digest::{Digest, Digests, Scope};
@@ -40,7 +40,8 @@ use punctual_state::state_machine::{AppliedPosition, EntryResult, ReplicatedStat
 use punctual_state::verify;
 use punctual_store::log::LogRecord;
 use punctual_store::{
-    Checkpoint, Direction, Family, KeyRange, MemStore, StagingArea, View, WriteBack, WriteBatch,
+    Checkpoint, Direction, Family, KeyRange, MemStore, StagingArea, View, WriteBackStore,
+    WriteBatch,
 };
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -90,7 +91,7 @@ impl Workload for SchedulerWorkload {
         // Only some nodes buffer their writes, so comparing the nodes' checksums tests buffered against unbuffered
         // stores. The unbuffered ones also check that each inserted key is new.
         let mut replica = match id % 2 {
-            0 => Replica::open(Arc::new(WriteBack::new(store, 16 << 10)))?,
+            0 => Replica::open(Arc::new(WriteBackStore::new(store, 16 << 10)))?,
             _ => Replica::open(store)?,
         };
         replica.digests = Digests::every(Millis::secs(1), Millis::secs(4));
@@ -158,14 +159,17 @@ impl Workload for SchedulerWorkload {
             };
             let settings = LeaderSettings::new(node.scope.node);
             let consensus: Arc<dyn Consensus> = Arc::new(raft);
-            let peers =
-                MeasuredClocks::new(Arc::clone(&consensus), node.rt.clock(), settings.clock.skew);
+            let peers = MeasuredPeerClocks::new(
+                Arc::clone(&consensus),
+                node.rt.clock(),
+                settings.clock.skew,
+            );
             let leader = Leader::start(LeaderDependencies {
                 consensus,
                 replica,
                 runtime: Arc::clone(&node.rt),
                 peers: Arc::new(peers),
-                time_store: Arc::new(NoTrustedTimeStore),
+                time_store: Arc::new(NoopTrustedTimeStore),
                 on_unfit: Box::new(|| {}),
                 settings,
             });

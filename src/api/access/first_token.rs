@@ -25,7 +25,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The source of the first admin token, and how to show it to the operator.
-pub struct FirstToken {
+pub struct BootstrapToken {
     /// A token supplied by the operator. If `None`, a random token is generated and shown.
     pub given: Option<String>,
     /// Shows a generated token to the operator only.
@@ -42,7 +42,7 @@ pub fn new_secret(runtime: &dyn Runtime) -> Option<String> {
 
 /// Background task that ensures that an admin token exists, and writes the buffered records of token uses and denied
 /// requests to the Raft log. Never returns.
-pub async fn maintain_access(api: Arc<Api>, first: FirstToken) {
+pub async fn maintain_access(api: Arc<Api>, first: BootstrapToken) {
     let mut made = None;
     let mut since_notes = Duration::ZERO;
     loop {
@@ -82,7 +82,7 @@ pub fn has_admin(api: &Api) -> bool {
     })
 }
 
-async fn make_admin(api: &Api, first: &FirstToken, made: &mut Option<String>) {
+async fn make_admin(api: &Api, first: &BootstrapToken, made: &mut Option<String>) {
     if made.is_none() {
         *made = match &first.given {
             Some(secret) => Some(secret.clone()),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::Rights;
+use super::CallerPermissions;
 use crate::reply::Reply;
 use crate::request::Request;
 use crate::routes::Route;
@@ -37,13 +37,13 @@ pub const PATH: &str = "/peers/access-notes";
 
 #[derive(Debug, Default)]
 pub struct AccessRecorder {
-    pending: Mutex<PendingRecords>,
+    pending: Mutex<PendingAccessRecords>,
     failures: Mutex<(u64, u32)>,
     denied: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct PendingRecords {
+struct PendingAccessRecords {
     used: BTreeSet<TokenId>,
     /// Denial counts by caller name (empty if unknown), and by endpoint with error code.
     denied: BTreeMap<(String, String), u64>,
@@ -66,13 +66,13 @@ impl AccessRecorder {
         self.denied.load(Ordering::Relaxed)
     }
 
-    fn take(&self) -> Option<PendingRecords> {
+    fn take(&self) -> Option<PendingAccessRecords> {
         let pending = std::mem::take(&mut *self.pending.lock());
         (!pending.used.is_empty() || !pending.denied.is_empty()).then_some(pending)
     }
 }
 
-impl PendingRecords {
+impl PendingAccessRecords {
     fn into_commands(self) -> Vec<Envelope> {
         let note = |actor, used, denied| Envelope {
             actor,
@@ -102,7 +102,7 @@ impl PendingRecords {
     }
 }
 
-pub(super) fn note_use(api: &Api, rights: &Rights) {
+pub(super) fn note_use(api: &Api, rights: &CallerPermissions) {
     let Some(token) = &rights.token else { return };
     let now = api.leader.now();
     if token
@@ -160,7 +160,7 @@ pub(super) async fn flush_records(api: &Api) {
     }
 }
 
-async fn write_records(api: &Api, pending: PendingRecords) {
+async fn write_records(api: &Api, pending: PendingAccessRecords) {
     let _lost_with_leadership = api.leader.submit(pending.into_commands()).await;
 }
 
@@ -178,15 +178,15 @@ pub(crate) async fn receive_records(api: &Arc<Api>, body: &Bytes) -> Reply {
     }
 }
 
-/// The JSON form of [`PendingRecords`]. It uses lists, because JSON map keys must be strings.
+/// The JSON form of [`PendingAccessRecords`]. It uses lists, because JSON map keys must be strings.
 #[derive(Serialize, Deserialize)]
 struct ForwardedAuditNote {
     used: Vec<TokenId>,
     denied: Vec<(String, String, u64)>,
 }
 
-impl From<PendingRecords> for ForwardedAuditNote {
-    fn from(pending: PendingRecords) -> Self {
+impl From<PendingAccessRecords> for ForwardedAuditNote {
+    fn from(pending: PendingAccessRecords) -> Self {
         let denied = pending.denied.into_iter();
         Self {
             used: pending.used.into_iter().collect(),
@@ -197,7 +197,7 @@ impl From<PendingRecords> for ForwardedAuditNote {
     }
 }
 
-impl From<ForwardedAuditNote> for PendingRecords {
+impl From<ForwardedAuditNote> for PendingAccessRecords {
     fn from(sent: ForwardedAuditNote) -> Self {
         let denied = sent.denied.into_iter();
         Self {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Right, Rights, is_subset};
+use super::{CallerPermissions, Permission, is_subset};
 use crate::Api;
 use crate::access::recorder::note_denial;
 use crate::reads::tenant_no;
@@ -22,7 +22,7 @@ use punctual_validate::convert::audit::AuditTarget;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
-impl Rights {
+impl CallerPermissions {
     /// The tenants whose jobs the caller may claim. `None` means all tenants.
     #[must_use]
     pub fn tenants_of(&self, memory: &MemoryState) -> Option<BTreeSet<TenantNo>> {
@@ -90,7 +90,7 @@ impl Rights {
         let own = self.token.as_ref().and_then(|t| t.spec.tenants.as_deref());
         match owner {
             Some(scope) => is_subset(scope.tenants.as_deref(), own),
-            None => own.is_none() && self.may(Right::Read),
+            None => own.is_none() && self.may(Permission::Read),
         }
     }
 
@@ -220,7 +220,11 @@ pub(crate) fn allows_key_holders(
 
 /// The workers that the caller can see and stop, sorted by id. If `id` is given, only workers with that id.
 #[must_use]
-pub fn workers_of(api: &Api, rights: &Rights, id: Option<&WorkerId>) -> Vec<KnownWorker> {
+pub fn workers_of(
+    api: &Api,
+    rights: &CallerPermissions,
+    id: Option<&WorkerId>,
+) -> Vec<KnownWorker> {
     let mut found = api
         .leader
         .find_workers(id, |owner| rights.allows_owner(owner));

@@ -65,7 +65,7 @@ pub(super) fn target(
 
 /// The tenant, and optionally the batch, that receives a submission.
 #[derive(Clone, Copy)]
-pub(super) struct Destination<'a> {
+pub(super) struct SubmitDestination<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) target: Option<&'a TargetBatch>,
 }
@@ -77,7 +77,7 @@ pub(super) fn submission_to(
     call: &Call,
     at: &FieldPath<'_>,
     mut body: wire::SubmitExecution,
-    Destination { tenant, target }: Destination<'_>,
+    SubmitDestination { tenant, target }: SubmitDestination<'_>,
     now: Timestamp,
 ) -> Result<SubmitExecution, Error> {
     if let Some(target) = target {

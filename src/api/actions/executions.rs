@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::token_scope::{allows_execution, allows_key_holders};
 use crate::actions::admin::defaults_of;
-use crate::actions::batches::{self, Destination, submission_to};
+use crate::actions::batches::{self, SubmitDestination, submission_to};
 use crate::actions::{WriteContext, WriteResult};
 use crate::idempotency::fingerprint;
 use crate::request::{Call, is_traceparent};
@@ -104,7 +104,7 @@ pub async fn submit_execution(
         call,
         &FieldPath::Root,
         body,
-        Destination {
+        SubmitDestination {
             tenant,
             target: target.as_ref(),
         },
@@ -138,7 +138,7 @@ pub async fn submit_executions(
             call,
             &place.index(i),
             item,
-            Destination {
+            SubmitDestination {
                 tenant,
                 target: target.as_ref(),
             },

@@ -20,7 +20,7 @@ pub mod schedules;
 use std::sync::Arc;
 
 use crate::Api;
-use crate::access::Right;
+use crate::access::Permission;
 use crate::idempotency::IdempotencyGuard;
 use crate::request::Call;
 use punctual_leader::{CommittedOutcome, feature_level};
@@ -236,7 +236,7 @@ pub fn forced(call: &Call, command: Command) -> Result<Command, Error> {
     }
     match ObjectWrite::of(&command) {
         None => Ok(command),
-        Some(write) if call.rights.may(Right::Administer) => Ok(ForceWrite { write }.into()),
+        Some(write) if call.rights.may(Permission::Administer) => Ok(ForceWrite { write }.into()),
         Some(_) => Err(Error::new(
             Code::Forbidden,
             "force bypasses policies and approvals, so it needs a token with the role admin",

@@ -3,7 +3,7 @@
 
 use super::{BLOCKERS_SHOWN, Explainer, failing, passing};
 use crate::Api;
-use crate::access::Rights;
+use crate::access::CallerPermissions;
 use crate::chains::{mismatch_warning, times_of, visible};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantId};
@@ -85,7 +85,7 @@ fn replay_note(join: &Join) -> Option<String> {
 /// called with the state lock held.
 pub(super) fn chain_notes(
     api: &Api,
-    rights: &Rights,
+    rights: &CallerPermissions,
     tenant: &TenantId,
     row: &Schedule,
 ) -> Result<Vec<String>, Fault> {

@@ -5,7 +5,7 @@ use super::{
     BLOCKERS_SHOWN, Explainer, failing, failing_until, first_failing, object_name, passing,
 };
 use crate::Api;
-use crate::access::Rights;
+use crate::access::CallerPermissions;
 use crate::reads::execution_rows;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantId};
@@ -246,7 +246,7 @@ fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
 /// Explains an execution's state. For a waiting execution, lists every condition that it must meet to run.
 pub fn explain_execution(
     api: &Api,
-    rights: &Rights,
+    rights: &CallerPermissions,
     tenant: &TenantId,
     id: &ExecutionId,
 ) -> Result<wire::Explanation, Error> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::workers::{QueueWorkers, WorkerRequirements};
 use super::{Explainer, failing, first_failing, tenant_name};
 use crate::Api;
-use crate::access::Rights;
+use crate::access::CallerPermissions;
 use crate::reads::queue_no;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{Kind, QueueId, QueueNo, TenantNo};
@@ -20,7 +20,7 @@ use punctual_wire::{self as wire, limits};
 /// Explains whether a queue's jobs can run, and if not, why.
 pub fn explain_queue(
     api: &Api,
-    rights: &Rights,
+    rights: &CallerPermissions,
     queue: &QueueId,
 ) -> Result<wire::Explanation, Error> {
     let sight = Explainer::of(api, rights);
@@ -92,7 +92,7 @@ struct JobRequirements {
 
 /// A summary of the waiting jobs that have the same requirements.
 #[derive(Clone, Copy, Debug)]
-struct WaitingGroup {
+struct WaitingJobGroup {
     since: Timestamp,
     count: u64,
     at_least: bool,
@@ -116,7 +116,7 @@ impl QueueScan<'_> {
         let lines: Vec<_> = reached.take(limits::EXPLAIN_TENANTS.longest()).collect();
         let share = limits::EXPLAIN_READY.longest() / lines.len().max(1);
         let parked_share = limits::EXPLAIN_PARKED.longest() / lines.len().max(1);
-        let mut groups: BTreeMap<JobRequirements, WaitingGroup> = BTreeMap::new();
+        let mut groups: BTreeMap<JobRequirements, WaitingJobGroup> = BTreeMap::new();
         let mut unseen = Vec::new();
         for (tenant, counts) in lines {
             if counts.ready > 0 {
@@ -144,7 +144,7 @@ impl QueueScan<'_> {
         tenant: TenantNo,
         ready: u64,
         most: usize,
-        groups: &mut BTreeMap<JobRequirements, WaitingGroup>,
+        groups: &mut BTreeMap<JobRequirements, WaitingJobGroup>,
     ) -> Result<(), Fault> {
         let head = self
             .sight
@@ -170,7 +170,7 @@ impl QueueScan<'_> {
         tenant: TenantNo,
         parked: u64,
         most: usize,
-        groups: &mut BTreeMap<JobRequirements, WaitingGroup>,
+        groups: &mut BTreeMap<JobRequirements, WaitingJobGroup>,
     ) -> Result<bool, Fault> {
         let reader = &self.sight.reader;
         let keys = reader.keys.range((tenant, String::new())..);
@@ -216,7 +216,7 @@ impl QueueScan<'_> {
         }
     }
 
-    fn shown(&self, need: JobRequirements, group: WaitingGroup) -> wire::WaitingWork {
+    fn shown(&self, need: JobRequirements, group: WaitingJobGroup) -> wire::WaitingWork {
         let subject = GrantSubject {
             tenant: Some(need.tenant),
             queue: Some(self.queue),
@@ -246,12 +246,12 @@ impl QueueScan<'_> {
 }
 
 fn add(
-    groups: &mut BTreeMap<JobRequirements, WaitingGroup>,
+    groups: &mut BTreeMap<JobRequirements, WaitingJobGroup>,
     need: JobRequirements,
     at: Timestamp,
     at_least: bool,
 ) {
-    let group = groups.entry(need).or_insert(WaitingGroup {
+    let group = groups.entry(need).or_insert(WaitingJobGroup {
         since: at,
         count: 0,
         at_least,

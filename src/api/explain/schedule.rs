@@ -3,7 +3,7 @@
 use super::chains_and_hosts::chain_notes;
 use super::{BLOCKERS_SHOWN, Explainer, failing, failing_for_pause, failing_until, passing};
 use crate::Api;
-use crate::access::Rights;
+use crate::access::CallerPermissions;
 use crate::reads::schedule_rows;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
@@ -152,7 +152,7 @@ fn last_skip(status: &ScheduleStatus) -> Option<String> {
 /// Explains why a schedule does or does not fire, and what its unfinished executions wait for.
 pub fn explain_schedule(
     api: &Api,
-    rights: &Rights,
+    rights: &CallerPermissions,
     tenant: &TenantId,
     id: &ScheduleId,
 ) -> Result<wire::Explanation, Error> {

@@ -20,7 +20,7 @@ const FORGET_EVERY: u64 = 100_000;
 
 /// The size class of a log write, which determines its burst allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WriteClass {
+pub(crate) enum LogWriteSize {
     Bulk,
     /// A few lines, or the end of a log. These are still accepted while another job of the tenant uses up the rate
     /// limit.
@@ -50,7 +50,7 @@ impl LogRateLimiter {
         now: Millis,
         tenant: TenantNo,
         wanted: u64,
-        class: WriteClass,
+        class: LogWriteSize,
     ) -> u64 {
         let now = now.0.saturating_mul(1_000);
         if now >= self.forget_at {
@@ -59,8 +59,8 @@ impl LogRateLimiter {
             self.forget_at = now + FORGET_EVERY;
         }
         let burst = match class {
-            WriteClass::Bulk => BURST,
-            WriteClass::Small => 2 * BURST,
+            LogWriteSize::Bulk => BURST,
+            LogWriteSize::Small => 2 * BURST,
         };
         let mut debt = *self.tenants.entry(tenant).or_default();
         let own = debt.paid_at.max(now);
@@ -89,7 +89,7 @@ mod tests {
         let mut taken = vec![0; tenants as usize];
         for now in (0..=400_000).step_by(100) {
             for (tenant, taken) in (0..).zip(&mut taken) {
-                *taken += rates.take(Millis(now), TenantNo(tenant), 1 << 30, WriteClass::Bulk);
+                *taken += rates.take(Millis(now), TenantNo(tenant), 1 << 30, LogWriteSize::Bulk);
             }
         }
         taken.into_iter().map(|bytes| bytes / 400).collect()
@@ -105,7 +105,7 @@ mod tests {
         assert!(is_near(flood(&mut rates, 1)[0], LOG_TENANT_RATE.max));
         let mut take = |class| rates.take(Millis(400_000), TenantNo(0), 4_096, class);
         assert_eq!(
-            (take(WriteClass::Bulk), take(WriteClass::Small)),
+            (take(LogWriteSize::Bulk), take(LogWriteSize::Small)),
             (0, 4_096)
         );
     }
@@ -121,7 +121,7 @@ mod tests {
             "{taken:?}"
         );
         assert_eq!(
-            rates.take(Millis(400_000), TenantNo(9), 4_096, WriteClass::Small),
+            rates.take(Millis(400_000), TenantNo(9), 4_096, LogWriteSize::Small),
             4_096
         );
     }

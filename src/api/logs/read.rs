@@ -15,7 +15,7 @@ use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::terminal::{self, CleanOptions, Colours};
 use punctual_base::width::to_u64;
 use punctual_model::command::outcome::Refusal;
-use punctual_state::logs::read::{LeaseLog, LogSlice, segments, spans};
+use punctual_state::logs::read::{LeaseLogRef, LogSlice, segments, spans};
 use punctual_state::reader::StoredExecution;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits};
@@ -50,7 +50,7 @@ impl LogCursor {
 /// Up to one page of raw log output, starting at a cursor.
 pub struct RawLogPage {
     /// The output segments, each with the lease that wrote it.
-    pub segments: Vec<(LeaseLog, LogSlice)>,
+    pub segments: Vec<(LeaseLogRef, LogSlice)>,
     more: bool,
     /// Whether the selected attempts have ended, so that their logs cannot grow.
     is_complete: bool,
@@ -108,7 +108,7 @@ impl LogReader {
             let detail = "reading logs requires a token that can see payloads";
             return Err(Error::new(Code::Forbidden, detail));
         }
-        let end = |span: &LeaseLog| LogCursor {
+        let end = |span: &LeaseLogRef| LogCursor {
             token: span.token,
             offset: span.end,
         };
@@ -223,7 +223,7 @@ impl LogReader {
 }
 
 /// Returns the logs of the selected attempts, and whether they are complete.
-fn select(found: &StoredExecution, attempts: AttemptFilter) -> (Vec<LeaseLog>, bool) {
+fn select(found: &StoredExecution, attempts: AttemptFilter) -> (Vec<LeaseLogRef>, bool) {
     let mut spans = spans(found);
     let mut is_complete = matches!(found, StoredExecution::Final(_));
     if let AttemptFilter::Only(number) = attempts {
@@ -234,10 +234,10 @@ fn select(found: &StoredExecution, attempts: AttemptFilter) -> (Vec<LeaseLog>, b
 }
 
 /// The position in the log at which reading starts if the request has no pagination cursor.
-fn start(spans: &[LeaseLog], attempts: AttemptFilter, tail: Option<u64>) -> LogCursor {
+fn start(spans: &[LeaseLogRef], attempts: AttemptFilter, tail: Option<u64>) -> LogCursor {
     let latest = spans.last().map(|span| span.attempt);
     let is_wanted =
-        |span: &&LeaseLog| attempts != AttemptFilter::Latest || Some(span.attempt) == latest;
+        |span: &&LeaseLogRef| attempts != AttemptFilter::Latest || Some(span.attempt) == latest;
     let (mut cursor, mut left) = (LogCursor::default(), tail.unwrap_or(u64::MAX));
     for span in spans.iter().rev().filter(is_wanted) {
         cursor = LogCursor {

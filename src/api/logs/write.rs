@@ -13,7 +13,7 @@ use std::time::Duration;
 use base64::Engine;
 use tokio::time::{Instant, timeout_at};
 
-use super::rates::WriteClass;
+use super::rates::LogWriteSize;
 use crate::request::Call;
 use crate::{Api, leases as lease};
 use punctual_base::feature;
@@ -36,7 +36,7 @@ pub(super) const IN_FLIGHT_BYTES: usize = 2 * COMMAND_BYTES;
 const COMMAND_BYTES: usize = 32 * 1024;
 /// Even a tiny chunk of output counts as this many bytes against the rate limits and [`COMMAND_BYTES`].
 const CHUNK_COST_MIN: usize = 256;
-/// Output up to this size counts as [`WriteClass::Small`], which the rate limiter favours over bulk output.
+/// Output up to this size counts as [`LogWriteSize::Small`], which the rate limiter favours over bulk output.
 const SMALL_BYTES: usize = 4 * 1024;
 /// How long a request waits for its bulk output to be stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -179,7 +179,7 @@ fn log_targets(
 }
 
 /// How many of `len` bytes the rate limits allow.
-fn log_allowance(api: &Api, target: TargetLog, len: usize, class: WriteClass) -> usize {
+fn log_allowance(api: &Api, target: TargetLog, len: usize, class: LogWriteSize) -> usize {
     if len == 0 {
         return 0;
     }
@@ -257,8 +257,8 @@ pub async fn append_logs(
         let (offset, bytes) = output.after(target.stored);
         let len = match bytes.len() {
             _ if !has_space => 0,
-            len @ ..=SMALL_BYTES => log_allowance(api, target, len, WriteClass::Small),
-            len => log_allowance(api, target, len, WriteClass::Bulk),
+            len @ ..=SMALL_BYTES => log_allowance(api, target, len, LogWriteSize::Small),
+            len => log_allowance(api, target, len, LogWriteSize::Bulk),
         };
         if len < bytes.len() {
             cut.insert(output.name());
@@ -316,11 +316,11 @@ pub async fn last_logs(
             } else {
                 0
             },
-            WriteClass::Small,
+            LogWriteSize::Small,
         );
         let (body, end) = bytes.split_at(bytes.len() - end_len);
         let kept = body
-            .get(..allowed(body.len(), WriteClass::Bulk))
+            .get(..allowed(body.len(), LogWriteSize::Bulk))
             .unwrap_or_default();
         bulk.extend(target.chunks(offset, kept).map(|chunk| item(output, chunk)));
         let end_at = output.end() - to_u64(end_len);

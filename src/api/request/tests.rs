@@ -15,7 +15,7 @@ fn call(headers: &[(&str, &str)], query: &str) -> Call {
         path: BTreeMap::new(),
         query: parse_query(query).unwrap(),
         actor: Actor::Anonymous,
-        rights: Arc::new(Rights::everything()),
+        rights: Arc::new(CallerPermissions::everything()),
         dry_run: None,
     }
 }

@@ -1,28 +1,28 @@
 //! Looks up rows of `ADDED` by type name in a hash table. The encoder needs the feature level of every struct and
 //! variant that it writes, and the list grows with each release, so a linear search would be too slow.
 //!
-//! Invariant: [`LevelIndex::level`] returns the same result as [`added::level`] for the same rows.
+//! Invariant: [`FeatureLevelIndex::level`] returns the same result as [`added::level`] for the same rows.
 
 use super::added::{self, Added, FIRST_LEVEL};
 
 const BUCKETS: usize = 2_048;
 
 /// A hash table built at compile time; `ROWS` is the number of rows.
-pub(super) struct LevelTable<const ROWS: usize> {
+pub(super) struct FeatureLevelTable<const ROWS: usize> {
     /// The rows, sorted by hash bucket.
     rows: [Added; ROWS],
     /// The offset in `rows` of each bucket, followed by the end of the last bucket.
     starts: [u16; BUCKETS + 1],
 }
 
-/// A borrowed view of a [`LevelTable`] of any size.
+/// A borrowed view of a [`FeatureLevelTable`] of any size.
 #[derive(Clone, Copy)]
-pub(super) struct LevelIndex<'a> {
+pub(super) struct FeatureLevelIndex<'a> {
     rows: &'a [Added],
     starts: &'a [u16; BUCKETS + 1],
 }
 
-impl<const ROWS: usize> LevelTable<ROWS> {
+impl<const ROWS: usize> FeatureLevelTable<ROWS> {
     pub(super) const fn new(added: &[Added]) -> Self {
         let (mut rows, mut starts) = ([added[0]; ROWS], [0; BUCKETS + 1]);
         // Counting sort: count each bucket's rows, sum the counts into end offsets, then decrement each offset while
@@ -47,15 +47,15 @@ impl<const ROWS: usize> LevelTable<ROWS> {
         Self { rows, starts }
     }
 
-    pub(super) const fn index(&self) -> LevelIndex<'_> {
-        LevelIndex {
+    pub(super) const fn index(&self) -> FeatureLevelIndex<'_> {
+        FeatureLevelIndex {
             rows: &self.rows,
             starts: &self.starts,
         }
     }
 }
 
-impl<'a> LevelIndex<'a> {
+impl<'a> FeatureLevelIndex<'a> {
     pub(super) const fn rows(self) -> &'a [Added] {
         self.rows
     }
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn index_matches_linear_search_and_has_small_buckets() {
-        let table = LevelTable::<{ ADDED.len() }>::new(ADDED);
+        let table = FeatureLevelTable::<{ ADDED.len() }>::new(ADDED);
         for row in ADDED {
             for variant in [row.variant, "", "Other"] {
                 for count in [0, row.from, row.from + 1] {

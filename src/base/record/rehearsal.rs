@@ -10,7 +10,7 @@
 use std::sync::OnceLock;
 
 use super::added::{ADDED, Added, LEVEL};
-use super::level_index::{LevelIndex, LevelTable};
+use super::level_index::{FeatureLevelIndex, FeatureLevelTable};
 
 /// Which side of the upgrade a process simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,13 +29,13 @@ const NEXT: Added = Added {
     level: LEVEL + 1,
 };
 
-static REAL: LevelTable<{ ADDED.len() }> = LevelTable::new(ADDED);
+static REAL: FeatureLevelTable<{ ADDED.len() }> = FeatureLevelTable::new(ADDED);
 
-static WITH_NEXT: LevelTable<{ ADDED.len() + 1 }> = {
+static WITH_NEXT: FeatureLevelTable<{ ADDED.len() + 1 }> = {
     let mut rows = [NEXT; ADDED.len() + 1];
     let (known, _) = rows.split_at_mut(ADDED.len());
     known.copy_from_slice(ADDED);
-    LevelTable::new(&rows)
+    FeatureLevelTable::new(&rows)
 };
 
 static SIMULATED_BUILD: OnceLock<Build> = OnceLock::new();
@@ -57,7 +57,7 @@ pub fn level() -> u16 {
 
 /// The index of format additions, including [`NEXT`] during a simulated upgrade.
 #[inline]
-pub(super) fn added() -> LevelIndex<'static> {
+pub(super) fn added() -> FeatureLevelIndex<'static> {
     match SIMULATED_BUILD.get() {
         Some(_) => WITH_NEXT.index(),
         None => REAL.index(),

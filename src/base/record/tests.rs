@@ -8,7 +8,7 @@ use bincode::Options;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::level_index::LevelTable;
+use super::level_index::FeatureLevelTable;
 use super::testing::Sampler;
 use super::{Added, Error, Format, added, read, varint, write};
 use crate::fault::Fault;
@@ -78,7 +78,7 @@ mod after {
     }
 }
 
-static INDEXED: LevelTable<{ GROWN.len() }> = LevelTable::new(GROWN);
+static INDEXED: FeatureLevelTable<{ GROWN.len() }> = FeatureLevelTable::new(GROWN);
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {
     Added {

@@ -9,13 +9,13 @@ use serde::ser::{
 };
 
 use super::added::FIRST_LEVEL;
-use super::level_index::LevelIndex;
+use super::level_index::FeatureLevelIndex;
 use super::{DEPTH_MAX, Error, FIELDS_MAX, varint};
 
 pub(super) fn encode<T: Serialize + ?Sized>(
     value: &T,
     out: &mut Vec<u8>,
-    added: LevelIndex<'_>,
+    added: FeatureLevelIndex<'_>,
 ) -> Result<u16, Error> {
     encode_from(FIRST_LEVEL, value, out, added)
 }
@@ -26,7 +26,7 @@ pub(super) fn encode_from<T: Serialize + ?Sized>(
     level: u16,
     value: &T,
     out: &mut Vec<u8>,
-    added: LevelIndex<'_>,
+    added: FeatureLevelIndex<'_>,
 ) -> Result<u16, Error> {
     let mut writer = RecordWriter {
         out,
@@ -40,7 +40,7 @@ pub(super) fn encode_from<T: Serialize + ?Sized>(
 
 struct RecordWriter<'a> {
     out: &'a mut Vec<u8>,
-    added: LevelIndex<'a>,
+    added: FeatureLevelIndex<'a>,
     /// The data version (feature level) needed to read everything written so far.
     level: u16,
     depth: u8,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::field::{CronField, CronItem, FieldExpr};
 use super::render;
-use super::{CronExpr, DayRule};
+use super::{CronExpr, DayFieldCombination};
 use punctual_base::rule::DayMatch;
 
 const MONTHS: [&str; 12] = [
@@ -154,7 +154,7 @@ fn days(e: &CronExpr, day_match: Option<DayMatch>) -> Option<String> {
         (None, None) => None,
         (Some(m), None) => Some(format!("on {m}")),
         (None, Some(w)) => Some(format!("on {w}")),
-        (Some(m), Some(w)) if e.day_rule(day_match) == DayRule::Either => {
+        (Some(m), Some(w)) if e.day_rule(day_match) == DayFieldCombination::Either => {
             Some(format!("on {m} or on {w}"))
         }
         (Some(m), Some(w)) => Some(format!("on {m} that is also {w}")),

@@ -6,8 +6,8 @@
 //! 2. Dates in `excluded` never match.
 
 use super::field::{CronField, CronItem, FieldExpr};
-use super::{CronExpr, DayRule};
-use crate::excluded_days::{Exclusions, NONE};
+use super::{CronExpr, DayFieldCombination};
+use crate::excluded_days::{DayExclusions, NONE};
 use crate::local_time::{DAY, END_LOCAL_TIME, FIRST_LOCAL_TIME, FIRST_YEAR, LAST_YEAR, weekday};
 use punctual_base::rule::DayMatch;
 use punctual_base::time::date::{civil_from_days, days_from_civil, days_in_month};
@@ -24,16 +24,16 @@ pub(crate) struct CronMatcher {
     months: u64,
     /// The matching weekdays, as bits 0 to 6 starting with Sunday.
     weekdays: u64,
-    day_rule: DayRule,
+    day_rule: DayFieldCombination,
     /// The `L`, `W` and `#` items, whose days differ from month to month; most expressions have none.
-    special: Option<Box<SpecialDays>>,
+    special: Option<Box<MonthRelativeDays>>,
     /// The matching years, with bit 0 for 1970; `None` matches every year.
     years: Option<Box<[u64; 4]>>,
 }
 
 /// The compiled `L`, `W` and `#` items, whose days differ from month to month.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct SpecialDays {
+struct MonthRelativeDays {
     /// `L-n` items: bit n matches n days before the last day of the month.
     before_last: u64,
     /// `W` items: bit d matches the workday nearest to day d.
@@ -56,7 +56,7 @@ struct MonthDays {
 impl CronMatcher {
     /// Compiles an expression.
     pub(crate) fn of(expr: &CronExpr, day_match: Option<DayMatch>) -> Self {
-        let mut special = SpecialDays::default();
+        let mut special = MonthRelativeDays::default();
         for item in expr
             .day_of_month
             .items
@@ -86,7 +86,7 @@ impl CronMatcher {
             months: bits(&expr.month, CronField::Month),
             weekdays: bits(&expr.day_of_week, CronField::DayOfWeek),
             day_rule: expr.day_rule(day_match),
-            special: (special != SpecialDays::default()).then(|| Box::new(special)),
+            special: (special != MonthRelativeDays::default()).then(|| Box::new(special)),
             years,
         }
     }
@@ -112,7 +112,7 @@ impl CronMatcher {
     }
 
     /// The first matching local time at or after `from`.
-    pub(crate) fn next(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(crate) fn next(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let from = from.max(FIRST_LOCAL_TIME);
         if from >= END_LOCAL_TIME {
             return None;
@@ -133,7 +133,7 @@ impl CronMatcher {
     }
 
     /// The last matching local time at or before `from`.
-    pub(crate) fn prev(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(crate) fn prev(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let from = from.min(END_LOCAL_TIME - 1);
         if from < FIRST_LOCAL_TIME {
             return None;
@@ -154,7 +154,7 @@ impl CronMatcher {
     }
 
     /// Counts the matching local times in `from..to` exactly, examining each month once.
-    pub(crate) fn count(&self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
+    pub(crate) fn count(&self, from: i64, to: i64, excluded: &DayExclusions) -> u64 {
         let (from, to) = (from.max(FIRST_LOCAL_TIME), to.min(END_LOCAL_TIME));
         if from >= to {
             return 0;
@@ -168,7 +168,7 @@ impl CronMatcher {
     }
 
     /// How many days in `from..to` match.
-    fn count_days(&self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
+    fn count_days(&self, from: i64, to: i64, excluded: &DayExclusions) -> u64 {
         let mut n = 0;
         let (mut year, mut month, _) = civil_from_days(from);
         while year <= i64::from(LAST_YEAR) {
@@ -189,7 +189,7 @@ impl CronMatcher {
         n
     }
 
-    fn next_day(&self, mut year: i64, mut month: u8, excluded: &Exclusions) -> Option<i64> {
+    fn next_day(&self, mut year: i64, mut month: u8, excluded: &DayExclusions) -> Option<i64> {
         loop {
             (year, month) = self.month_after(year, month)?;
             let here = self.month(year, month, excluded);
@@ -199,7 +199,7 @@ impl CronMatcher {
         }
     }
 
-    fn prev_day(&self, mut year: i64, mut month: u8, excluded: &Exclusions) -> Option<i64> {
+    fn prev_day(&self, mut year: i64, mut month: u8, excluded: &DayExclusions) -> Option<i64> {
         loop {
             (year, month) = self.month_before(year, month)?;
             let here = self.month(year, month, excluded);
@@ -243,7 +243,7 @@ impl CronMatcher {
     }
 
     /// The matching days of one month.
-    fn month(&self, year: i64, month: u8, excluded: &Exclusions) -> MonthDays {
+    fn month(&self, year: i64, month: u8, excluded: &DayExclusions) -> MonthDays {
         let first = days_from_civil(year, month, 1);
         if !has(self.months, month.into()) || !self.has_year(year) {
             return MonthDays { first, days: 0 };
@@ -258,10 +258,10 @@ impl CronMatcher {
             by_week |= special.week_days(length, starts_on) & all;
         }
         let mut days = match self.day_rule {
-            DayRule::Both => by_month & by_week,
-            DayRule::Either => by_month | by_week,
-            DayRule::MonthDayOnly => by_month,
-            DayRule::WeekdayOnly => by_week,
+            DayFieldCombination::Both => by_month & by_week,
+            DayFieldCombination::Either => by_month | by_week,
+            DayFieldCombination::MonthDayOnly => by_month,
+            DayFieldCombination::WeekdayOnly => by_week,
         };
         days &= !excluded.of_month(year, month);
         MonthDays { first, days }
@@ -332,7 +332,7 @@ impl CronMatcher {
     }
 }
 
-impl SpecialDays {
+impl MonthRelativeDays {
     fn add(&mut self, item: CronItem) {
         match item {
             CronItem::LastDay { before } => self.before_last |= 1 << before,

@@ -34,7 +34,7 @@ pub(crate) struct CronExpr {
 
 /// How the day-of-month and day-of-week fields are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DayRule {
+pub(crate) enum DayFieldCombination {
     /// A day must match both fields (one of which is often `*`).
     Both,
     /// A day must match at least one of the fields.
@@ -61,15 +61,15 @@ impl CronExpr {
     }
 
     /// How the day fields combine, given the rule's optional `day_match` setting.
-    pub(crate) fn day_rule(&self, wish: Option<DayMatch>) -> DayRule {
+    pub(crate) fn day_rule(&self, wish: Option<DayMatch>) -> DayFieldCombination {
         let star = self.day_of_month.starts_with_star || self.day_of_week.starts_with_star;
         match wish {
-            Some(DayMatch::And) => DayRule::Both,
-            None if star || !self.restricts_both_day_fields() => DayRule::Both,
+            Some(DayMatch::And) => DayFieldCombination::Both,
+            None if star || !self.restricts_both_day_fields() => DayFieldCombination::Both,
             // Ignore a bare `*`: combined with OR it would match every day, which users never intend.
-            Some(DayMatch::Or) if self.day_of_month.is_bare => DayRule::WeekdayOnly,
-            Some(DayMatch::Or) if self.day_of_week.is_bare => DayRule::MonthDayOnly,
-            Some(DayMatch::Or) | None => DayRule::Either,
+            Some(DayMatch::Or) if self.day_of_month.is_bare => DayFieldCombination::WeekdayOnly,
+            Some(DayMatch::Or) if self.day_of_week.is_bare => DayFieldCombination::MonthDayOnly,
+            Some(DayMatch::Or) | None => DayFieldCombination::Either,
         }
     }
 }

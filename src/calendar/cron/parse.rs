@@ -9,7 +9,7 @@ use super::parse_item::digits;
 use super::{CronExpr, parse_item};
 use crate::error::{Code, RuleError};
 use crate::stable_hash::HashSeed;
-use crate::unsupported_syntax::Notation;
+use crate::unsupported_syntax::UnsupportedNotation;
 use punctual_base::limits;
 use punctual_base::rule::Dialect;
 
@@ -132,8 +132,8 @@ fn alias(text: &str) -> Result<&'static str, RuleError> {
         return Ok(fields);
     }
     match word.split_whitespace().next().unwrap_or("") {
-        "@reboot" => Err(Notation::Reboot.to_error(POINTER)),
-        "@every" => Err(Notation::EveryAlias.to_error(POINTER)),
+        "@reboot" => Err(UnsupportedNotation::Reboot.to_error(POINTER)),
+        "@every" => Err(UnsupportedNotation::EveryAlias.to_error(POINTER)),
         other => {
             let known: Vec<&str> = ALIASES.iter().map(|(name, _)| *name).collect();
             let detail = format!("{other} is not an alias: write one of {}", known.join(", "));
@@ -186,12 +186,12 @@ fn rate_error(text: &str) -> RuleError {
         "minute" => "m",
         "hour" => "h",
         "day" => "d",
-        _ => return Notation::Rate.to_error(POINTER),
+        _ => return UnsupportedNotation::Rate.to_error(POINTER),
     };
     if digits(count).is_none() {
-        return Notation::Rate.to_error(POINTER);
+        return UnsupportedNotation::Rate.to_error(POINTER);
     }
-    let what = Notation::Rate.what();
+    let what = UnsupportedNotation::Rate.what();
     let detail = format!("{what}: write \"every\": \"{count}{letter}\" in the rule");
     RuleError::new(POINTER, Code::Unsupported, detail)
 }
@@ -199,11 +199,11 @@ fn rate_error(text: &str) -> RuleError {
 /// Rejects other schedulers' notations with a specific error, rather than as malformed cron.
 fn reject_foreign(text: &str) -> Result<(), RuleError> {
     if text.contains('~') {
-        return Err(Notation::RandomRange.to_error(POINTER));
+        return Err(UnsupportedNotation::RandomRange.to_error(POINTER));
     }
     let lower = text.to_ascii_lowercase();
     if text.contains(':') || text.contains("..") || ON_CALENDAR_WORDS.contains(&lower.as_str()) {
-        return Err(Notation::OnCalendar.to_error(POINTER));
+        return Err(UnsupportedNotation::OnCalendar.to_error(POINTER));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use super::field::{CronField, CronItem, FieldExpr};
 use super::parse::{FieldText, POINTER, syntax};
 use crate::error::{Code, RuleError};
 use crate::stable_hash::HashSeed;
-use crate::unsupported_syntax::Notation;
+use crate::unsupported_syntax::UnsupportedNotation;
 use punctual_base::rule::Dialect;
 
 /// Parses one comma-separated item of a cron field.
@@ -158,7 +158,7 @@ impl<'t> ItemParser<'t> {
         }
         if let Some(n) = upper.strip_prefix("L-") {
             if n.ends_with('W') {
-                return Err(Notation::NearestToLast.to_error(POINTER));
+                return Err(UnsupportedNotation::NearestToLast.to_error(POINTER));
             }
             let n: Option<u8> = digits(n)
                 .and_then(|n| u8::try_from(n).ok())

@@ -45,7 +45,7 @@ pub(super) fn calendar_skips(
         local: None,
         parent: None,
     };
-    let lost = |lost: crate::LostLocalTimes| SkipRecord {
+    let lost = |lost: crate::DstGapTimes| SkipRecord {
         from: lost.at,
         to: lost.at,
         count: lost.count,

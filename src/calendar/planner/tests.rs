@@ -397,7 +397,7 @@ fn an_edit_keeps_an_occurrence_whose_jittered_due_time_lies_ahead() {
         ("2026-05-01T09:10:00Z", Some(next)),
     ] {
         let now = at(now);
-        let wanted = LeftoverOccurrences {
+        let wanted = UnhandledOccurrences {
             kept,
             skipped: Vec::new(),
         };

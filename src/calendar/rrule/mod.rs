@@ -10,16 +10,16 @@
 //! 2. `COUNT` is converted to an end time when the rule is compiled, so a query never has to count from the start.
 //! 3. The cost of a query is limited by the number of days in the supported years.
 
+mod daily_or_longer;
 pub(crate) mod day_filter;
-mod long_periods;
 pub(crate) mod parse;
-mod short_periods;
+mod sub_daily;
 mod time_filter;
 
 use super::local_time::{DAY, END_LOCAL_TIME, FIRST_YEAR};
-use crate::excluded_days::{Exclusions, NONE};
+use crate::excluded_days::{DayExclusions, NONE};
+use daily_or_longer::TimesOfDay;
 use day_filter::DayFilter;
-use long_periods::TimesOfDay;
 use punctual_base::time::date::days_from_civil;
 use punctual_base::width;
 use time_filter::TimeFilter;
@@ -81,7 +81,7 @@ pub(crate) struct Rrule {
 
 impl Rrule {
     /// The first matching local time at or after `from` whose day is not excluded.
-    pub(crate) fn next(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(crate) fn next(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let ruled = successors(self.next_ruled(from.max(self.start), excluded), |label| {
             let last = self
                 .removed_day(label)
@@ -98,7 +98,7 @@ impl Rrule {
     }
 
     /// The last matching local time at or before `from` whose day is not excluded.
-    pub(crate) fn prev(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(crate) fn prev(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let ruled = successors(self.prev_ruled(from.min(self.last), excluded), |label| {
             let first = self.removed_day(label).map_or(label, |day| day * DAY);
             self.prev_ruled(first - 1, excluded)
@@ -118,7 +118,7 @@ impl Rrule {
     fn first_kept(
         &self,
         mut labels: impl Iterator<Item = i64>,
-        excluded: &Exclusions,
+        excluded: &DayExclusions,
     ) -> Option<i64> {
         labels.find(|label| {
             self.removed.binary_search(label).is_err()
@@ -137,7 +137,7 @@ impl Rrule {
         self.last = last.unwrap_or(self.last);
     }
 
-    fn next_ruled(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    fn next_ruled(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         if from > self.last {
             return None;
         }
@@ -148,7 +148,7 @@ impl Rrule {
         (label <= self.last).then_some(label)
     }
 
-    fn prev_ruled(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    fn prev_ruled(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let from = from.min(END_LOCAL_TIME - 1);
         if from < self.start {
             return None;
@@ -160,7 +160,7 @@ impl Rrule {
         (label >= self.start).then_some(label)
     }
 
-    fn fires_on(&self, day: i64, excluded: &Exclusions) -> bool {
+    fn fires_on(&self, day: i64, excluded: &DayExclusions) -> bool {
         self.days.has(day) && !excluded.has(day)
     }
 }

@@ -12,7 +12,7 @@ use crate::error::{Code, RuleError};
 use crate::excluded_days::NONE;
 use crate::local_time::{DAY, END_LOCAL_TIME};
 use crate::rrule::parse::rule_parts::RruleParts;
-use crate::unsupported_syntax::Notation;
+use crate::unsupported_syntax::UnsupportedNotation;
 use crate::zone::Zone;
 use crate::zone_data::ZoneData;
 use punctual_base::limits;
@@ -170,7 +170,7 @@ fn line(text: &str) -> Result<ContentLine<'_>, RuleError> {
     }
     match name.as_str() {
         "DTSTART" | "RRULE" | "RDATE" | "EXDATE" => Ok(ContentLine { name, zone, value }),
-        "EXRULE" => Err(Notation::ExRule.to_error(POINTER)),
+        "EXRULE" => Err(UnsupportedNotation::ExRule.to_error(POINTER)),
         _ => Err(syntax_error(
             "only DTSTART, RRULE, RDATE and EXDATE lines are supported",
         )),

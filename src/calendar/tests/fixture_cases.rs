@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::super::unsupported_syntax::Notation;
+use super::super::unsupported_syntax::UnsupportedNotation;
 use super::*;
 use punctual_base::rule::{DayMatch, Dialect, DstGap, DstOverlap};
 use punctual_base::time::Millis;
@@ -260,14 +260,14 @@ fn searching_backwards_finds_the_same_times_as_forwards() {
 fn each_unsupported_notation_gets_an_error_with_an_alternative() {
     let mut seen = Vec::new();
     for (text, notation) in [
-        ("@reboot", Notation::Reboot),
-        ("@every 10m", Notation::EveryAlias),
-        ("rate(5 minutes)", Notation::Rate),
-        ("0~30 * * * *", Notation::RandomRange),
-        ("Mon *-*-* 09:00", Notation::OnCalendar),
-        ("hourly", Notation::OnCalendar),
-        ("Sat *-*-1..7", Notation::OnCalendar),
-        ("0 0 L-3W * *", Notation::NearestToLast),
+        ("@reboot", UnsupportedNotation::Reboot),
+        ("@every 10m", UnsupportedNotation::EveryAlias),
+        ("rate(5 minutes)", UnsupportedNotation::Rate),
+        ("0~30 * * * *", UnsupportedNotation::RandomRange),
+        ("Mon *-*-* 09:00", UnsupportedNotation::OnCalendar),
+        ("hourly", UnsupportedNotation::OnCalendar),
+        ("Sat *-*-1..7", UnsupportedNotation::OnCalendar),
+        ("0 0 L-3W * *", UnsupportedNotation::NearestToLast),
     ] {
         let errors = compile(&cron(text, "UTC")).unwrap_err();
         let expected = format!("{}: {}", notation.what(), notation.instead());
@@ -285,11 +285,11 @@ fn each_unsupported_notation_gets_an_error_with_an_alternative() {
     for (text, notation) in [
         (
             "DTSTART:20260101T000000Z\nEXRULE:FREQ=DAILY\nRRULE:FREQ=DAILY",
-            Notation::ExRule,
+            UnsupportedNotation::ExRule,
         ),
         (
             "DTSTART:20260101T000000Z\nRRULE:FREQ=YEARLY;BYEASTER=1",
-            Notation::RruleExtension,
+            UnsupportedNotation::RruleExtension,
         ),
     ] {
         let errors = compile(&RuleSpec::new(When::Rrule(text.into()))).unwrap_err();
@@ -300,7 +300,7 @@ fn each_unsupported_notation_gets_an_error_with_an_alternative() {
         assert!(errors[0].detail.starts_with(notation.what()), "{text}");
         seen.push(notation);
     }
-    for notation in Notation::ALL {
+    for notation in UnsupportedNotation::ALL {
         assert!(
             seen.contains(notation),
             "{notation:?} is in the list but never refused here"

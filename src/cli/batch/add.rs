@@ -49,7 +49,7 @@ pub(crate) struct AddJobsArgs {
 
 /// Counts the jobs that were added, already existed or were rejected.
 #[derive(Default, Serialize)]
-struct AddedCounts {
+struct AddJobsSummary {
     added: usize,
     /// Jobs whose id or unique key belongs to an execution that already exists. They do not join the batch.
     existing: usize,
@@ -88,7 +88,7 @@ pub(super) async fn run(
         output.note("warning: the file has no lines, so there is nothing to add");
     }
     let added_by = add.added_by.as_deref().filter(|id| !id.is_empty());
-    let (mut tally, mut progress) = (AddedCounts::default(), Progress::new(output));
+    let (mut tally, mut progress) = (AddJobsSummary::default(), Progress::new(output));
     let mut sent = 0;
     while let Some(rest) = items.get(sent..).filter(|rest| !rest.is_empty()) {
         let jobs = next_request(rest);
@@ -189,7 +189,7 @@ fn next_request(items: &[NumberedJob]) -> Vec<&Json> {
     .collect()
 }
 
-impl AddedCounts {
+impl AddJobsSummary {
     fn count(&mut self, line: Option<usize>, item: SubmitResult) {
         match item.result.problem {
             Some(problem) => self.rejected.push(Rejection {

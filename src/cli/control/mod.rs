@@ -75,9 +75,9 @@ pub(super) enum ControlCommand {
         wait: WaitArgs,
     },
     /// Approve a plan.
-    Approve(DecisionArgs),
+    Approve(PlanReviewArgs),
     /// Reject a plan. Its changes cannot be applied until `plans reopen` lifts the rejection.
-    Reject(DecisionArgs),
+    Reject(PlanReviewArgs),
     /// Undo a plan, or restore an earlier version of a resource. The undone version cannot be applied again without
     /// --unpin.
     #[command(after_help = CODES)]
@@ -136,7 +136,7 @@ pub(super) struct PlanArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct DecisionArgs {
+pub(super) struct PlanReviewArgs {
     /// Full hash of the plan.
     hash: String,
     /// Reason, recorded in the audit log.
@@ -144,7 +144,7 @@ pub(super) struct DecisionArgs {
     reason: Option<String>,
 }
 
-impl DecisionArgs {
+impl PlanReviewArgs {
     fn body(self) -> PlanDecision {
         PlanDecision {
             plan_hash: self.hash,

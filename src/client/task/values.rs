@@ -13,9 +13,9 @@ use sha2::{Digest as _, Sha256};
 use crate::worker::{RESULT_MAX, left_out};
 use punctual_wire::Json;
 
-mod nulls;
+mod lossy_values;
 
-use nulls::Search;
+use lossy_values::NullSearchMode;
 
 /// Checks that a value can be read back from its JSON.
 pub(super) type RoundTripCheck<T> = fn(&T, &Json) -> Result<(), String>;
@@ -29,7 +29,7 @@ pub(super) fn encode<T: Serialize>(
     let flaw = || {
         json.text()
             .contains("null")
-            .then(|| nulls::find(value, Search::All))
+            .then(|| lossy_values::find(value, NullSearchMode::All))
             .flatten()
     };
     match read_back {
@@ -44,7 +44,7 @@ pub(super) fn encode<T: Serialize>(
 /// changed, and otherwise logs the warning `doubt` once.
 fn check_unread<T: Serialize>(value: &T, doubt: &str) -> Result<(), String> {
     static WARNED: Once = Once::new();
-    nulls::find(value, Search::Unreadable).map_or(Ok(()), Err)?;
+    lossy_values::find(value, NullSearchMode::Unreadable).map_or(Ok(()), Err)?;
     WARNED.call_once(|| {
         tracing::warn!(
             doubt,
@@ -70,11 +70,11 @@ pub(super) fn encode_result<T: Serialize>(
 /// as `T`.
 pub(super) fn decode_result<T: DeserializeOwned>(json: &Json) -> Result<T, serde_json::Error> {
     #[derive(Deserialize)]
-    struct Note {
+    struct OmittedResultNote {
         result_left_out: bool,
         reason: Option<String>,
     }
-    match json.parse::<Note>() {
+    match json.parse::<OmittedResultNote>() {
         Ok(note) if note.result_left_out && json.text().starts_with('{') => {
             let why = note
                 .reason

@@ -19,7 +19,7 @@ use super::attempt::{FinishedAttempt, run_attempt};
 use super::health;
 use super::lease_api::{ClaimResponse, LeaseCalls};
 use super::log::send_all;
-use super::prefetch::Prefetch;
+use super::prefetch::PrefetchQueue;
 use super::renew::{renew_all, set_reporting};
 use super::report::{ReportBatch, ReportQueue};
 use super::shutdown::{ShutdownLevel, next_level};
@@ -64,7 +64,7 @@ struct WorkerLoop<H> {
     /// The handler and background tasks. A `JoinSet` aborts them when the loop ends for any reason.
     tasks: JoinSet<()>,
     prefetches: bool,
-    prefetch: Prefetch,
+    prefetch: PrefetchQueue,
     ended_tx: mpsc::UnboundedSender<FinishedAttempt>,
     running: u32,
     reports: ReportQueue,
@@ -121,7 +121,7 @@ pub(super) async fn run<H: Handler>(
         table,
         tasks,
         prefetches,
-        prefetch: Prefetch::default(),
+        prefetch: PrefetchQueue::default(),
         ended_tx,
         running: 0,
         reports: ReportQueue::default(),

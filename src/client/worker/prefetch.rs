@@ -26,7 +26,7 @@ const TIME_LEFT_MIN: Duration = Duration::from_secs(5);
 /// Holds the jobs that were claimed but have not started, and the timings that decide how many jobs to claim in
 /// advance.
 #[derive(Default)]
-pub(super) struct Prefetch {
+pub(super) struct PrefetchQueue {
     waiting: VecDeque<(Arc<ActiveLease>, Instant)>,
     streak: u32,
     /// Moving average of job durations. `claim_time` is the moving average for claim requests.
@@ -34,7 +34,7 @@ pub(super) struct Prefetch {
     claim_time: Duration,
 }
 
-impl Prefetch {
+impl PrefetchQueue {
     /// How many jobs to hold beyond the running ones.
     pub(super) fn target(&self, slots: u32) -> u32 {
         if self.streak < STREAK {

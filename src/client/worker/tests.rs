@@ -16,10 +16,10 @@ use punctual_wire::{Problem, ReportAction};
 
 mod bulk;
 mod fake_server;
-mod interruptions;
 mod isolation;
 mod prefetch;
 mod progress;
+mod proxy_and_auth_errors;
 mod safety;
 mod tasks;
 mod time_limits;
@@ -112,7 +112,7 @@ async fn a_handler_is_told_and_then_dropped_before_a_lease_that_cannot_be_renewe
     let handler = move |work: Work| {
         let (t, d) = (Arc::clone(&t), Arc::clone(&d));
         async move {
-            let _at_drop = DropTimer(d, began);
+            let _at_drop = DropTimeRecorder(d, began);
             let why = work.stopped().await;
             *t.lock() = Some((began.elapsed(), why));
             std::future::pending::<()>().await;
@@ -128,9 +128,9 @@ async fn a_handler_is_told_and_then_dropped_before_a_lease_that_cannot_be_renewe
     assert_eq!(item.error.unwrap().kind.as_deref(), Some("Stopped"));
 }
 
-struct DropTimer(Arc<Mutex<Option<Duration>>>, Instant);
+struct DropTimeRecorder(Arc<Mutex<Option<Duration>>>, Instant);
 
-impl Drop for DropTimer {
+impl Drop for DropTimeRecorder {
     fn drop(&mut self) {
         *self.0.lock() = Some(self.1.elapsed());
     }

@@ -1,6 +1,6 @@
 //! Defines the console's actions on batches and hosts.
 
-use super::{Action, CANCEL_MODE, NextPage, REASON, action};
+use super::{Action, CANCEL_MODE, REASON, RedirectTarget, action};
 
 pub(super) const ACTIONS: &[Action] = &[
     action(
@@ -19,7 +19,7 @@ pub(super) const ACTIONS: &[Action] = &[
         )
     },
     Action {
-        then: NextPage::Batch,
+        then: RedirectTarget::Batch,
         ..action(
             "retryBatch",
             "Retry failures",

@@ -1,10 +1,10 @@
 //! Defines the console's actions on notification channels.
 
-use super::{Action, NextPage, REASON, action};
+use super::{Action, REASON, RedirectTarget, action};
 
 pub(super) const ACTIONS: &[Action] = &[
     Action {
-        then: NextPage::TestResult,
+        then: RedirectTarget::TestResult,
         ..action(
             "testChannel",
             "Test",

@@ -1,7 +1,7 @@
 //! Defines the console's actions on plans and on resources that manifests manage. Each button's URL contains the plan's
 //! hash or the chosen action, so the user confirms exactly what the page showed.
 
-use super::{Action, NextPage, REASON, action};
+use super::{Action, REASON, RedirectTarget, action};
 
 pub(super) const ACTIONS: &[Action] = &[
     action(
@@ -27,7 +27,7 @@ pub(super) const ACTIONS: &[Action] = &[
         &[REASON],
     ),
     Action {
-        then: NextPage::Plan,
+        then: RedirectTarget::Plan,
         ..action(
             "acceptDrift",
             "Accept",

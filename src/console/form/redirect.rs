@@ -4,14 +4,14 @@ use punctual_api::reply::Reply;
 use serde::Deserialize;
 
 use super::ActionContext;
-use crate::actions::NextPage;
+use crate::actions::RedirectTarget;
 use crate::formatting::encoded;
 
 impl ActionContext<'_> {
     pub(super) fn next(&self, reply: &Reply) -> String {
         #[derive(Default, Deserialize)]
         #[serde(default)]
-        struct Made {
+        struct CreatedIds {
             execution_id: Option<String>,
             batch_id: Option<String>,
             schedule_id: Option<String>,
@@ -19,30 +19,30 @@ impl ActionContext<'_> {
             plan_id: Option<String>,
             delivered: bool,
         }
-        let made = serde_json::from_slice::<Made>(&reply.body).unwrap_or_default();
+        let made = serde_json::from_slice::<CreatedIds>(&reply.body).unwrap_or_default();
         let tenant = encoded(self.visitor.param("tenant").unwrap_or_default());
         let place = |list: &str, id: Option<String>| {
             id.map(|id| format!("/t/{tenant}/{list}/{}", encoded(&id)))
         };
         let next = match self.action.then {
-            NextPage::Back => None,
-            NextPage::TestResult if made.delivered => None,
-            NextPage::TestResult => {
+            RedirectTarget::Back => None,
+            RedirectTarget::TestResult if made.delivered => None,
+            RedirectTarget::TestResult => {
                 return place("executions", made.execution_id).unwrap_or_default();
             }
-            NextPage::Execution => place("executions", made.execution_id),
+            RedirectTarget::Execution => place("executions", made.execution_id),
             // Retrying a job that runs on every host creates a new execution. Show that execution, because its batch
             // does not exist until it starts.
-            NextPage::Batch if made.batch_id.as_deref() != self.visitor.param("batch") => {
+            RedirectTarget::Batch if made.batch_id.as_deref() != self.visitor.param("batch") => {
                 place("executions", made.batch_id)
             }
-            NextPage::Batch => place("batches", made.batch_id),
-            NextPage::Schedule => place("schedules", made.schedule_id),
-            NextPage::Operation => made
+            RedirectTarget::Batch => place("batches", made.batch_id),
+            RedirectTarget::Schedule => place("schedules", made.schedule_id),
+            RedirectTarget::Operation => made
                 .operation
                 .map(|id| format!("/operations/{}", encoded(&id))),
-            NextPage::Plan => made.plan_id.map(|id| format!("/plans/{}", encoded(&id))),
-            NextPage::List(list) => Some(format!("/t/{tenant}/{list}")),
+            RedirectTarget::Plan => made.plan_id.map(|id| format!("/plans/{}", encoded(&id))),
+            RedirectTarget::List(list) => Some(format!("/t/{tenant}/{list}")),
         };
         let next = next.unwrap_or_else(|| self.back().to_owned());
         let joint = if next.contains('?') { '&' } else { '?' };

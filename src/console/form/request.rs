@@ -7,7 +7,7 @@ use punctual_api::reply::Reply;
 use punctual_wire::{FieldError, Json, Problem};
 
 use super::{ActionContext, BEFORE, FormValues, KEY, REVISION, plain};
-use crate::actions::{FormField, NextPage};
+use crate::actions::{FormField, RedirectTarget};
 use crate::json_pointers::{JsonNode, at, replacement};
 use crate::visitor::problem;
 
@@ -36,7 +36,7 @@ impl ActionContext<'_> {
                 ..Problem::default()
             },
         };
-        if self.action.then == NextPage::Schedule {
+        if self.action.then == RedirectTarget::Schedule {
             self.find_more_errors(sent, &mut problem.errors).await;
         }
         Err(problem)

@@ -15,7 +15,7 @@ use super::{FormValues, KEY, plain};
 use crate::formatting::{encoded, is_local};
 use crate::layout::Layout;
 use crate::pages::render;
-use crate::visitor::{PageError, Visitor, problem};
+use crate::visitor::{PageError, RequestContext, problem};
 
 /// Maximum number of selected executions. It equals the most rows that a page listing all tenants can have.
 const ROWS_MAX: usize = 500;
@@ -78,7 +78,7 @@ impl SelectionRow {
 
     async fn request(
         &self,
-        visitor: &Visitor,
+        visitor: &RequestContext,
         call: &str,
         key: Option<&str>,
         body: Bytes,
@@ -118,7 +118,7 @@ struct SelectionPage<'a> {
     back: &'a str,
 }
 
-impl Visitor {
+impl RequestContext {
     /// The URL to which a list page posts its selected executions. `None` if the user may neither retry nor cancel
     /// executions.
     pub(crate) fn selection_address(&self) -> Option<String> {
@@ -127,7 +127,7 @@ impl Visitor {
     }
 }
 
-pub(super) async fn posted(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn posted(visitor: &RequestContext) -> Result<Reply, PageError> {
     if !visitor.has_token() && !visitor.may("getOwnToken") {
         return Err(PageError::new(401, "", ""));
     }
@@ -187,7 +187,7 @@ fn choose(execution: &Execution, is_cancel: bool) -> Result<SelectionStep, &'sta
     }
 }
 
-async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> SelectionRow {
+async fn plan(visitor: &RequestContext, item: &str, is_cancel: bool) -> SelectionRow {
     let mut row = SelectionRow::of(item);
     let read = row.request(visitor, "getExecution", None, Bytes::new());
     let read = read.await.and_then(|body| {
@@ -211,7 +211,7 @@ async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> SelectionRow {
 }
 
 /// Performs one confirmed action on an execution. `item` has the form `action/tenant/id`.
-async fn run_step(visitor: &Visitor, item: &str, sent: &FormValues) -> SelectionRow {
+async fn run_step(visitor: &RequestContext, item: &str, sent: &FormValues) -> SelectionRow {
     let (name, item) = item.split_once('/').unwrap_or_default();
     let mut row = SelectionRow::of(item);
     let mut steps = [REPLAY, RERUN, START, CANCEL].into_iter();

@@ -8,7 +8,7 @@ use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, list, of_tenant, render};
 use crate::formatting::{StatusBadge, encoded, grouped};
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 const STATES: [&str; 6] = [
     "open",
@@ -84,7 +84,7 @@ struct BatchListPage<'a> {
     label: &'a str,
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let filters = ["state", "schedule", "label"]
         .map(|name| (name, visitor.param(name).unwrap_or_default().trim()));
     let query: Vec<_> = filters
@@ -139,7 +139,11 @@ impl BatchPage<'_> {
     }
 }
 
-pub(super) async fn one(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, PageError> {
+pub(super) async fn one(
+    visitor: &RequestContext,
+    tenant: &str,
+    id: &str,
+) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("batches/{}", encoded(id)));
     let it: Batch = visitor.get(&path, &[]).await?;
     let list = list(visitor, &format!("{path}/members"), &["state"], &[]).await?;

@@ -10,7 +10,7 @@ use punctual_wire::{Chain, ChainedSchedule, Instant, Page};
 
 use super::of_tenant;
 use crate::formatting::{encoded, prose};
-use crate::visitor::Visitor;
+use crate::visitor::RequestContext;
 use crate::words;
 
 /// The size of a box and the gaps between boxes, in pixels. `assets/batches.css` has the same values.
@@ -40,7 +40,7 @@ pub(super) struct ChainDiagram {
 
 impl ChainDiagram {
     /// Reads the chain for the run that the URL selects. Returns `None` if the schedule is not in a chain.
-    pub(super) async fn read(visitor: &Visitor, tenant: &str, name: &str) -> Option<Self> {
+    pub(super) async fn read(visitor: &RequestContext, tenant: &str, name: &str) -> Option<Self> {
         let path = |name: &str, rest: &str| {
             of_tenant(tenant, &format!("schedules/{}/{rest}", encoded(name)))
         };

@@ -7,7 +7,7 @@ use punctual_wire::{Channel, ChannelStatus};
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, render};
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
 #[template(path = "channels.html")]
@@ -27,7 +27,7 @@ struct ChannelRow {
     delete: Button,
 }
 
-fn row(visitor: &Visitor, tenant: &str, channel: Channel) -> ChannelRow {
+fn row(visitor: &RequestContext, tenant: &str, channel: Channel) -> ChannelRow {
     let name = channel.channel.unwrap_or_default();
     let status = channel.status.unwrap_or_default();
     let url = channel.url.unwrap_or_default();
@@ -48,7 +48,7 @@ fn row(visitor: &Visitor, tenant: &str, channel: Channel) -> ChannelRow {
     }
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let (list, _) = cross_tenant::list::<Channel>(visitor, tenant, "channels", &[]).await?;
     let rows = |part: TenantRows<Channel>| TenantRows {
         items: part

@@ -7,7 +7,7 @@ use punctual_wire::{Cluster, Health, Member};
 
 use super::{PagedList, list, render};
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor, read};
+use crate::visitor::{PageError, RequestContext, read};
 
 #[derive(Template)]
 #[template(path = "cluster.html")]
@@ -51,11 +51,11 @@ fn verdict(cluster: &Cluster) -> String {
     }
 }
 
-fn removal(visitor: &Visitor, member: &Member) -> Button {
+fn removal(visitor: &RequestContext, member: &Member) -> Button {
     visitor.button("removeMember", &[("node", &member.node.to_string())])
 }
 
-pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let it: &Cluster = &visitor.get("/v1/cluster", &[]).await?;
     let ready = visitor
         .call("GET", "/readyz", &[], &[], bytes::Bytes::new())
@@ -95,7 +95,7 @@ struct AuditPage<'a> {
     filters: Vec<(&'static str, &'a str)>,
 }
 
-pub(super) async fn audit(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn audit(visitor: &RequestContext) -> Result<Reply, PageError> {
     let filters = ["tenant", "object", "id"];
     render(&AuditPage {
         list: list(visitor, "/v1/audit", &filters, &[]).await?,

@@ -10,7 +10,7 @@ use super::{PagedList, ROWS, of_tenant};
 use crate::formatting::encoded;
 use crate::layout::Layout;
 use crate::navigation::{Link, TENANTS, list_address};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 /// The number of rows divided among the tenants on one page. `SHARE` is the minimum and maximum per tenant.
 const SHARED: usize = 100;
@@ -27,7 +27,7 @@ pub(super) struct TenantRows<T> {
 /// Returns the tenants to show, and the URL of the next page of tenants. If `tenant` is empty, they are the requested
 /// page of all tenants. Otherwise only `tenant` is shown.
 pub(super) async fn tenants(
-    visitor: &Visitor,
+    visitor: &RequestContext,
     tenant: &str,
 ) -> Result<(Vec<String>, Option<String>), PageError> {
     if !tenant.is_empty() {
@@ -42,7 +42,7 @@ pub(super) async fn tenants(
 }
 
 /// When all tenants are shown, returns one link per tenant to the form of the action `call`.
-pub(super) fn in_each_tenant(visitor: &Visitor, f: &Layout, call: &str) -> Vec<Link> {
+pub(super) fn in_each_tenant(visitor: &RequestContext, f: &Layout, call: &str) -> Vec<Link> {
     if !f.tenant.is_empty() || !visitor.may(call) {
         return Vec::new();
     }
@@ -55,7 +55,7 @@ pub(super) fn in_each_tenant(visitor: &Visitor, f: &Layout, call: &str) -> Vec<L
     f.tenants.names.iter().map(link).collect()
 }
 
-fn next_page(visitor: &Visitor, cursor: &str) -> String {
+fn next_page(visitor: &RequestContext, cursor: &str) -> String {
     let filters = visitor.filters();
     let joint = if filters.is_empty() { '?' } else { '&' };
     format!(
@@ -68,7 +68,7 @@ fn next_page(visitor: &Visitor, cursor: &str) -> String {
 /// Reads the rows of `list` that match `filters`. An invalid filter gives an empty list and an error message, so that
 /// the page can still show its filter form.
 pub(super) async fn list<T: DeserializeOwned>(
-    visitor: &Visitor,
+    visitor: &RequestContext,
     tenant: &str,
     list: &str,
     filters: &[(&str, &str)],

@@ -7,7 +7,7 @@ use punctual_wire::{DeadLetterGroup, DeadLetterGroups};
 
 use super::{PagedList, cross_tenant, list, of_tenant, render};
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
 #[template(path = "dead_letters.html")]
@@ -22,7 +22,7 @@ struct DeadLetterGroupListPage<'a> {
 /// Maximum number of groups on the page. The API has the same limit for one tenant.
 const GROUPS_MAX: usize = 1_000;
 
-pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+pub(super) async fn groups(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let (tenants, next) = cross_tenant::tenants(visitor, tenant).await?;
     let (mut groups, mut is_complete) = (Vec::new(), true);
     for name in tenants {
@@ -54,7 +54,11 @@ struct DeadLetterGroupPage<'a> {
     selection: Option<String>,
 }
 
-pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, PageError> {
+pub(super) async fn group(
+    visitor: &RequestContext,
+    tenant: &str,
+    name: &str,
+) -> Result<Reply, PageError> {
     let found: DeadLetterGroups = visitor
         .get(&of_tenant(tenant, "dead-letters/groups"), &[])
         .await?;

@@ -8,7 +8,7 @@ use punctual_wire::{DriftKind, Page, StepStatus, SyncState, health_state};
 use super::{PagedList, list, render};
 use crate::formatting::encoded;
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 /// The resource states, most severe first.
 const ORDER: [&str; SyncState::ALL.len() + health_state::ALL.len()] = [
@@ -38,7 +38,7 @@ struct DriftListPage<'a> {
     list: PagedList<ResourceHealth>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
     let summary: &ControlSummary = &visitor.get("/v1/drift:summary", &[]).await?;
     let count = |state: &'static str| {
         let count = summary.resources.get(state).filter(|count| **count > 0)?;
@@ -86,7 +86,7 @@ struct ResourcePage<'a> {
     actions: Vec<Button>,
 }
 
-fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
+fn actions(visitor: &RequestContext, it: &ResourceHealth) -> Vec<Button> {
     let resource = ("resource", it.resource.as_str());
     let open = it
         .operation
@@ -138,7 +138,7 @@ fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
         .collect()
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
+pub(super) async fn one(visitor: &RequestContext, name: &str) -> Result<Reply, PageError> {
     let it: &ResourceHealth = &visitor
         .get(&format!("/v1/resources/{}/health", encoded(name)), &[])
         .await?;

@@ -10,7 +10,7 @@ use super::log::LogFragment;
 use super::{of_tenant, render};
 use crate::formatting::{StatusBadge, encoded, measured};
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
 #[template(path = "execution.html")]
@@ -26,7 +26,11 @@ struct ExecutionPage<'a> {
     actions: Vec<Button>,
 }
 
-pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, PageError> {
+pub(super) async fn page(
+    visitor: &RequestContext,
+    tenant: &str,
+    id: &str,
+) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
     let it: Execution = visitor.get(&path, &[]).await?;
     let explained = match it.state.is_final() {
@@ -61,7 +65,11 @@ pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Re
     })
 }
 
-fn actions(visitor: &Visitor, state: ExecutionState, named: [(&str, &str); 2]) -> Vec<Button> {
+fn actions(
+    visitor: &RequestContext,
+    state: ExecutionState,
+    named: [(&str, &str); 2],
+) -> Vec<Button> {
     let button = |call| visitor.button(call, &named);
     match state {
         ExecutionState::Waiting | ExecutionState::BackingOff => vec![

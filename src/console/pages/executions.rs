@@ -9,7 +9,7 @@ use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, render};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 const TIME: &str = "24h or 2027-03-01 09:00";
 /// Text filters: the API's parameter, the label and an example. Those without an example appear only when they are set.
@@ -58,7 +58,7 @@ struct ExecutionListPage<'a> {
     selection: Option<String>,
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let param = |name| visitor.param(name).unwrap_or_default();
     let names = FILTERS.iter().map(|(name, ..)| *name).chain(["state"]);
     let values = names.filter_map(|name| Some((name, visitor.param(name)?.trim())));
@@ -123,7 +123,7 @@ fn timestamp(text: &str, now: Timestamp) -> String {
 
 /// A button that cancels all executions that match the list's filters. Returns `None` if a bulk operation cannot apply
 /// every filter.
-fn cancel_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Option<Button> {
+fn cancel_all(visitor: &RequestContext, tenant: &str, query: &[(&str, &str)]) -> Option<Button> {
     let is_open = |state| OPEN.split(',').any(|open| open == state);
     let mut places = Vec::new();
     for (name, value) in query {

@@ -8,7 +8,7 @@ use punctual_wire::Forecast;
 use super::render;
 use crate::formatting::{encoded, grouped};
 use crate::layout::Layout;
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 /// The number of colour shades for minutes that have runs.
 const SHADES: u32 = 4;
@@ -35,7 +35,7 @@ impl ForecastMinute {
 }
 
 /// Shows 24 hours from the start of the current hour, or the single minute in the parameter `at`.
-pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let filters = ["tenant", "queue"].map(|name| (name, visitor.param(name).unwrap_or_default()));
     let now = visitor.now().millis();
     let hour = Timestamp::from_millis(now - now % 3_600_000).to_rfc3339();

@@ -10,7 +10,7 @@ use punctual_wire::{Batch, BatchMember, Host, Page};
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, of_tenant, render};
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 /// The number of runs and hosts in a schedule's grid of outcomes. A run's own page lists all of its hosts.
 const GRID_RUNS: &str = "12";
@@ -23,7 +23,7 @@ struct HostListPage<'a> {
     list: PagedList<TenantRows<(Host, Button)>>,
 }
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let (list, _) = cross_tenant::list::<Host>(visitor, tenant, "hosts", &[]).await?;
     let own: Option<Token> = match visitor.has_token() {
         true => visitor.try_get("/v1/tokens:self", &[]).await,
@@ -71,7 +71,11 @@ pub(super) struct HostRunGrid {
 }
 
 impl HostRunGrid {
-    pub(super) async fn read(visitor: &Visitor, tenant: &str, schedule: &str) -> Option<Self> {
+    pub(super) async fn read(
+        visitor: &RequestContext,
+        tenant: &str,
+        schedule: &str,
+    ) -> Option<Self> {
         let query = [
             ("schedule", schedule),
             ("view", "full"),

@@ -9,7 +9,7 @@ use punctual_wire::LogPage;
 use super::{of_tenant, render};
 use crate::formatting::encoded;
 use crate::terminal::TerminalRenderer;
-use crate::visitor::{PageError, Visitor, problem};
+use crate::visitor::{PageError, RequestContext, problem};
 
 /// The number of bytes from the end of the log that a page shows initially.
 const TAIL_BYTES: &str = "65536";
@@ -34,7 +34,7 @@ pub(super) struct LogFragment {
 impl LogFragment {
     /// Reads the part of the log that is shown when the execution's page loads.
     pub(super) async fn first(
-        visitor: &Visitor,
+        visitor: &RequestContext,
         tenant: &str,
         id: &str,
     ) -> Result<Self, PageError> {
@@ -44,7 +44,7 @@ impl LogFragment {
     }
 
     async fn read(
-        visitor: &Visitor,
+        visitor: &RequestContext,
         tenant: &str,
         id: &str,
         query: &[(&str, &str)],
@@ -102,7 +102,11 @@ fn api_path(tenant: &str, id: &str) -> String {
 /// Shows the log output after the parameter `cursor`. Without that parameter, downloads the raw log.
 ///
 /// It does not wait for output, because a waiting page would occupy one of the server's slots for short requests.
-pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, PageError> {
+pub(super) async fn page(
+    visitor: &RequestContext,
+    tenant: &str,
+    id: &str,
+) -> Result<Reply, PageError> {
     if let Some(cursor) = visitor.param("cursor") {
         return render(&LogFragment::read(visitor, tenant, id, &[("cursor", cursor)]).await?);
     }

@@ -8,7 +8,7 @@ use punctual_wire::v1::Operation;
 use super::{PagedList, list, render};
 use crate::formatting::{StatusBadge, encoded};
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 fn mark(operation: &Operation) -> StatusBadge {
     StatusBadge::named(match operation.state {
@@ -26,7 +26,7 @@ struct OperationListPage<'a> {
     list: PagedList<(Operation, StatusBadge)>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
     let found: PagedList<Operation> = list(visitor, "/v1/operations", &["tenant"], &[]).await?;
     let row = |operation: Operation| {
         let mark = mark(&operation);
@@ -49,7 +49,7 @@ struct OperationPage<'a> {
     actions: Vec<Button>,
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
+pub(super) async fn one(visitor: &RequestContext, name: &str) -> Result<Reply, PageError> {
     let it: &Operation = &visitor
         .get(&format!("/v1/operations/{}", encoded(name)), &[])
         .await?;

@@ -15,7 +15,7 @@ use crate::bar_chart::MinuteBarChart;
 use crate::formatting::{encoded, grouped, measured};
 use crate::layout::Layout;
 use crate::navigation::{Tenants, list_address};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
 #[template(path = "overview.html")]
@@ -30,7 +30,7 @@ struct OverviewPage<'a> {
     tiles: Vec<(&'static str, String, u64)>,
 }
 
-pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let tenants = Tenants::of(visitor).await;
     let tenant = tenants.select(visitor.param("tenant").unwrap_or_default());
     let scope = if tenants.names.len() > 1 {
@@ -82,7 +82,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
 }
 
 /// Returns the total numbers of schedules, unfinished executions and running executions of these tenants.
-async fn usage(visitor: &Visitor, tenants: &[String]) -> Option<[u64; 3]> {
+async fn usage(visitor: &RequestContext, tenants: &[String]) -> Option<[u64; 3]> {
     if visitor.has_token() {
         // Usage covers all queues, so it would not match the lists that a token limited to some queues can see.
         let own: Token = visitor.try_get("/v1/tokens:self", &[]).await?;

@@ -9,7 +9,7 @@ use punctual_wire::{PlanChange, PlanDecision, PlanStatus};
 use super::{PagedList, list, render};
 use crate::formatting::encoded;
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 /// Returns the status to display. An applied plan is shown as `succeeded` only if all its resources are healthy.
 fn state(plan: &Plan) -> &str {
@@ -24,7 +24,7 @@ struct PlanListPage<'a> {
     list: PagedList<Plan>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
     render(&PlanListPage {
         list: list(visitor, "/v1/plans", &["collection"], &[]).await?,
         f: &Layout::new(visitor, "Plans", "Plans").await,
@@ -44,7 +44,7 @@ struct PlanPage<'a> {
 }
 
 /// Whether the policies let the author approve their own plan. A dry run of the approval determines this.
-async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
+async fn author_may_approve(visitor: &RequestContext, it: &Plan) -> bool {
     let body = PlanDecision {
         plan_hash: it.plan_hash.clone(),
         reason: None,
@@ -61,7 +61,7 @@ async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
             < 300
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
+pub(super) async fn one(visitor: &RequestContext, name: &str) -> Result<Reply, PageError> {
     let path = format!("/v1/plans/{}", encoded(name));
     let it: &Plan = &visitor.get(&path, &[]).await?;
     // Disable automatic refresh: refreshed pages are shared between visitors, but these buttons depend on the visitor.

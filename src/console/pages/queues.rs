@@ -8,7 +8,7 @@ use punctual_wire::{Explanation, Queue, QueueStatus, Tenant, TenantStatus, Tenan
 use super::{PagedList, list, render};
 use crate::formatting::encoded;
 use crate::layout::{Button, Layout};
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
 #[template(path = "queues.html")]
@@ -17,7 +17,7 @@ struct QueueListPage<'a> {
     list: PagedList<(String, QueueStatus)>,
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext) -> Result<Reply, PageError> {
     let found: PagedList<Queue> = list(visitor, "/v1/queues", &[], &[]).await?;
     let row = |queue: Queue| {
         (
@@ -42,7 +42,7 @@ struct QueuePage<'a> {
     actions: Vec<Button>,
 }
 
-pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, PageError> {
+pub(super) async fn one(visitor: &RequestContext, name: &str) -> Result<Reply, PageError> {
     let path = format!("/v1/queues/{}", encoded(name));
     let mut queue: Queue = visitor.get(&path, &[]).await?;
     let status = queue.status.take().unwrap_or_default();
@@ -79,7 +79,7 @@ struct TenantListPage<'a> {
     list: PagedList<TenantListRow>,
 }
 
-pub(super) async fn tenants(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn tenants(visitor: &RequestContext) -> Result<Reply, PageError> {
     let mut found: PagedList<Tenant> = list(visitor, "/v1/tenants", &[], &[]).await?;
     let mut owners = Vec::with_capacity(found.items.len());
     for mut tenant in std::mem::take(&mut found.items) {
@@ -118,7 +118,7 @@ struct WorkerListPage<'a> {
     list: PagedList<(Worker, Vec<Button>)>,
 }
 
-pub(super) async fn workers(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn workers(visitor: &RequestContext) -> Result<Reply, PageError> {
     let found: PagedList<Worker> = list(visitor, "/v1/workers", &[], &[]).await?;
     let row = |worker: Worker| {
         let named = [("worker", worker.worker_id.as_str())];

@@ -17,7 +17,7 @@ use crate::formatting::{StatusBadge, encoded, measured};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
 use crate::run_chart::{self, RunChart};
-use crate::visitor::{PageError, Visitor, read};
+use crate::visitor::{PageError, RequestContext, read};
 use crate::words;
 
 /// Number of history rows on a schedule's page.
@@ -88,7 +88,7 @@ const FILTERS: [&str; 6] = [
     "last_outcome",
 ];
 
-pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageError> {
+pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let asked = FILTERS.map(|name| Some((name, visitor.param(name)?.trim())));
     let query: Vec<_> = asked.into_iter().flatten().collect();
     let (found, invalid) = cross_tenant::list(visitor, tenant, "schedules", &query).await?;
@@ -130,7 +130,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, PageEr
 
 /// Returns the buttons that pause or resume all listed schedules. They are omitted if a filter is not supported by bulk
 /// operations, because they would then affect more schedules than are listed.
-fn bulk_buttons(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Vec<Button> {
+fn bulk_buttons(visitor: &RequestContext, tenant: &str, query: &[(&str, &str)]) -> Vec<Button> {
     let filter = query.iter().map(|(name, value)| match *name {
         "queue" => Some(("/filter/queue", *value)),
         "label" => Some(("/filter/label", *value)),
@@ -224,7 +224,11 @@ fn payload_of(schedule: &Schedule) -> Option<Json> {
     payload.or_else(|| Json::from_value(call?).ok())
 }
 
-pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, PageError> {
+pub(super) async fn one(
+    visitor: &RequestContext,
+    tenant: &str,
+    name: &str,
+) -> Result<Reply, PageError> {
     let path = of_tenant(tenant, &format!("schedules/{}", encoded(name)));
     let schedule: Schedule = visitor.get(&path, &[]).await?;
     let payload = payload_of(&schedule);
@@ -283,7 +287,7 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
     })
 }
 
-async fn recent_runs(visitor: &Visitor, tenant: &str, name: &str) -> RunChart {
+async fn recent_runs(visitor: &RequestContext, tenant: &str, name: &str) -> RunChart {
     let (path, count) = (of_tenant(tenant, "executions"), run_chart::RUNS.to_string());
     let query = [
         ("schedule", name),
@@ -296,7 +300,7 @@ async fn recent_runs(visitor: &Visitor, tenant: &str, name: &str) -> RunChart {
 
 /// Returns a description of the rule, the upcoming clock changes and the upcoming runs.
 async fn coming(
-    visitor: &Visitor,
+    visitor: &RequestContext,
     schedule: &Schedule,
     path: &str,
 ) -> (String, Vec<punctual_wire::ZoneChange>, Vec<UpcomingRun>) {
@@ -436,7 +440,7 @@ struct ScheduleVersionsPage<'a> {
 }
 
 pub(super) async fn versions(
-    visitor: &Visitor,
+    visitor: &RequestContext,
     tenant: &str,
     name: &str,
 ) -> Result<Reply, PageError> {

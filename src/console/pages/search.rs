@@ -10,10 +10,10 @@ use super::{PagedList, of_tenant, render};
 use crate::formatting::encoded;
 use crate::layout::Layout;
 use crate::navigation::Tenants;
-use crate::visitor::{PageError, Visitor};
+use crate::visitor::{PageError, RequestContext};
 
 /// Goes to an exact match if there is one, and otherwise searches all of the visitor's tenants.
-pub(super) async fn page(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     if let Some(part) = visitor.param("contains") {
         return results(visitor, part).await;
     }
@@ -62,7 +62,7 @@ struct SearchResultsPage<'a> {
 }
 
 /// The schedules and executions of all tenants whose names contain `part`.
-async fn results(visitor: &Visitor, part: &str) -> Result<Reply, PageError> {
+async fn results(visitor: &RequestContext, part: &str) -> Result<Reply, PageError> {
     let filter = [("contains", part)];
     let (schedules, _) = cross_tenant::list(visitor, "", "schedules", &filter).await?;
     let (executions, _) = cross_tenant::list(visitor, "", "executions", &filter).await?;

@@ -6,7 +6,7 @@
 use super::{cookie_named, failed, name_of, pairs, return_url, signed_in};
 use crate::formatting::{encoded, is_local};
 use crate::pages::redirect_to;
-use crate::visitor::{PageError, Visitor, problem, read};
+use crate::visitor::{PageError, RequestContext, problem, read};
 use punctual_api::access::Credential;
 use punctual_api::reply::Reply;
 use punctual_oidc::{SignInAttempt, loopback_port};
@@ -20,13 +20,13 @@ const ATTEMPT_SECONDS: u64 = 600;
 const RETURN_BYTES: usize = 2_048;
 
 /// The name of the cookie for one sign-in attempt. Each attempt has its own, so that two tabs can sign in at once.
-fn cookie_name(visitor: &Visitor, state: &str) -> String {
+fn cookie_name(visitor: &RequestContext, state: &str) -> String {
     let part = state.get(..8).unwrap_or_default();
     format!("{}-sso-{part}", name_of(visitor.cluster()))
 }
 
 /// Starts a sign-in by redirecting the browser to the identity provider.
-pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn start(visitor: &RequestContext) -> Result<Reply, PageError> {
     let reply = visitor
         .call_as(Credential::None, "GET", "/v1/sso", &[], Default::default())
         .await;
@@ -51,7 +51,7 @@ pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, PageError> {
 }
 
 /// Reads the sign-in attempt that matches `state` from the browser's cookies, together with its return URL.
-fn attempt_of(visitor: &Visitor, state: &str) -> Option<(SignInAttempt, String)> {
+fn attempt_of(visitor: &RequestContext, state: &str) -> Option<(SignInAttempt, String)> {
     let name = cookie_name(visitor, state);
     let (_, value) = pairs(visitor.cookies()).find(|(other, _)| *other == name)?;
     let (verifier, to) = value.split_once('.')?;
@@ -61,7 +61,7 @@ fn attempt_of(visitor: &Visitor, state: &str) -> Option<(SignInAttempt, String)>
 }
 
 /// Handles the browser's return from the identity provider.
-pub(crate) async fn callback(visitor: &Visitor) -> Result<Reply, PageError> {
+pub(crate) async fn callback(visitor: &RequestContext) -> Result<Reply, PageError> {
     let state = visitor.param("state").unwrap_or_default();
     if let Some(port) = loopback_port(state).filter(|_| visitor.api().login_issuer().is_some()) {
         // `punctual login` started this sign-in, so redirect to its local port. That is safe, because the authorization
@@ -84,7 +84,11 @@ pub(crate) async fn callback(visitor: &Visitor) -> Result<Reply, PageError> {
         .with("set-cookie", spent))
 }
 
-async fn finish(visitor: &Visitor, attempt: &SignInAttempt, to: &str) -> Result<Reply, PageError> {
+async fn finish(
+    visitor: &RequestContext,
+    attempt: &SignInAttempt,
+    to: &str,
+) -> Result<Reply, PageError> {
     let Some(code) = visitor.param("code") else {
         let why = visitor
             .param("error_description")

@@ -8,7 +8,7 @@ use crate::planning::{PlanSource, create_plan};
 use crate::summary::with_outcomes;
 use crate::{grants, responses};
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::http_jobs::manifest_warnings;
 use punctual_api::reply::Reply;
@@ -32,7 +32,7 @@ fn write(
         ..Route::new("POST", pattern, id, handler)
             .summary("plans", summary)
             .writes()
-            .needs(Right::Produce)
+            .needs(Permission::Produce)
     }
 }
 
@@ -87,7 +87,7 @@ fn reopening() -> Route {
         handler!(reopen),
         summary,
     )
-    .needs(Right::Operate)
+    .needs(Permission::Operate)
     .errors(&[Code::PlanNotFound, Code::PlanHashMismatch])
 }
 
@@ -103,7 +103,7 @@ fn decisions() -> [Route; 4] {
             handler!(approve),
             "Adds the caller's approval of the plan's hash.",
         )
-        .needs(Right::Operate)
+        .needs(Permission::Operate)
         .errors(&[
             PlanNotFound,
             PlanHashMismatch,
@@ -118,7 +118,7 @@ fn decisions() -> [Route; 4] {
             handler!(reject),
             "Rejects a plan. New plans with the same changes are rejected too, until somebody reopens this one. Changes already applied are not undone.",
         )
-        .needs(Right::Operate)
+        .needs(Permission::Operate)
         .errors(&[PlanNotFound, PlanHashMismatch, PlanEnded]),
         reopening(),
         write(

@@ -11,7 +11,7 @@ use crate::step_reports::report_step;
 use crate::summary::{control_summary, health_states};
 use crate::{grants, hidden_from_approver, responses};
 use punctual_api::Api;
-use punctual_api::access::{Right, principal_name};
+use punctual_api::access::{Permission, principal_name};
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -29,7 +29,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .summary("plans", summary)
             .asks_leader()
             .scoped()
-            .needs(Right::Work)
+            .needs(Permission::Work)
     };
     let mut rows = vec![
         report(
@@ -67,7 +67,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Rereads, repairs, pauses or resumes an external job, or approves, undoes or abandons its current operation.",
         )
         .writes()
-        .needs(Right::Operate)
+        .needs(Permission::Operate)
         .request::<wire::SteerResource>()
         .response::<v1::ResourceHealth>(200, "Its health.")
         .errors(&[

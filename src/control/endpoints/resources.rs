@@ -7,7 +7,7 @@ use crate::health::HealthReader;
 use crate::native_resources::{self, active_zones};
 use crate::{grants, repairs, responses};
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -74,7 +74,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 "Tests a policy against the latest plans, without storing anything.",
             )
             .reads()
-            .needs(Right::Administer)
+            .needs(Permission::Administer)
             .request::<v1::TestPolicy>()
             .response::<wire::TestedPlans>(200, "The policy's findings for each plan."),
     ]

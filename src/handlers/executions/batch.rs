@@ -3,11 +3,11 @@
 //! Client libraries use it to combine concurrent single submissions, so an item must behave as it would alone: same
 //! idempotency key, same status, and on request the same response body.
 
-mod compact;
+mod similar_items;
 
 use std::sync::Arc;
 
-use self::compact::{SimilarItems, alike};
+use self::similar_items::{SimilarItemFinder, alike};
 use super::{shown_after, submitted};
 use punctual_api::Api;
 use punctual_api::actions::{self, WriteResult};
@@ -30,7 +30,7 @@ const INLINE_READS_MAX: usize = 100;
 type ItemResult = Result<Option<WriteResult>, Error>;
 
 /// The optional parts of each item's result.
-struct ResultOptions {
+struct ItemResultOptions {
     executions: bool,
     /// For each item, whether it was submitted with the settings of the previous one. Empty without `Prefer: compact`.
     alike: Vec<bool>,
@@ -104,7 +104,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     check_batch_is_open(&results)?;
     let done = results.iter().flatten().flatten();
     let index = done.map(|done| done.index).max();
-    let shown = ResultOptions {
+    let shown = ItemResultOptions {
         executions: is_full,
         alike,
         replays: body.idempotency_keys.is_some(),
@@ -159,10 +159,10 @@ fn response(
     call: &Call,
     tenant: &TenantId,
     results: &[ItemResult],
-    shown: &ResultOptions,
+    shown: &ItemResultOptions,
 ) -> Result<Reply, Error> {
     let read = |done: &WriteResult| shown_after(api, call, tenant, &submitted(done)?.1, done);
-    let mut runs = SimilarItems::new(results, &shown.alike);
+    let mut runs = SimilarItemFinder::new(results, &shown.alike);
     let mut accepted = |at: usize, done: &WriteResult| -> Result<v1::SubmitResult, Error> {
         let (written, id) = submitted(done)?;
         let mut item = v1::SubmitResult::default();

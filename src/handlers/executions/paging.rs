@@ -8,7 +8,9 @@ use punctual_model::execution::ExecutionState;
 use punctual_model::label_index::LabelState;
 use punctual_model::operation::Selection;
 use punctual_state::reader::StoredExecution;
-use punctual_state::reader::lists::{ExecutionSearch, JobSelector, ListReader, PageLimits, PageOf};
+use punctual_state::reader::lists::{
+    ExecutionSearch, JobSelector, ListPage, ListReader, PageLimits,
+};
 use punctual_state::replica::Replica;
 use punctual_validate::convert::filters::{group_of, label_of};
 use punctual_validate::convert::operation::operation_of;
@@ -33,12 +35,12 @@ impl ExecutionPager<'_> {
         &self,
         position: Option<&[u8]>,
         size: PageLimits,
-    ) -> Result<PageOf<StoredExecution>, Error> {
+    ) -> Result<ListPage<StoredExecution>, Error> {
         let (part, place) = match position.and_then(|p| p.split_first()) {
             None => (OPEN, None),
             Some((part, place)) => (*part, (!place.is_empty()).then_some(place)),
         };
-        let mut shown = PageOf::empty();
+        let mut shown = ListPage::empty();
         if part == OPEN && self.selector.can_match(false) && self.search.can_match_open() {
             shown = self.open(place, size)?;
             if let Some(next) = shown.next {
@@ -65,7 +67,7 @@ impl ExecutionPager<'_> {
         &self,
         before: Option<&[u8]>,
         size: PageLimits,
-    ) -> Result<PageOf<StoredExecution>, Error> {
+    ) -> Result<ListPage<StoredExecution>, Error> {
         let keep =
             |found: &StoredExecution| self.selector.matches(found) && self.search.matches(found);
         Ok(match self.schedule {
@@ -83,7 +85,7 @@ impl ExecutionPager<'_> {
         &self,
         before: Option<&[u8]>,
         size: PageLimits,
-    ) -> Result<PageOf<StoredExecution>, Error> {
+    ) -> Result<ListPage<StoredExecution>, Error> {
         let keep =
             |found: &StoredExecution| self.selector.matches(found) && self.search.matches(found);
         Ok(match self.schedule {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use punctual_api::Api;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::request::Call;
 use punctual_api::tenant_shares::PoolPermit;
 use punctual_base::time::corrections::Corrections;
@@ -33,7 +33,7 @@ struct EventFilter {
     actions: Vec<String>,
     queue: Option<String>,
     kind: Option<String>,
-    rights: Arc<Rights>,
+    rights: Arc<CallerPermissions>,
 }
 
 impl EventFilter {

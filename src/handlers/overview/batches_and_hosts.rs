@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{SHOWN, concern};
 use punctual_api::Api;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::access::token_scope::workers_of;
 use punctual_base::fault::Fault;
 use punctual_base::time::{Millis, Timestamp};
@@ -24,7 +24,10 @@ const WORKERS_COMPARED: usize = 8;
 
 /// Lists the batches that are stuck because they cannot submit a follow-up job, rerun one of their jobs, or start the
 /// job for a host.
-pub(super) fn blocked_batches(api: &Api, rights: &Rights) -> Result<Vec<Concern>, Fault> {
+pub(super) fn blocked_batches(
+    api: &Api,
+    rights: &CallerPermissions,
+) -> Result<Vec<Concern>, Fault> {
     let tenants: Vec<_> = {
         let state = api.replica.memory();
         let busy = state.usage.iter().filter(|(_, usage)| usage.batches > 0);
@@ -51,7 +54,11 @@ pub(super) fn blocked_batches(api: &Api, rights: &Rights) -> Result<Vec<Concern>
 }
 
 /// Host names that live workers on several machines use. Only one of those machines gets the host's job.
-pub(super) fn shared_host_names(api: &Api, rights: &Rights, now: Timestamp) -> Vec<Concern> {
+pub(super) fn shared_host_names(
+    api: &Api,
+    rights: &CallerPermissions,
+    now: Timestamp,
+) -> Vec<Concern> {
     let workers = workers_of(api, rights, None);
     let mut hosts: BTreeMap<&str, Vec<&KnownWorker>> = BTreeMap::new();
     for seen in workers

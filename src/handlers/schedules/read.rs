@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::words;
 use punctual_api::Api;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::actions::schedules::upcoming;
 use punctual_api::cursor::ListQuery;
 use punctual_api::leases::queue_name_of;
@@ -332,7 +332,7 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let reached = owner
         .as_ref()
-        .filter(|id| call.rights.may(Right::Read) && call.rights.allows_tenant(id.as_str()));
+        .filter(|id| call.rights.may(Permission::Read) && call.rights.allows_tenant(id.as_str()));
     let no = reached.and_then(|id| tenant_no(&api.replica.memory(), id).ok());
     let calendars = Arc::clone(&api.replica.memory().calendar_data);
     let zones = api.compiler.zones(&calendars);

@@ -1,6 +1,6 @@
 //! Tests the permissions of every route, with every role, inside and outside a token's tenants and queues.
 
-mod several_nodes;
+mod forwarded_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::forwarding::following_with;
-use super::two_nodes::TwoNodes;
+use super::two_nodes::TwoNodeFixture;
 use crate::testing::schema_check::send_checked;
 use crate::testing::{TestNode, TestResponse, each, request};
-use punctual_api::access::{AuthMode, FirstToken};
+use punctual_api::access::{AuthMode, BootstrapToken};
 use punctual_api::routes::Route;
 
 /// Roles allowed per route: v(iewer), p(roducer), w(orker), o(perator), a(dmin); `*` any token; `-` no token needed.

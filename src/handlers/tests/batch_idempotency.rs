@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture};
 use crate::testing::TestNode;
 
 const BATCH: &str = "/v1/tenants/default/executions:batch";
@@ -13,7 +13,7 @@ fn item(n: u64) -> Value {
 
 #[tokio::test(start_paused = true)]
 async fn an_item_is_retried_alone_or_in_another_batch_without_running_twice() {
-    let nodes = TwoNodes::two(520).await;
+    let nodes = TwoNodeFixture::two(520).await;
     let alone = nodes
         .keyed(0, "POST", EXECUTIONS, &item(1), Some("A"))
         .await;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture};
 use crate::testing::{TestNode, each};
 use punctual_base::time::Timestamp;
 
@@ -278,7 +278,7 @@ async fn a_dry_run_continues_at_its_cursor() {
 
 #[tokio::test(start_paused = true)]
 async fn replanning_is_paced_and_the_next_leader_ends_it_with_the_replicated_release() {
-    let nodes = TwoNodes::two(1).await;
+    let nodes = TwoNodeFixture::two(1).await;
     let item = |n| json!({"schedule_id": format!("s{n}"), "rule": {"cron": "0 12 1 2 *", "time_zone": "Europe/Berlin"}});
     let batch = json!({"items": (0..400).map(item).collect::<Vec<_>>()});
     nodes.good(&format!("POST {SCHEDULES}:batch"), &batch).await;
@@ -315,7 +315,7 @@ async fn replanning_is_paced_and_the_next_leader_ends_it_with_the_replicated_rel
 #[tokio::test(start_paused = true)]
 async fn a_node_without_the_active_release_does_not_lead() {
     use punctual_model::command::{Envelope, admin::PutSettings};
-    let nodes = TwoNodes::two(2).await;
+    let nodes = TwoNodeFixture::two(2).await;
     let named = PutSettings {
         zone_release: Some("2099z".into()),
         index_base: None,

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
 use super::operations::example;
-use super::two_nodes::{TwoNodes, reference};
+use super::two_nodes::{TwoNodeFixture, reference};
 use crate::testing::TestNode;
 
 const BRAKE: &str = "/v1/queues/q/brake";
 
-async fn notifications(nodes: &TwoNodes) -> Vec<Value> {
+async fn notifications(nodes: &TwoNodeFixture) -> Vec<Value> {
     let claim = json!({"worker_id": "n", "queues": ["alerts"], "max": 9, "wait_ms": 500, "lease_ms": 900_000});
     let claimed = nodes.good("POST /v1/leases:claim", &claim).await;
     claimed["leases"]
@@ -22,7 +22,7 @@ async fn notifications(nodes: &TwoNodes) -> Vec<Value> {
 
 #[tokio::test(start_paused = true)]
 async fn the_documented_circuit_breaker_engages_is_reported_and_recovers() {
-    let nodes = TwoNodes::two(710).await;
+    let nodes = TwoNodeFixture::two(710).await;
     for n in 0..20 {
         nodes.submit(&format!("e{n:02}")).await;
     }

@@ -3,11 +3,11 @@
 use punctual_base::feature;
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 
 const GROUPS: &str = "GET /v1/tenants/default/dead-letters/groups";
 
-async fn die(nodes: &TwoNodes, id: &str, message: &str) {
+async fn die(nodes: &TwoNodeFixture, id: &str, message: &str) {
     let body = json!({"execution_id": id, "kind": "a", "queue": "q", "retry": {"max_attempts": 1}});
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
     let mut item = reference(&nodes.claim(0, "w", 1, 1_000).await[0]);
@@ -17,7 +17,7 @@ async fn die(nodes: &TwoNodes, id: &str, message: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn one_read_says_how_many_failed_alike_and_a_list_shows_them() {
-    let nodes = TwoNodes::two(630).await;
+    let nodes = TwoNodeFixture::two(630).await;
     while !nodes
         .cluster
         .replica()

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
 use super::operations::example;
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 use crate::testing::each;
 
-async fn submit_docs_example() -> TwoNodes {
-    let nodes = TwoNodes::two(700).await;
+async fn submit_docs_example() -> TwoNodeFixture {
+    let nodes = TwoNodeFixture::two(700).await;
     let batch = example(
         include_str!("../../../docs/guides/dependencies.md"),
         "executions:batch",
@@ -20,7 +20,7 @@ async fn submit_docs_example() -> TwoNodes {
 }
 
 /// Asserts that exactly one job, of `kind`, can be claimed. Then reports it with the action `what`.
-async fn only(nodes: &TwoNodes, kind: &str, what: &str) {
+async fn only(nodes: &TwoNodeFixture, kind: &str, what: &str) {
     let claim = json!({"worker_id": "w", "queues": ["default"], "max": 9, "wait_ms": 1_000});
     let claimed = nodes.good("POST /v1/leases:claim", &claim).await;
     let leases = claimed["leases"].as_array().unwrap();

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::access::{ask, guarded};
 use crate::testing::TestNode;
-use punctual_api::access::Right;
+use punctual_api::access::Permission;
 use punctual_api::routes::{Route, RouteMatch};
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Clock;
@@ -253,7 +253,7 @@ async fn a_dry_run_returns_the_same_response_as_the_write() {
     let routes = node.api.routes();
     let may_change = |route: &&Route| {
         route.method != "GET"
-            && route.right() != Right::Read
+            && route.right() != Permission::Read
             // These routes need an identity provider: see `tests/sso`.
             && !route.pattern.starts_with("/v1/sso")
             && route.id != "testPolicy"

@@ -3,17 +3,17 @@
 use punctual_base::time::{Millis, Timestamp};
 use serde_json::{Value, json};
 
-use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture, reference};
 use crate::testing::TestNode;
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
-async fn put(nodes: &TwoNodes, rule: Value) -> Value {
+async fn put(nodes: &TwoNodeFixture, rule: Value) -> Value {
     let body = json!({"queue": "q", "rule": rule});
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await
 }
 
-async fn next(nodes: &TwoNodes) -> (Timestamp, Timestamp) {
+async fn next(nodes: &TwoNodeFixture) -> (Timestamp, Timestamp) {
     let shown = nodes.good(&format!("GET {SCHEDULE}"), &Value::Null).await;
     let next = &shown["status"]["next"];
     (instant(&next["nominal_at"]), instant(&next["due_at"]))
@@ -24,7 +24,7 @@ fn instant(value: &Value) -> Timestamp {
 }
 
 /// The schedule's occurrence history, oldest first.
-async fn history(nodes: &TwoNodes) -> Vec<Value> {
+async fn history(nodes: &TwoNodeFixture) -> Vec<Value> {
     let target = format!("GET {SCHEDULE}/occurrences?page_size=1000");
     let page = nodes.good(&target, &Value::Null).await;
     let mut items = page["items"].as_array().expect("a list").clone();
@@ -32,14 +32,14 @@ async fn history(nodes: &TwoNodes) -> Vec<Value> {
     items
 }
 
-fn now(nodes: &TwoNodes) -> Timestamp {
+fn now(nodes: &TwoNodeFixture) -> Timestamp {
     punctual_base::time::Clock::wall(nodes.cluster.clock.as_ref())
 }
 
 /// An edit takes effect immediately, even if a jittered occurrence of the old rule is still pending.
 #[tokio::test(start_paused = true)]
 async fn a_pending_jittered_occurrence_runs_and_does_not_hold_up_the_new_rule() {
-    let nodes = TwoNodes::two(411).await;
+    let nodes = TwoNodeFixture::two(411).await;
     put(&nodes, json!({"every": "1000s", "jitter": "900s"})).await;
     let (nominal_at, due_at) = next(&nodes).await;
     nodes
@@ -68,7 +68,7 @@ async fn a_pending_jittered_occurrence_runs_and_does_not_hold_up_the_new_rule() 
 #[tokio::test(start_paused = true)]
 async fn a_pause_covers_the_times_before_its_end_only() {
     for outage in [false, true] {
-        let nodes = TwoNodes::two(412).await;
+        let nodes = TwoNodeFixture::two(412).await;
         put(&nodes, json!({"every": "10s"})).await;
         let (first, _) = next(&nodes).await;
         let until = first.plus(Millis::secs(20));
@@ -105,7 +105,7 @@ async fn a_pause_covers_the_times_before_its_end_only() {
 /// client could overwrite someone else's change.
 #[tokio::test(start_paused = true)]
 async fn a_retried_write_gets_its_first_response_after_other_changes() {
-    let nodes = TwoNodes::two(413).await;
+    let nodes = TwoNodeFixture::two(413).await;
     let body = json!({"schedule_id": "s", "queue": "q", "rule": {"every": "1h"}});
     let collection = "/v1/tenants/default/schedules";
     let create = || nodes.keyed(0, "POST", collection, &body, Some("K"));
@@ -148,7 +148,7 @@ async fn a_retried_put_of_a_queue_or_tenant_gets_its_first_response() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retried_submission_gets_its_first_response_in_every_job_state() {
-    let nodes = TwoNodes::two(414).await;
+    let nodes = TwoNodeFixture::two(414).await;
     let body = json!({"kind": "a", "queue": "q", "retry": {"initial_backoff": "1s"}});
     let submit = || nodes.keyed(1, "POST", EXECUTIONS, &body, Some("K"));
     let first = submit().await.must(201);
@@ -213,7 +213,7 @@ async fn a_repeated_put_shows_what_it_wrote_after_that_was_replaced_or_deleted()
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_succeeds_after_its_time_has_passed_or_its_queue_is_gone() {
-    let nodes = TwoNodes::two(416).await;
+    let nodes = TwoNodeFixture::two(416).await;
     nodes.good("PUT /v1/queues/gone", &json!({})).await;
     put(&nodes, json!({"every": "1m"})).await;
     let soon = next(&nodes).await.1.plus(Millis::secs(60)).to_string();
@@ -254,7 +254,7 @@ async fn a_retry_succeeds_after_its_time_has_passed_or_its_queue_is_gone() {
 
 #[tokio::test(start_paused = true)]
 async fn jobs_for_more_hosts_than_the_leader_caches_can_all_be_claimed() {
-    let nodes = TwoNodes::two(415).await;
+    let nodes = TwoNodeFixture::two(415).await;
     let one = |n: usize| json!({"execution_id": format!("e{n:05}"), "kind": "a", "queue": "q", "requires": {"host": n.to_string()}});
     for items in (0..10_500).map(one).collect::<Vec<_>>().chunks(500) {
         let target = format!("POST {EXECUTIONS}:batch");

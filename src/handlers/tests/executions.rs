@@ -151,7 +151,7 @@ async fn a_request_whose_key_is_in_progress_must_retry() {
         path: std::collections::BTreeMap::new(),
         query: Vec::new(),
         actor: punctual_model::command::Actor::Anonymous,
-        rights: std::sync::Arc::new(punctual_api::access::Rights::everything()),
+        rights: std::sync::Arc::new(punctual_api::access::CallerPermissions::everything()),
         dry_run: None,
     };
     let held = node.api.reserve_key(&call).unwrap();

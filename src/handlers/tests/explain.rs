@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture};
 use super::waiting_requests::BLOCKERS;
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-async fn why(nodes: &TwoNodes, id: &str) -> Value {
+async fn why(nodes: &TwoNodeFixture, id: &str) -> Value {
     // Send the request to the follower, which forwards it to the leader.
     let target = format!("{EXECUTIONS}/{id}:explain");
     nodes
@@ -27,7 +27,7 @@ fn unmet(explained: &Value) -> BTreeSet<String> {
         .collect()
 }
 
-async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
+async fn submit(nodes: &TwoNodeFixture, id: &str, more: Value) {
     let mut body = json!({"execution_id": id, "kind": "a", "queue": "q"});
     for (name, value) in more.as_object().unwrap() {
         body[name] = value.clone();
@@ -41,7 +41,7 @@ async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
 async fn claims_agree_with_explanations() {
     let parse = |text: &str| serde_json::from_str(text).unwrap_or(Value::Null);
     for seed in 0..12 {
-        let nodes = TwoNodes::two(600 + seed).await;
+        let nodes = TwoNodeFixture::two(600 + seed).await;
         submit(&nodes, "e", json!({"concurrency_key": "k"})).await;
         let mut closed: Vec<_> = Vec::new();
         for condition in BLOCKERS {
@@ -92,7 +92,7 @@ async fn claims_agree_with_explanations() {
 /// Jobs in the state `ready` can wait for many reasons, and each reason has its own message.
 #[tokio::test(start_paused = true)]
 async fn each_cause_has_its_own_message() {
-    let nodes = TwoNodes::two(620).await;
+    let nodes = TwoNodeFixture::two(620).await;
     let told = async |id: &str| -> String {
         let explained = why(&nodes, id).await;
         explained["summary"].as_str().unwrap().to_owned()
@@ -161,7 +161,7 @@ async fn each_cause_has_its_own_message() {
 /// A run that waits for earlier runs of its schedule is overdue, and its explanation names those runs.
 #[tokio::test(start_paused = true)]
 async fn a_buffered_execution_names_what_it_waits_for() {
-    let nodes = TwoNodes::two(621).await;
+    let nodes = TwoNodeFixture::two(621).await;
     let body = json!({"rule": {"every": "10s"}, "queue": "q", "overlap": {"policy": "buffer", "buffer": 5}});
     nodes.good(&format!("PUT {SCHEDULES}/s"), &body).await;
     let lease = &nodes.claim(0, "w", 1, 20_000).await[0];
@@ -196,7 +196,7 @@ async fn a_buffered_execution_names_what_it_waits_for() {
 
 #[tokio::test(start_paused = true)]
 async fn a_schedule_says_why_it_does_not_fire() {
-    let nodes = TwoNodes::two(622).await;
+    let nodes = TwoNodeFixture::two(622).await;
     let put = format!("PUT {SCHEDULES}/s");
     let body = json!({"rule": {"every": "1h"}, "queue": "q", "overlap": {"policy": "skip"}});
     nodes.good(&put, &body).await;
@@ -234,7 +234,7 @@ async fn a_schedule_says_why_it_does_not_fire() {
 
 #[tokio::test(start_paused = true)]
 async fn a_queue_groups_its_ready_work_by_what_holds_it() {
-    let nodes = TwoNodes::two(623).await;
+    let nodes = TwoNodeFixture::two(623).await;
     nodes.good("POST /v1/kinds/fax:pause", &Value::Null).await;
     let key = json!({"max_leased": 0});
     nodes.good("PUT /v1/tenants/default/keys/db", &key).await;
@@ -266,7 +266,7 @@ async fn a_queue_groups_its_ready_work_by_what_holds_it() {
 /// When one concurrency key blocks jobs of several queues, each queue's explanation shows only its own jobs.
 #[tokio::test(start_paused = true)]
 async fn parked_jobs_are_shown_by_their_own_queue() {
-    let nodes = TwoNodes::two(624).await;
+    let nodes = TwoNodeFixture::two(624).await;
     let key = json!({"max_leased": 0});
     nodes.good("PUT /v1/tenants/default/keys/db", &key).await;
     for (queue, count) in [("q", 2), ("other", 4)] {
@@ -288,7 +288,7 @@ async fn parked_jobs_are_shown_by_their_own_queue() {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_only_renews_after_an_election_serves_only_the_queues_of_its_leases() {
-    let nodes = super::two_nodes::TwoNodes::two(3340).await;
+    let nodes = super::two_nodes::TwoNodeFixture::two(3340).await;
     nodes.submit("running").await;
     let leases = nodes.claim(0, "w", 1, 1_000).await;
     nodes.cluster.elect(1);

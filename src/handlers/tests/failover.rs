@@ -5,19 +5,19 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::simulated_workers::{WorkerPool, WorkerSettings};
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
 /// Removes the leader, waits `after_ms`, and elects `node`.
-async fn fail_over(nodes: &TwoNodes, node: u64, after_ms: u64) {
+async fn fail_over(nodes: &TwoNodeFixture, node: u64, after_ms: u64) {
     nodes.cluster.depose();
     nodes.cluster.pass(after_ms).await;
     nodes.cluster.elect(node);
     nodes.cluster.leader().await;
 }
 
-async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
+async fn submit(nodes: &TwoNodeFixture, id: &str, more: Value) {
     let mut body =
         json!({"execution_id": id, "kind": "a", "queue": "q", "retry": {"initial_backoff": "0s"}});
     let fields = more.as_object().cloned().unwrap_or_default();
@@ -25,11 +25,11 @@ async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
 }
 
-async fn get(nodes: &TwoNodes, target: &str) -> Value {
+async fn get(nodes: &TwoNodeFixture, target: &str) -> Value {
     nodes.good(&format!("GET {target}"), &Value::Null).await
 }
 
-async fn items(nodes: &TwoNodes, target: &str) -> Vec<Value> {
+async fn items(nodes: &TwoNodeFixture, target: &str) -> Vec<Value> {
     get(nodes, target).await["items"]
         .as_array()
         .expect("a list")
@@ -38,7 +38,7 @@ async fn items(nodes: &TwoNodes, target: &str) -> Vec<Value> {
 
 #[tokio::test(start_paused = true)]
 async fn a_limit_holds_over_dead_workers_and_changes_of_leader() {
-    let nodes = Arc::new(TwoNodes::two(600).await);
+    let nodes = Arc::new(TwoNodeFixture::two(600).await);
     let key = "/v1/tenants/default/keys/k";
     nodes
         .good(&format!("PUT {key}"), &json!({"max_leased": 1}))
@@ -72,7 +72,7 @@ async fn a_limit_holds_over_dead_workers_and_changes_of_leader() {
 /// Jobs end in every possible way, and afterwards no concurrency slot is still in use.
 #[tokio::test(start_paused = true)]
 async fn no_slot_is_lost_whatever_ends_the_work() {
-    let nodes = TwoNodes::two(601).await;
+    let nodes = TwoNodeFixture::two(601).await;
     let keys: Vec<String> = (1..=4)
         .map(|n| format!("/v1/tenants/default/keys/k{n}"))
         .collect();
@@ -134,7 +134,7 @@ async fn no_slot_is_lost_whatever_ends_the_work() {
 /// After a leader change, firing, lease expiry, retries, rate limits, delayed jobs and retention all continue on time.
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_does_everything_that_the_former_one_did() {
-    let nodes = TwoNodes::two(602).await;
+    let nodes = TwoNodeFixture::two(602).await;
     let retention = json!({"retention": {"succeeded": "1h"}});
     nodes.good("PUT /v1/queues/q", &retention).await;
     submit(&nodes, "old", json!({})).await;
@@ -183,7 +183,7 @@ async fn a_new_leader_does_everything_that_the_former_one_did() {
 
 #[tokio::test(start_paused = true)]
 async fn every_schedule_goes_on_after_every_change_of_leader() {
-    let nodes = TwoNodes::two(603).await;
+    let nodes = TwoNodeFixture::two(603).await;
     for n in 0..200 {
         let rule = json!({"rule": {"every": "10s"}, "queue": "q"});
         nodes.good(&format!("PUT {SCHEDULES}/s{n}"), &rule).await;
@@ -212,7 +212,7 @@ async fn every_schedule_goes_on_after_every_change_of_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_running_execution_still_blocks_its_schedule_after_a_leader_change() {
-    let nodes = TwoNodes::two(604).await;
+    let nodes = TwoNodeFixture::two(604).await;
     let body = json!({"rule": {"every": "10s"}, "queue": "q", "overlap": {"policy": "skip"}});
     let tick = format!("{SCHEDULES}/tick");
     nodes.good(&format!("PUT {tick}"), &body).await;
@@ -243,7 +243,7 @@ async fn a_running_execution_still_blocks_its_schedule_after_a_leader_change() {
 /// Fencing tokens only grow, so an external system that remembers the highest one can reject an earlier lease holder.
 #[tokio::test(start_paused = true)]
 async fn fencing_tokens_of_an_execution_and_of_a_key_only_grow() {
-    let nodes = TwoNodes::two(605).await;
+    let nodes = TwoNodeFixture::two(605).await;
     let key = "PUT /v1/tenants/default/keys/k";
     nodes.good(key, &json!({"max_leased": 1})).await;
     for id in ["a", "b"] {
@@ -270,7 +270,7 @@ async fn fencing_tokens_of_an_execution_and_of_a_key_only_grow() {
 /// A job that renews its lease may run indefinitely. Only its own timeout ends it, and is given as the reason.
 #[tokio::test(start_paused = true)]
 async fn long_work_is_one_attempt_also_over_a_change_of_leader() {
-    let nodes = Arc::new(TwoNodes::two(606).await);
+    let nodes = Arc::new(TwoNodeFixture::two(606).await);
     submit(&nodes, "long", json!({})).await;
     let habits = WorkerSettings {
         lease_ms: 3_000,
@@ -313,7 +313,7 @@ async fn long_work_is_one_attempt_also_over_a_change_of_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pause_blocks_all_jobs_despite_leader_changes_and_worker_crashes() {
-    let nodes = TwoNodes::two(607).await;
+    let nodes = TwoNodeFixture::two(607).await;
     for n in 0..40 {
         submit(
             &nodes,
@@ -351,7 +351,7 @@ async fn a_pause_blocks_all_jobs_despite_leader_changes_and_worker_crashes() {
 /// Edits and firing do not interleave: each execution uses exactly one definition, and no acknowledged edit is lost.
 #[tokio::test(start_paused = true)]
 async fn each_occurrence_runs_the_definition_that_was_there_when_it_came() {
-    let nodes = TwoNodes::two(608).await;
+    let nodes = TwoNodeFixture::two(608).await;
     let tick = format!("{SCHEDULES}/tick");
     let body = |payload: u64| json!({"rule": {"every": "1s"}, "queue": "q", "payload": payload});
     let mut shown = nodes.good(&format!("PUT {tick}"), &body(1)).await;
@@ -389,7 +389,7 @@ async fn each_occurrence_runs_the_definition_that_was_there_when_it_came() {
 /// forever.
 #[tokio::test(start_paused = true)]
 async fn lists_and_skip_reasons_are_correct_after_many_faults() {
-    let nodes = TwoNodes::two(609).await;
+    let nodes = TwoNodeFixture::two(609).await;
     for n in 0..20 {
         let body = json!({"rule": {"every": "2s"}, "queue": "q", "overlap": {"policy": "skip"}});
         nodes.good(&format!("PUT {SCHEDULES}/s{n}"), &body).await;

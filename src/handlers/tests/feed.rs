@@ -3,20 +3,20 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 use crate::testing::{TestNode, each, request};
 use punctual_base::time::Millis;
 use punctual_wire::limits;
 
-async fn with_feed(seed: u64) -> TwoNodes {
-    let nodes = TwoNodes::two(seed).await;
+async fn with_feed(seed: u64) -> TwoNodeFixture {
+    let nodes = TwoNodeFixture::two(seed).await;
     let off = nodes.ask(0, "GET", "/v1/events", &Value::Null).await;
     assert_eq!(off.must(409).code(), "feed_disabled");
     nodes.good("PUT /v1/feed", &json!({})).await;
     nodes
 }
 
-async fn poll(nodes: &TwoNodes, query: &str) -> Value {
+async fn poll(nodes: &TwoNodeFixture, query: &str) -> Value {
     nodes
         .good(&format!("GET /v1/events:poll?{query}"), &Value::Null)
         .await

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::simulated_workers::{WorkerPool, WorkerSettings};
-use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture, reference};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
+async fn submit(nodes: &TwoNodeFixture, id: &str, more: Value) {
     let mut body = json!({"execution_id": id, "kind": "a", "queue": "q"});
     let fields = more.as_object().cloned().unwrap_or_default();
     body.as_object_mut().expect("an object").extend(fields);
@@ -17,7 +17,7 @@ async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
 }
 
 /// Claims from queue `q` with the extra fields in `more`, and returns the leases.
-async fn claim(nodes: &TwoNodes, more: Value) -> Vec<Value> {
+async fn claim(nodes: &TwoNodeFixture, more: Value) -> Vec<Value> {
     let mut body = json!({"worker_id": "w", "wait_ms": 0, "max": 100});
     let fields = more.as_object().cloned().unwrap_or_default();
     body.as_object_mut().expect("an object").extend(fields);
@@ -34,7 +34,7 @@ fn ids(leases: &[Value]) -> Vec<&str> {
 
 #[tokio::test(start_paused = true)]
 async fn only_last_attempts_need_confirmation_and_do_not_count_without_it() {
-    let nodes = TwoNodes::two(400).await;
+    let nodes = TwoNodeFixture::two(400).await;
     let cases = [
         ("confirmed", json!({"max_attempts": 1}), "leased"),
         ("last", json!({"max_attempts": 1}), "ready"),
@@ -60,7 +60,7 @@ async fn only_last_attempts_need_confirmation_and_do_not_count_without_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_result_is_shown_apart_from_its_types() {
-    let nodes = TwoNodes::two(400).await;
+    let nodes = TwoNodeFixture::two(400).await;
     let envelope = json!({"$punctual.types": "tuple", "value": [1], "result_left_out": true});
     let similar = json!({"$punctual.types": "tuple", "value": [1]});
     for (id, reported, result, types) in [
@@ -87,16 +87,12 @@ async fn a_result_is_shown_apart_from_its_types() {
 
 #[tokio::test(start_paused = true)]
 async fn every_field_of_a_claim_takes_effect() {
-    let nodes = TwoNodes::two(400).await;
+    let nodes = TwoNodeFixture::two(400).await;
     submit(&nodes, "gpu", json!({"requires": {"gpu": "yes"}})).await;
     submit(&nodes, "other", json!({"kind": "b"})).await;
     for n in 0..4 {
-        submit(
-            &nodes,
-            &format!("e{n}"),
-            json!({"payload": "x".repeat(1_000)}),
-        )
-        .await;
+        let large = json!({"payload": "x".repeat(1_000)});
+        submit(&nodes, &format!("e{n}"), large).await;
     }
     let held = claim(&nodes, json!({"kinds": ["b"]})).await;
     assert_eq!(ids(&held), ["other"]);
@@ -160,7 +156,7 @@ async fn every_field_of_a_claim_takes_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn every_limit_of_a_tenant_takes_effect() {
-    let nodes = Arc::new(TwoNodes::two(401).await);
+    let nodes = Arc::new(TwoNodeFixture::two(401).await);
     let tenant = "/v1/tenants/t";
     nodes
         .good(
@@ -219,7 +215,7 @@ async fn every_limit_of_a_tenant_takes_effect() {
 /// Tenants share a queue by weight. Weights set on the queue override the tenants' own weights.
 #[tokio::test(start_paused = true)]
 async fn weights_share_a_queue_and_its_order_can_put_priority_first() {
-    let nodes = TwoNodes::two(402).await;
+    let nodes = TwoNodeFixture::two(402).await;
     for (tenant, weight) in [("heavy", 3), ("light", 1)] {
         nodes
             .good(
@@ -254,7 +250,7 @@ async fn weights_share_a_queue_and_its_order_can_put_priority_first() {
 }
 
 /// Creates one execution in each state, named after that state. Returns the leases of `dead`, `failing` and `holder`.
-async fn one_in_each_state(nodes: &TwoNodes) -> Vec<Value> {
+async fn one_in_each_state(nodes: &TwoNodeFixture) -> Vec<Value> {
     nodes
         .good("PUT /v1/tenants/default/keys/k", &json!({"max_leased": 1}))
         .await;
@@ -298,7 +294,7 @@ async fn one_in_each_state(nodes: &TwoNodes) -> Vec<Value> {
 /// Cancelling works in every state, through any node.
 #[tokio::test(start_paused = true)]
 async fn a_cancel_reaches_every_state_through_any_node() {
-    let nodes = TwoNodes::two(403).await;
+    let nodes = TwoNodeFixture::two(403).await;
     let leases = one_in_each_state(&nodes).await;
     for (id, before, outcome, after) in [
         ("delayed", "waiting", "cancelled", "cancelled"),
@@ -355,7 +351,7 @@ async fn a_cancel_reaches_every_state_through_any_node() {
 /// A schedule's totals add up, however its executions ended.
 #[tokio::test(start_paused = true)]
 async fn the_totals_of_a_schedule_add_up() {
-    let nodes = TwoNodes::two(404).await;
+    let nodes = TwoNodeFixture::two(404).await;
     let body = json!({"rule": {"every": "1s"}, "queue": "q", "retry": {"max_attempts": 1}, "timeouts": {"start": "20s"}});
     nodes.good(&format!("PUT {SCHEDULES}/s"), &body).await;
     nodes.cluster.pass(12_500).await;
@@ -403,7 +399,7 @@ async fn the_totals_of_a_schedule_add_up() {
     }
 }
 
-async fn is_there(nodes: &TwoNodes, id: &str) -> bool {
+async fn is_there(nodes: &TwoNodeFixture, id: &str) -> bool {
     let target = format!("{EXECUTIONS}/{id}");
     nodes.ask(0, "GET", &target, &Value::Null).await.status == 200
 }
@@ -412,7 +408,7 @@ async fn is_there(nodes: &TwoNodes, id: &str) -> bool {
 /// outcomes and its next time.
 #[tokio::test(start_paused = true)]
 async fn each_class_of_ended_work_has_its_own_retention() {
-    let nodes = TwoNodes::two(405).await;
+    let nodes = TwoNodeFixture::two(405).await;
     let retention = json!({"succeeded": "1h", "other": "5h", "dead_lettered": "1d"});
     nodes
         .good("PUT /v1/queues/q", &json!({"retention": retention}))
@@ -466,7 +462,7 @@ async fn each_class_of_ended_work_has_its_own_retention() {
 /// The reported age of an unclaimed job grows even while the cluster is idle.
 #[tokio::test(start_paused = true)]
 async fn the_age_of_waiting_work_grows_in_a_quiet_cluster() {
-    let nodes = TwoNodes::two(406).await;
+    let nodes = TwoNodeFixture::two(406).await;
     submit(&nodes, "forgotten", json!({})).await;
     for hours in 1..=3 {
         nodes.cluster.pass(3_600_000).await;
@@ -485,7 +481,7 @@ async fn the_age_of_waiting_work_grows_in_a_quiet_cluster() {
 /// Even after enough failures to overflow the exponent, each retry delay is above zero and within `max_backoff`.
 #[tokio::test(start_paused = true)]
 async fn more_than_a_thousand_failures_in_a_row_are_retried_within_max_backoff() {
-    let nodes = TwoNodes::two(407).await;
+    let nodes = TwoNodeFixture::two(407).await;
     let retry = json!({"max_attempts": 1_200, "initial_backoff": "1ms", "multiplier": 2, "max_backoff": "20ms"});
     submit(&nodes, "e", json!({"retry": retry})).await;
     for attempt in 1..=1_150 {
@@ -515,7 +511,7 @@ async fn more_than_a_thousand_failures_in_a_row_are_retried_within_max_backoff()
 /// However an execution ends, it has one record with one reason. The audit log names any user who ended it.
 #[tokio::test(start_paused = true)]
 async fn each_end_is_one_record_that_says_why() {
-    let nodes = TwoNodes::two(408).await;
+    let nodes = TwoNodeFixture::two(408).await;
     let once = json!({"retry": {"max_attempts": 1}});
     let ends = [
         ("good", json!({}), "succeeded", "completed"),

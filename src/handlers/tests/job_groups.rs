@@ -9,7 +9,7 @@ mod plans;
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{TwoNodes, reference};
+use super::two_nodes::{TwoNodeFixture, reference};
 use crate::testing::TestResponse;
 use punctual_api::access::AuthMode;
 use punctual_base::feature;
@@ -18,11 +18,11 @@ const GUIDE: &str = include_str!("../../../docs/guides/chains-and-batches.md");
 const TENANT: &str = "/v1/tenants/default";
 
 /// A two-node cluster with all features enabled. Request paths are relative to the tenant `default`.
-struct ClusterFixture(TwoNodes);
+struct ClusterFixture(TwoNodeFixture);
 
 impl ClusterFixture {
     async fn new(seed: u64) -> Self {
-        let nodes = TwoNodes::two(seed).await;
+        let nodes = TwoNodeFixture::two(seed).await;
         while !nodes
             .cluster
             .replica()
@@ -109,7 +109,7 @@ fn text(value: &Value) -> &str {
 
 #[tokio::test(start_paused = true)]
 async fn all_three_are_rejected_until_every_node_is_upgraded() {
-    let site = ClusterFixture(TwoNodes::without_leader(3300, AuthMode::Off));
+    let site = ClusterFixture(TwoNodeFixture::without_leader(3300, AuthMode::Off));
     site.0.cluster.set_peer_levels(&[2]);
     site.0.cluster.elect(0);
     site.0.cluster.leader().await;

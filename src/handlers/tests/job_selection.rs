@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::operations::example;
 use super::simulated_workers::{WorkerPool, WorkerSettings};
-use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture, reference};
 use crate::testing::each;
 use punctual_base::time::Millis;
 
@@ -20,7 +20,7 @@ pub(super) fn docs_example(heading: &str) -> Value {
     )
 }
 
-impl TwoNodes {
+impl TwoNodeFixture {
     /// Submits `count` copies of `work`, with the ids `name-0`, `name-1` and so on. The default queue is `q`.
     pub(super) async fn add(&self, name: &str, count: usize, work: &Value) {
         let item = |n| {
@@ -92,7 +92,7 @@ impl TwoNodes {
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_key_blocks_only_its_own_jobs_until_the_pause_ends() {
-    let nodes = TwoNodes::two(900).await;
+    let nodes = TwoNodeFixture::two(900).await;
     let pause = json!({"reason": "migration", "until": nodes.in_secs(60)});
     nodes.good(&format!("POST {KEY}:pause"), &pause).await;
     nodes
@@ -119,7 +119,7 @@ async fn a_paused_key_blocks_only_its_own_jobs_until_the_pause_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_uses_the_queue_limit_unless_it_has_its_own() {
-    let nodes = TwoNodes::two(901).await;
+    let nodes = TwoNodeFixture::two(901).await;
     nodes
         .good("PUT /v1/queues/q", &docs_example("A limit for every key"))
         .await;
@@ -145,7 +145,7 @@ async fn work_that_takes_several_slots_is_not_overtaken() {
         (KEY, json!({"max_leased": 4})),
         ("/v1/queues/q", json!({"max_leased_per_key": 4})),
     ] {
-        let nodes = TwoNodes::two(902).await;
+        let nodes = TwoNodeFixture::two(902).await;
         nodes.good(&format!("PUT {call}"), &limit).await;
         let small = json!({"concurrency_key": "db"});
         nodes.add("early", 3, &small).await;
@@ -180,7 +180,7 @@ async fn work_that_takes_several_slots_is_not_overtaken() {
 #[tokio::test(start_paused = true)]
 async fn ageing_limits_how_long_low_priorities_wait() {
     for (ages, key) in [(true, None), (true, Some("db")), (false, None)] {
-        let nodes = Arc::new(TwoNodes::two(903).await);
+        let nodes = Arc::new(TwoNodeFixture::two(903).await);
         nodes
             .good(&format!("PUT {KEY}"), &json!({"max_leased": 1}))
             .await;
@@ -217,7 +217,7 @@ async fn ageing_limits_how_long_low_priorities_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_finds_aged_work_behind_a_backlog_and_in_other_tenants() {
-    let nodes = TwoNodes::two(904).await;
+    let nodes = TwoNodeFixture::two(904).await;
     nodes
         .good(
             "PUT /v1/queues/q",
@@ -253,7 +253,7 @@ async fn a_new_leader_finds_aged_work_behind_a_backlog_and_in_other_tenants() {
 
 #[tokio::test(start_paused = true)]
 async fn work_waits_for_a_preferred_worker_and_then_takes_any_that_fits() {
-    let nodes = TwoNodes::two(905).await;
+    let nodes = TwoNodeFixture::two(905).await;
     nodes.add("e", 2, &docs_example("Routing by labels")).await;
     nodes.add("plain", 1, &json!({})).await;
     let claim = async |labels, wait_ms| {
@@ -279,7 +279,7 @@ async fn work_waits_for_a_preferred_worker_and_then_takes_any_that_fits() {
 
 #[tokio::test(start_paused = true)]
 async fn one_execution_can_wait_behind_the_holder_of_a_unique_key() {
-    let nodes = TwoNodes::two(906).await;
+    let nodes = TwoNodeFixture::two(906).await;
     let submit = async |id: &str| {
         let mut body = docs_example("Unique keys");
         (body["execution_id"], body["queue"]) = (json!(id), json!("q"));
@@ -301,7 +301,7 @@ async fn one_execution_can_wait_behind_the_holder_of_a_unique_key() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_of_submissions_coalesces_without_postponing_runs() {
-    let nodes = Arc::new(TwoNodes::two(907).await);
+    let nodes = Arc::new(TwoNodeFixture::two(907).await);
     let crew = WorkerPool::start(&nodes, 2, WorkerSettings::taking(|_| 3_000));
     let body = json!({"kind": "a", "queue": "q", "delay": "20s", "unique": {"key": "k", "on_conflict": "buffer_one"}});
     let submit = async |n: usize| {
@@ -326,7 +326,7 @@ async fn a_stream_of_submissions_coalesces_without_postponing_runs() {
 
 #[tokio::test(start_paused = true)]
 async fn queue_defaults_fill_in_omitted_fields() {
-    let nodes = TwoNodes::two(908).await;
+    let nodes = TwoNodeFixture::two(908).await;
     nodes
         .good("PUT /v1/queues/q", &docs_example("Defaults of a queue"))
         .await;
@@ -349,7 +349,7 @@ async fn queue_defaults_fill_in_omitted_fields() {
 
 #[tokio::test(start_paused = true)]
 async fn dead_letters_are_replayed_and_discarded_by_ids_or_by_filter() {
-    let nodes = TwoNodes::two(909).await;
+    let nodes = TwoNodeFixture::two(909).await;
     nodes
         .add("d", 3, &json!({"retry": {"max_attempts": 1}}))
         .await;

@@ -3,12 +3,12 @@
 use punctual_base::feature;
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture};
 
 const LABELS: &str = "/v1/tenants/default/indexed-labels";
 
 /// The ids on all pages of a search, and the number of pages.
-async fn found(nodes: &TwoNodes, filter: &str) -> (Vec<Value>, usize) {
+async fn found(nodes: &TwoNodeFixture, filter: &str) -> (Vec<Value>, usize) {
     let (mut ids, mut pages) = (Vec::new(), 0);
     let mut query = format!("{filter}&page_size=3");
     loop {
@@ -27,7 +27,7 @@ async fn found(nodes: &TwoNodes, filter: &str) -> (Vec<Value>, usize) {
 
 #[tokio::test(start_paused = true)]
 async fn an_index_is_built_in_the_background_and_finds_what_a_scan_finds() {
-    let nodes = TwoNodes::two(931).await;
+    let nodes = TwoNodeFixture::two(931).await;
     while !nodes
         .cluster
         .replica()

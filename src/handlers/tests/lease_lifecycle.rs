@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture, reference};
 
 /// Submits one execution to queue `q`, with the extra fields in `more`.
-async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
+async fn submit(nodes: &TwoNodeFixture, id: &str, more: Value) {
     let mut body = json!({"execution_id": id, "kind": "a", "queue": "q"});
     let fields = more.as_object().cloned().unwrap_or_default();
     body.as_object_mut().expect("an object").extend(fields);
@@ -14,7 +14,12 @@ async fn submit(nodes: &TwoNodes, id: &str, more: Value) {
 }
 
 /// Claims one execution and returns its lease, if any is available.
-async fn one_lease(nodes: &TwoNodes, worker: &str, lease_ms: u64, wait_ms: u64) -> Option<Value> {
+async fn one_lease(
+    nodes: &TwoNodeFixture,
+    worker: &str,
+    lease_ms: u64,
+    wait_ms: u64,
+) -> Option<Value> {
     let body = json!({"worker_id": worker, "wait_ms": wait_ms, "lease_ms": lease_ms});
     let answer = nodes.good(&format!("POST {CLAIM}"), &body).await;
     answer["leases"].get(0).cloned()
@@ -27,14 +32,14 @@ fn merged(lease: &Value, more: Value) -> Value {
     item
 }
 
-fn now(nodes: &TwoNodes) -> u64 {
+fn now(nodes: &TwoNodeFixture) -> u64 {
     punctual_base::time::Clock::monotonic(nodes.cluster.clock.as_ref()).0
 }
 
 /// A renewal of several leases returns a result for each one.
 #[tokio::test(start_paused = true)]
 async fn a_bulk_renewal_returns_each_result_and_an_omitted_lease_expires() {
-    let nodes = TwoNodes::two(200).await;
+    let nodes = TwoNodeFixture::two(200).await;
     for n in 0..5 {
         submit(&nodes, &format!("e{n}"), json!({})).await;
     }
@@ -80,7 +85,7 @@ async fn a_bulk_renewal_returns_each_result_and_an_omitted_lease_expires() {
 /// A lease states its duration, and expires neither earlier nor much later.
 #[tokio::test(start_paused = true)]
 async fn each_lease_ends_at_its_own_time() {
-    let nodes = TwoNodes::two(201).await;
+    let nodes = TwoNodeFixture::two(201).await;
     let lengths = [1_000, 2_000, 2_000, 10_000, 3_500, 30_000, 10_000];
     let mut ends = Vec::new();
     for (n, length) in lengths.into_iter().enumerate() {
@@ -127,7 +132,7 @@ async fn each_lease_ends_at_its_own_time() {
 #[tokio::test(start_paused = true)]
 async fn a_late_renewal_is_rejected_whether_or_not_another_worker_waits() {
     for another in [false, true] {
-        let nodes = TwoNodes::two(202).await;
+        let nodes = TwoNodeFixture::two(202).await;
         submit(
             &nodes,
             "e",
@@ -201,7 +206,7 @@ async fn worker_requests_contain_no_timestamps() {
 /// An oversized result must not cause the job to run again.
 #[tokio::test(start_paused = true)]
 async fn an_oversized_report_leaves_the_lease_unchanged() {
-    let nodes = TwoNodes::two(203).await;
+    let nodes = TwoNodeFixture::two(203).await;
     submit(&nodes, "e", json!({})).await;
     let lease = one_lease(&nodes, "w", 10_000, 1_000).await.unwrap();
     let long = |bytes: usize| Value::from("x".repeat(bytes));
@@ -240,7 +245,7 @@ async fn an_oversized_report_leaves_the_lease_unchanged() {
 /// A job that crashes its worker is never reported. Its attempts still count, and the queue's other jobs keep running.
 #[tokio::test(start_paused = true)]
 async fn work_that_kills_its_workers_ends_as_a_dead_letter_that_names_them() {
-    let nodes = TwoNodes::two(204).await;
+    let nodes = TwoNodeFixture::two(204).await;
     let retry = json!({"retry": {"max_attempts": 3, "initial_backoff": "100ms"}, "priority": 9});
     submit(&nodes, "poison", retry).await;
     for n in 0..60 {
@@ -280,7 +285,7 @@ async fn work_that_kills_its_workers_ends_as_a_dead_letter_that_names_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_lease_with_attempts_left_is_retried_after_its_delay() {
-    let nodes = TwoNodes::two(205).await;
+    let nodes = TwoNodeFixture::two(205).await;
     let retry = json!({"max_attempts": 3, "initial_backoff": "2s", "multiplier": 1, "jitter": 0});
     submit(&nodes, "e", json!({"retry": retry})).await;
     for attempt in 1..=3 {
@@ -321,7 +326,7 @@ async fn a_lost_lease_with_attempts_left_is_retried_after_its_delay() {
 /// An invalid retry delay is rejected with the field's name, and costs neither the lease nor an attempt.
 #[tokio::test(start_paused = true)]
 async fn a_workers_retry_delay_is_applied_or_rejected_never_ignored() {
-    let nodes = TwoNodes::two(206).await;
+    let nodes = TwoNodeFixture::two(206).await;
     let retry = json!({"initial_backoff": "7s", "max_backoff": "1h", "jitter": 0});
     submit(&nodes, "e", json!({"retry": retry})).await;
     let lease = one_lease(&nodes, "w", 60_000, 1_000).await.unwrap();
@@ -390,7 +395,7 @@ async fn a_workers_retry_delay_is_applied_or_rejected_never_ignored() {
 /// A worker that signs off releases its jobs and their concurrency slots.
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_signs_off_frees_work_and_slots_at_once() {
-    let nodes = TwoNodes::two(207).await;
+    let nodes = TwoNodeFixture::two(207).await;
     nodes
         .good("PUT /v1/tenants/default/keys/k", &json!({"max_leased": 1}))
         .await;
@@ -423,7 +428,7 @@ async fn a_worker_that_signs_off_frees_work_and_slots_at_once() {
 /// After an immediate cancellation, the worker's next report learns of it, and no report revives the execution.
 #[tokio::test(start_paused = true)]
 async fn running_work_that_is_cancelled_now_stays_cancelled_whatever_its_worker_says() {
-    let nodes = TwoNodes::two(208).await;
+    let nodes = TwoNodeFixture::two(208).await;
     nodes
         .good("PUT /v1/tenants/default/keys/k", &json!({"max_leased": 60}))
         .await;
@@ -473,7 +478,7 @@ async fn running_work_that_is_cancelled_now_stays_cancelled_whatever_its_worker_
 /// No later cleanup treats a successful execution as abandoned.
 #[tokio::test(start_paused = true)]
 async fn a_successful_execution_stays_successful_after_its_worker_is_gone() {
-    let nodes = TwoNodes::two(209).await;
+    let nodes = TwoNodeFixture::two(209).await;
     for n in 0..50 {
         submit(&nodes, &format!("e{n}"), json!({})).await;
         let worker = format!("w{n}");
@@ -502,7 +507,7 @@ async fn a_successful_execution_stays_successful_after_its_worker_is_gone() {
 /// A unique key, which prevents duplicate jobs, is released as soon as its execution ends.
 #[tokio::test(start_paused = true)]
 async fn a_unique_key_is_free_again_when_its_crashed_holder_is_dead() {
-    let nodes = TwoNodes::two(210).await;
+    let nodes = TwoNodeFixture::two(210).await;
     let unique = json!({"unique": {"key": "u"}, "retry": {"max_attempts": 1}});
     submit(&nodes, "first", unique.clone()).await;
     one_lease(&nodes, "dies", 2_000, 1_000).await.unwrap();

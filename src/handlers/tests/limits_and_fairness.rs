@@ -7,16 +7,16 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 use super::simulated_workers::{CompletedJob, WorkerPool, WorkerSettings};
-use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture, reference};
 
 const BATCH: &str = "POST /v1/tenants/default/executions:batch";
 
-async fn nodes(seed: u64) -> Arc<TwoNodes> {
-    Arc::new(TwoNodes::two(seed).await)
+async fn nodes(seed: u64) -> Arc<TwoNodeFixture> {
+    Arc::new(TwoNodeFixture::two(seed).await)
 }
 
 /// Submits `count` executions, built by `item`, to queue `q` for a tenant.
-async fn submit(nodes: &TwoNodes, tenant: &str, count: usize, item: impl Fn(usize) -> Value) {
+async fn submit(nodes: &TwoNodeFixture, tenant: &str, count: usize, item: impl Fn(usize) -> Value) {
     let all: Vec<usize> = (0..count).collect();
     for chunk in all.chunks(1_000) {
         let items = chunk.iter().map(|n| {
@@ -33,7 +33,7 @@ async fn submit(nodes: &TwoNodes, tenant: &str, count: usize, item: impl Fn(usiz
     }
 }
 
-async fn ids_in(nodes: &TwoNodes, state: &str) -> Vec<Value> {
+async fn ids_in(nodes: &TwoNodeFixture, state: &str) -> Vec<Value> {
     let target = format!("GET {EXECUTIONS}?state={state}&page_size=1000");
     let page = nodes.good(&target, &Value::Null).await;
     page["items"].as_array().unwrap().clone()
@@ -250,7 +250,7 @@ async fn a_flood_does_not_starve_a_small_tenant() {
 }
 
 /// Claims up to seven executions and returns their ids. If `fresh` is set, returns only first attempts.
-async fn claimed(nodes: &TwoNodes, fresh: bool) -> Vec<String> {
+async fn claimed(nodes: &TwoNodeFixture, fresh: bool) -> Vec<String> {
     let mut leases = nodes.claim(0, "w", 7, 0).await;
     assert!(!leases.is_empty(), "there is no more work");
     leases.retain(|l| !fresh || l["attempt"] == 1);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::metrics::aliases::AliasMetric;
-use crate::tests::two_nodes::{TwoNodes, reference};
+use crate::tests::two_nodes::{TwoNodeFixture, reference};
 use punctual_api::metrics::NodeMetric;
 use punctual_control::metrics::ControlMetric;
 use punctual_leader::metric::{Kind, Metric, Unit};
@@ -161,7 +161,7 @@ const ENDS: &[(&str, f64)] = &[
 
 #[tokio::test(start_paused = true)]
 async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
-    let nodes = TwoNodes::two(7).await;
+    let nodes = TwoNodeFixture::two(7).await;
     for id in ["good", "bad", "back", "gone"] {
         nodes.submit(id).await;
     }
@@ -204,7 +204,7 @@ async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn the_backlog_counts_only_work_that_more_workers_could_take() {
-    let nodes = TwoNodes::two(7).await;
+    let nodes = TwoNodeFixture::two(7).await;
     for id in ["a", "b", "c", "d", "e"] {
         nodes.submit(id).await;
     }

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 use crate::testing::each;
 
 const OPERATIONS: &str = "/v1/operations";
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
 /// Submits executions to queue `q` and fails them permanently.
-async fn dead(nodes: &TwoNodes, ids: &[&str]) {
+async fn dead(nodes: &TwoNodeFixture, ids: &[&str]) {
     for id in ids {
         let body =
             json!({"execution_id": id, "kind": "a", "queue": "q", "retry": {"max_attempts": 1}});
@@ -22,7 +22,7 @@ async fn dead(nodes: &TwoNodes, ids: &[&str]) {
     nodes.report("w", "fail", &items).await;
 }
 
-async fn begin(nodes: &TwoNodes, body: &Value) -> Value {
+async fn begin(nodes: &TwoNodeFixture, body: &Value) -> Value {
     nodes.good(&format!("POST {OPERATIONS}"), body).await
 }
 
@@ -32,7 +32,7 @@ fn path(operation: &Value) -> String {
 }
 
 /// Waits until the operation stops running, and returns it.
-async fn ended(nodes: &TwoNodes, operation: &Value) -> Value {
+async fn ended(nodes: &TwoNodeFixture, operation: &Value) -> Value {
     let call = format!("GET {}", path(operation));
     for _ in 0..100 {
         let now = nodes.good(&call, &Value::Null).await;
@@ -62,7 +62,7 @@ pub(super) fn example(page: &str, mark: &str) -> Value {
 /// The example of docs/guides/bulk-operations.md.
 #[tokio::test(start_paused = true)]
 async fn dead_letters_are_replayed_as_the_docs_show() {
-    let nodes = TwoNodes::two(600).await;
+    let nodes = TwoNodeFixture::two(600).await;
     dead(&nodes, &["d1", "d2", "d3"]).await;
     let mut body = docs_example("POST /v1/operations");
     body["filter"] = json!({"queue": "q"});
@@ -126,7 +126,7 @@ async fn dead_letters_are_replayed_as_the_docs_show() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_says_that_it_waits_for_workers() {
-    let nodes = TwoNodes::two(601).await;
+    let nodes = TwoNodeFixture::two(601).await;
     dead(&nodes, &["d1", "d2"]).await;
     let body = json!({"action": "replay", "filter": {"queue": "q"}, "canary": 1});
     let made = begin(&nodes, &body).await;
@@ -141,7 +141,7 @@ async fn a_replay_says_that_it_waits_for_workers() {
 
 #[tokio::test(start_paused = true)]
 async fn schedules_are_paused_resumed_and_deleted_together() {
-    let nodes = TwoNodes::two(601).await;
+    let nodes = TwoNodeFixture::two(601).await;
     for (name, team) in [("a", "x"), ("b", "x"), ("c", "y")] {
         let body = json!({"rule": {"every": "1h"}, "labels": {"team": team}});
         nodes.good(&format!("PUT {SCHEDULES}/{name}"), &body).await;
@@ -168,7 +168,7 @@ async fn schedules_are_paused_resumed_and_deleted_together() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backfill_runs_its_times_in_sequence_and_rejects_invalid_ranges() {
-    let nodes = TwoNodes::two(602).await;
+    let nodes = TwoNodeFixture::two(602).await;
     let schedule =
         json!({"rule": {"cron": "0 * * * *"}, "queue": "q", "overlap": {"policy": "skip"}});
     nodes.good(&format!("PUT {SCHEDULES}/s"), &schedule).await;
@@ -216,7 +216,7 @@ async fn a_backfill_runs_its_times_in_sequence_and_rejects_invalid_ranges() {
 
 #[tokio::test(start_paused = true)]
 async fn open_executions_are_cancelled_by_state_and_an_operation_can_be_controlled() {
-    let nodes = TwoNodes::two(603).await;
+    let nodes = TwoNodeFixture::two(603).await;
     for id in ["r1", "r2"] {
         nodes.submit(id).await;
     }
@@ -264,7 +264,7 @@ async fn open_executions_are_cancelled_by_state_and_an_operation_can_be_controll
 
 #[tokio::test]
 async fn an_invalid_operation_is_rejected_with_its_field() {
-    let nodes = TwoNodes::two(604).await;
+    let nodes = TwoNodeFixture::two(604).await;
     for (body, place) in [
         (json!({"action": "replay"}), "/filter"),
         (json!({"action": "fly", "filter": {}}), "/action"),
@@ -343,7 +343,7 @@ async fn a_token_for_some_queues_names_one_and_sees_its_own_operations() {
 
 #[tokio::test(start_paused = true)]
 async fn schedules_are_updated_as_the_docs_show_and_keep_their_times() {
-    let nodes = TwoNodes::two(620).await;
+    let nodes = TwoNodeFixture::two(620).await;
     let mut before = Vec::new();
     for n in 0..25 {
         let team = if n == 0 { "mail" } else { "billing" };

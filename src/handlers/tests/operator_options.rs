@@ -4,13 +4,13 @@
 use punctual_base::feature;
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 use crate::testing::each;
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
-async fn upgraded(seed: u64) -> TwoNodes {
-    let nodes = TwoNodes::two(seed).await;
+async fn upgraded(seed: u64) -> TwoNodeFixture {
+    let nodes = TwoNodeFixture::two(seed).await;
     while !nodes
         .cluster
         .replica()
@@ -23,11 +23,11 @@ async fn upgraded(seed: u64) -> TwoNodes {
     nodes
 }
 
-async fn get(nodes: &TwoNodes, path: &str) -> Value {
+async fn get(nodes: &TwoNodeFixture, path: &str) -> Value {
     nodes.good(&format!("GET {path}"), &Value::Null).await
 }
 
-async fn put_daily(nodes: &TwoNodes) {
+async fn put_daily(nodes: &TwoNodeFixture) {
     let body = json!({
         "rule": {"cron": "0 0 * * *"}, "queue": "q", "kind": "a",
         "overlap": {"policy": "allow"}, "retry": {"max_attempts": 1},
@@ -36,7 +36,7 @@ async fn put_daily(nodes: &TwoNodes) {
 }
 
 /// Backfills a range of days in February. Returns the operation, and the leases of all jobs that are then ready.
-async fn backfill(nodes: &TwoNodes, query: &str, from: u8, to: u8) -> (Value, Vec<Value>) {
+async fn backfill(nodes: &TwoNodeFixture, query: &str, from: u8, to: u8) -> (Value, Vec<Value>) {
     let day = |day| format!("2026-02-{day:02}T00:00:00Z");
     let range = json!({"from": day(from), "to": day(to), "max_failed": 100});
     let begun = nodes

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
 /// Creates a schedule that fires every ten seconds, and keeps its first run leased for 35 s. Returns that lease.
-async fn busy(nodes: &TwoNodes, overlap: Value) -> Value {
+async fn busy(nodes: &TwoNodeFixture, overlap: Value) -> Value {
     let body = json!({"rule": {"every": "10s"}, "queue": "q", "overlap": overlap});
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await;
     let lease = nodes.claim(0, "w", 1, 20_000).await[0].clone();
@@ -18,14 +18,14 @@ async fn busy(nodes: &TwoNodes, overlap: Value) -> Value {
     lease
 }
 
-async fn skips(nodes: &TwoNodes) -> Value {
+async fn skips(nodes: &TwoNodeFixture) -> Value {
     let shown = nodes.good(&format!("GET {SCHEDULE}"), &Value::Null).await;
     shown["status"]["totals"]["skipped"]["overlap"].clone()
 }
 
 #[tokio::test(start_paused = true)]
 async fn buffered_occurrences_run_one_after_the_other() {
-    let nodes = TwoNodes::two(510).await;
+    let nodes = TwoNodeFixture::two(510).await;
     let overlap = json!({"policy": "buffer", "buffer": 2, "drop": "oldest"});
     let first = busy(&nodes, overlap.clone()).await;
     let shown = nodes.good(&format!("GET {SCHEDULE}"), &Value::Null).await;
@@ -53,7 +53,7 @@ async fn buffered_occurrences_run_one_after_the_other() {
 
 #[tokio::test(start_paused = true)]
 async fn the_newest_occurrence_replaces_the_running_execution() {
-    let nodes = TwoNodes::two(511).await;
+    let nodes = TwoNodeFixture::two(511).await;
     let first = busy(&nodes, json!({"policy": "cancel_running"})).await;
     let told = nodes.report("w", "renew", &[reference(&first)]).await;
     assert_eq!(told[0]["cancel_requested"], true);
@@ -73,7 +73,7 @@ async fn the_newest_occurrence_replaces_the_running_execution() {
 /// block later runs.
 #[tokio::test(start_paused = true)]
 async fn unclaimed_executions_move_to_a_new_queue_with_their_schedule() {
-    let nodes = TwoNodes::two(512).await;
+    let nodes = TwoNodeFixture::two(512).await;
     let put = format!("PUT {SCHEDULE}");
     let skipping = json!({"policy": "skip"});
     let mut body = json!({"rule": {"every": "10s"}, "queue": "deserted", "overlap": skipping});
@@ -101,7 +101,7 @@ async fn unclaimed_executions_move_to_a_new_queue_with_their_schedule() {
 /// With `buffer_one`, one occurrence waits and the others are skipped, even during a long run and a leader change.
 #[tokio::test(start_paused = true)]
 async fn one_occurrence_waits_for_the_one_that_runs_and_no_more() {
-    let nodes = TwoNodes::two(513).await;
+    let nodes = TwoNodeFixture::two(513).await;
     let body = json!({"rule": {"every": "2s"}, "queue": "q", "overlap": {"policy": "buffer_one"}});
     nodes.good(&format!("PUT {SCHEDULE}"), &body).await;
     let first = nodes.claim(0, "w", 5, 3_000).await;

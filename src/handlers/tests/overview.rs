@@ -3,12 +3,12 @@
 use punctual_base::feature;
 use serde_json::{Value, json};
 
-use super::two_nodes::{TwoNodes, reference};
+use super::two_nodes::{TwoNodeFixture, reference};
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
-async fn with_schedule(seed: u64, body: Value) -> TwoNodes {
-    let nodes = TwoNodes::two(seed).await;
+async fn with_schedule(seed: u64, body: Value) -> TwoNodeFixture {
+    let nodes = TwoNodeFixture::two(seed).await;
     while !nodes
         .cluster
         .replica()
@@ -23,7 +23,7 @@ async fn with_schedule(seed: u64, body: Value) -> TwoNodes {
 }
 
 /// Triggers the schedule, lets its execution wait for `late_ms`, and reports `how` it ended.
-async fn run(nodes: &TwoNodes, late_ms: u64, how: &str) {
+async fn run(nodes: &TwoNodeFixture, late_ms: u64, how: &str) {
     nodes
         .good(&format!("POST {SCHEDULE}:trigger"), &json!({}))
         .await;
@@ -35,7 +35,7 @@ async fn run(nodes: &TwoNodes, late_ms: u64, how: &str) {
     nodes.report("w", how, &[item]).await;
 }
 
-async fn concerns(nodes: &TwoNodes) -> Vec<String> {
+async fn concerns(nodes: &TwoNodeFixture) -> Vec<String> {
     let overview = nodes.good("GET /v1/overview", &Value::Null).await;
     let all = overview["concerns"].as_array().unwrap().iter();
     let of_work = all.filter(|c| c["object"] != "cluster");
@@ -121,7 +121,7 @@ async fn outcomes_and_lateness_are_counted_by_minute_by_day_and_for_prometheus()
 
 #[tokio::test(start_paused = true)]
 async fn retries_that_would_hold_up_the_next_occurrence_are_warned_of() {
-    let nodes = TwoNodes::two(704).await;
+    let nodes = TwoNodeFixture::two(704).await;
     for (every, overlap, retry, warns) in [
         ("1m", "skip", json!({}), true),
         ("1d", "skip", json!({}), false),

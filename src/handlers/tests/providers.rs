@@ -6,7 +6,7 @@ mod health;
 mod health_under_faults;
 mod job_migration;
 mod policy_checks;
-mod teams;
+mod tenant_tokens;
 
 use std::collections::BTreeMap;
 

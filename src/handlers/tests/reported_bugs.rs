@@ -6,13 +6,13 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{TwoNodes, reference};
+use super::two_nodes::{TwoNodeFixture, reference};
 use punctual_base::time::{Clock, Timestamp, duration};
 
 /// The start time of every scenario.
 const BEGINNING: &str = "2027-01-15T08:00:10.500Z";
 
-async fn call(nodes: &TwoNodes, call: &str, step: &Value) -> Result<Value, String> {
+async fn call(nodes: &TwoNodeFixture, call: &str, step: &Value) -> Result<Value, String> {
     let (method, path) = call.split_once(' ').unwrap();
     let tenant = if path.starts_with('/') {
         ""
@@ -32,7 +32,7 @@ async fn call(nodes: &TwoNodes, call: &str, step: &Value) -> Result<Value, Strin
 }
 
 async fn play(steps: &[Value]) -> Result<(), String> {
-    let nodes = TwoNodes::two(900).await;
+    let nodes = TwoNodeFixture::two(900).await;
     let cluster = &nodes.cluster;
     cluster
         .pass(

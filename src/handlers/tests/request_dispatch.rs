@@ -69,7 +69,7 @@ async fn reads_pass_a_barrier_unless_stale_is_asked_for() {
     node.ask("GET", "/v1/queues?min_index=5", "")
         .await
         .must(200);
-    *node.consensus.barrier.lock() = Some(punctual_raft::BarrierError::NoQuorum);
+    *node.consensus.barrier.lock() = Some(punctual_raft::ReadBarrierError::NoQuorum);
     let none = node.ask("GET", "/v1/queues", "").await.must(503);
     assert_eq!(
         (none.code(), none.header("retry-after")),
@@ -136,7 +136,7 @@ async fn only_a_confirmed_leader_says_that_an_upgrade_is_unfinished() {
     let create = || node.ask("POST", "/v1/tenants/default/batches", "{}");
     assert_eq!(create().await.must(409).code(), "upgrade_unfinished");
 
-    *node.consensus.barrier.lock() = Some(punctual_raft::BarrierError::NoQuorum);
+    *node.consensus.barrier.lock() = Some(punctual_raft::ReadBarrierError::NoQuorum);
     assert_eq!(create().await.must(503).code(), "no_quorum");
 
     *node.consensus.barrier.lock() = None;

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 
 const DISCARD: &str = "/v1/tenants/default/dead-letters:discard";
 
 /// Submits `id` to queue `q` and fails it permanently.
-async fn dead(nodes: &TwoNodes, id: &str) {
+async fn dead(nodes: &TwoNodeFixture, id: &str) {
     let body = json!({"execution_id": id, "kind": "a", "queue": "q", "payload": {"n": 1.50}, "priority": 7,
         "retry": {"max_attempts": 1}});
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
@@ -19,7 +19,7 @@ async fn dead(nodes: &TwoNodes, id: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_letter_is_replayed_once_and_both_name_each_other() {
-    let nodes = TwoNodes::two(500).await;
+    let nodes = TwoNodeFixture::two(500).await;
     dead(&nodes, "d").await;
     let target = format!("{EXECUTIONS}/d:replay");
     let why = json!({"reason": "the mail server is back"});
@@ -71,7 +71,7 @@ async fn a_dead_letter_is_replayed_once_and_both_name_each_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backoff_ends_early_and_a_due_time_moves() {
-    let nodes = TwoNodes::two(501).await;
+    let nodes = TwoNodeFixture::two(501).await;
     let body = json!({"execution_id": "e", "kind": "a", "queue": "q", "delay": "2h",
         "retry": {"initial_backoff": "1h", "max_backoff": "1h"}});
     nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
@@ -122,7 +122,7 @@ async fn a_backoff_ends_early_and_a_due_time_moves() {
 
 #[tokio::test(start_paused = true)]
 async fn dead_letters_are_discarded_each_on_its_own() {
-    let nodes = TwoNodes::two(502).await;
+    let nodes = TwoNodeFixture::two(502).await;
     dead(&nodes, "d1").await;
     dead(&nodes, "d2").await;
     nodes.submit("open").await;

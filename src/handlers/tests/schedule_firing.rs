@@ -3,17 +3,17 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
-async fn put(nodes: &TwoNodes, id: &str, body: Value) -> Value {
+async fn put(nodes: &TwoNodeFixture, id: &str, body: Value) -> Value {
     let mut body = body;
     body["queue"] = json!("q");
     nodes.good(&format!("PUT {SCHEDULES}/{id}"), &body).await
 }
 
-async fn status(nodes: &TwoNodes, id: &str) -> Value {
+async fn status(nodes: &TwoNodeFixture, id: &str) -> Value {
     let shown = nodes
         .good(&format!("GET {SCHEDULES}/{id}"), &Value::Null)
         .await;
@@ -21,14 +21,14 @@ async fn status(nodes: &TwoNodes, id: &str) -> Value {
 }
 
 /// A schedule's occurrence history, newest first.
-async fn history(nodes: &TwoNodes, id: &str) -> Vec<Value> {
+async fn history(nodes: &TwoNodeFixture, id: &str) -> Vec<Value> {
     let target = format!("GET {SCHEDULES}/{id}/occurrences?page_size=1000");
     let page = nodes.good(&target, &Value::Null).await;
     page["items"].as_array().unwrap().clone()
 }
 
 /// The scheduled times that became executions, oldest first.
-async fn ran(nodes: &TwoNodes, id: &str) -> Vec<String> {
+async fn ran(nodes: &TwoNodeFixture, id: &str) -> Vec<String> {
     let executions = history(nodes, id)
         .await
         .into_iter()
@@ -45,12 +45,12 @@ fn skipped(status: &Value, reason: &str) -> u64 {
 }
 
 /// Milliseconds since the start of the wall clock's current minute.
-fn of_minute(nodes: &TwoNodes) -> u64 {
+fn of_minute(nodes: &TwoNodeFixture) -> u64 {
     let wall = punctual_base::time::Clock::wall(nodes.cluster.clock.as_ref());
     u64::try_from(wall.millis().rem_euclid(60_000)).unwrap()
 }
 
-async fn outage(nodes: &TwoNodes, ms: u64) {
+async fn outage(nodes: &TwoNodeFixture, ms: u64) {
     nodes.cluster.depose();
     nodes.cluster.pass(ms).await;
     nodes.cluster.elect(0);
@@ -61,7 +61,7 @@ async fn outage(nodes: &TwoNodes, ms: u64) {
 #[tokio::test(start_paused = true)]
 async fn a_small_step_back_across_a_tick_runs_it_once_and_the_next_one_in_time() {
     for (step, slices) in [(-2_000, 1), (-5_000, 1), (-2_000, 100)] {
-        let nodes = TwoNodes::two(300).await;
+        let nodes = TwoNodeFixture::two(300).await;
         for n in 0..20 {
             put(
                 &nodes,
@@ -92,7 +92,7 @@ async fn a_small_step_back_across_a_tick_runs_it_once_and_the_next_one_in_time()
 /// If a machine starts with its clock in the past, correcting the clock must not run every missed occurrence.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_begins_with_an_old_clock_catches_up_at_most_once() {
-    let nodes = TwoNodes::two(301).await;
+    let nodes = TwoNodeFixture::two(301).await;
     put(&nodes, "s", json!({"rule": {"cron": "*/5 * * * *"}})).await;
     nodes.cluster.pass(600_000).await;
     nodes.cluster.depose();
@@ -118,7 +118,7 @@ async fn a_leader_that_begins_with_an_old_clock_catches_up_at_most_once() {
 #[tokio::test(start_paused = true)]
 async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
     for (missed, seed) in [(150_000, 302), (250_000, 303)] {
-        let nodes = TwoNodes::two(seed).await;
+        let nodes = TwoNodeFixture::two(seed).await;
         for policy in ["skip", "fire_latest", "fire_all"] {
             put(
                 &nodes,
@@ -160,7 +160,7 @@ async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
 /// A `start_at` in the past does not run the times before the schedule was created.
 #[tokio::test(start_paused = true)]
 async fn nothing_before_its_creation_is_caught_up_and_a_dry_run_says_so() {
-    let nodes = TwoNodes::two(304).await;
+    let nodes = TwoNodeFixture::two(304).await;
     let body = json!({"rule": {"every": "1h", "start_at": "2026-01-01T00:00:00Z", "anchor": "2026-01-01T00:00:00Z"}});
     let dry = nodes
         .ask(0, "PUT", &format!("{SCHEDULES}/s?dry_run=true"), &body)
@@ -195,7 +195,7 @@ async fn nothing_before_its_creation_is_caught_up_and_a_dry_run_says_so() {
 /// Firing does not depend on workers, or on which node is the leader.
 #[tokio::test(start_paused = true)]
 async fn schedules_fire_without_workers_and_over_changes_of_leader() {
-    let nodes = TwoNodes::two(305).await;
+    let nodes = TwoNodeFixture::two(305).await;
     for n in 0..10 {
         put(&nodes, &format!("s{n}"), json!({"rule": {"every": "10s"}})).await;
     }
@@ -217,7 +217,7 @@ async fn schedules_fire_without_workers_and_over_changes_of_leader() {
 /// A manual run counts for the overlap policy. Once it is cancelled, the next occurrence runs.
 #[tokio::test(start_paused = true)]
 async fn a_manual_run_blocks_later_occurrences_until_it_is_cancelled() {
-    let nodes = TwoNodes::two(306).await;
+    let nodes = TwoNodeFixture::two(306).await;
     let shown = put(
         &nodes,
         "s",
@@ -261,7 +261,7 @@ async fn a_manual_run_blocks_later_occurrences_until_it_is_cancelled() {
 /// The overlap policy counts waiting executions as well as running ones.
 #[tokio::test(start_paused = true)]
 async fn occurrences_that_cannot_start_do_not_pile_up() {
-    let nodes = TwoNodes::two(307).await;
+    let nodes = TwoNodeFixture::two(307).await;
     put(
         &nodes,
         "s",
@@ -289,7 +289,7 @@ async fn occurrences_that_cannot_start_do_not_pile_up() {
 /// A run that is never reported blocks its schedule only until its lease expires, even across a restart.
 #[tokio::test(start_paused = true)]
 async fn a_crashed_run_does_not_block_its_schedule_for_ever() {
-    let nodes = TwoNodes::two(308).await;
+    let nodes = TwoNodeFixture::two(308).await;
     let body = json!({"rule": {"every": "10s"}, "overlap": {"policy": "skip"}, "retry": {"max_attempts": 1}});
     put(&nodes, "s", body).await;
     let lease = &nodes.claim(0, "dies", 1, 20_000).await[0];
@@ -316,7 +316,7 @@ async fn a_crashed_run_does_not_block_its_schedule_for_ever() {
 /// asks for them.
 #[tokio::test(start_paused = true)]
 async fn a_pause_releases_nothing_unless_asked_and_shows_as_a_span() {
-    let nodes = TwoNodes::two(309).await;
+    let nodes = TwoNodeFixture::two(309).await;
     for (id, body, created) in [
         ("none", Value::Null, 0),
         ("some", json!({"catch_up": "all", "catch_up_max": 3}), 3),
@@ -387,7 +387,7 @@ async fn a_pause_releases_nothing_unless_asked_and_shows_as_a_span() {
 /// Many clients update one schedule while it fires. Every change counts, and no occurrence is lost or duplicated.
 #[tokio::test(start_paused = true)]
 async fn concurrent_puts_while_firing_lose_and_duplicate_nothing() {
-    let nodes = TwoNodes::two(310).await;
+    let nodes = TwoNodeFixture::two(310).await;
     let first = put(&nodes, "s", json!({"rule": {"every": "1s"}, "payload": -1})).await;
     let mut changes = 1;
     for round in 0..25 {
@@ -419,7 +419,7 @@ async fn concurrent_puts_while_firing_lose_and_duplicate_nothing() {
 /// Clients in a crash loop register the same schedule again and again. This does not change when it fires.
 #[tokio::test(start_paused = true)]
 async fn the_same_definition_put_all_the_time_neither_delays_nor_doubles_a_tick() {
-    let nodes = TwoNodes::two(311).await;
+    let nodes = TwoNodeFixture::two(311).await;
     let ids: Vec<String> = (0..5).map(|n| format!("s{n}")).collect();
     let body = json!({"rule": {"every": "2s"}, "queue": "q"});
     for id in &ids {
@@ -446,7 +446,7 @@ async fn the_same_definition_put_all_the_time_neither_delays_nor_doubles_a_tick(
 /// field `past`. Repeating the request changes nothing.
 #[tokio::test(start_paused = true)]
 async fn a_past_instant_runs_once_or_is_rejected_as_requested() {
-    let nodes = TwoNodes::two(312).await;
+    let nodes = TwoNodeFixture::two(312).await;
     let wall = punctual_base::time::Clock::wall(nodes.cluster.clock.as_ref());
     let ago = |ms| wall.minus(punctual_base::time::Millis(ms)).to_rfc3339();
     for (n, at) in [

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::two_nodes::{CLAIM, TwoNodes, reference};
+use super::two_nodes::{CLAIM, TwoNodeFixture, reference};
 
 /// A job that a simulated worker completed. Times are milliseconds since the pool started.
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ impl WorkerSettings {
 }
 
 pub(super) struct WorkerPool {
-    nodes: Arc<TwoNodes>,
+    nodes: Arc<TwoNodeFixture>,
     habits: WorkerSettings,
     begin: Instant,
     done: Mutex<Vec<CompletedJob>>,
@@ -62,7 +62,7 @@ pub(super) struct WorkerPool {
 
 impl WorkerPool {
     pub(super) fn start(
-        nodes: &Arc<TwoNodes>,
+        nodes: &Arc<TwoNodeFixture>,
         workers: usize,
         habits: WorkerSettings,
     ) -> Arc<Self> {

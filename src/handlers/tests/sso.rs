@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::access::{ask, guarded};
 use crate::sso::start_session;
 use crate::testing::TestNode;
-use punctual_api::access::Rights;
+use punctual_api::access::CallerPermissions;
 use punctual_api::access::first_token::has_admin;
 use punctual_api::request::{Call, Request};
 use punctual_base::ids::TokenId;
@@ -26,7 +26,7 @@ async fn session(node: &TestNode, role: Role, hours: u64) -> String {
         path: Default::default(),
         query: Vec::new(),
         actor: Actor::Named(NAME.to_owned()),
-        rights: Arc::new(Rights::everything()),
+        rights: Arc::new(CallerPermissions::everything()),
         dry_run: None,
     };
     let identity = Identity {

@@ -4,15 +4,15 @@
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
-use super::two_nodes::{TwoNodes, reference};
+use super::two_nodes::{TwoNodeFixture, reference};
 use crate::testing::each;
 use punctual_store::{Direction, Family, KeyRange};
 
 const T: &str = "/v1/tenants/t";
 
 /// Creates the tenant `t` with a schedule, a concurrency key, a dead letter, a lease and 150 ready executions.
-async fn with_tenant(seed: u64) -> TwoNodes {
-    let nodes = TwoNodes::two(seed).await;
+async fn with_tenant(seed: u64) -> TwoNodeFixture {
+    let nodes = TwoNodeFixture::two(seed).await;
     let item = |n| json!({"execution_id": format!("e{n}"), "kind": "a", "queue": "q", "payload": "private", "retry": {"max_attempts": 1}});
     let items: Vec<_> = (0..152).map(item).collect();
     for (method, rest, body) in [
@@ -34,7 +34,7 @@ async fn with_tenant(seed: u64) -> TwoNodes {
     nodes
 }
 
-async fn delete(nodes: &TwoNodes, hold: &str) -> String {
+async fn delete(nodes: &TwoNodeFixture, hold: &str) -> String {
     let begun = nodes
         .ask(1, "DELETE", &format!("{T}?hold={hold}"), &Value::Null)
         .await

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::job_selection::{KEY, docs_example};
 use super::simulated_workers::{WorkerPool, WorkerSettings};
-use super::two_nodes::{EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{EXECUTIONS, TwoNodeFixture, reference};
 use crate::testing::TestNode;
 
 const LEVELS: [(&str, &str); 5] = [
@@ -21,7 +21,7 @@ const LEVELS: [(&str, &str); 5] = [
 #[tokio::test(start_paused = true)]
 async fn a_throttle_ends_by_itself_and_the_standing_limit_holds_again() {
     for (level, path) in &LEVELS[..4] {
-        let nodes = TwoNodes::two(920).await;
+        let nodes = TwoNodeFixture::two(920).await;
         nodes
             .good("PUT /v1/queues/q", &json!({"max_leased": 4}))
             .await;
@@ -47,7 +47,7 @@ async fn a_throttle_ends_by_itself_and_the_standing_limit_holds_again() {
 #[tokio::test(start_paused = true)]
 async fn a_ramp_doubles_its_rate_after_a_resume_and_after_a_timed_pause() {
     for (n, (level, path)) in LEVELS.into_iter().enumerate() {
-        let nodes = Arc::new(TwoNodes::two(921).await);
+        let nodes = Arc::new(TwoNodeFixture::two(921).await);
         nodes.add("e", 150, &json!({"concurrency_key": "db"})).await;
         let mut ramp = docs_example("Resuming slowly");
         if n % 2 == 0 {
@@ -82,7 +82,7 @@ async fn a_ramp_doubles_its_rate_after_a_resume_and_after_a_timed_pause() {
 #[tokio::test(start_paused = true)]
 async fn queues_take_turns_at_a_slot_that_they_share() {
     for path in ["/v1/cluster/throttle", "/v1/tenants/default"] {
-        let nodes = TwoNodes::two(922).await;
+        let nodes = TwoNodeFixture::two(922).await;
         nodes
             .good(&format!("PUT {path}"), &json!({"max_leased": 1}))
             .await;

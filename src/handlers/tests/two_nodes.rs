@@ -16,12 +16,12 @@ use punctual_raft::RequestForwarder;
 pub(super) const EXECUTIONS: &str = "/v1/tenants/default/executions";
 pub(super) const CLAIM: &str = "/v1/queues/q/leases:claim";
 
-pub(super) struct TwoNodes {
+pub(super) struct TwoNodeFixture {
     pub(super) cluster: FakeCluster,
     pub(super) apis: Vec<Arc<Api>>,
 }
 
-impl TwoNodes {
+impl TwoNodeFixture {
     /// Creates two nodes without authentication. The first is the leader.
     pub(super) async fn two(seed: u64) -> Self {
         Self::with_login(seed, AuthMode::Off).await
@@ -148,7 +148,7 @@ pub(super) fn reference(lease: &Value) -> Value {
 
 #[tokio::test(start_paused = true)]
 async fn work_goes_from_submission_to_result_through_either_node() {
-    let nodes = TwoNodes::two(1).await;
+    let nodes = TwoNodeFixture::two(1).await;
     let waiting = nodes.claim(1, "w", 1, 20_000);
     let submitting = async {
         nodes.cluster.pass(500).await;
@@ -203,7 +203,7 @@ async fn work_goes_from_submission_to_result_through_either_node() {
 /// In one report, eight items complete, one fails, and one has a stale fencing token.
 #[tokio::test(start_paused = true)]
 async fn batch_items_fail_alone() {
-    let nodes = TwoNodes::two(2).await;
+    let nodes = TwoNodeFixture::two(2).await;
     for i in 0..10 {
         nodes.submit(&format!("e{i}")).await;
     }
@@ -245,7 +245,7 @@ async fn batch_items_fail_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_survives_a_change_of_leader() {
-    let nodes = TwoNodes::two(3).await;
+    let nodes = TwoNodeFixture::two(3).await;
     let body = json!({"kind": "a", "queue": "q"});
     let first = nodes
         .keyed(0, "POST", EXECUTIONS, &body, Some("K"))
@@ -265,7 +265,7 @@ async fn a_key_survives_a_change_of_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_schedule_fires_and_a_running_execution_is_cancelled() {
-    let nodes = TwoNodes::two(4).await;
+    let nodes = TwoNodeFixture::two(4).await;
     let rule = json!({"rule": {"every": "10s"}, "queue": "q"});
     nodes
         .ask(1, "PUT", "/v1/tenants/default/schedules/tick", &rule)
@@ -320,7 +320,7 @@ async fn a_schedule_fires_and_a_running_execution_is_cancelled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_that_is_not_renewed_is_lost_and_revoking_ends_one() {
-    let nodes = TwoNodes::two(5).await;
+    let nodes = TwoNodeFixture::two(5).await;
     nodes.submit("e").await;
     let first = nodes.claim(0, "slow", 1, 1_000).await;
     let second = nodes.claim(1, "quick", 1, 20_000).await;
@@ -342,7 +342,7 @@ async fn a_lease_that_is_not_renewed_is_lost_and_revoking_ends_one() {
 
 #[tokio::test(start_paused = true)]
 async fn workers_are_listed_told_to_claim_no_more_and_signed_off() {
-    let nodes = TwoNodes::two(525).await;
+    let nodes = TwoNodeFixture::two(525).await;
     nodes.submit("e").await;
     for (worker, leases) in [("w1", 1), ("w3", 0), ("w2", 0)] {
         let held = nodes.claim(0, worker, 1, 1_000).await;
@@ -375,7 +375,7 @@ async fn workers_are_listed_told_to_claim_no_more_and_signed_off() {
 
 #[tokio::test(start_paused = true)]
 async fn a_poller_that_hangs_up_loses_nothing() {
-    let nodes = TwoNodes::two(6).await;
+    let nodes = TwoNodeFixture::two(6).await;
     let poll = nodes.claim(1, "gone", 1, 60_000);
     assert!(
         tokio::time::timeout(Duration::from_secs(5), poll)

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodes, reference};
+use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture, reference};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
@@ -85,7 +85,7 @@ pub(super) const BLOCKERS: &[(&str, &str, &str, &str, &str)] = &[
 #[tokio::test(start_paused = true)]
 async fn a_long_poll_gets_a_job_only_once_it_is_unblocked() {
     for (n, (shut, shut_body, open, open_body, condition)) in BLOCKERS.iter().enumerate() {
-        let nodes = TwoNodes::two(500 + n as u64).await;
+        let nodes = TwoNodeFixture::two(500 + n as u64).await;
         let parse = |text: &str| serde_json::from_str(text).unwrap_or(Value::Null);
         let body = json!({"execution_id": "e", "kind": "a", "queue": "q", "concurrency_key": "k"});
         nodes.good(&format!("POST {EXECUTIONS}"), &body).await;
@@ -116,7 +116,7 @@ async fn a_long_poll_gets_a_job_only_once_it_is_unblocked() {
 #[tokio::test(start_paused = true)]
 async fn the_end_of_a_timed_pause_wakes_waiting_claims() {
     for scope in ["queues/q", "tenants/default", "kinds/a", "cluster"] {
-        let nodes = TwoNodes::two(520).await;
+        let nodes = TwoNodeFixture::two(520).await;
         nodes.submit("e").await;
         let wall = punctual_base::time::Clock::wall(nodes.cluster.clock.as_ref());
         let until = wall.plus(punctual_base::time::Millis::secs(5)).to_rfc3339();
@@ -133,7 +133,7 @@ async fn the_end_of_a_timed_pause_wakes_waiting_claims() {
 /// are told to retry.
 #[tokio::test(start_paused = true)]
 async fn concurrent_requests_with_one_idempotency_key_take_effect_once() {
-    let nodes = TwoNodes::two(521).await;
+    let nodes = TwoNodeFixture::two(521).await;
     let body = json!({"kind": "a", "queue": "q"});
     let asked = (0..50).map(|n| nodes.keyed(n % 2, "POST", EXECUTIONS, &body, Some("K")));
     let answers = futures::future::join_all(asked).await;
@@ -172,7 +172,7 @@ async fn concurrent_requests_with_one_idempotency_key_take_effect_once() {
 /// totals.
 #[tokio::test(start_paused = true)]
 async fn a_recreated_schedule_is_independent_of_the_deleted_one() {
-    let nodes = TwoNodes::two(522).await;
+    let nodes = TwoNodeFixture::two(522).await;
     let body =
         json!({"rule": {"every": "4s"}, "queue": "q", "overlap": {"policy": "skip"}, "payload": 1});
     let old = nodes.good(&format!("PUT {SCHEDULES}/s"), &body).await;
@@ -221,7 +221,7 @@ async fn a_recreated_schedule_is_independent_of_the_deleted_one() {
 /// A claim gets a lease of the full duration, even if it waited for longer than that.
 #[tokio::test(start_paused = true)]
 async fn a_lease_has_its_full_duration_however_long_its_claim_waited() {
-    let nodes = TwoNodes::two(523).await;
+    let nodes = TwoNodeFixture::two(523).await;
     let claim = json!({"worker_id": "w", "wait_ms": 10_000, "lease_ms": 1_000});
     let poll = nodes.ask(0, "POST", CLAIM, &claim);
     let submitting = async {
@@ -239,7 +239,7 @@ async fn a_lease_has_its_full_duration_however_long_its_claim_waited() {
 /// skips nothing.
 #[tokio::test(start_paused = true)]
 async fn a_paused_kind_waits_in_every_queue_and_others_go_on() {
-    let nodes = TwoNodes::two(524).await;
+    let nodes = TwoNodeFixture::two(524).await;
     for (kind, queue) in [("Mail:send/v2", "q"), ("Mail:send/v2", "r"), ("other", "q")] {
         let body = json!({"kind": kind, "queue": queue});
         nodes.good(&format!("POST {EXECUTIONS}"), &body).await;

@@ -20,7 +20,7 @@ async fn the_largest_slow_transfer_is_aborted_when_the_buffers_are_full() {
     leaving.set_buffered(BUFFER_BYTES_MAX / 2);
     let (worked_on, made) = exchange(&all);
     made.set_buffered(BUFFER_BYTES_MAX / 2);
-    made.work(HandlingMode::Immediate);
+    made.work(RequestMode::Immediate);
     let (new, next) = exchange(&all);
     drop(leaving);
     let dropping = async move { slow.until_cut().await };
@@ -45,7 +45,7 @@ async fn a_stream_is_aborted_without_closing_its_connection() {
     let stream = |bytes| {
         let stream = all.open_stream(&carrier);
         let exchange = ActiveRequest::new(Arc::clone(&stream), Arc::clone(&all));
-        exchange.work(HandlingMode::Immediate);
+        exchange.work(RequestMode::Immediate);
         assert_eq!(carrier.quiet_for(), Duration::ZERO);
         exchange.set_response(Bytes::from(vec![0; bytes]));
         stream
@@ -70,7 +70,7 @@ async fn a_stream_is_aborted_without_closing_its_connection() {
 async fn the_longest_idle_connection_is_closed_unless_it_awaits_a_response() {
     let all = Arc::new(Connections::default());
     let (owed, first) = exchange(&all);
-    first.work(HandlingMode::LongPoll);
+    first.work(RequestMode::LongPoll);
     let mut idle = Vec::new();
     for _ in 0..3 {
         tokio::time::advance(Duration::from_secs(1)).await;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use super::ical_file::{self, Component};
 use super::ical_past::is_over;
-use super::ical_rules::{Budget, until};
-use super::ical_time::{DAY, Time, Zones, duration};
+use super::ical_rules::{ExpansionBudget, until};
+use super::ical_time::{DAY, Time, ZoneTable, duration};
 use super::selection::{Action, Labels};
 use super::{DaySet, END, ParsedHolidays, YearlyPattern, shorten};
 
@@ -20,8 +20,8 @@ pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String>
     let file = ical_file::components(text)?;
     let events = || file.iter().filter(|it| it.name == "VEVENT");
     let mut reader = EventReader {
-        zones: Zones::new(&file),
-        budget: Budget::default(),
+        zones: ZoneTable::new(&file),
+        budget: ExpansionBudget::default(),
         series: BTreeMap::new(),
         overrides: BTreeMap::new(),
         timed: Vec::new(),
@@ -77,8 +77,8 @@ fn whole_days(start: Time<'_>, seconds: i64) -> Option<i64> {
 }
 
 struct EventReader<'a> {
-    zones: Zones<'a>,
-    budget: Budget,
+    zones: ZoneTable<'a>,
+    budget: ExpansionBudget,
     series: BTreeMap<&'a str, &'a Component>,
     overrides: BTreeMap<&'a str, Vec<&'a Component>>,
     /// The names of events that are not all-day events.

@@ -4,20 +4,20 @@
 
 use super::END;
 use super::ical_file::Component;
-use super::ical_rules::{Budget, until};
+use super::ical_rules::{ExpansionBudget, until};
 use super::ical_time::{DAY, Time, duration};
 use punctual_base::time::date::days_from_civil;
 
 /// The assumed length in days of an event whose end cannot be parsed.
 const UNKNOWN_LENGTH: i64 = 366;
 
-pub(super) fn is_over(event: &Component, today: i64, budget: &Budget) -> bool {
+pub(super) fn is_over(event: &Component, today: i64, budget: &ExpansionBudget) -> bool {
     // Add a day, so that the event is over in every time zone.
     last_day(event, budget).is_some_and(|day| day + 1 < today)
 }
 
 /// The latest day that the event could affect.
-fn last_day(event: &Component, budget: &Budget) -> Option<i64> {
+fn last_day(event: &Component, budget: &ExpansionBudget) -> Option<i64> {
     let start = event.value("DTSTART").or_else(|| event.value("DTEND"))?;
     let first = latest_meaning(start)?;
     let length = match (event.value("DTEND"), event.value("DURATION")) {

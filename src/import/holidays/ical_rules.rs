@@ -16,12 +16,12 @@ pub(super) fn until(rule: &str) -> Option<&str> {
 
 /// Limits the work that one iCalendar file can cause, by counting the days and recurrence rules expanded so far.
 #[derive(Default)]
-pub(super) struct Budget {
+pub(super) struct ExpansionBudget {
     days: Cell<usize>,
     rules: Cell<usize>,
 }
 
-impl Budget {
+impl ExpansionBudget {
     pub(super) fn spend(&self, days: impl TryInto<usize>) -> Result<(), String> {
         let days = days.try_into().unwrap_or(usize::MAX);
         self.days.set(self.days.get().saturating_add(days));

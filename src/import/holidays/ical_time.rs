@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use jiff::tz::{Offset, TimeZone};
 
 use super::ical_file::{Component, Property};
-use super::ical_rules::{Budget, until};
+use super::ical_rules::{ExpansionBudget, until};
 use super::{END, compact_date, shorten};
 use punctual_calendar::ZoneData;
 
@@ -87,14 +87,14 @@ enum Zone<'a> {
 }
 
 /// The time zones that a file can name.
-pub(super) struct Zones<'a> {
+pub(super) struct ZoneTable<'a> {
     by_name: BTreeMap<String, Zone<'a>>,
     /// The file's default time zone, from `X-WR-TIMEZONE` or else its first `TZID`.
     main: Option<&'a str>,
-    budget: Budget,
+    budget: ExpansionBudget,
 }
 
-impl<'a> Zones<'a> {
+impl<'a> ZoneTable<'a> {
     pub(super) fn new(file: &'a [Component]) -> Self {
         let defined = file.iter().filter_map(|it| {
             Some((
@@ -110,7 +110,7 @@ impl<'a> Zones<'a> {
         Self {
             by_name: defined.chain(iana).collect(),
             main: first("X-WR-TIMEZONE").or_else(|| first("TZID")),
-            budget: Budget::default(),
+            budget: ExpansionBudget::default(),
         }
     }
 

@@ -86,12 +86,12 @@ pub struct Filters {
 
 /// Applies filters, and remembers which of them have matched.
 #[derive(Default)]
-pub(super) struct Selection {
+pub(super) struct EventSelector {
     filters: Filters,
     matched: BTreeSet<String>,
 }
 
-impl Selection {
+impl EventSelector {
     pub(super) const fn new(filters: Filters) -> Self {
         Self {
             filters,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admission::grant_conditions::{is_limited, subject_of};
 use crate::admission::{Admission, WakeTarget};
-use crate::ready_queue::ClassBlocker;
+use crate::ready_queue::JobClassBlocker;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
@@ -24,7 +24,7 @@ const KEY_CONDITIONS: &[GrantCondition] = &[
 ];
 
 /// Identifies what a limit counts: a job kind, or a concurrency key with its tenant.
-type LimitKey = (Option<TenantNo>, ClassBlocker);
+type LimitKey = (Option<TenantNo>, JobClassBlocker);
 
 #[derive(Debug, Default)]
 struct PendingGrants {
@@ -43,9 +43,9 @@ fn counted(tenant: TenantNo, item: &LineValue) -> impl Iterator<Item = LimitKey>
     let key = item
         .concurrency_key
         .clone()
-        .map(|key| (Some(tenant), ClassBlocker::Key(key)));
+        .map(|key| (Some(tenant), JobClassBlocker::Key(key)));
     key.into_iter()
-        .chain([(None, ClassBlocker::Kind(item.kind.clone()))])
+        .chain([(None, JobClassBlocker::Kind(item.kind.clone()))])
 }
 
 impl GrantsInFlight {
@@ -77,7 +77,7 @@ impl GrantsInFlight {
         queue: QueueNo,
         tenant: TenantNo,
         item: &LineValue,
-    ) -> Option<(ClassBlocker, Option<Timestamp>)> {
+    ) -> Option<(JobClassBlocker, Option<Timestamp>)> {
         if self.0.is_empty() {
             return None;
         }
@@ -88,8 +88,8 @@ impl GrantsInFlight {
         counted(tenant, item).find_map(|name| {
             let picks = self.0.get_mut(&name)?;
             let asked = match name.1 {
-                ClassBlocker::Kind(_) => &[GrantCondition::KindThrottle],
-                ClassBlocker::Key(_) => KEY_CONDITIONS,
+                JobClassBlocker::Kind(_) => &[GrantCondition::KindThrottle],
+                JobClassBlocker::Key(_) => KEY_CONDITIONS,
             };
             grant_conditions::first_blocking(
                 asked,
@@ -130,14 +130,14 @@ impl Admission {
         &mut self,
         queue: QueueNo,
         tenant: TenantNo,
-        by: ClassBlocker,
+        by: JobClassBlocker,
         until: Option<Timestamp>,
     ) {
         if let Some(at) = until {
             self.wakes
                 .insert((at, WakeTarget::Held(queue, tenant, by.clone())));
         }
-        if let ClassBlocker::Key(key) = by {
+        if let JobClassBlocker::Key(key) = by {
             self.key_holds
                 .entry((tenant, key))
                 .or_default()
@@ -145,9 +145,9 @@ impl Admission {
         }
     }
 
-    pub(super) fn end_hold(&mut self, (queue, tenant): (QueueNo, TenantNo), by: ClassBlocker) {
+    pub(super) fn end_hold(&mut self, (queue, tenant): (QueueNo, TenantNo), by: JobClassBlocker) {
         self.with(queue, tenant, |sharer| sharer.ready.release(&by));
-        if let ClassBlocker::Key(key) = by
+        if let JobClassBlocker::Key(key) = by
             && let Some((name, mut queues)) = self.key_holds.remove_entry(&(tenant, key))
         {
             queues.remove(&queue);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::admission::Admission;
-use crate::ready_queue::ClassBlocker;
+use crate::ready_queue::JobClassBlocker;
 use punctual_base::ids::{Kind, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::channel;
@@ -176,11 +176,11 @@ impl CircuitBreakerUsage {
         queue: QueueNo,
         tenant: TenantNo,
         item: &LineValue,
-    ) -> Option<(ClassBlocker, Option<Timestamp>)> {
+    ) -> Option<(JobClassBlocker, Option<Timestamp>)> {
         use grant_conditions::GrantCondition::{KindBreaker, KindPause, KindThrottle, TenantPause};
         let subject = subject_of(tenant, item);
         if let Some(pause) = TenantPause.check(memory, now, subject, 0) {
-            return Some((ClassBlocker::Kind(item.kind.clone()), pause.until()));
+            return Some((JobClassBlocker::Kind(item.kind.clone()), pause.until()));
         }
         let in_queue = GrantSubject {
             queue: Some(queue),
@@ -204,9 +204,9 @@ impl CircuitBreakerUsage {
         })?;
         let by = match (condition, &item.concurrency_key) {
             (KindPause | KindBreaker | KindThrottle, _) | (_, None) => {
-                ClassBlocker::Kind(item.kind.clone())
+                JobClassBlocker::Kind(item.kind.clone())
             }
-            (_, Some(key)) => ClassBlocker::Key(key.clone()),
+            (_, Some(key)) => JobClassBlocker::Key(key.clone()),
         };
         Some((by, hold.until()))
     }

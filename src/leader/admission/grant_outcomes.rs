@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::admission::{Admission, REJECTION_BACKOFF, offer_of};
-use crate::ready_queue::ClassBlocker;
+use crate::ready_queue::JobClassBlocker;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{GrantRefusal, ReadyItem};
@@ -71,7 +71,7 @@ impl Admission {
                 {
                     self.block_tenant_until(queue, tenant, until);
                 } else if let Some(key) = &hint.concurrency_key {
-                    let by = ClassBlocker::Key(key.clone());
+                    let by = JobClassBlocker::Key(key.clone());
                     self.with(queue, tenant, |s| s.ready.hold(by.clone(), rank, &hint));
                     self.note_hold(queue, tenant, by, Some(until));
                 }
@@ -122,7 +122,7 @@ impl Admission {
         if let Some(key) = key {
             let held = self.key_holds.remove(&(tenant, key.to_owned()));
             for queue in held.unwrap_or_default() {
-                let by = ClassBlocker::Key(key.to_owned());
+                let by = JobClassBlocker::Key(key.to_owned());
                 self.with(queue, tenant, |s| s.ready.release(&by));
                 queues.insert(queue);
             }

@@ -101,7 +101,7 @@ impl AdmissionFixture {
 
     fn pick_at(&mut self, at: Timestamp, max: usize, bytes: u64) -> Vec<ReadyItem> {
         let filter = ClaimFilter::default();
-        let mut want = PickRequest {
+        let mut want = JobPickRequest {
             shares: None,
             filter: &filter,
             max,

@@ -70,7 +70,7 @@ pub fn check(replica: &Replica, from: Vec<u8>) -> Result<CleanupResult, Fault> {
     } else {
         let is_first = from.is_empty();
         let found = listing.ungrouped(from)?;
-        // A cluster without history writes nothing, so that it stays idle.
+        // Without finished executions, leave `all_grouped` unset: setting it would make an idle cluster write to its log.
         let is_empty = is_first && !found.has_history;
         command.all_grouped = found.next.is_none() && !is_empty;
         command.ungrouped = found.items;

@@ -5,7 +5,7 @@
 //! Invariant: a gap that this process did not observe itself counts as an outage, not a correction, so log time jumps
 //! over it.
 
-use super::{LogTimeClock, PeerVerdict, TimeSource, elapsed, has_begun, is_near};
+use super::{ClockAgreement, LogTimeClock, TimeSource, elapsed, has_begun, is_near};
 use punctual_base::time::{Millis, Timestamp};
 
 /// After a single node first trusts its unconfirmed clock, time synchronisation may set the clock back for this long.
@@ -82,7 +82,7 @@ impl LogTimeClock {
         let going = steady.unwrap_or(zero).max(replicated.minus(now));
         let least = self.correction_min();
         let unconfirmed = match self.peers.compare(self.clock.wall()) {
-            PeerVerdict::Agree => least,
+            ClockAgreement::Agree => least,
             _ => self.limits.leap.max(least),
         };
         let is_leap = !is_near(going, zero, unconfirmed);

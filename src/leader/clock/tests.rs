@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 
-use super::PeerVerdict::{Agree, Alone, Disagree, Unknown};
+use super::ClockAgreement::{Agree, Alone, Disagree, Unknown};
 use super::*;
 
 /// Wall and monotonic clock.
@@ -18,10 +18,10 @@ impl Clock for FakeClock {
     }
 }
 
-struct FakePeerClocks(Mutex<PeerVerdict>);
+struct FakePeerClocks(Mutex<ClockAgreement>);
 
 impl PeerClocks for FakePeerClocks {
-    fn compare(&self, _: Timestamp) -> PeerVerdict {
+    fn compare(&self, _: Timestamp) -> ClockAgreement {
         *self.0.lock()
     }
 }
@@ -47,7 +47,7 @@ struct ClockFixture {
 impl ClockFixture {
     /// Starts a process at `T` on a machine that has been up for `up` milliseconds. `kept` is the reference time saved
     /// by an earlier process, in milliseconds relative to `T`.
-    fn start(verdict: PeerVerdict, up: u64, kept: Option<i64>) -> Self {
+    fn start(verdict: ClockAgreement, up: u64, kept: Option<i64>) -> Self {
         let hands = Arc::new(FakeClock(Mutex::new((T, up))));
         let says = Arc::new(FakePeerClocks(Mutex::new(verdict)));
         let kept = kept.map(|ms| at(ms).minus(Millis(up)));
@@ -62,7 +62,7 @@ impl ClockFixture {
     }
 
     /// A node that became leader at `T` with a correct wall clock.
-    fn leading(verdict: PeerVerdict) -> Self {
+    fn leading(verdict: ClockAgreement) -> Self {
         let mut bench = Self::start(Agree, 5_000, None);
         // Skip the initial wait for the other nodes' clocks.
         bench.clock.begun = Millis(0);
@@ -72,7 +72,7 @@ impl ClockFixture {
         bench
     }
 
-    fn peer_verdict(&self, verdict: PeerVerdict) {
+    fn peer_verdict(&self, verdict: ClockAgreement) {
         *self.peer_verdict.0.lock() = verdict;
     }
 
@@ -192,7 +192,7 @@ fn time_ignores_a_jump_until_it_is_confirmed() {
 }
 
 #[test]
-fn an_operator_vouches_for_the_clock_as_it_is_and_for_no_later_leap() {
+fn accepting_the_clock_does_not_accept_a_later_jump() {
     for verdict in [Alone, Unknown, Disagree] {
         let mut bench = ClockFixture::leading(Alone);
         bench.pass(10, HOUR);

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use crate::admission::Admission;
 use crate::claims::{Claims, NewClaim, PendingClaim};
 use crate::inbox::LeaseIdentity;
-use crate::leadership::claim_server::parked_jobs::FreeSlots;
+use crate::leadership::claim_server::parked_jobs::KeysToUnpark;
 use crate::leadership::leases;
-use crate::leadership::term::{GroupReply, TermContext};
+use crate::leadership::term::{CommandGroupReply, TermContext};
 use crate::workers::WorkerKey;
 use crate::{Claim, ClaimOutcome, Unavailable};
 use punctual_base::ids::{QueueNo, WorkerId};
@@ -46,7 +46,7 @@ enum GrantAttempt {
 
 pub(super) struct ClaimServer {
     admission: Admission,
-    free_slots: FreeSlots,
+    free_slots: KeysToUnpark,
     claims: Claims,
     /// Retried claims that wait because the original claim, with the same request id, is still being granted its
     /// leases. Keyed by the original's id.
@@ -68,7 +68,7 @@ impl ClaimServer {
     pub(super) fn new(memory: &MemoryState) -> Self {
         Self {
             admission: Admission::rebuild(memory),
-            free_slots: FreeSlots::rebuild(memory),
+            free_slots: KeysToUnpark::rebuild(memory),
             claims: Claims::default(),
             deferred: BTreeMap::new(),
             granting: BTreeMap::new(),
@@ -103,7 +103,7 @@ impl ClaimServer {
         }
         let reporting = !reports.is_empty();
         if reporting {
-            let group = term.new_group(reports.len(), GroupReply::Claim(id));
+            let group = term.new_group(reports.len(), CommandGroupReply::Claim(id));
             term.push_parts(group, reports);
             self.note_endings(term, id);
         }

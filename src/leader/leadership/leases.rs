@@ -9,7 +9,7 @@ use crate::command_queues::QueuedCommand;
 use crate::inbox::{LeaseIdentity, Reply};
 use crate::leadership::StepDownReason;
 use crate::leadership::start::leadership_command;
-use crate::leadership::term::{CommandOrigin, GroupReply, TermContext};
+use crate::leadership::term::{CommandGroupReply, CommandOrigin, TermContext};
 use crate::lease_timers::LeaseTimers;
 use crate::metrics::LeaderMetric;
 use crate::timing_wheel::tick_for;
@@ -216,7 +216,7 @@ pub(super) fn sign_off(
         let _gone = reply.send(Ok(0));
         return;
     }
-    let group = term.new_group(commands.len(), GroupReply::Count(reply));
+    let group = term.new_group(commands.len(), CommandGroupReply::Count(reply));
     for (position, command) in commands.into_iter().enumerate() {
         term.push_urgent(command, CommandOrigin::Part { group, position });
     }

@@ -1,7 +1,7 @@
 //! Routes the outcome of each command to the request or the part of the leader that proposed it.
 
 use crate::command_queues::QueuedCommand;
-use crate::leadership::term::{CommandGroup, CommandOrigin, GroupReply};
+use crate::leadership::term::{CommandGroup, CommandGroupReply, CommandOrigin};
 use crate::leadership::{Leadership, StepDownReason, outcomes_of};
 use crate::metrics::LeaderMetric;
 use crate::outcome_metrics::CountedOutcome;
@@ -115,11 +115,11 @@ impl Leadership {
     fn respond_to_group(&mut self, group: CommandGroup) {
         let outcomes = group.outcomes.into_iter().flatten();
         match group.reply {
-            GroupReply::Submit(reply) => {
+            CommandGroupReply::Submit(reply) => {
                 let answers = outcomes.map(|(index, outcome)| CommittedOutcome { index, outcome });
                 let _gone = reply.send(Ok(answers.collect()));
             }
-            GroupReply::Report(reply) => {
+            CommandGroupReply::Report(reply) => {
                 let (index, results) = self.results_of(outcomes);
                 let reported = WorkerReportOutcome {
                     results,
@@ -128,14 +128,14 @@ impl Leadership {
                 };
                 let _gone = reply.send(Ok(reported));
             }
-            GroupReply::Count(reply) => {
+            CommandGroupReply::Count(reply) => {
                 let done = outcomes.map(|(_, outcome)| match outcome {
                     Outcome::Processed { done } => done,
                     _ => 0,
                 });
                 let _gone = reply.send(Ok(done.fold(0, u32::saturating_add)));
             }
-            GroupReply::Claim(id) => {
+            CommandGroupReply::Claim(id) => {
                 let (_, results) = self.results_of(outcomes);
                 self.claims.on_report_results(&mut self.term, id, results);
             }

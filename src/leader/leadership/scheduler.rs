@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::Unavailable;
 use crate::command_queues::QueuedCommand;
 use crate::due_index::{DueIndex, DuePage, DueScan};
-use crate::firing::{self, FiringQueue, PlanTask, PlannedFiring};
+use crate::firing::{self, FiringCheck, FiringQueue, PlannedFiring};
 use crate::inbox::{Message, Reply};
 use crate::leadership::burst_prefetch::BurstPrefetcher;
 use crate::leadership::term::{CommandOrigin, TermContext};
@@ -128,7 +128,7 @@ impl Scheduler {
     pub(super) fn on_fire_outcome(
         &mut self,
         term: &TermContext,
-        task: PlanTask,
+        task: FiringCheck,
         outcome: &Outcome,
     ) {
         if let Outcome::Fired { created, .. } = outcome {

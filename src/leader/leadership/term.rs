@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::cleanup::RemovedCounts;
 use crate::clock::has_begun;
 use crate::command_queues::{CommandQueues, EncodedCommand, QueuedCommand};
-use crate::firing::PlanTask;
+use crate::firing::FiringCheck;
 use crate::handle::SharedLeaderState;
 use crate::inbox::{Message, Reply};
 use crate::leadership::StepDownReason;
@@ -40,7 +40,7 @@ pub(super) enum CommandOrigin {
     /// Executions that became due.
     Due(Vec<Arc<DueEntry>>),
     /// The firing of a schedule.
-    Fire(PlanTask),
+    Fire(FiringCheck),
     /// A replanning step, with its number of schedules.
     Replan(usize),
     /// The expiry of these leases.
@@ -61,7 +61,7 @@ pub(super) enum CommandOrigin {
 
 /// Where to send a request's response once all its commands have outcomes.
 #[derive(Debug)]
-pub(super) enum GroupReply {
+pub(super) enum CommandGroupReply {
     Submit(Reply<Vec<CommittedOutcome>>),
     Report(Reply<WorkerReportOutcome>),
     Count(Reply<u32>),
@@ -73,7 +73,7 @@ pub(super) enum GroupReply {
 pub(super) struct CommandGroup {
     pub(super) outcomes: Vec<Option<(u64, Outcome)>>,
     left: usize,
-    pub(super) reply: GroupReply,
+    pub(super) reply: CommandGroupReply,
 }
 
 pub(super) struct TermContext {
@@ -143,7 +143,7 @@ impl TermContext {
         encoded_commands: Vec<EncodedCommand>,
         reply: Reply<Vec<CommittedOutcome>>,
     ) {
-        let group = self.new_group(encoded_commands.len(), GroupReply::Submit(reply));
+        let group = self.new_group(encoded_commands.len(), CommandGroupReply::Submit(reply));
         for (position, encoded) in encoded_commands.into_iter().enumerate() {
             self.commands.push_api(QueuedCommand {
                 command: encoded,
@@ -158,11 +158,11 @@ impl TermContext {
         encoded_commands: Vec<EncodedCommand>,
         reply: Reply<WorkerReportOutcome>,
     ) {
-        let group = self.new_group(encoded_commands.len(), GroupReply::Report(reply));
+        let group = self.new_group(encoded_commands.len(), CommandGroupReply::Report(reply));
         self.push_parts(group, encoded_commands);
     }
 
-    pub(super) fn new_group(&mut self, parts: usize, reply: GroupReply) -> u64 {
+    pub(super) fn new_group(&mut self, parts: usize, reply: CommandGroupReply) -> u64 {
         let number = self.next_group;
         self.next_group += 1;
         let group = CommandGroup {
@@ -219,10 +219,10 @@ impl TermContext {
             why.clone()
         };
         match group.reply {
-            GroupReply::Submit(reply) => drop(reply.send(Err(why))),
-            GroupReply::Report(reply) => drop(reply.send(Err(why))),
-            GroupReply::Count(reply) => drop(reply.send(Err(why))),
-            GroupReply::Claim(id) => return Some((id, why)),
+            CommandGroupReply::Submit(reply) => drop(reply.send(Err(why))),
+            CommandGroupReply::Report(reply) => drop(reply.send(Err(why))),
+            CommandGroupReply::Count(reply) => drop(reply.send(Err(why))),
+            CommandGroupReply::Claim(id) => return Some((id, why)),
         }
         None
     }

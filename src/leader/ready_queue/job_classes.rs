@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::ready_queue::order::aged;
 use crate::ready_queue::{
-    CACHE_CAPACITY, CLASS_CAPACITY_MIN, ClassBlocker, ClassCache, JobClass, ReadBoundary,
+    CACHE_CAPACITY, CLASS_CAPACITY_MIN, JobClass, JobClassBlocker, JobClassCache, ReadBoundary,
     ReadyQueue,
 };
 use punctual_model::command::outcome::LineValue;
@@ -47,9 +47,9 @@ impl ReadyQueue {
     /// Starts caching a group of similar jobs. It must have no concurrency key, and must not be in memory yet.
     pub(super) fn insert_class(&mut self, class: JobClass) -> Arc<JobClass> {
         let class = Arc::new(class);
-        let window = ClassCache {
+        let window = JobClassCache {
             boundary: self.uncached_boundary(&class).clone(),
-            ..ClassCache::default()
+            ..JobClassCache::default()
         };
         self.classes.insert(Arc::clone(&class), window);
         class
@@ -63,9 +63,9 @@ impl ReadyQueue {
             ..class.clone()
         };
         let class = Arc::new(class);
-        let mut window = ClassCache {
+        let mut window = JobClassCache {
             boundary: self.uncached_boundary(&from).clone(),
-            ..ClassCache::default()
+            ..JobClassCache::default()
         };
         if let Some((from, _)) = self.classes.get_key_value(&from) {
             let from = Arc::clone(from);
@@ -87,7 +87,7 @@ impl ReadyQueue {
     pub(super) fn change<T>(
         &mut self,
         class: &Arc<JobClass>,
-        change: impl FnOnce(&mut ClassCache) -> T,
+        change: impl FnOnce(&mut JobClassCache) -> T,
     ) -> Option<T> {
         let window = self.classes.get_mut(class)?;
         let answer = change(window);
@@ -130,7 +130,7 @@ impl ReadyQueue {
     }
 
     /// Removes a class from the set of classes that `by` blocks.
-    pub(super) fn unlist(&mut self, by: &ClassBlocker, class: &Arc<JobClass>) {
+    pub(super) fn unlist(&mut self, by: &JobClassBlocker, class: &Arc<JobClass>) {
         if let Some(classes) = self.held.get_mut(by) {
             classes.remove(class);
             if classes.is_empty() {
@@ -153,7 +153,7 @@ impl ReadyQueue {
     /// Evicts the last cached jobs of `class` if it uses more than twice its share of the cache.
     pub(super) fn trim(&mut self, class: &Arc<JobClass>) {
         let share = self.share();
-        let is_large = |w: &ClassCache| w.items.len() > 2 * share;
+        let is_large = |w: &JobClassCache| w.items.len() > 2 * share;
         if !self.classes.get(class).is_some_and(is_large) {
             return;
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::ready_queue::{
-    ClaimFilter, ClassBlocker, ClassCache, JobClass, QueuePosition, ReadBoundary, ReadyJob,
+    ClaimFilter, JobClass, JobClassBlocker, JobClassCache, QueuePosition, ReadBoundary, ReadyJob,
     ReadyQueue,
 };
 use punctual_base::ids::Kind;
@@ -20,7 +20,7 @@ const SEARCHES_OF_PAGE: usize = 64;
 
 /// Limits on the number of job classes (groups of similar jobs) that a ready queue keeps in memory.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ClassLimits {
+pub(super) struct JobClassLimits {
     /// Maximum number of job groups loaded in queue order. Searches for a worker's filter may add as many again. This
     /// also limits how many searches are remembered: if workers wait with more distinct filters, the queue is scanned
     /// repeatedly, one page at a time.
@@ -29,7 +29,7 @@ pub(super) struct ClassLimits {
     pub(super) found: usize,
 }
 
-impl Default for ClassLimits {
+impl Default for JobClassLimits {
     fn default() -> Self {
         Self {
             classes: punctual_base::limits::READY_CLASSES.longest(),
@@ -41,7 +41,7 @@ impl Default for ClassLimits {
 /// The criteria of a search for jobs that are not in memory. They never change, so the search's saved position stays
 /// valid. A different set of blocked kinds makes a different search.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ClassSearch {
+pub(super) struct JobClassSearch {
     /// The worker's filter. `None` matches jobs for any worker.
     filter: Option<ClaimFilter>,
     held: BTreeSet<Kind>,
@@ -49,7 +49,7 @@ pub(super) struct ClassSearch {
     is_kept_waiting: bool,
 }
 
-impl ClassSearch {
+impl JobClassSearch {
     fn admits(&self, class: &JobClass) -> bool {
         let takes = |filter: &ClaimFilter| {
             let mut kept = class.prefers.iter().filter(|_| self.is_kept_waiting);
@@ -62,7 +62,7 @@ impl ClassSearch {
 
 /// The progress of one search within a page.
 pub(super) struct SearchProgress {
-    search: ClassSearch,
+    search: JobClassSearch,
     from: ReadBoundary,
     may_find: usize,
     /// Position of the first matching job that the search skipped because it had reached its limit.
@@ -102,10 +102,10 @@ impl ReadyQueue {
             return self.want(Some(self.boundary.clone()));
         }
         let kinds = self.held.keys().map_while(|by| match by {
-            ClassBlocker::Kind(kind) => Some(kind.clone()),
-            ClassBlocker::Key(_) => None,
+            JobClassBlocker::Kind(kind) => Some(kind.clone()),
+            JobClassBlocker::Key(_) => None,
         });
-        let search = ClassSearch {
+        let search = JobClassSearch {
             filter: filter.cloned(),
             held: kinds.collect(),
             is_kept_waiting: before.is_none() && filter.is_some_and(|f| self.opens_at(f).is_some()),
@@ -117,7 +117,7 @@ impl ReadyQueue {
         }
     }
 
-    fn boundary_of(&self, search: &ClassSearch) -> ReadBoundary {
+    fn boundary_of(&self, search: &JobClassSearch) -> ReadBoundary {
         let own = self.searched.get(search).unwrap_or(&self.boundary);
         own.max(&self.boundary).clone()
     }
@@ -187,7 +187,7 @@ impl ReadyQueue {
         // Keep one job group for each blocked kind or key. Otherwise the block would be forgotten, and searches would
         // load the blocked groups again.
         let telling: BTreeSet<_> = self.held.values().filter_map(BTreeSet::first).collect();
-        let first_place = |w: &ClassCache| {
+        let first_place = |w: &JobClassCache| {
             let first = w.items.keys().next();
             first.map_or_else(
                 || w.boundary.clone(),

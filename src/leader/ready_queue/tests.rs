@@ -231,7 +231,7 @@ fn a_blocked_backlog_hides_no_job_and_uses_little_memory() {
             line.offer(offer(order(n), blocked.clone()));
         }
         if blocked.concurrency_key.is_some() {
-            line.hold(ClassBlocker::Key("full".into()), 4, &blocked);
+            line.hold(JobClassBlocker::Key("full".into()), 4, &blocked);
         }
         assert!(line.len() <= 2 * CACHE_CAPACITY, "{} in memory", line.len());
         for n in 100_000..100_010 {
@@ -283,7 +283,7 @@ fn blocked_jobs_at_the_head_of_an_unread_queue_are_skipped() {
     read_all(&mut line, &stored);
     assert_eq!(head(&line), Some(0));
     line.hold(
-        ClassBlocker::Kind(value("paused").kind),
+        JobClassBlocker::Kind(value("paused").kind),
         4,
         &value("paused"),
     );
@@ -325,7 +325,7 @@ fn held_classes_step_aside_and_come_back_in_their_place() {
     for n in 1..4 {
         line.offer(offer(order(n), keyed("a", if n < 3 { "k" } else { "l" })));
     }
-    let by = ClassBlocker::Key("k".into());
+    let by = JobClassBlocker::Key("k".into());
     line.hold(by.clone(), 4, &keyed("a", "k"));
     assert_eq!(head(&line), Some(3));
     line.release(&by);
@@ -348,12 +348,12 @@ fn a_key_gets_its_own_class_once_it_blocks_a_job() {
         stored.0.insert(order(n), one.value.clone());
         line.offer(one);
     }
-    line.hold(ClassBlocker::Key("slow".into()), 4, &keyed("a", "slow"));
+    line.hold(JobClassBlocker::Key("slow".into()), 4, &keyed("a", "slow"));
     assert_eq!(
         find_with_reads(&mut line, &stored, &ClaimFilter::default()).0,
         Some(40_000)
     );
-    line.release(&ClassBlocker::Key("slow".into()));
+    line.release(&JobClassBlocker::Key("slow".into()));
     assert_eq!(head(&line), Some(0));
 }
 
@@ -376,7 +376,7 @@ fn a_key_that_gets_its_limit_between_two_pages_loses_no_other_work() {
     line.end_page(page);
     line.look_deeper(&takes("b"));
     read_all(&mut line, &stored);
-    line.hold(ClassBlocker::Key("k".into()), 4, &keyed("a", "k"));
+    line.hold(JobClassBlocker::Key("k".into()), 4, &keyed("a", "k"));
     assert_eq!(
         find_with_reads(&mut line, &stored, &takes("a")).0,
         Some(full)
@@ -445,7 +445,7 @@ proptest! {
                     while let Some((place, value)) = line.find(&filter, Timestamp::EPOCH) {
                         let (place, value) = (place.clone(), value.clone());
                         if let Some(key) = value.concurrency_key.clone().filter(|k| held.contains(k)) {
-                            line.hold(ClassBlocker::Key(key), 4, &value);
+                            line.hold(JobClassBlocker::Key(key), 4, &value);
                             continue;
                         }
                         let first = stored.0.iter().find(|(_, v)| **v == value);
@@ -458,7 +458,7 @@ proptest! {
                 QueueAction::Hold(key) => drop(held.insert(key.to_string())),
                 QueueAction::Release(key) => {
                     held.remove(&key.to_string());
-                    line.release(&ClassBlocker::Key(key.to_string()));
+                    line.release(&JobClassBlocker::Key(key.to_string()));
                 }
                 QueueAction::Begin if reading.is_none() => {
                     line.look_deeper(&ClaimFilter::default());

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::START;
-use crate::clock::{PeerClocks, PeerVerdict};
+use crate::clock::{ClockAgreement, PeerClocks};
 use punctual_base::time::{Clock, Millis, Timestamp};
 
 /// A test clock that follows tokio's paused time, or that only moves on request. Tests can also make its wall clock
@@ -105,22 +105,22 @@ impl Clock for NodeClock {
 }
 
 /// A [`PeerClocks`] that returns the verdict set by the test.
-pub(super) struct FixedPeerVerdict(Mutex<PeerVerdict>);
+pub(super) struct FixedClockAgreement(Mutex<ClockAgreement>);
 
-impl Default for FixedPeerVerdict {
+impl Default for FixedClockAgreement {
     fn default() -> Self {
-        Self(Mutex::new(PeerVerdict::Alone))
+        Self(Mutex::new(ClockAgreement::Alone))
     }
 }
 
-impl FixedPeerVerdict {
-    pub(super) fn set(&self, verdict: PeerVerdict) {
+impl FixedClockAgreement {
+    pub(super) fn set(&self, verdict: ClockAgreement) {
         *self.0.lock() = verdict;
     }
 }
 
-impl PeerClocks for FixedPeerVerdict {
-    fn compare(&self, _: Timestamp) -> PeerVerdict {
+impl PeerClocks for FixedClockAgreement {
+    fn compare(&self, _: Timestamp) -> ClockAgreement {
         *self.0.lock()
     }
 }

@@ -1,7 +1,7 @@
 //! Tests a node that becomes leader with a wrong wall clock.
 
 use super::*;
-use crate::clock::PeerVerdict;
+use crate::clock::ClockAgreement;
 use crate::testing::START;
 use punctual_base::rule::When;
 use punctual_state::reader::StoredExecution;
@@ -45,7 +45,7 @@ async fn a_new_cluster_whose_clock_is_set_before_it_is_used_has_the_right_time()
 #[tokio::test(start_paused = true)]
 async fn with_one_node_down_a_wrong_clock_neither_fires_the_future_nor_erases_history() {
     let cluster = FakeCluster::new(50, 3);
-    cluster.set_peer_verdict(PeerVerdict::Agree);
+    cluster.set_peer_verdict(ClockAgreement::Agree);
     cluster.elect(0);
     let leader = cluster.leader().await;
     let rule = RuleSpec::new(When::Every {
@@ -62,7 +62,7 @@ async fn with_one_node_down_a_wrong_clock_neither_fires_the_future_nor_erases_hi
     work.wait = Millis::ZERO;
     leader.claim(work.clone()).await.expect("an answer");
     cluster.jump(1, 100 * DAY);
-    cluster.set_peer_verdict(PeerVerdict::Unknown);
+    cluster.set_peer_verdict(ClockAgreement::Unknown);
     cluster.depose();
     cluster.pass(12_000).await;
     cluster.elect(1);

@@ -78,6 +78,7 @@ pub enum ScanEnd {
     Failed(String),
 }
 
+/// Applies an operator's action, such as a repair or a pause, to one managed resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SteerResource {
     pub resource: ResourceName,

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Daemon {
+pub(super) enum CronDaemon {
     /// Ignores a whole file if one line is bad.
     Debian,
     /// Skips only the bad line.
@@ -21,10 +21,10 @@ pub(super) fn is_plain(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_allowed)
 }
 
-impl Daemon {
+impl CronDaemon {
     /// The daemon on this host. cronie's program is `crond`, except on SUSE, where it is `cron` as on Debian.
     pub(super) fn installed() -> Self {
-        static FOUND: LazyLock<Daemon> = LazyLock::new(|| {
+        static FOUND: LazyLock<CronDaemon> = LazyLock::new(|| {
             let is_cronie = match fs::read("/usr/sbin/cron") {
                 Ok(program) => program.windows(6).any(|word| word == b"cronie"),
                 Err(_) => ["/usr/sbin/crond", "/usr/bin/crond"]
@@ -32,8 +32,8 @@ impl Daemon {
                     .any(|path| fs::metadata(path).is_ok()),
             };
             match is_cronie {
-                true => Daemon::Cronie,
-                false => Daemon::Debian,
+                true => CronDaemon::Cronie,
+                false => CronDaemon::Debian,
             }
         });
         *FOUND

@@ -22,7 +22,7 @@ const COMMAND_MAX: usize = 998;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Spec {
+pub(super) struct CronJobSpec {
     pub cron: String,
     pub user: String,
     pub command: String,
@@ -31,7 +31,7 @@ pub(super) struct Spec {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Marker {
+pub(super) struct OwnershipMarker {
     pub name: String,
     pub owner: String,
     pub version: u64,
@@ -41,9 +41,9 @@ pub(super) struct Marker {
 
 pub(super) struct CronJob {
     pub name: String,
-    pub spec: Spec,
+    pub spec: CronJobSpec,
     pub enabled: bool,
-    pub marker: Option<Marker>,
+    pub marker: Option<OwnershipMarker>,
     /// The job's lines in the file, including its two marker comments.
     lines: RangeInclusive<usize>,
 }
@@ -55,7 +55,7 @@ pub(super) struct ParsedCronFile {
     pub problem: Option<String>,
 }
 
-fn spec_of(text: &str, env: &BTreeMap<String, String>) -> Option<Spec> {
+fn spec_of(text: &str, env: &BTreeMap<String, String>) -> Option<CronJobSpec> {
     let is_alias = text.starts_with('@');
     let mut rest = text;
     for _ in 0..if is_alias { 1 } else { 5 } {
@@ -64,17 +64,19 @@ fn spec_of(text: &str, env: &BTreeMap<String, String>) -> Option<Spec> {
     }
     let cron = text.strip_suffix(rest)?.trim_end().to_owned();
     let (user, command) = split_word(rest);
-    (1..=COMMAND_MAX).contains(&command.len()).then(|| Spec {
-        cron,
-        user: user.into(),
-        command: command.into(),
-        env: env.clone(),
-    })
+    (1..=COMMAND_MAX)
+        .contains(&command.len())
+        .then(|| CronJobSpec {
+            cron,
+            user: user.into(),
+            command: command.into(),
+            env: env.clone(),
+        })
 }
 
 /// Parses the comment at line `at` that marks the start of a job managed by Punctual. Also returns the range of lines
 /// up to the closing comment.
-fn block(lines: &[&str], at: usize) -> Option<(Marker, RangeInclusive<usize>)> {
+fn block(lines: &[&str], at: usize) -> Option<(OwnershipMarker, RangeInclusive<usize>)> {
     let marker = serde_json::from_str(lines.get(at)?.strip_prefix(BEGIN)?).ok()?;
     let below = lines.iter().skip(at + 1);
     let inside = below
@@ -146,7 +148,7 @@ impl ParsedCronFile {
         }
     }
 
-    fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a Spec, bool)> {
+    fn others<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a CronJobSpec, bool)> {
         self.jobs
             .iter()
             .filter(move |job| job.name != name)
@@ -172,8 +174,8 @@ impl ParsedCronFile {
     pub(super) fn edited(
         &self,
         file: &str,
-        marker: &Marker,
-        wanted: Option<(&Spec, bool)>,
+        marker: &OwnershipMarker,
+        wanted: Option<(&CronJobSpec, bool)>,
     ) -> Result<String, String> {
         let name = &marker.name;
         let old = self.jobs.iter().find(|job| job.name == *name);

@@ -21,8 +21,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::{ProviderAdapter, sent};
-use daemon::{Daemon, is_plain};
-use file_format::{CronJob, Marker, ParsedCronFile, Spec};
+use daemon::{CronDaemon, is_plain};
+use file_format::{CronJob, CronJobSpec, OwnershipMarker, ParsedCronFile};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock as _;
 use punctual_crontab::{Dialect, Flavour, Options, UserColumn};
@@ -40,7 +40,7 @@ pub(super) struct Crontab {
     directory: PathBuf,
     /// The users whose jobs may be changed. `None` allows all users.
     users: Option<Vec<String>>,
-    flavour: Daemon,
+    flavour: CronDaemon,
     /// Whether to watch the directory, and compare its jobs with their manifests as soon as a file changes.
     watch: bool,
 }
@@ -50,7 +50,7 @@ impl Default for Crontab {
         Self {
             directory: "/etc/cron.d".into(),
             users: None,
-            flavour: Daemon::installed(),
+            flavour: CronDaemon::installed(),
             watch: true,
         }
     }
@@ -76,14 +76,14 @@ fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 impl CronFile {
     /// Why the daemon ignores the whole file. `root` is the owner of the directory.
-    fn problem(&self, daemon: Daemon, root: u32) -> Option<String> {
+    fn problem(&self, daemon: CronDaemon, root: u32) -> Option<String> {
         let metadata = self.metadata.as_ref()?;
         let of_name = daemon.name_problem(&self.name);
         let why = if let Some(why) = of_name.or(daemon.mode_problem(metadata.mode())) {
             why.to_owned()
         } else if metadata.uid() != root {
             "root does not own it".into()
-        } else if daemon == Daemon::Cronie {
+        } else if daemon == CronDaemon::Cronie {
             return None;
         } else if let Some(why) = self.text.jobs.iter().find_map(user_problem) {
             why
@@ -203,7 +203,7 @@ impl Crontab {
             .iter()
             .filter(|job| job.name == call.name)
             .map(|job| &job.spec);
-        for Spec { user, .. } in old.chain(&spec) {
+        for CronJobSpec { user, .. } in old.chain(&spec) {
             if self
                 .users
                 .as_ref()
@@ -234,7 +234,7 @@ impl Crontab {
                 file.name
             ));
         }
-        let marker = Marker {
+        let marker = OwnershipMarker {
             name: call.name.clone(),
             owner: call.owner.clone(),
             version: call.version,
@@ -349,8 +349,8 @@ fn sync_as_changed(file: &File, before: &Metadata) -> io::Result<()> {
 
 /// Validates a job, because one bad line makes cron ignore the whole file. The server has already checked the ranges of
 /// the cron fields.
-fn checked(spec: &Json) -> Result<Spec, String> {
-    let spec: Spec = spec.parse().map_err(|e| format!("spec: {e}"))?;
+fn checked(spec: &Json) -> Result<CronJobSpec, String> {
+    let spec: CronJobSpec = spec.parse().map_err(|e| format!("spec: {e}"))?;
     if is_unknown(&spec.user) {
         return Err(format!(
             "this host has no user {}; create that user, or choose another one",

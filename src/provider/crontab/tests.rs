@@ -20,7 +20,7 @@ impl CronDirFixture {
         let cron = Crontab {
             directory: dir.path().into(),
             users: None,
-            flavour: Daemon::Debian,
+            flavour: CronDaemon::Debian,
             watch: false,
         };
         let host = Self {
@@ -194,7 +194,7 @@ fn cronie_reads_other_files_than_debians_cron_and_skips_only_bad_lines() {
         ("b", "oops\n", 0o644, Some(false), Some(true)),
         ("b", "@daily root x", 0o644, Some(false), Some(true)),
     ] {
-        for (flavour, runs) in [(Daemon::Debian, debian), (Daemon::Cronie, cronie)] {
+        for (flavour, runs) in [(CronDaemon::Debian, debian), (CronDaemon::Cronie, cronie)] {
             let mut host = CronDirFixture::new();
             host.cron.flavour = flavour;
             host.store(file, &format!("@daily root mine\n{tail}"), mode);
@@ -210,7 +210,7 @@ fn cronie_reads_other_files_than_debians_cron_and_skips_only_bad_lines() {
 #[test]
 fn under_cronie_a_renamed_file_is_edited_and_not_written_again() {
     let mut host = CronDirFixture::new();
-    host.cron.flavour = Daemon::Cronie;
+    host.cron.flavour = CronDaemon::Cronie;
     host.put("one", spec(), true).unwrap();
     let directory = host.cron.directory.clone();
     fs::rename(directory.join("one"), directory.join("one.cron")).unwrap();

@@ -56,7 +56,7 @@ fn read(view: &dyn View) -> Result<Row, Fault> {
 }
 
 /// A [`ReplicatedStateMachine`] whose durable index can be held back and whose apply can be made to fail.
-pub(super) struct TestMachine {
+pub(super) struct FakeStateMachine {
     store: Arc<MemStore>,
     durable_max: AtomicU64,
     fails: AtomicBool,
@@ -64,7 +64,7 @@ pub(super) struct TestMachine {
     checkpoint_barrier: Mutex<Option<Receiver<()>>>,
 }
 
-impl TestMachine {
+impl FakeStateMachine {
     pub(super) fn open(store: Arc<MemStore>) -> Arc<Self> {
         Arc::new(Self {
             store,
@@ -106,7 +106,7 @@ impl TestMachine {
     }
 }
 
-impl ReplicatedStateMachine for TestMachine {
+impl ReplicatedStateMachine for FakeStateMachine {
     fn applied(&self) -> AppliedPosition {
         read(self.store.as_ref()).unwrap_or_default().applied
     }

@@ -11,7 +11,7 @@ use openraft_rt_tokio::TokioRuntime as OnTokio;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use super::fake_state_machine::TestMachine;
+use super::fake_state_machine::FakeStateMachine;
 use crate::message::Request;
 use crate::net::{
     ListenerDependencies, LocalPeer, MembershipView, PeerRejections, PeerSecrets, TcpTransport,
@@ -27,7 +27,7 @@ use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_store::MemStore;
 use punctual_store::log::LogStore;
 use punctual_store::log::directory_ids::DirectoryIds;
-use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
+use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog};
 use punctual_store::log::peer_positions::PeerLogPositions;
 
 /// An election timeout longer than any test runs.
@@ -46,7 +46,7 @@ impl ForwardHandler for EchoForwardHandler {
 
 pub(super) struct RunningNode {
     pub(super) node: RaftNode<OnTokio>,
-    pub(super) machine: Arc<TestMachine>,
+    pub(super) machine: Arc<FakeStateMachine>,
     /// The faults passed to the node's stop hook.
     stops: Arc<Mutex<Vec<Fault>>>,
     _listener: AbortOnDrop,
@@ -71,9 +71,9 @@ pub(super) struct LoopbackCluster {
 }
 
 /// A working transport that falsely reports every node as exited.
-struct FalseExitTransport(TcpTransport);
+struct FalsePeerExitTransport(TcpTransport);
 
-impl PeerTransport for FalseExitTransport {
+impl PeerTransport for FalsePeerExitTransport {
     fn call(
         &self,
         to: u64,
@@ -164,8 +164,8 @@ impl LoopbackCluster {
             disk: MemDisk::new(),
             store: Arc::new(MemStore::new()),
         });
-        let machine = TestMachine::open(Arc::clone(&machines.store));
-        let log = MemLog::open(&machines.disk, Arc::new(InstantSync));
+        let machine = FakeStateMachine::open(Arc::clone(&machines.store));
+        let log = MemLog::open(&machines.disk, Arc::new(InstantSyncDevice));
         let (standing, founders) = (Arc::clone(&machine), self.members.keys().copied().collect());
         let presence = LocalPeer {
             tls: None,
@@ -179,7 +179,7 @@ impl LoopbackCluster {
         };
         let transport = TcpTransport::new(presence.clone(), Arc::clone(&self.rt));
         let transport: Arc<dyn PeerTransport> = match self.false_exits {
-            true => Arc::new(FalseExitTransport(transport)),
+            true => Arc::new(FalsePeerExitTransport(transport)),
             false => Arc::new(LossyTransport(transport, AtomicBool::new(true))),
         };
         let stops: Arc<Mutex<Vec<Fault>>> = Arc::default();

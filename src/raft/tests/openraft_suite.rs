@@ -7,25 +7,25 @@ use openraft::storage::RaftLogStorage;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft_rt_tokio::TokioRuntime;
 
-use super::fake_state_machine::TestMachine;
+use super::fake_state_machine::FakeStateMachine;
 use crate::log::LogAdapter;
 use crate::lost_entries::check_applied_entry;
-use crate::state_machine::MachineAdapter;
+use crate::state_machine::StateMachineAdapter;
 use crate::stop_hook::StopHandle;
 use crate::types::{TypeConfig, from_vote};
 use punctual_base::fault::Fault;
 use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_store::MemStore;
-use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
+use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog};
 use punctual_store::log::{LogBody, LogRecord, LogStore, LogVote, LogWrite, Position};
 
 type TestConfig = TypeConfig<TokioRuntime>;
 type Log = LogAdapter<TokioRuntime>;
-type TestMachineAdapter = MachineAdapter<TokioRuntime>;
+type TestMachineAdapter = StateMachineAdapter<TokioRuntime>;
 
 /// Builds one node's log and state machine adapters.
 fn adapters(log: impl LogStore) -> (Log, TestMachineAdapter) {
-    let machine = TestMachine::open(Arc::new(MemStore::new()));
+    let machine = FakeStateMachine::open(Arc::new(MemStore::new()));
     let stop = StopHandle::new(Arc::new(|fault: &Fault| panic!("{fault}")));
     let log = LogAdapter::new(
         Arc::new(log),
@@ -33,14 +33,14 @@ fn adapters(log: impl LogStore) -> (Log, TestMachineAdapter) {
         stop,
         crate::network::HeartbeatStatus::default(),
     );
-    (log, MachineAdapter::new(machine))
+    (log, StateMachineAdapter::new(machine))
 }
 
 struct MemoryStoreBuilder;
 
 impl StoreBuilder<TestConfig, Log, TestMachineAdapter, ()> for MemoryStoreBuilder {
     async fn build(&self) -> Result<((), Log, TestMachineAdapter), StorageError<TestConfig>> {
-        let log = MemLog::open(&MemDisk::new(), Arc::new(InstantSync));
+        let log = MemLog::open(&MemDisk::new(), Arc::new(InstantSyncDevice));
         let (log, machine) = adapters(log);
         Ok(((), log, machine))
     }
@@ -82,8 +82,8 @@ mod on_disk {
 #[tokio::test]
 async fn a_vote_outlasts_a_crash_and_what_is_applied_is_never_truncated() {
     let disk = MemDisk::new();
-    let machine = TestMachine::open(Arc::new(MemStore::new()));
-    let store = Arc::new(MemLog::open(&disk, Arc::new(InstantSync)));
+    let machine = FakeStateMachine::open(Arc::new(MemStore::new()));
+    let store = Arc::new(MemLog::open(&disk, Arc::new(InstantSyncDevice)));
     let stop = StopHandle::new(Arc::new(|_| {}));
     let mut log = Log::new(
         store,
@@ -116,7 +116,7 @@ async fn a_vote_outlasts_a_crash_and_what_is_applied_is_never_truncated() {
 
 #[test]
 fn replacing_an_applied_entry_is_rejected() {
-    let log = MemLog::open(&MemDisk::new(), Arc::new(InstantSync));
+    let log = MemLog::open(&MemDisk::new(), Arc::new(InstantSyncDevice));
     let [position, other] = [3, 4].map(|term| Position {
         term,
         leader: 1,

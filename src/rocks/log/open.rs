@@ -11,18 +11,18 @@ use rocksdb::{
 };
 
 use super::torn_write::TornWrite;
-use super::writer::{DiskState, EntryEnd};
+use super::writer::{DiskState, LogEntryBoundary};
 use super::{
     ENTRIES, META, PURGED, RocksLog, RocksLogState, SharedLog, TAIL_BYTES, VOTE, family, fault,
     writer,
 };
-use crate::options::{RocksMemory, size_files};
+use crate::options::{RocksResourceLimits, size_files};
 use punctual_base::fault::Fault;
 use punctual_store::log::LogStatus;
 use punctual_store::log::contents::{LogContents, RecordWithOffset};
 use punctual_store::log::high_water_mark::{LogDataLoss, LogHighWaterMark};
 use punctual_store::log::record::{
-    StoredEntry, Watermark, decode_entry, decode_vote, decode_watermark,
+    PurgeWatermark, StoredEntry, decode_entry, decode_vote, decode_watermark,
 };
 
 /// Maximum number of recent entries verified at startup. Others are verified when they are read.
@@ -55,7 +55,7 @@ fn entries_options(file_bytes: usize) -> Options {
     options.set_compression_type(DBCompressionType::Lz4);
     // Entries are written once, rarely read, and purged as whole files, so delay compaction. But files in level 0
     // cannot be purged, so a small disk must compact sooner.
-    let is_small = file_bytes < RocksMemory::FILE_BYTES;
+    let is_small = file_bytes < RocksResourceLimits::FILE_BYTES;
     options.set_level_zero_file_num_compaction_trigger(if is_small { 4 } else { 16 });
     options.set_level_zero_slowdown_writes_trigger(64);
     options.set_level_zero_stop_writes_trigger(128);
@@ -70,7 +70,7 @@ fn meta_options() -> Options {
 
 /// Opens or creates the log's database, without loading it or starting threads.
 pub(super) fn database(data_dir: &Path) -> Result<DB, Fault> {
-    sized_database(data_dir, RocksMemory::FILE_BYTES)
+    sized_database(data_dir, RocksResourceLimits::FILE_BYTES)
 }
 
 fn sized_database(data_dir: &Path, file_bytes: usize) -> Result<DB, Fault> {
@@ -138,12 +138,17 @@ pub(super) fn read_status(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
     if !path.is_dir() {
         return Ok(None);
     }
-    let mut options = database_options(RocksMemory::FILE_BYTES);
+    let mut options = database_options(RocksResourceLimits::FILE_BYTES);
     options.create_if_missing(false);
     options.create_missing_column_families(false);
     let open = |options: &Options| {
-        DB::open_cf_descriptors_read_only(options, &path, families(RocksMemory::FILE_BYTES), false)
-            .map_err(|e| fault("open for reading", e))
+        DB::open_cf_descriptors_read_only(
+            options,
+            &path,
+            families(RocksResourceLimits::FILE_BYTES),
+            false,
+        )
+        .map_err(|e| fault("open for reading", e))
     };
     let mut opened = open(&options);
     if torn_tail(&path, &opened)?.is_some() {
@@ -198,7 +203,7 @@ fn first_on_disk(db: &DB) -> Result<Option<StoredEntry>, Fault> {
 }
 
 /// Checks that the first entry directly follows the last purged one, or is entry 0 if nothing was purged.
-fn check_start(first: &StoredEntry, purged: Option<&Watermark>) -> Result<(), Fault> {
+fn check_start(first: &StoredEntry, purged: Option<&PurgeWatermark>) -> Result<(), Fault> {
     let index = first.record.position.index;
     let (due, is_chained) = match purged {
         Some(mark) => (
@@ -273,16 +278,16 @@ pub(super) fn load(db: &DB) -> Result<(RocksLogState, DiskState), Fault> {
     Ok((state, disk))
 }
 
-fn end_of(last: Option<&StoredEntry>, purged: Option<&Watermark>) -> EntryEnd {
+fn end_of(last: Option<&StoredEntry>, purged: Option<&PurgeWatermark>) -> LogEntryBoundary {
     match (last, purged) {
-        (Some(last), _) => EntryEnd {
+        (Some(last), _) => LogEntryBoundary {
             chain: last.chain,
             offset: last.offset.saturating_add(last.record.weight()),
         },
-        (None, Some(mark)) => EntryEnd {
+        (None, Some(mark)) => LogEntryBoundary {
             chain: mark.chain,
             offset: mark.offset,
         },
-        (None, None) => EntryEnd::default(),
+        (None, None) => LogEntryBoundary::default(),
     }
 }

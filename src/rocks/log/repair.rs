@@ -12,12 +12,12 @@ use std::path::Path;
 use bytes::Bytes;
 use rocksdb::{DB, Direction, IteratorMode, WriteBatch, WriteOptions};
 
-use super::writer::EntryEnd;
+use super::writer::LogEntryBoundary;
 use super::{ENTRIES, META, PURGED, VOTE, family, fault, key, open};
 use punctual_base::fault::Fault;
 use punctual_store::log::high_water_mark::LogHighWaterMark;
 use punctual_store::log::record::{
-    StoredEntry, Watermark, decode_entry, decode_vote, encode_vote, encode_watermark,
+    PurgeWatermark, StoredEntry, decode_entry, decode_vote, encode_vote, encode_watermark,
 };
 use punctual_store::log::{LogVote, Position};
 
@@ -65,13 +65,13 @@ fn set_aside(data_dir: &Path, why: &str) -> Result<(), Fault> {
 #[derive(Debug, Default)]
 struct UsableEntries {
     /// Checksum and end offset of the state's last entry, or `None` if the log does not have them.
-    start: Option<EntryEnd>,
+    start: Option<LogEntryBoundary>,
     /// The last entry that follows without a gap.
     last: Option<u64>,
 }
 
-fn end_of(stored: &StoredEntry) -> EntryEnd {
-    EntryEnd {
+fn end_of(stored: &StoredEntry) -> LogEntryBoundary {
+    LogEntryBoundary {
         chain: stored.chain,
         offset: stored.offset.saturating_add(stored.record.weight()),
     }
@@ -109,7 +109,7 @@ fn following(db: &DB, applied: Option<Position>) -> Result<UsableEntries, Fault>
         if stored.record.position.index != due || !follows {
             break;
         }
-        rest.start.get_or_insert(EntryEnd {
+        rest.start.get_or_insert(LogEntryBoundary {
             chain: stored.before,
             offset: stored.offset,
         });
@@ -151,11 +151,11 @@ fn restart(
     match applied {
         Some(position) => {
             // If the log lacks the entry's checksum, start a new checksum chain.
-            let end = rest.start.unwrap_or(EntryEnd {
+            let end = rest.start.unwrap_or(LogEntryBoundary {
                 chain: position.index,
                 offset: 0,
             });
-            let mark = Watermark {
+            let mark = PurgeWatermark {
                 position,
                 chain: end.chain,
                 offset: end.offset,

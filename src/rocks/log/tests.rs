@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use super::*;
-use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
+use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog};
 use punctual_store::log::{LogBody, LogVote, Position};
 
 fn io(error: std::io::Error) -> Fault {
@@ -99,7 +99,7 @@ fn disk_and_memory_agree_on_random_histories() -> Result<(), Fault> {
     use rand::{RngExt, SeedableRng};
     let mut rng = rand::rngs::SmallRng::seed_from_u64(11);
     let dir = tempfile::tempdir().map_err(io)?;
-    let mem = MemLog::open(&MemDisk::new(), Arc::new(InstantSync));
+    let mem = MemLog::open(&MemDisk::new(), Arc::new(InstantSyncDevice));
     let mut log = RocksLog::open(dir.path())?;
     let mut term = 1;
     for step in 0..400u64 {

@@ -10,7 +10,7 @@ use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{ENTRIES, META, PURGED, SharedLog, VOTE, family, fault, key};
 use punctual_base::fault::Fault;
-use punctual_store::log::record::{Watermark, encode_entry, encode_vote, encode_watermark};
+use punctual_store::log::record::{PurgeWatermark, encode_entry, encode_vote, encode_watermark};
 use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, SyncCallback};
 
 /// Limit on the bytes of entries that are written and synced together.
@@ -22,7 +22,7 @@ const POINT_DELETES_MAX: u64 = 1_024;
 
 /// The chained checksum and byte offset at the end of a log entry.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct EntryEnd {
+pub(super) struct LogEntryBoundary {
     pub(super) chain: u64,
     pub(super) offset: u64,
 }
@@ -32,11 +32,11 @@ pub(super) struct EntryEnd {
 pub(super) struct DiskState {
     pub(super) vote: Option<LogVote>,
     /// The position, checksum and offset of the last purged entry.
-    pub(super) mark: Option<Watermark>,
+    pub(super) mark: Option<PurgeWatermark>,
     /// Index of the last entry or, if the log is empty, of the last purged entry.
     pub(super) last: Option<u64>,
     /// The checksum and offset from which the next entry continues.
-    pub(super) end: EntryEnd,
+    pub(super) end: LogEntryBoundary,
 }
 
 type QueuedWrite = (LogWrite, SyncCallback);
@@ -166,7 +166,7 @@ struct WriteGroup<'a> {
     /// The state of the log on disk once `batch` is written.
     disk: DiskState,
     /// The index, checksum and end offset of each entry in `batch`. These entries are not in the database yet.
-    written: Vec<(u64, EntryEnd)>,
+    written: Vec<(u64, LogEntryBoundary)>,
 }
 
 impl WriteGroup<'_> {
@@ -187,11 +187,11 @@ impl WriteGroup<'_> {
     fn append(&mut self, records: &[LogRecord]) -> Result<(), Fault> {
         let entries = family(&self.shared.db, ENTRIES)?;
         for record in records {
-            let EntryEnd { chain, offset } = self.disk.end;
+            let LogEntryBoundary { chain, offset } = self.disk.end;
             let (bytes, chain) = encode_entry(record, offset, chain);
             let index = record.position.index;
             self.batch.put_cf(&entries, key(index), bytes);
-            self.disk.end = EntryEnd {
+            self.disk.end = LogEntryBoundary {
                 chain,
                 offset: offset.saturating_add(record.weight()),
             };
@@ -202,12 +202,12 @@ impl WriteGroup<'_> {
     }
 
     /// Returns the checksum and end offset of entry `index`, from this batch or the database.
-    fn end_of(&self, index: u64) -> Result<Option<EntryEnd>, Fault> {
+    fn end_of(&self, index: u64) -> Result<Option<LogEntryBoundary>, Fault> {
         if let Some((_, end)) = self.written.iter().rev().find(|(at, _)| *at == index) {
             return Ok(Some(*end));
         }
         let stored = self.shared.stored(index)?;
-        Ok(stored.map(|stored| EntryEnd {
+        Ok(stored.map(|stored| LogEntryBoundary {
             chain: stored.chain,
             offset: stored.offset.saturating_add(stored.record.weight()),
         }))
@@ -229,12 +229,12 @@ impl WriteGroup<'_> {
             let end = key(last.saturating_add(1));
             self.batch.delete_range_cf(&entries, key(from), end);
         }
-        let marked = self.disk.mark.map(|mark| EntryEnd {
+        let marked = self.disk.mark.map(|mark| LogEntryBoundary {
             chain: mark.chain,
             offset: mark.offset,
         });
         self.disk.end = match after {
-            None => EntryEnd::default(),
+            None => LogEntryBoundary::default(),
             Some(after) if Some(after) == purged => marked.unwrap_or_default(),
             Some(after) => self.end_of(after)?.ok_or_else(|| {
                 Fault::corrupt(format!("entry {after} of the Raft log is missing"))
@@ -253,11 +253,11 @@ impl WriteGroup<'_> {
         let held = self.disk.last.is_some_and(|last| last >= index);
         let end = if held { self.end_of(index)? } else { None };
         // A purge beyond the last entry (after installing a snapshot) starts a new checksum chain.
-        let end = end.unwrap_or(EntryEnd {
+        let end = end.unwrap_or(LogEntryBoundary {
             chain: index,
             offset: self.disk.end.offset,
         });
-        let mark = Watermark {
+        let mark = PurgeWatermark {
             position: *upto,
             chain: end.chain,
             offset: end.offset,

@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use super::*;
-use punctual_store::{WriteBack, WriteBatch};
+use punctual_store::{WriteBackStore, WriteBatch};
 
 /// Environment variables that give a child process its directory, and the step after which to abort.
 const PLACE: &str = "PUNCTUAL_TEST_PLACE";
@@ -58,8 +58,8 @@ fn child_writes_without_end() {
     let Some(place) = place() else { return };
     // Small memtables make RocksDB flush about every 1,500 writes. Empty memtables use 3.5 MiB, so with a much smaller
     // budget, every write during a flush would start another.
-    let store = RocksStore::open(&place, &RocksMemory::new(1 << 20, 12 << 20)).unwrap();
-    let store = WriteBack::new(Arc::new(store), 64 << 10);
+    let store = RocksStore::open(&place, &RocksResourceLimits::new(1 << 20, 12 << 20)).unwrap();
+    let store = WriteBackStore::new(Arc::new(store), 64 << 10);
     let from = number_in(&store, Family::Meta);
     println!();
     for n in from + 1.. {

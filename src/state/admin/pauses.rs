@@ -19,7 +19,7 @@ use punctual_model::throttle::Ramp;
 pub(crate) const PAUSED_KINDS_MAX: u64 = punctual_base::limits::PAUSED_KINDS_MAX.max;
 
 /// A pause scope whose tenant or queue has been looked up and exists.
-enum ResolvedScope {
+enum ResolvedPauseScope {
     Cluster,
     Tenant(TenantNo),
     Queue(QueueNo),
@@ -27,7 +27,7 @@ enum ResolvedScope {
     Key((TenantNo, String)),
 }
 
-impl ResolvedScope {
+impl ResolvedPauseScope {
     const fn owner(&self) -> TenantNo {
         match self {
             Self::Key((tenant, _)) => *tenant,
@@ -84,48 +84,49 @@ impl Apply for SetPause {
     }
 }
 
-fn find(context: &Context<'_>, scope: &PauseScope) -> Result<ResolvedScope, Refusal> {
+fn find(context: &Context<'_>, scope: &PauseScope) -> Result<ResolvedPauseScope, Refusal> {
     match scope {
-        PauseScope::Cluster => Ok(ResolvedScope::Cluster),
-        PauseScope::Tenant(id) => context.tenant(id).map(ResolvedScope::Tenant),
+        PauseScope::Cluster => Ok(ResolvedPauseScope::Cluster),
+        PauseScope::Tenant(id) => context.tenant(id).map(ResolvedPauseScope::Tenant),
         PauseScope::Queue(id) => context
             .queue(id)
-            .map(ResolvedScope::Queue)
+            .map(ResolvedPauseScope::Queue)
             .ok_or(Refusal::QueueNotFound),
-        PauseScope::Kind(_) => Ok(ResolvedScope::Kind),
-        PauseScope::Key { tenant, key } => {
-            Ok(ResolvedScope::Key((context.tenant(tenant)?, key.clone())))
-        }
+        PauseScope::Kind(_) => Ok(ResolvedPauseScope::Kind),
+        PauseScope::Key { tenant, key } => Ok(ResolvedPauseScope::Key((
+            context.tenant(tenant)?,
+            key.clone(),
+        ))),
     }
 }
 
 /// Returns the scope's current pause, and the revision of the object that stores it.
 fn current_pause(
     context: &Context<'_>,
-    found: &ResolvedScope,
+    found: &ResolvedPauseScope,
     scope: &PauseScope,
 ) -> (Option<PauseInfo>, Revision) {
     let state = &context.state;
     let cluster = &state.cluster;
     match (found, scope) {
-        (ResolvedScope::Key(name), _) => {
+        (ResolvedPauseScope::Key(name), _) => {
             let pause = state.keys.get(name).and_then(|row| row.paused.as_deref());
             (pause.cloned(), Revision::default())
         }
-        (ResolvedScope::Tenant(no), _) => state
+        (ResolvedPauseScope::Tenant(no), _) => state
             .tenants
             .get(no)
             .map(|row| (row.paused.clone(), row.revision))
             .unwrap_or_default(),
-        (ResolvedScope::Queue(no), _) => state
+        (ResolvedPauseScope::Queue(no), _) => state
             .queues
             .get(no)
             .map(|row| (row.paused.clone(), row.revision))
             .unwrap_or_default(),
-        (ResolvedScope::Kind, PauseScope::Kind(kind)) => {
+        (ResolvedPauseScope::Kind, PauseScope::Kind(kind)) => {
             (cluster.paused_kinds.get(kind).cloned(), cluster.revision)
         }
-        (ResolvedScope::Cluster | ResolvedScope::Kind, _) => {
+        (ResolvedPauseScope::Cluster | ResolvedPauseScope::Kind, _) => {
             (cluster.paused.clone(), cluster.revision)
         }
     }
@@ -151,12 +152,12 @@ pub(crate) fn owner_of(context: &Context<'_>, scope: &PauseScope) -> Result<Tena
 /// add to these, because not every kind or key is stored.
 fn check_pause_quota(
     state: &MemoryState,
-    found: &ResolvedScope,
+    found: &ResolvedPauseScope,
     scope: &PauseScope,
 ) -> Result<(), Refusal> {
     let kinds = &state.cluster.paused_kinds;
     match (found, scope) {
-        (ResolvedScope::Key((tenant, key)), _) => check_key_quota(state, *tenant, key),
+        (ResolvedPauseScope::Key((tenant, key)), _) => check_key_quota(state, *tenant, key),
         (_, PauseScope::Kind(kind)) if !kinds.contains_key(kind) => {
             within(Quota::PausedKinds, PAUSED_KINDS_MAX, kinds.len() as u64)
         }
@@ -166,28 +167,28 @@ fn check_pause_quota(
 
 fn set(
     context: &mut Context<'_>,
-    found: &ResolvedScope,
+    found: &ResolvedPauseScope,
     scope: &PauseScope,
     pause: Option<PauseInfo>,
 ) {
     let revision = context.revision();
     match (found, scope) {
-        (ResolvedScope::Key((tenant, key)), _) => {
+        (ResolvedPauseScope::Key((tenant, key)), _) => {
             context.key_mut(*tenant, key).paused = pause.map(Box::new)
         }
-        (ResolvedScope::Tenant(no), _) => {
+        (ResolvedPauseScope::Tenant(no), _) => {
             if let Some(row) = context.tenant_mut(*no) {
                 row.paused = pause;
                 row.revision = revision;
             }
         }
-        (ResolvedScope::Queue(no), _) => {
+        (ResolvedPauseScope::Queue(no), _) => {
             if let Some(row) = context.queue_mut(*no) {
                 row.paused = pause;
                 row.revision = revision;
             }
         }
-        (ResolvedScope::Kind, PauseScope::Kind(kind)) => {
+        (ResolvedPauseScope::Kind, PauseScope::Kind(kind)) => {
             let cluster = context.cluster_mut();
             match pause {
                 Some(pause) => cluster.paused_kinds.insert(kind.clone(), pause),
@@ -195,7 +196,7 @@ fn set(
             };
             cluster.revision = revision;
         }
-        (ResolvedScope::Cluster | ResolvedScope::Kind, _) => {
+        (ResolvedPauseScope::Cluster | ResolvedPauseScope::Kind, _) => {
             let cluster = context.cluster_mut();
             cluster.paused = pause;
             cluster.revision = revision;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{class, extend_chain};
 use crate::history::{first_row, kept_range, past_its_tag, watermark};
-use crate::reader::lists::{PageLimits, PageOf};
+use crate::reader::lists::{ListPage, PageLimits};
 use punctual_base::fault::Fault;
 use punctual_base::record::{self, Format};
 use punctual_model::cluster::ClusterState;
@@ -62,7 +62,7 @@ pub fn check(
     token: u64,
     position: Option<&[u8]>,
     size: PageLimits,
-) -> Option<PageOf<AuditCheckItem>> {
+) -> Option<ListPage<AuditCheckItem>> {
     let range = kept_range(cluster, class());
     let at = match position {
         Some(bytes) => record::decode(Format::Counted, bytes).ok()?,
@@ -83,7 +83,7 @@ pub fn check(
         examined: 0,
         bytes: 0,
     };
-    let mut page = PageOf::empty();
+    let mut page = ListPage::empty();
     let begun = match position {
         Some(_) => Ok(()),
         None => walk.begin(watermark(cluster, class())),
@@ -141,7 +141,7 @@ impl AuditScan<'_> {
         &mut self,
         mut range: KeyRange,
         size: PageLimits,
-        page: &mut PageOf<AuditCheckItem>,
+        page: &mut ListPage<AuditCheckItem>,
     ) -> Result<(), Fault> {
         while page.items.len() < size.items
             && self.examined < size.examined

@@ -27,7 +27,7 @@ const INTEGER_END: u64 = 1 << 53;
 
 /// Parameters of the cluster that a restore creates.
 #[derive(Clone, Debug)]
-pub struct NewCluster {
+pub struct NewClusterParams {
     /// The new cluster's random id.
     pub cluster_id: u64,
     /// Id of the new cluster's first node.
@@ -71,7 +71,7 @@ pub struct InterruptedLease {
 /// # Errors
 /// [`Fault::Invariant`] if the state has no applied entry or log indexes are exhausted. Any fault from reading the
 /// store.
-pub fn plan_restore(view: &dyn View, new: &NewCluster) -> Result<RestorePlan, Fault> {
+pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePlan, Fault> {
     let mut state = MemoryState::load(view)?;
     let Some(position) = state.applied.position else {
         return Err(Fault::invariant("nothing was ever written to this state"));

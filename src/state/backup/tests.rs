@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::archive::{ArchivePart, ArchiveReader, ArchiveWriter};
 use super::manifest::{Manifest, NAME};
-use super::restore::{NewCluster, RestorePlan, plan_restore};
+use super::restore::{NewClusterParams, RestorePlan, plan_restore};
 use crate::replica::{CommandBatchResult, Replica, log_index_of};
 use crate::state_machine::ReplicatedStateMachine;
 use crate::testkit::{
@@ -137,7 +137,7 @@ fn restored(world: &StateFixture) -> (Arc<MemStore>, RestorePlan) {
     }
     staging.seal().expect("sealed");
     store.install(staging).expect("installed");
-    let new = NewCluster {
+    let new = NewClusterParams {
         cluster_id: 99,
         node: 4,
         members: Bytes::from_static(b"members"),
@@ -255,7 +255,7 @@ fn consumers_of_the_feed_begin_anew_after_a_restore() {
 
 #[test]
 fn an_empty_state_cannot_be_restored() {
-    let new = NewCluster {
+    let new = NewClusterParams {
         cluster_id: 1,
         node: 1,
         members: Bytes::new(),

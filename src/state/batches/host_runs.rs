@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::steps::{MemberProgress, members};
+use super::steps::{MemberStepResult, members};
 use super::{cancel, closed_error, find, links_of, put_member, store};
 use crate::apply::ApplyResult;
 use crate::chains::run_lookup;
-use crate::context::{Context, CountedState};
+use crate::context::{Context, QueueCounterKind};
 use crate::executions::{self, NewExecution, replay::replay, submit::submitted};
-use crate::finishing::{self, ExecutionEnd};
+use crate::finishing::{self, FinalOutcome};
 use crate::firing::overlap;
 use crate::hosts;
 use punctual_base::fault::Fault;
@@ -50,7 +50,7 @@ pub(crate) fn begin(context: &mut Context<'_>, run: &mut Execution) -> Result<()
     run.state_since = context.now;
     run.started_at = Some(context.now);
     run.due_key = None;
-    context.count(run.queue, run.tenant, CountedState::Waiting, 1)?;
+    context.count(run.queue, run.tenant, QueueCounterKind::Waiting, 1)?;
     context.usage_mut(run.tenant).batches += 1;
     let each = run.links.as_ref().and_then(|links| links.each);
     let batch = JobBatch {
@@ -215,15 +215,15 @@ pub(super) fn withdraw(
     context: &mut Context<'_>,
     batch: &JobBatch,
     member: &Member,
-) -> Result<MemberProgress, Fault> {
+) -> Result<MemberStepResult, Fault> {
     let tenant = batch.tenant;
     let Some(id) = &member.execution else {
-        return Ok(MemberProgress::Done);
+        return Ok(MemberStepResult::Done);
     };
     let mut job = overlap::row(context, tenant, id)?;
     let has_started = job.started_at.is_some() || job.replay_of.is_some();
     if has_started || context.state.lease(tenant, id).is_some() {
-        return Ok(MemberProgress::Done);
+        return Ok(MemberStepResult::Done);
     }
     job.cancel = Some(CancelRequest {
         at: context.now,
@@ -240,7 +240,7 @@ pub(super) fn withdraw(
     let key = keys::member(tenant, &batch.id, &member.name);
     context
         .put(Family::Live, key, &not_run)
-        .map(|()| MemberProgress::Done)
+        .map(|()| MemberStepResult::Done)
 }
 
 /// Creates the execution of a pending host, if the limit on parallel hosts allows it.
@@ -248,16 +248,16 @@ pub(super) fn start(
     context: &mut Context<'_>,
     batch: &JobBatch,
     member: &Member,
-) -> Result<MemberProgress, Fault> {
+) -> Result<MemberStepResult, Fault> {
     if batch.is_full() {
-        return Ok(MemberProgress::Waits);
+        return Ok(MemberStepResult::Waits);
     }
     let run = run_of(context, batch)?;
     match executions::check_quota(context, run.tenant, Some(run.queue), None) {
         // Let a run with no active host exceed the quota by one job. Waiting runs count against the quota too, so they
         // could otherwise block each other forever.
         Err(Refusal::QuotaExceeded { .. }) if batch.counts.open == 0 => {}
-        Err(refusal) => return Ok(MemberProgress::Blocked(refusal)),
+        Err(refusal) => return Ok(MemberStepResult::Blocked(refusal)),
         Ok(()) => {}
     }
     let mut template = run.template;
@@ -294,7 +294,7 @@ pub(super) fn start(
         is_host: true,
     });
     links.parents = run.links.map(|own| own.parents).unwrap_or_default();
-    executions::insert(context, new, Some(links), None).map(|_| MemberProgress::Done)
+    executions::insert(context, new, Some(links), None).map(|_| MemberStepResult::Done)
 }
 
 /// The JSON result of a run on every host: a message and the number of hosts with each outcome.
@@ -332,10 +332,10 @@ pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), 
         missed: counts.expired,
         cancelled: counts.cancelled,
     };
-    let end = ExecutionEnd {
+    let end = FinalOutcome {
         // Text and numbers always encode.
         result: serde_json::to_vec(&summary).unwrap_or_default(),
-        ..ExecutionEnd::plain(state, reason)
+        ..FinalOutcome::plain(state, reason)
     };
     finishing::finish(context, run, end)
 }

@@ -30,7 +30,7 @@ use punctual_store::{Direction, Family, KeyRange, keys};
 const BLOCKED_RETRY_DELAY: Millis = Millis::secs(10);
 
 /// The result of processing one member in a batch task.
-pub(super) enum MemberProgress {
+pub(super) enum MemberStepResult {
     Done,
     /// Processing stops at this member until another member of the batch ends.
     Waits,
@@ -115,9 +115,9 @@ fn continue_task(
     for member in page {
         let visit = match task {
             BatchTask::Retry => retry(context, &batch, &member)?,
-            _ if member.end.is_some() => MemberProgress::Done,
+            _ if member.end.is_some() => MemberStepResult::Done,
             BatchTask::StartHosts if !batch.is_stopped() => match member.execution {
-                Some(_) => MemberProgress::Done,
+                Some(_) => MemberStepResult::Done,
                 None => host_runs::start(context, &batch, &member)?,
             },
             BatchTask::StartHosts if member.execution.is_some() => {
@@ -127,12 +127,12 @@ fn continue_task(
         };
         batch = load(context, tenant, &id)?;
         match visit {
-            MemberProgress::Done => {
+            MemberStepResult::Done => {
                 after = Some(member.name);
                 continue;
             }
-            MemberProgress::Waits => {}
-            MemberProgress::Blocked(why) => {
+            MemberStepResult::Waits => {}
+            MemberStepResult::Blocked(why) => {
                 batch.blocked = Some((why, context.now.plus(BLOCKED_RETRY_DELAY)))
             }
         }
@@ -147,14 +147,14 @@ fn cancel_member(
     context: &mut Context<'_>,
     mut batch: JobBatch,
     member: &Member,
-) -> Result<MemberProgress, Fault> {
+) -> Result<MemberStepResult, Fault> {
     let Some(id) = &member.execution else {
         let not_run = Member {
             end: Some(ExecutionState::Cancelled),
             ..member.clone()
         };
         put_member(context, &mut batch, Some(member), &not_run)?;
-        return store(context, batch).map(|()| MemberProgress::Done);
+        return store(context, batch).map(|()| MemberStepResult::Done);
     };
     let found: Option<Execution> = context.get(Family::Live, &keys::execution(batch.tenant, id))?;
     if let Some((mut execution, mode)) = found.zip(batch.cancel) {
@@ -165,7 +165,7 @@ fn cancel_member(
         });
         cancel::stop(context, execution, mode)?;
     }
-    Ok(MemberProgress::Done)
+    Ok(MemberStepResult::Done)
 }
 
 /// Returns a member's history row if a retry should replay it: it failed, or was cancelled because of an unmet
@@ -218,13 +218,13 @@ fn retry(
     context: &mut Context<'_>,
     batch: &JobBatch,
     member: &Member,
-) -> Result<MemberProgress, Fault> {
+) -> Result<MemberStepResult, Fault> {
     if let Some(original) = to_retry(context, batch, member)?
         && let Err(why @ Refusal::QuotaExceeded { .. }) = replay(context, original, false, None)?
     {
-        return Ok(MemberProgress::Blocked(why));
+        return Ok(MemberStepResult::Blocked(why));
     }
-    Ok(MemberProgress::Done)
+    Ok(MemberStepResult::Done)
 }
 
 /// Submits the follow-ups that are due, and ends the batch once all of them are submitted.

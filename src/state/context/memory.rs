@@ -246,19 +246,19 @@ impl Context<'_> {
         &mut self,
         queue: QueueNo,
         tenant: TenantNo,
-        to: CountedState,
+        to: QueueCounterKind,
         by: i64,
     ) -> Result<(), Fault> {
         adjust_count(to.field(self.counts_mut(queue, tenant)), by)?;
         let totals = self.state.queue_totals.entry(queue).or_default();
         match to {
-            CountedState::Waiting | CountedState::Ready | CountedState::Parked => {
+            QueueCounterKind::Waiting | QueueCounterKind::Ready | QueueCounterKind::Parked => {
                 adjust_count(&mut totals.pending, by)?
             }
-            CountedState::Leased => adjust_count(&mut totals.leased, by)?,
-            CountedState::BackingOff => {}
+            QueueCounterKind::Leased => adjust_count(&mut totals.leased, by)?,
+            QueueCounterKind::BackingOff => {}
         }
-        if to == CountedState::Leased {
+        if to == QueueCounterKind::Leased {
             adjust_count(&mut self.usage_mut(tenant).leased, by)?;
         }
         Ok(())
@@ -353,7 +353,7 @@ fn write_or_delete<T: StoredRow>(
 
 /// The states by which a queue counts its open executions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CountedState {
+pub enum QueueCounterKind {
     /// Not due yet.
     Waiting,
     /// In the ready queue.
@@ -364,7 +364,7 @@ pub enum CountedState {
     BackingOff,
 }
 
-impl CountedState {
+impl QueueCounterKind {
     fn field(self, counts: &mut LineCounts) -> &mut u64 {
         match self {
             Self::Waiting => &mut counts.waiting,

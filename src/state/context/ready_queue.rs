@@ -1,7 +1,7 @@
 //! Moves executions into and out of ready queues, where they wait for a worker, and parked lists, where they wait for a
 //! free slot of their concurrency key.
 
-use super::{Context, CountedState, adjust_count};
+use super::{Context, QueueCounterKind, adjust_count};
 use crate::batches::host_deadlines;
 use crate::grant_conditions::{GrantCondition, GrantSubject};
 use punctual_base::fault::Fault;
@@ -68,7 +68,12 @@ impl Context<'_> {
         let line_at = execution.line_at.unwrap_or(self.now);
         let item = ready_item(execution, line_at);
         self.insert(Family::Queues, ready_key(execution, line_at), &item.hint)?;
-        self.count(execution.queue, execution.tenant, CountedState::Ready, 1)?;
+        self.count(
+            execution.queue,
+            execution.tenant,
+            QueueCounterKind::Ready,
+            1,
+        )?;
         self.effects.push(Effect::OfferReady(Box::new(item)));
         Ok(())
     }
@@ -86,7 +91,12 @@ impl Context<'_> {
             Vec::new(),
         );
         self.key_mut(execution.tenant, &name).parked += 1;
-        self.count(execution.queue, execution.tenant, CountedState::Parked, 1)
+        self.count(
+            execution.queue,
+            execution.tenant,
+            QueueCounterKind::Parked,
+            1,
+        )
     }
 
     /// Removes a ready execution from its ready queue or its concurrency key's waiting list, and from the counts.
@@ -104,7 +114,12 @@ impl Context<'_> {
                 .unwrap_or_default();
             self.delete(Family::Queues, parked_key(execution, &name, line_at));
             adjust_count(&mut self.key_mut(execution.tenant, &name).parked, -1)?;
-            return self.count(execution.queue, execution.tenant, CountedState::Parked, -1);
+            return self.count(
+                execution.queue,
+                execution.tenant,
+                QueueCounterKind::Parked,
+                -1,
+            );
         }
         self.delete(Family::Queues, ready_key(execution, line_at));
         if !granted {
@@ -116,7 +131,12 @@ impl Context<'_> {
                 execution: execution.id.clone(),
             });
         }
-        self.count(execution.queue, execution.tenant, CountedState::Ready, -1)
+        self.count(
+            execution.queue,
+            execution.tenant,
+            QueueCounterKind::Ready,
+            -1,
+        )
     }
 
     /// Moves an unleased execution to another queue, keeping its priority and waiting time. The caller writes the row.
@@ -133,8 +153,8 @@ impl Context<'_> {
                     false => self.enqueue(execution),
                 };
             }
-            ExecutionState::BackingOff => CountedState::BackingOff,
-            _ => CountedState::Waiting,
+            ExecutionState::BackingOff => QueueCounterKind::BackingOff,
+            _ => QueueCounterKind::Waiting,
         };
         self.count(execution.queue, execution.tenant, counted, -1)?;
         execution.queue = queue;

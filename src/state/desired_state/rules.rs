@@ -24,7 +24,7 @@ const PERCENT_FROM: u64 = 10;
 const ENGINE_ERROR: &str = "engine_error";
 
 /// The policy calculations that need time zone data. Errors are messages that explain the failure.
-pub trait TimeCalculator {
+pub trait PolicyTimeCalculator {
     /// Returns the shortest time between two occurrences of a schedule, or `None` if it has fewer than two.
     fn shortest_interval(
         &mut self,
@@ -59,7 +59,7 @@ pub fn in_effect(versions: &[PolicyVersion], now: Timestamp) -> Option<&PolicyVe
 pub fn evaluate(
     state: &ControlState,
     subject: PolicyInput<'_>,
-    times: &mut dyn TimeCalculator,
+    times: &mut dyn PolicyTimeCalculator,
 ) -> Evaluation {
     evaluate_among(state, subject, &[], times)
 }
@@ -70,7 +70,7 @@ pub fn evaluate_among(
     state: &ControlState,
     subject: PolicyInput<'_>,
     recent: &[PlannedChange],
-    times: &mut dyn TimeCalculator,
+    times: &mut dyn PolicyTimeCalculator,
 ) -> Evaluation {
     let coming = state
         .policies
@@ -132,7 +132,7 @@ impl PolicyEvaluator<'_> {
         findings.truncate(limits::FINDINGS.longest());
     }
 
-    fn plan(&mut self, times: &mut dyn TimeCalculator) {
+    fn plan(&mut self, times: &mut dyn PolicyTimeCalculator) {
         let (policy, subject) = (self.policy, self.subject);
         let covered = subject
             .changes
@@ -303,7 +303,7 @@ impl PolicyEvaluator<'_> {
         is_over
     }
 
-    fn windows(&mut self, times: &mut dyn TimeCalculator) -> Result<(), String> {
+    fn windows(&mut self, times: &mut dyn PolicyTimeCalculator) -> Result<(), String> {
         let (windows, now) = (&self.policy.rules.windows, self.subject.now);
         let (mut closes, mut opens) = (None, None);
         for window in windows {
@@ -349,7 +349,7 @@ fn too_often(
     rules: &PolicyRules,
     name: &ResourceName,
     state: &DesiredState,
-    times: &mut dyn TimeCalculator,
+    times: &mut dyn PolicyTimeCalculator,
 ) -> Option<RuleViolation> {
     let min = rules
         .min_interval

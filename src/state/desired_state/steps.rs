@@ -13,9 +13,9 @@
 
 mod attempt;
 mod audit_notes;
+mod pre_send_checks;
 mod repairs;
 mod request_limits;
-mod sending;
 #[cfg(test)]
 mod tests;
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::desired_state::plan::{CurrentResources, PlanError, PlannerInput, plan};
 use crate::desired_state::plan_hash::{freeze, spec_hash};
-use crate::desired_state::rules::{PolicyInput, TimeCalculator, evaluate};
+use crate::desired_state::rules::{PolicyInput, PolicyTimeCalculator, evaluate};
 use crate::desired_state::{document, plan_status, policy_scope};
 use punctual_base::ids::Revision;
 use punctual_base::time::{Millis, Timestamp};
@@ -205,7 +205,7 @@ fn only_a_star_is_special_in_a_glob() {
 /// A test double that fails as if the time zone were missing.
 struct MissingTimeZone;
 
-impl TimeCalculator for MissingTimeZone {
+impl PolicyTimeCalculator for MissingTimeZone {
     fn shortest_interval(&mut self, _: &ResourceName, _: &str) -> Result<Option<Millis>, String> {
         Err("no zone".into())
     }

@@ -127,9 +127,9 @@ fn a_comparison_names_each_row_that_differs() {
 #[cfg(feature = "disk")]
 #[test]
 fn the_weekly_digest_finds_a_damaged_table_that_is_never_read() {
-    use punctual_rocks::{RocksMemory, RocksStore};
+    use punctual_rocks::{RocksResourceLimits, RocksStore};
     let dir = tempfile::tempdir().unwrap();
-    let open = || RocksStore::open(dir.path(), &RocksMemory::default()).unwrap();
+    let open = || RocksStore::open(dir.path(), &RocksResourceLimits::default()).unwrap();
     let row = |n: u64| {
         let noise = (0..40).flat_map(|i| xxh3_64_with_seed(&[i], n).to_be_bytes());
         (

@@ -3,8 +3,8 @@
 
 use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_deadlines;
-use crate::context::{Context, CountedState};
-use crate::finishing::{self, ExecutionEnd};
+use crate::context::{Context, QueueCounterKind};
+use crate::finishing::{self, FinalOutcome};
 use crate::memory::MemoryState;
 use crate::notifications::{alarm, delayed};
 use crate::prefetch::PrefetchKeys;
@@ -119,7 +119,7 @@ fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), F
         None => not_started(),
         // The job itself may have taken the host down, so the host counts as failed and not as missed.
         Some(_) if is_strict_host && has_time => {
-            ExecutionEnd::plain(ExecutionState::DeadLettered, FinalReason::StartTimeout)
+            FinalOutcome::plain(ExecutionState::DeadLettered, FinalReason::StartTimeout)
         }
         Some(_) if execution.host().is_some() && has_time => not_started(),
         Some(_) => out_of_time(),
@@ -127,12 +127,12 @@ fn time_out(context: &mut Context<'_>, mut execution: Execution) -> Result<(), F
     finishing::finish(context, execution, end)
 }
 
-const fn not_started() -> ExecutionEnd {
-    ExecutionEnd::plain(ExecutionState::Expired, FinalReason::StartTimeout)
+const fn not_started() -> FinalOutcome {
+    FinalOutcome::plain(ExecutionState::Expired, FinalReason::StartTimeout)
 }
 
-const fn out_of_time() -> ExecutionEnd {
-    ExecutionEnd::plain(ExecutionState::DeadLettered, FinalReason::TotalTimeout)
+const fn out_of_time() -> FinalOutcome {
+    FinalOutcome::plain(ExecutionState::DeadLettered, FinalReason::TotalTimeout)
 }
 
 /// Makes a waiting or backing-off execution ready, or ends it if its total timeout has passed.
@@ -142,8 +142,8 @@ fn make_ready(context: &mut Context<'_>, mut execution: Execution) -> Result<(),
         return finishing::finish(context, execution, out_of_time());
     }
     let counted = match execution.state {
-        ExecutionState::BackingOff => CountedState::BackingOff,
-        _ => CountedState::Waiting,
+        ExecutionState::BackingOff => QueueCounterKind::BackingOff,
+        _ => QueueCounterKind::Waiting,
     };
     context.count(execution.queue, execution.tenant, counted, -1)?;
     if let Some(key) = execution.due_key.take() {

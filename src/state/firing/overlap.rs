@@ -11,7 +11,7 @@
 use super::skips;
 use crate::batches::host_runs;
 use crate::context::Context;
-use crate::finishing::{self, ExecutionEnd};
+use crate::finishing::{self, FinalOutcome};
 use crate::{cancel, executions, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
@@ -119,7 +119,7 @@ fn displace(
 ) -> Result<(), Fault> {
     let mut execution = row(context, schedule.tenant, id)?;
     execution.cancel.get_or_insert_with(|| request(context));
-    let end = ExecutionEnd::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
+    let end = FinalOutcome::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
     let ended = finishing::move_to_history(context, execution, end)?;
     status.open.retain(|open| open != id);
     status.buffered.retain(|buffered| buffered != id);

@@ -1,6 +1,6 @@
 //! Reads job logs, and compresses and decompresses their chunks. None of this runs in the state machine.
 //!
-//! Chunks may be read from a later state than their [`LeaseLog`], because existing log bytes never change, except that
+//! Chunks may be read from a later state than their [`LeaseLogRef`], because existing log bytes never change, except that
 //! trimmed chunks become gaps.
 
 use std::ops::ControlFlow;
@@ -18,7 +18,7 @@ const TAIL_BYTES: u64 = 16 * 1024;
 
 /// Identifies the log written under one lease. Releasing a lease uses no attempt, so one attempt can have several logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaseLog {
+pub struct LeaseLogRef {
     pub tenant: TenantNo,
     pub execution: ExecutionId,
     pub attempt: u32,
@@ -70,9 +70,9 @@ pub(crate) fn decompress(chunk: &LogChunk) -> Result<Vec<u8>, Fault> {
 
 /// The logs of an execution's kept attempts and of its live lease, oldest first. Empty ones are included.
 #[must_use]
-pub fn spans(found: &StoredExecution) -> Vec<LeaseLog> {
+pub fn spans(found: &StoredExecution) -> Vec<LeaseLogRef> {
     let row = found.execution();
-    let span = |attempt, token, end, is_open| LeaseLog {
+    let span = |attempt, token, end, is_open| LeaseLogRef {
         tenant: row.tenant,
         execution: row.id.clone(),
         attempt,
@@ -81,7 +81,7 @@ pub fn spans(found: &StoredExecution) -> Vec<LeaseLog> {
         is_open,
     };
     let ended = row.attempts.iter();
-    let mut all: Vec<LeaseLog> = ended
+    let mut all: Vec<LeaseLogRef> = ended
         .map(|a| span(a.attempt, a.fencing_token, a.log_bytes, false))
         .collect();
     if let StoredExecution::Open(_, Some(lease)) = found {
@@ -97,7 +97,7 @@ pub fn spans(found: &StoredExecution) -> Vec<LeaseLog> {
 /// [`Fault::Storage`] or [`Fault::Corrupt`].
 pub fn segments(
     view: &dyn View,
-    span: &LeaseLog,
+    span: &LeaseLogRef,
     from: u64,
     max_bytes: usize,
 ) -> Result<Vec<LogSlice>, Fault> {
@@ -161,7 +161,7 @@ pub(crate) fn last_lines(
 ) -> Result<String, Fault> {
     let spans = spans(found);
     let attempt = attempt.or_else(|| spans.last().map(|span| span.attempt));
-    let is_meant = |span: &&LeaseLog| Some(span.attempt) == attempt && span.end > 0;
+    let is_meant = |span: &&LeaseLogRef| Some(span.attempt) == attempt && span.end > 0;
     let Some(span) = spans.iter().rfind(is_meant) else {
         return Ok(String::new());
     };

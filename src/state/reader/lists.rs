@@ -8,10 +8,10 @@
 
 mod audit;
 mod batches;
+mod bucket_merge;
 mod dead_letter_groups;
 mod dead_letters;
 mod labels;
-mod merge;
 mod page;
 mod prefix_scan;
 mod schedule_names;
@@ -21,13 +21,13 @@ mod succeeded_times;
 
 pub use audit::{AuditRange, IndexedAuditRecord};
 pub use dead_letters::{ExcessDeadLetters, UngroupedDeadLetters};
-pub use page::{EXAMINED_MAX, PageLimits, PageOf};
+pub use page::{EXAMINED_MAX, ListPage, PageLimits};
 pub use search::ExecutionSearch;
 pub use selector::{JobSelector, has_label};
 
 use std::sync::Arc;
 
-use self::prefix_scan::ScanFrom;
+use self::prefix_scan::ScanStart;
 use crate::history::HistoryBucket;
 use crate::memory::read;
 use crate::reader::StoredExecution;
@@ -105,11 +105,11 @@ impl ListReader {
         after: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&Schedule, &ScheduleStatus) -> bool,
-    ) -> Result<PageOf<(Schedule, ScheduleStatus)>, Fault> {
+    ) -> Result<ListPage<(Schedule, ScheduleStatus)>, Fault> {
         let range = |tag| [&named_prefix(tag, tenant), beginning.as_bytes()].concat();
         let (prefix, statuses) = (range(keys::SCHEDULE), range(keys::STATUS));
         let page = PageBuilder::new(size);
-        self.filtered(&prefix, ScanFrom::after(after), page, |rows| {
+        self.filtered(&prefix, ScanStart::after(after), page, |rows| {
             let values = self.related_rows(&statuses, rows)?;
             let mut out = Vec::with_capacity(rows.len());
             for ((_, bytes), status) in rows.iter().zip(values) {
@@ -139,7 +139,7 @@ impl ListReader {
         id: &ScheduleId,
         before: Option<&[u8]>,
         size: PageLimits,
-    ) -> Result<Option<PageOf<Schedule>>, Fault> {
+    ) -> Result<Option<ListPage<Schedule>>, Fault> {
         let convert = |bytes: &[u8]| -> Result<SizedItem<Schedule>, Fault> {
             let mut schedule: Schedule = value::decode(bytes)?;
             let weight = size.weigh(&mut schedule.spec.template.payload, bytes.len());
@@ -157,7 +157,7 @@ impl ListReader {
             page.try_push(present);
         }
         let start = Some(before.unwrap_or(&newest));
-        let page = self.filtered(&prefix, ScanFrom::before(start), page, |rows| {
+        let page = self.filtered(&prefix, ScanStart::before(start), page, |rows| {
             rows.iter()
                 .map(|(_, bytes)| convert(bytes).map(Some))
                 .collect()
@@ -175,7 +175,7 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         keep: impl FnMut(&StoredExecution) -> bool,
-    ) -> Result<PageOf<StoredExecution>, Fault> {
+    ) -> Result<ListPage<StoredExecution>, Fault> {
         self.search_open(tenant, &ExecutionSearch::default(), before, size, keep)
     }
 
@@ -186,11 +186,11 @@ impl ListReader {
         before: Option<&[u8]>,
         page: PageBuilder<StoredExecution>,
         mut keep: impl FnMut(&StoredExecution) -> bool,
-    ) -> Result<PageOf<StoredExecution>, Fault> {
+    ) -> Result<ListPage<StoredExecution>, Fault> {
         let range = |tag| [&named_prefix(tag, tenant), beginning.as_bytes()].concat();
         let (prefix, leases) = (range(keys::EXECUTION), range(keys::LEASE));
         let size = page.size;
-        self.filtered(&prefix, ScanFrom::before(before), page, |rows| {
+        self.filtered(&prefix, ScanStart::before(before), page, |rows| {
             let values = self.related_rows(&leases, rows)?;
             let mut out = Vec::with_capacity(rows.len());
             for ((_, bytes), lease) in rows.iter().zip(values) {
@@ -216,7 +216,7 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&StoredExecution) -> bool,
-    ) -> Result<PageOf<StoredExecution>, Fault> {
+    ) -> Result<ListPage<StoredExecution>, Fault> {
         let present: Option<Schedule> =
             self.row(Family::Live, &keys::schedule(tenant, schedule))?;
         let status: Option<ScheduleStatus> =
@@ -263,7 +263,7 @@ impl ListReader {
         lapsed: &[SkipRecord],
         before: Option<&[u8]>,
         size: PageLimits,
-    ) -> Result<PageOf<LedgerRow>, Fault> {
+    ) -> Result<ListPage<LedgerRow>, Fault> {
         let mut buckets =
             self.buckets(|class, bucket| keys::occurrence_prefix(class, bucket, tenant, schedule));
         let class = RetentionClass::for_span(Millis::ZERO);
@@ -308,7 +308,7 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&StoredExecution) -> bool,
-    ) -> Result<PageOf<StoredExecution>, Fault> {
+    ) -> Result<ListPage<StoredExecution>, Fault> {
         let prefixes =
             self.buckets(|class, bucket| keys::occurrence_prefix(class, bucket, tenant, schedule));
         self.merged(prefixes, before, size, |(class, bucket), _, bytes| {

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 
 use super::logs::JobLogs;
 use super::notifications::alarm_entry;
-use super::{ByTenantAndName, ChosenIdRecord, HistoryRow, Model, OpenExecution};
+use super::{ByTenantAndName, ClientChosenIdRecord, HistoryRow, Model, OpenExecution};
 use crate::memory::MemoryState;
 use crate::testkit::rows;
 use punctual_base::ids::{OperationId, QueueNo, ScheduleId, TenantNo};
@@ -62,7 +62,7 @@ pub(super) struct ComparableState {
     groups: batches_and_chains::BatchAndChainRows,
     queued: BTreeMap<QueueEntryKey, Option<LineValue>>,
     due: BTreeSet<DueEntry>,
-    chosen: ByTenantAndName<ChosenIdRecord>,
+    chosen: ByTenantAndName<ClientChosenIdRecord>,
     unique: ByTenantAndName<Vec<String>>,
     control: BTreeMap<Vec<u8>, Vec<u8>>,
     history: BTreeMap<Vec<u8>, HistoryRow>,
@@ -488,7 +488,7 @@ fn read_keys(seen: &mut ComparableState, view: &dyn View) {
             b'X' => {
                 let (id, tenant) = key.split_at(key.len() - 4);
                 let row: ChosenId = value::decode(&bytes).expect("a pointer");
-                let chosen = ChosenIdRecord {
+                let chosen = ClientChosenIdRecord {
                     fingerprint: row.fingerprint,
                     history: row.history,
                 };

@@ -1,6 +1,6 @@
 //! Models unleased executions: their creation, ready queues and due times.
 
-use super::{ChosenIdRecord, CommandResult, Model, OpenExecution, timer};
+use super::{ClientChosenIdRecord, CommandResult, Model, OpenExecution, timer};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::batch::Links;
@@ -156,7 +156,7 @@ impl Model {
         let body = take_body(&mut row);
         let name = (new.tenant, id.to_string());
         if !generated {
-            let chosen = ChosenIdRecord {
+            let chosen = ClientChosenIdRecord {
                 fingerprint: row.fingerprint,
                 history: None,
             };
@@ -253,9 +253,7 @@ impl Model {
         }
         let (leaving, after) = match self.held_by(tenant, command)? {
             UniqueKeyDecision::Existing(id) => return answer(Written::Existing, id),
-            UniqueKeyDecision::Create(leaving, behind) => {
-                (leaving, behind.or(command.after.clone()))
-            }
+            UniqueKeyDecision::Create(old, behind) => (old, behind.or(command.after.clone())),
         };
         let admit = |add| self.admit_member(tenant, add);
         let links = command.batch.as_ref().map(admit).transpose()?;

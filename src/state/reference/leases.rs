@@ -99,10 +99,8 @@ impl Model {
         if row.parked && !self.cluster.has(feature::PARKED_GRANTS) {
             return Err(GrantRefusal::KeyFull);
         }
-        let had_one_now = row
-            .attempts
-            .iter()
-            .any(|a| a.fencing_token == self.log_index);
+        let mut attempts = row.attempts.iter();
+        let had_one_now = attempts.any(|a| a.fencing_token == self.log_index);
         if had_one_now || row.due_key.is_some_and(|key| key.at <= self.now) {
             return Err(GrantRefusal::NotReady);
         }

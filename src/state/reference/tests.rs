@@ -31,12 +31,12 @@ const HISTORIES: u32 = if cfg!(debug_assertions) { 400 } else { 2_500 };
 const ENTRIES_MAX: usize = 60;
 
 /// The real state machine, with its store.
-struct RealState {
+struct SystemUnderTest {
     store: Arc<dyn StateStore>,
     replica: Replica,
 }
 
-impl RealState {
+impl SystemUnderTest {
     fn over(store: Arc<dyn StateStore>) -> Self {
         let replica = Replica::open(Arc::clone(&store)).expect("opens");
         Self { store, replica }
@@ -92,7 +92,7 @@ fn step(
     model: &mut Model,
     index: u64,
     batch: &CommandBatch,
-    real: &RealState,
+    real: &SystemUnderTest,
 ) -> Result<Coverage, TestCaseError> {
     let expected = model.apply(index, batch);
     let outcomes = real.apply(committed(index, batch));
@@ -114,7 +114,11 @@ fn step(
 }
 
 /// Applies a random command sequence to the model and to `real`. They must agree after every entry.
-fn agree(seed: u64, len: usize, real: &RealState) -> Result<(Model, Coverage), TestCaseError> {
+fn agree(
+    seed: u64,
+    len: usize,
+    real: &SystemUnderTest,
+) -> Result<(Model, Coverage), TestCaseError> {
     let mut model = Model::new();
     let mut dice = TestRng::new(seed);
     let mut tally = Coverage::default();
@@ -231,7 +235,7 @@ const REACHED: &[&str] = &[
 fn apply_does_what_the_model_does() {
     let total = std::cell::RefCell::new(Coverage::default());
     run(HISTORIES, |seed, len| {
-        let (_, tally) = agree(seed, len, &RealState::over(Arc::new(MemStore::new())))?;
+        let (_, tally) = agree(seed, len, &SystemUnderTest::over(Arc::new(MemStore::new())))?;
         total.borrow_mut().join(tally);
         Ok(())
     });
@@ -252,7 +256,7 @@ fn apply_does_what_the_model_does() {
 fn channels_do_what_the_model_does() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..20 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=80 {
             let batch = generate::channels::batch(&model, &mut dice);
@@ -282,7 +286,7 @@ fn channels_do_what_the_model_does() {
 fn circuit_breakers_do_what_the_model_does() {
     let (mut opening, mut spared) = (0, 0);
     for seed in 0..30 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=100 {
             let batch = generate::breaker_batch(&model, &mut dice);
@@ -312,7 +316,7 @@ fn circuit_breakers_do_what_the_model_does() {
 fn a_deleted_tenant_leaves_no_row() {
     let mut removed = 0;
     for seed in 0..30 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=80 {
             let mut batch = generate::batch(&model, &mut dice);
@@ -364,7 +368,7 @@ fn a_deleted_tenant_leaves_no_row() {
 fn limits_do_what_the_model_does() {
     let mut reached = [false; 3];
     for seed in 0..40 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=40 {
             let batch = generate::limits::batch(&model, &mut dice);
@@ -386,7 +390,7 @@ fn limits_do_what_the_model_does() {
 fn dead_letter_maintenance_does_what_the_model_does() {
     let (mut dropped, mut grouped) = (0, 0);
     for seed in 0..12 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=40 {
             let mut batch = generate::limits::batch(&model, &mut dice);
@@ -419,7 +423,7 @@ fn dead_letter_maintenance_does_what_the_model_does() {
 fn logs_do_what_the_model_does() {
     let mut reached = [false; 3];
     for seed in 0..8 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=40 {
             let mut batch = generate::limits::batch(&model, &mut dice);
@@ -474,7 +478,7 @@ fn end_everything(model: &Model) -> CommandBatch {
 #[test]
 fn when_all_has_ended_nothing_is_in_use() {
     run(HISTORIES / 4, |seed, len| {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, _) = agree(seed, len, &real)?;
         let end = end_everything(&model);
         step(&mut model, len as u64 + 1, &end, &real)?;
@@ -492,7 +496,7 @@ fn when_all_has_ended_nothing_is_in_use() {
 fn plans_do_what_the_model_does() {
     let mut tally = Coverage::default();
     for seed in 0..30 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=120 {
             let batch = generate::control::batch(&model, &mut dice);
@@ -516,7 +520,7 @@ fn entries_applied_again_after_a_crash_give_the_same_state() {
         let mut dice = TestRng::new(seed);
         let mut crashes = TestRng::new(!seed);
         let mut store = Arc::new(MemStore::new());
-        let mut real = RealState::over(Arc::clone(&store) as Arc<dyn StateStore>);
+        let mut real = SystemUnderTest::over(Arc::clone(&store) as Arc<dyn StateStore>);
         let mut log: Vec<(LogRecord, Vec<Outcome>)> = Vec::new();
         for index in 1..=len as u64 {
             let batch = generate::batch(&model, &mut dice);
@@ -533,7 +537,7 @@ fn entries_applied_again_after_a_crash_give_the_same_state() {
             let durable = real.replica.durable_index();
             let kept = crashes.below(store.unflushed() + 1);
             store = Arc::new(store.crash(kept));
-            real = RealState::over(Arc::clone(&store) as Arc<dyn StateStore>);
+            real = SystemUnderTest::over(Arc::clone(&store) as Arc<dyn StateStore>);
             let applied = real.replica.applied().position.map_or(0, |p| p.index);
             prop_assert!(
                 applied >= durable,
@@ -558,14 +562,14 @@ fn entries_applied_again_after_a_crash_give_the_same_state() {
 #[cfg(feature = "disk")]
 #[test]
 fn apply_does_the_same_on_disk() {
-    use punctual_rocks::{RocksMemory, RocksStore};
-    let memory = RocksMemory::new(4 << 20, 8 << 20);
+    use punctual_rocks::{RocksResourceLimits, RocksStore};
+    let memory = RocksResourceLimits::new(4 << 20, 8 << 20);
     run(30, |seed, len| {
         let place = tempfile::tempdir().expect("a directory");
         let open = || {
             let store = RocksStore::open(place.path(), &memory).expect("opens");
-            let store = punctual_store::WriteBack::new(Arc::new(store), 16 << 10);
-            RealState::over(Arc::new(store))
+            let store = punctual_store::WriteBackStore::new(Arc::new(store), 16 << 10);
+            SystemUnderTest::over(Arc::new(store))
         };
         let before = {
             let real = open();
@@ -583,7 +587,7 @@ fn apply_does_the_same_on_disk() {
 #[test]
 fn histories_that_once_failed_agree() {
     for (seed, len) in [(1, ENTRIES_MAX), (2, ENTRIES_MAX), (3, ENTRIES_MAX)] {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         agree(seed, len, &real).expect("agrees");
     }
 }

@@ -6,7 +6,7 @@ use crate::calendars;
 use crate::chains::followers;
 use crate::context::Context;
 use crate::control::{self, ResourceRegistry};
-use crate::finishing::{self, ExecutionEnd};
+use crate::finishing::{self, FinalOutcome};
 use crate::memory::MemoryState;
 use crate::notifications::alarm;
 use crate::preconditions;
@@ -150,7 +150,7 @@ fn erase(
     for waiting in &status.buffered {
         let row = keys::execution(tenant, waiting);
         if let Some(execution) = context.get(Family::Live, &row)? {
-            let end = ExecutionEnd::plain(ExecutionState::Cancelled, FinalReason::Removed);
+            let end = FinalOutcome::plain(ExecutionState::Cancelled, FinalReason::Removed);
             finishing::finish(context, execution, end)?;
         }
     }

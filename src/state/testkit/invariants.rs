@@ -14,7 +14,7 @@ use punctual_store::{Family, View, keys, value};
 
 /// Values recorded from earlier entries, for comparison with later ones.
 #[derive(Debug, Default)]
-pub(super) struct EarlierState {
+pub(super) struct InvariantHistory {
     /// The largest fencing token seen for each execution.
     tokens: BTreeMap<(TenantNo, ExecutionId), u64>,
     /// The rows of finished executions, which must not change except to record a replay.

@@ -131,7 +131,7 @@ fn decode(bytes: &[u8]) -> Result<Witnessed, Fault> {
 }
 
 #[derive(Default)]
-struct MarkPositions {
+struct HighWaterPositions {
     /// The position that is durable in the log.
     durable: Witnessed,
     /// The position that is stored in the file.
@@ -141,7 +141,7 @@ struct MarkPositions {
 /// A file with the vote and last index that this node's log is known to have reached.
 pub struct LogHighWaterMark {
     path: PathBuf,
-    values: Mutex<MarkPositions>,
+    values: Mutex<HighWaterPositions>,
     /// Locked while the file is written, so that a concurrent `raise` cannot undo a `lower`.
     file: Mutex<()>,
 }
@@ -159,7 +159,7 @@ impl LogHighWaterMark {
         };
         Ok(Self {
             path,
-            values: Mutex::new(MarkPositions {
+            values: Mutex::new(HighWaterPositions {
                 durable: written,
                 written,
             }),

@@ -25,9 +25,9 @@ pub trait SyncDevice: Send + Sync + 'static {
 
 /// A device that syncs at once.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct InstantSync;
+pub struct InstantSyncDevice;
 
-impl SyncDevice for InstantSync {
+impl SyncDevice for InstantSyncDevice {
     fn sync(&self, _bytes: u64, done: SyncCallback) {
         done(Ok(()));
     }

@@ -37,7 +37,7 @@ pub struct StoredEntry {
 
 /// Marks where the log begins, by describing the last entry that was purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Watermark {
+pub struct PurgeWatermark {
     /// Last purged entry.
     pub position: Position,
     /// Checksum that seeds the checksum of the first remaining entry.
@@ -133,7 +133,7 @@ pub fn decode_vote(bytes: &Bytes) -> Result<LogVote, Fault> {
 }
 
 /// Encodes the record of the last purged entry and appends its checksum.
-pub fn encode_watermark(mark: &Watermark) -> Vec<u8> {
+pub fn encode_watermark(mark: &PurgeWatermark) -> Vec<u8> {
     let mut w = Writer::with_capacity(64);
     envelope(&mut w, KIND_PURGED);
     put_position(&mut w, &mark.position);
@@ -146,13 +146,13 @@ pub fn encode_watermark(mark: &Watermark) -> Vec<u8> {
 ///
 /// # Errors
 /// As [`decode_vote`].
-pub fn decode_watermark(bytes: &Bytes) -> Result<Watermark, Fault> {
+pub fn decode_watermark(bytes: &Bytes) -> Result<PurgeWatermark, Fault> {
     let (body, _) = check(bytes, 0, "purge watermark")?;
     let mut r = Reader::new(body, "purge watermark");
     if open_envelope(&mut r)? != KIND_PURGED {
         return Err(r.bad("has the wrong record type"));
     }
-    let mark = Watermark {
+    let mark = PurgeWatermark {
         position: take_position(&mut r)?,
         chain: r.u64()?,
         offset: r.u64()?,
@@ -242,7 +242,7 @@ mod tests {
             "a71200010300000000000000020000000000000009000000000000006400000000000000\
              4d00000000000000020000007879a7d5aae4a0a5ad51"
         );
-        let mark = Watermark {
+        let mark = PurgeWatermark {
             position: sample().position,
             chain: 7,
             offset: 8,
@@ -269,7 +269,7 @@ mod tests {
             committed: false,
         };
         assert_eq!(decode_vote(&Bytes::from(encode_vote(&vote)))?, vote);
-        let mark = Watermark {
+        let mark = PurgeWatermark {
             position: sample().position,
             chain: 7,
             offset: 8,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::image::{Bytes, Rows, StoreImage};
-use crate::{Checkpoint, CheckpointFile, Family, PerFamily, View};
+use crate::{Checkpoint, CheckpointFile, Family, PerColumnFamily, View};
 use punctual_base::fault::Fault;
 use punctual_base::width;
 
@@ -73,7 +73,7 @@ pub(super) fn decode_all(files: &BTreeMap<String, Vec<u8>>) -> Result<StoreImage
         let count = files.len();
         return Err(Fault::corrupt(format!("staging holds {count} files")));
     }
-    let rows = PerFamily::try_build(|family| {
+    let rows = PerColumnFamily::try_build(|family| {
         let name = file_name(family);
         let bytes = files
             .get(&name)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::{Direction, Family, KeyRange, PerFamily, ScanVisitor, View, WriteBatch};
+use crate::{Direction, Family, KeyRange, PerColumnFamily, ScanVisitor, View, WriteBatch};
 use punctual_base::fault::Fault;
 
 /// Reference-counted bytes, so that copying a map node does not copy its keys and values.
@@ -35,7 +35,7 @@ pub(super) fn share(batch: WriteBatch) -> Result<Vec<WriteOp>, Fault> {
 /// All rows of a store at one moment.
 #[derive(Clone, Default)]
 pub(super) struct StoreImage {
-    rows: PerFamily<Rows>,
+    rows: PerColumnFamily<Rows>,
 }
 
 impl StoreImage {

@@ -1,9 +1,9 @@
-//! Holds the in-memory rows of [`WriteBack`](super::WriteBack), and tracks their size.
+//! Holds the in-memory rows of [`WriteBackStore`](super::WriteBack), and tracks their size.
 
 use imbl::OrdMap;
 
 use crate::overlay::PendingRow;
-use crate::{Family, InlineKey, KeyRange, PerFamily, Row, WriteBatch};
+use crate::{Family, InlineKey, KeyRange, PerColumnFamily, Row, WriteBatch};
 
 /// Memory overhead of one row, assuming that map nodes are half full.
 const SLOT_BYTES: usize = 2 * size_of::<(InlineKey, BufferedRow)>();
@@ -32,7 +32,7 @@ fn memory(key: &InlineKey, row: Option<&Row>) -> usize {
 /// Buffered rows by column family. The maps are copy-on-write, so a snapshot copies no rows.
 #[derive(Clone, Default)]
 pub(super) struct RowBuffer {
-    slots: PerFamily<OrdMap<InlineKey, BufferedRow>>,
+    slots: PerColumnFamily<OrdMap<InlineKey, BufferedRow>>,
     pub(super) bytes: usize,
 }
 

@@ -9,14 +9,14 @@ use crate::{MemStore, Txn, conformance_suite, value};
 use punctual_base::time::Timestamp;
 use punctual_model::schedule::ScheduleStatus;
 
-fn buffered(limit: usize) -> WriteBack<MemStore> {
-    WriteBack::new(Arc::default(), limit)
+fn buffered(limit: usize) -> WriteBackStore<MemStore> {
+    WriteBackStore::new(Arc::default(), limit)
 }
 
 struct WriteBackFixture;
 
 impl StoreFixture for WriteBackFixture {
-    type Store = WriteBack<MemStore>;
+    type Store = WriteBackStore<MemStore>;
     const HISTORIES: u32 = 256;
 
     fn new() -> Self {
@@ -29,7 +29,7 @@ impl StoreFixture for WriteBackFixture {
 
     fn restart(&self, old: Arc<Self::Store>) -> Arc<Self::Store> {
         let store = old.store.crash(old.store.unflushed() / 2);
-        Arc::new(WriteBack::new(Arc::new(store), old.limit))
+        Arc::new(WriteBackStore::new(Arc::new(store), old.limit))
     }
 }
 

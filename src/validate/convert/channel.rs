@@ -29,7 +29,7 @@ pub const PLACEHOLDERS: [&str; 10] = [
 
 /// How the connection to a mail server is encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encryption {
+pub enum SmtpEncryption {
     Tls,
     StartTls,
     None,
@@ -41,7 +41,7 @@ pub struct MailServer {
     /// The host name in lower case; an IPv6 address keeps its brackets.
     pub host: String,
     pub port: u16,
-    pub encryption: Encryption,
+    pub encryption: SmtpEncryption,
 }
 
 impl MailServer {
@@ -53,9 +53,9 @@ impl MailServer {
         const FORM: &str = "must be smtps://HOST (TLS), smtp://HOST (STARTTLS) or smtp+insecure://HOST, with an optional port";
         let uri: Uri = url.parse().map_err(|_| FORM)?;
         let (encryption, usual_port) = match uri.scheme_str() {
-            Some("smtps") => (Encryption::Tls, 465),
-            Some("smtp") => (Encryption::StartTls, 587),
-            Some("smtp+insecure") => (Encryption::None, 25),
+            Some("smtps") => (SmtpEncryption::Tls, 465),
+            Some("smtp") => (SmtpEncryption::StartTls, 587),
+            Some("smtp+insecure") => (SmtpEncryption::None, 25),
             _ => return Err(FORM),
         };
         let authority = uri.authority().ok_or(FORM)?;
@@ -234,7 +234,9 @@ fn check_email(issues: &mut ValidationErrors, body: &wire::Channel) {
         .filter(|url| whole_secret(url).is_none());
     match url.map(MailServer::parse) {
         Some(Err(why)) => issues.add(&root.key("url"), "invalid", why),
-        Some(Ok(server)) if server.encryption == Encryption::None && body.password.is_some() => {
+        Some(Ok(server))
+            if server.encryption == SmtpEncryption::None && body.password.is_some() =>
+        {
             let detail = "would be sent unencrypted; use smtp:// or smtps:// in the URL";
             issues.add(&root.key("password"), "contradiction", detail);
         }

@@ -1,6 +1,6 @@
 //! Converts circuit breakers between JSON and the model.
 
-use crate::convert::notify::{self, NotifySource};
+use crate::convert::notify::{self, NotifyOwnerKind};
 use crate::convert::policy;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_model::circuit_breaker::{Brake, BrakeScope, BrakeSpec};
@@ -14,9 +14,9 @@ pub fn spec(
 ) -> Option<BrakeSpec> {
     let (root, base) = (FieldPath::Root, BrakeSpec::default());
     let place = root.key("notify");
-    let notify = wire
-        .notify
-        .and_then(|asked| notify::notify_spec(issues, &place, asked, NotifySource::CircuitBreaker));
+    let notify = wire.notify.and_then(|asked| {
+        notify::notify_spec(issues, &place, asked, NotifyOwnerKind::CircuitBreaker)
+    });
     let holds_its_notices = notify.as_ref().is_some_and(|notify| match scope {
         BrakeScope::Queue(queue) => *queue == notify.queue,
         BrakeScope::Kind(kind) => *kind == notify.kind,

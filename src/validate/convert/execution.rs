@@ -35,10 +35,8 @@ pub fn submission(
     now: Timestamp,
     metadata: RequestMetadata,
 ) -> Option<SubmitExecution> {
-    let id = wire
-        .execution_id
-        .as_deref()
-        .map(|text| execution_name(issues, &at.key("execution_id"), text));
+    let name = wire.execution_id.as_deref();
+    let id = name.map(|text| execution_name(issues, &at.key("execution_id"), text));
     let queue = match wire.queue.as_deref() {
         None => Some(QueueId::default_queue()),
         Some(text) => queue_name(issues, &at.key("queue"), text),
@@ -287,7 +285,6 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         run_if: after.map(|after| after.run_if),
         otherwise: after.map(|after| after.otherwise),
         progress: Json::from_stored(&row.progress),
-        result_types: None,
         cancel: row.cancel.as_ref().map(|c| wire::CancelRequested {
             at: c.at.into(),
             by: c.by.clone(),

@@ -78,13 +78,13 @@ fn is_long_form(wire: &JobTemplateInput<'_>) -> bool {
 pub fn is_request(payload: &Json) -> bool {
     #[derive(serde::Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct OnlyHttp {
+    struct HttpOnlyPayload {
         http: Json,
     }
     let is_object = |json: &Json| json.text().starts_with('{');
     is_object(payload)
         && payload
-            .parse::<OnlyHttp>()
+            .parse::<HttpOnlyPayload>()
             .is_ok_and(|only| is_object(&only.http))
 }
 

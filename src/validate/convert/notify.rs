@@ -1,6 +1,7 @@
 //! Converts notification settings between JSON and the model.
 //!
-//! Invariant: [`notify_out`] returns the settings that [`notify_spec`] was given, with the defaults filled in.
+//! Invariant: [`notify_out`] returns the settings that [`notify_spec`] was given, with the defaults filled in. The
+//! basic view omits `http`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +39,7 @@ fn word(event: NoticeEvent, duration: Option<Millis>) -> String {
 
 /// The type of object that notification settings belong to. It determines which events are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotifySource {
+pub enum NotifyOwnerKind {
     /// A directly submitted execution, which reports on its own run.
     Submission,
     /// A schedule, which reports on its executions and on its own state.
@@ -49,7 +50,7 @@ pub enum NotifySource {
     Group,
 }
 
-impl NotifySource {
+impl NotifyOwnerKind {
     fn allows(self, event: NoticeEvent) -> bool {
         match event {
             NoticeEvent::Succeeded
@@ -79,28 +80,28 @@ pub fn notify_spec(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
     wire: wire::Notify,
-    teller: NotifySource,
+    source: NotifyOwnerKind,
 ) -> Option<Notify> {
     if wire == wire::Notify::default() {
         return None;
     }
     let channels = channels(issues, &at.key("channels"), &wire);
     let has_channels = wire.channels().next().is_some();
-    let usual: &[&str] = match (teller, has_channels) {
-        (NotifySource::CircuitBreaker, true) => &["brake_engaged", "brake_released"],
+    let usual: &[&str] = match (source, has_channels) {
+        (NotifyOwnerKind::CircuitBreaker, true) => &["brake_engaged", "brake_released"],
         (_, true) => &["failed", "recovered"],
         _ if wire.http.is_none() => &[],
-        (NotifySource::CircuitBreaker, false) => &["brake_engaged"],
+        (NotifyOwnerKind::CircuitBreaker, false) => &["brake_engaged"],
         (_, false) => &["failed"],
     };
     let usual = || usual.iter().map(|word| (*word).to_owned()).collect();
     let words: Vec<String> = wire.events().unwrap_or_else(usual);
-    let on = events(issues, &at.key("on"), &words, teller);
+    let on = events(issues, &at.key("on"), &words, source);
     if on.contains_key(&NoticeEvent::Recovered) {
         if !on.keys().copied().any(is_problem) {
             let detail = "the event recovered is sent only after a notification about a problem; also list an event such as failed";
             issues.add(&at.key("on"), "contradiction", detail);
-        } else if teller == NotifySource::Submission && !has_channels {
+        } else if source == NotifyOwnerKind::Submission && !has_channels {
             let detail = "for a one-off job, the event `recovered` needs a channel; add a channel, or remove the event";
             issues.add(&at.key("on"), "contradiction", detail);
         }
@@ -161,7 +162,7 @@ pub fn shared(
         let detail = "is required: the channels to notify";
         issues.add(&at.key("channels"), "required", detail);
     }
-    notify_spec(issues, at, wire, NotifySource::Group)
+    notify_spec(issues, at, wire, NotifyOwnerKind::Group)
 }
 
 fn channels(
@@ -180,7 +181,7 @@ fn events(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
     words: &[String],
-    teller: NotifySource,
+    source: NotifyOwnerKind,
 ) -> BTreeMap<NoticeEvent, Option<Millis>> {
     let mut on = BTreeMap::new();
     if words.is_empty() {
@@ -189,7 +190,7 @@ fn events(
             "required",
             format!(
                 "is required: the events to notify about, from {}",
-                teller.event_names()
+                source.event_names()
             ),
         );
     }
@@ -211,13 +212,13 @@ fn events(
                 .map(|event| (event, None)),
         };
         match event {
-            Some((event, span)) if teller.allows(event) => {
+            Some((event, span)) if source.allows(event) => {
                 on.insert(event, span);
             }
             _ => {
                 let detail = format!(
                     "{word:?} is not a valid event here; use one of {}",
-                    teller.event_names()
+                    source.event_names()
                 );
                 issues.add(&place, "invalid", detail);
             }

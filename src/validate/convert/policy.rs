@@ -45,12 +45,8 @@ pub fn retry(
                 issues.span(&at.key(name), v, &limits::BACKOFF_MS)
             })
         };
-    let initial_backoff = spans(
-        issues,
-        "initial_backoff",
-        wire.initial_backoff,
-        base.initial_backoff,
-    );
+    let default = base.initial_backoff;
+    let initial_backoff = spans(issues, "initial_backoff", wire.initial_backoff, default);
     // The default `max_backoff` grows to fit a longer `initial_backoff`; an explicit value does not.
     let max_default = base.max_backoff.max(initial_backoff);
     let max_backoff = spans(issues, "max_backoff", wire.max_backoff, max_default);

@@ -7,7 +7,7 @@ use punctual_wire::Json;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
-struct Envelope {
+struct ResultEnvelope {
     #[serde(rename = "$punctual.types")]
     types: Json,
     value: Json,
@@ -20,7 +20,7 @@ struct Envelope {
 #[must_use]
 pub fn result_out(stored: &[u8]) -> (Json, Option<Json>) {
     if stored.starts_with(br#"{"$punctual.types":"#)
-        && let Ok(envelope) = serde_json::from_slice::<Envelope>(stored)
+        && let Ok(envelope) = serde_json::from_slice::<ResultEnvelope>(stored)
         && envelope.result_left_out
     {
         return (envelope.value, Some(envelope.types));

@@ -195,12 +195,12 @@ pub fn template(
     let requires = labels(issues, &at.key("requires"), wire.requires);
     let retry = policy::retry(issues, &at.key("retry"), wire.retry);
     let timeouts = policy::timeouts(issues, &at.key("timeouts"), wire.timeouts);
-    let teller = match wire.schedule {
-        Some(_) => notify::NotifySource::Schedule,
-        None => notify::NotifySource::Submission,
+    let source = match wire.schedule {
+        Some(_) => notify::NotifyOwnerKind::Schedule,
+        None => notify::NotifyOwnerKind::Submission,
     };
     let notify = wire.notify.and_then(|wire_notify| {
-        notify::notify_spec(issues, &at.key("notify"), wire_notify, teller)
+        notify::notify_spec(issues, &at.key("notify"), wire_notify, source)
     });
     Some(JobTemplate {
         key_slots: key_slots(

@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use nix::sys::signal::Signal::SIGKILL;
 
 use super::{ActiveFault, FaultOutcome};
-use crate::chaos::nodes::{FaultSetting, Node};
+use crate::chaos::nodes::{FaultControlField, Node};
 use crate::chaos::{ChaosResult, sleep_ms};
 
 /// Lists the non-empty files under `dir`, recursively.
@@ -55,14 +55,18 @@ fn drop_unsynced(node: &Node, tears: bool) -> ChaosResult<u64> {
 }
 
 impl ActiveFault<'_> {
-    pub(super) async fn fail(&self, dial: FaultSetting, error: &str) -> ChaosResult<FaultOutcome> {
+    pub(super) async fn fail(
+        &self,
+        dial: FaultControlField,
+        error: &str,
+    ) -> ChaosResult<FaultOutcome> {
         self.victim()?.may_exit.set(true);
         self.cycle_setting(dial, &[1], error).await
     }
 
     pub(super) async fn slow(&mut self) -> ChaosResult<FaultOutcome> {
         let ms = self.rng.pick(&[100, 500, 3000]);
-        self.cycle_setting(FaultSetting::SyncMs, &[ms], &format!("{ms} ms a sync"))
+        self.cycle_setting(FaultControlField::SyncMs, &[ms], &format!("{ms} ms a sync"))
             .await
     }
 
@@ -71,12 +75,12 @@ impl ActiveFault<'_> {
         // Stall syncs first, so that any response that wrongly does not wait for its sync has time to reach the client.
         victims
             .iter()
-            .try_for_each(|node| node.set(FaultSetting::SyncMs, 3_600_000))?;
+            .try_for_each(|node| node.set(FaultControlField::SyncMs, 3_600_000))?;
         sleep_ms(700).await;
         try_join_all(victims.iter().map(|node| node.stop(SIGKILL))).await?;
         let (mut dropped, tears) = (0, self.rng.below(2) == 0);
         for node in &victims {
-            node.set(FaultSetting::SyncMs, 0)?;
+            node.set(FaultControlField::SyncMs, 0)?;
             dropped += drop_unsynced(node, tears)?;
         }
         sleep_ms(self.ms / 2).await;

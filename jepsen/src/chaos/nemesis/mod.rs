@@ -15,7 +15,7 @@ use clap::ValueEnum;
 use serde_json::json;
 
 use super::history::{HistoryOp, Outcome};
-use super::nodes::{FaultSetting, Node, Nodes};
+use super::nodes::{FaultControlField, Node, Nodes};
 use super::run::{ChaosRun, Phase};
 use super::seeded_rng::SeededRng;
 use super::{ChaosResult, sleep_ms};
@@ -200,19 +200,19 @@ impl<'a> ActiveFault<'a> {
     /// Cycles one fault setting of the target node through `values` for the fault's duration, and then resets it.
     async fn cycle_setting(
         &self,
-        dial: FaultSetting,
+        dial: FaultControlField,
         values: &[i64],
         note: &str,
     ) -> ChaosResult<FaultOutcome> {
         let node = self.victim()?;
-        let before = node.read(FaultSetting::Hits)?;
+        let before = node.read(FaultControlField::Hits)?;
         for (_, value) in (0..self.ms / 100).zip(values.iter().cycle()) {
             node.set(dial, *value)?;
             sleep_ms(100).await;
         }
         node.set(dial, 0)?;
         Ok(FaultOutcome::of(
-            node.read(FaultSetting::Hits)? > before,
+            node.read(FaultControlField::Hits)? > before,
             format!("{}: {note}", self.named(1)),
         ))
     }
@@ -238,8 +238,8 @@ impl<'a> ActiveFault<'a> {
             N::Delay | N::Loss => self.degrade(nemesis == N::Loss).await,
             N::ClockJump => self.jump().await,
             N::ClockDrift => self.drift().await,
-            N::DiskFull => self.fail(FaultSetting::Full, "ENOSPC").await,
-            N::DiskFail => self.fail(FaultSetting::SyncFails, "EIO").await,
+            N::DiskFull => self.fail(FaultControlField::Full, "ENOSPC").await,
+            N::DiskFail => self.fail(FaultControlField::SyncFails, "EIO").await,
             N::DiskSlow => self.slow().await,
             N::DiskCorrupt => self.corrupt().await,
             N::PowerCut => self.power_cut().await,

@@ -6,7 +6,7 @@ use serde_json::json;
 use tokio::process::Command;
 
 use super::{ActiveFault, FaultOutcome};
-use crate::chaos::nodes::FaultSetting;
+use crate::chaos::nodes::FaultControlField;
 use crate::chaos::workloads::Workload;
 use crate::chaos::{ChaosResult, execute, shell, sleep_ms};
 
@@ -99,22 +99,22 @@ impl ActiveFault<'_> {
         if self.rng.below(4) == 0 {
             return self
                 .cycle_setting(
-                    FaultSetting::JumpMs,
+                    FaultControlField::JumpMs,
                     &[by, 0],
                     &format!("{by:+} ms, back and forth"),
                 )
                 .await;
         }
-        self.cycle_setting(FaultSetting::JumpMs, &[by], &format!("{by:+} ms"))
+        self.cycle_setting(FaultControlField::JumpMs, &[by], &format!("{by:+} ms"))
             .await
     }
 
     pub(super) async fn drift(&mut self) -> ChaosResult<FaultOutcome> {
         let percent = self.rng.pick(&[-30, -10, 10, 30]);
         self.victim()?
-            .set(FaultSetting::DriftSinceMs, self.run.wall_ms())?;
+            .set(FaultControlField::DriftSinceMs, self.run.wall_ms())?;
         self.cycle_setting(
-            FaultSetting::DriftPercent,
+            FaultControlField::DriftPercent,
             &[percent],
             &format!("{percent:+} %"),
         )
@@ -124,7 +124,10 @@ impl ActiveFault<'_> {
     pub(super) async fn outage(&mut self) -> ChaosResult<FaultOutcome> {
         let all = &self.nodes()?.all;
         try_join_all(all.iter().map(|node| node.stop(SIGKILL))).await?;
-        let (down, leapt) = (self.run.history.now(), all[0].read(FaultSetting::LeapMs)?);
+        let (down, leapt) = (
+            self.run.history.now(),
+            all[0].read(FaultControlField::LeapMs)?,
+        );
         sleep_ms(7000).await;
         // Jump the clocks only if `misfire` is the only workload. A jump would expire other workloads' idempotency keys
         // and leases.
@@ -134,7 +137,7 @@ impl ActiveFault<'_> {
             (true, _) => self.rng.pick(&[0, 60, 3600]),
         };
         all.iter()
-            .try_for_each(|node| node.set(FaultSetting::LeapMs, leapt + seconds * 1000))?;
+            .try_for_each(|node| node.set(FaultControlField::LeapMs, leapt + seconds * 1000))?;
         self.run.history.note(
             "",
             "downtime",

@@ -24,7 +24,7 @@ type Point = (i64, i64);
 
 /// The top position and height of a row or bar, in pixels.
 #[derive(Clone, Copy)]
-pub(super) struct Band {
+pub(super) struct VerticalSpan {
     pub(super) y: i64,
     pub(super) height: i64,
 }
@@ -70,7 +70,7 @@ impl Canvas {
             canvas.bar(
                 fault.start,
                 fault.end,
-                Band {
+                VerticalSpan {
                     y: top,
                     height: height - top,
                 },
@@ -105,9 +105,9 @@ impl Canvas {
     }
 
     /// Labels row `n`, and returns its top position and height.
-    pub(super) fn row(&mut self, n: usize, name: &str) -> Band {
+    pub(super) fn row(&mut self, n: usize, name: &str) -> VerticalSpan {
         self.level(signed(n) * ROW + ROW / 2, name);
-        Band {
+        VerticalSpan {
             y: signed(n) * ROW + 2,
             height: ROW - 4,
         }
@@ -117,7 +117,7 @@ impl Canvas {
         &mut self,
         from: i64,
         to: i64,
-        Band { y, height }: Band,
+        VerticalSpan { y, height }: VerticalSpan,
         colour: &str,
         tip: &str,
     ) {

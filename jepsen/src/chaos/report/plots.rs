@@ -1,6 +1,6 @@
 //! Draws the plots of the HTML report, such as leadership, latency and request rate.
 
-use super::canvas::{Band, Canvas, ROW};
+use super::canvas::{Canvas, ROW, VerticalSpan};
 use super::escaped;
 use crate::chaos::check::{HistoryView, grouped, runs_of_moved, targets};
 use crate::chaos::history::{HistoryOp, MS, Outcome};
@@ -263,7 +263,7 @@ fn runs(calls: &[HistoryOp], whole: &HistoryView) -> Option<String> {
             (run.text("schedule_id"), run.int("nominal_at"))
         });
         for (schedule, targets) in targets(&facts) {
-            let Band { y, .. } = canvas.row(n, &format!("{workload} {schedule}"));
+            let VerticalSpan { y, .. } = canvas.row(n, &format!("{workload} {schedule}"));
             n += 1;
             for target in targets {
                 let start = runs
@@ -281,7 +281,7 @@ fn runs(calls: &[HistoryOp], whole: &HistoryView) -> Option<String> {
                 canvas.bar(
                     due,
                     due + SECOND * 3 / 4,
-                    Band { y, height: 8 },
+                    VerticalSpan { y, height: 8 },
                     colour,
                     &tip,
                 );
@@ -289,7 +289,7 @@ fn runs(calls: &[HistoryOp], whole: &HistoryView) -> Option<String> {
                     canvas.bar(
                         start,
                         start,
-                        Band {
+                        VerticalSpan {
                             y: y + 6,
                             height: 6,
                         },
@@ -319,7 +319,7 @@ fn moves(facts: &HistoryView) -> Option<String> {
             canvas.bar(
                 moved.value.int("start"),
                 moved.end,
-                Band {
+                VerticalSpan {
                     y: row.y + 3,
                     height: 6,
                 },

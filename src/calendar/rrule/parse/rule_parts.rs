@@ -5,7 +5,7 @@ use crate::error::RuleError;
 use crate::local_time::{DAY, END_LOCAL_TIME, weekday};
 use crate::rrule::day_filter::{ByDay, DayFilter, WeekdayScope};
 use crate::rrule::{COUNT_MAX, Freq, Rrule, TimeFilter, TimesOfDay};
-use crate::unsupported_syntax::Notation;
+use crate::unsupported_syntax::UnsupportedNotation;
 use crate::zone::Zone;
 use punctual_base::time::date::civil_from_days;
 
@@ -79,7 +79,7 @@ impl RruleParts {
             "BYDAY" => self.weekdays = value.split(',').map(by_day).collect::<Result<_, _>>()?,
             "WKST" => self.week_starts_on = by_day(value)?.weekday,
             "BYEASTER" | "RSCALE" | "SKIP" => {
-                return Err(Notation::RruleExtension.to_error(POINTER));
+                return Err(UnsupportedNotation::RruleExtension.to_error(POINTER));
             }
             _ => {
                 return Err(syntax_error(format!(

@@ -31,8 +31,8 @@ use punctual_wire::{HttpCall, HttpPayload, Lease};
 
 mod address_policy;
 mod check;
-mod delivery;
 mod host_limits;
+mod notification_delivery;
 mod placeholders;
 mod proxy;
 mod redact;
@@ -41,9 +41,9 @@ mod response;
 mod secrets;
 
 use address_policy::{AddressPolicy, FilteringResolver, matches_host, strip_brackets};
-#[doc(hidden)]
-pub use delivery::Delivery;
 use host_limits::HostLimiter;
+#[doc(hidden)]
+pub use notification_delivery::Delivery;
 use placeholders::SecretExpander;
 pub use proxy::Proxy;
 use response::TargetResponse;

@@ -14,7 +14,7 @@ use crate::worker::{self, Handler, Outcome, Settings, Work, Worker};
 use crate::{Client, Options, Request, Response, Transport, TransportError};
 
 #[derive(Clone, Copy, PartialEq)]
-enum LogSupport {
+enum ServerLogSupport {
     Stored,
     /// The server is too old to support logs.
     Unknown,
@@ -24,7 +24,7 @@ enum LogSupport {
 
 /// A fake server that grants one lease, and drains the worker once the outcome is reported.
 struct FakeServer {
-    logs: LogSupport,
+    logs: ServerLogSupport,
     /// The type (`log` or `report`) and the log output of each accepted request.
     seen: Mutex<Vec<(&'static str, String)>>,
     claims: Mutex<u32>,
@@ -33,9 +33,9 @@ struct FakeServer {
 impl FakeServer {
     async fn respond(&self, url: &str, body: &Value) -> (u16, Value) {
         let items = body["logs"].as_array().cloned().unwrap_or_default();
-        if !items.is_empty() && self.logs != LogSupport::Stored {
+        if !items.is_empty() && self.logs != ServerLogSupport::Stored {
             assert!(
-                self.logs == LogSupport::Rejected,
+                self.logs == ServerLogSupport::Rejected,
                 "an older server got logs"
             );
             return (413, json!({}));
@@ -62,7 +62,7 @@ impl FakeServer {
         } else if url.ends_with(":claim") {
             sleep(Duration::from_secs(1)).await;
         }
-        if self.logs != LogSupport::Unknown {
+        if self.logs != ServerLogSupport::Unknown {
             answer["accepts_logs"] = json!(true);
         }
         (200, answer)
@@ -84,7 +84,7 @@ impl Transport for FakeServer {
     }
 }
 
-async fn requests(logs: LogSupport, handler: impl Handler) -> Vec<String> {
+async fn requests(logs: ServerLogSupport, handler: impl Handler) -> Vec<String> {
     let server = Arc::new(FakeServer {
         logs,
         seen: Mutex::default(),
@@ -120,7 +120,7 @@ async fn a_short_job_sends_its_log_with_its_report() {
         Outcome::success()
     };
     assert_eq!(
-        requests(LogSupport::Stored, job).await,
+        requests(ServerLogSupport::Stored, job).await,
         ["report 3 rows\nthrough the writer\n"]
     );
 }
@@ -128,14 +128,14 @@ async fn a_short_job_sends_its_log_with_its_report() {
 #[tokio::test(start_paused = true)]
 async fn a_long_job_sends_its_log_while_it_runs() {
     assert_eq!(
-        requests(LogSupport::Stored, long_job).await,
+        requests(ServerLogSupport::Stored, long_job).await,
         ["log started\n", "report done\n"]
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_takes_no_logs_still_gets_the_report() {
-    for logs in [LogSupport::Unknown, LogSupport::Rejected] {
+    for logs in [ServerLogSupport::Unknown, ServerLogSupport::Rejected] {
         assert_eq!(requests(logs, long_job).await, ["report "]);
     }
 }

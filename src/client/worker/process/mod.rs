@@ -33,14 +33,14 @@ mod child;
 mod command;
 mod mail;
 mod output_tail;
-mod user;
+mod run_as_user;
 mod watchdog;
 mod workflow_env;
 
 pub use child::Ending;
 pub use command::{Command, PayloadCommand};
 pub use output_tail::TAIL_MAX;
-pub use user::{AsCron, USER_LABEL, exec_as};
+pub use run_as_user::{AsCron, USER_LABEL, exec_as};
 
 /// Exit code of "try again later" (`EX_TEMPFAIL`).
 pub const RETRY_LATER: i32 = 75;

@@ -68,7 +68,7 @@ async fn the_function_is_dropped_when_all_its_leases_have_ended() {
     let (dropped, began) = (Arc::new(Mutex::new(None)), Instant::now());
     let noted = Arc::clone(&dropped);
     let tasks = Tasks::new().register_bulk(&TASK, BULK, move |_| {
-        let at_drop = DropTimer(Arc::clone(&noted), began);
+        let at_drop = DropTimeRecorder(Arc::clone(&noted), began);
         async move {
             let _at_drop = at_drop;
             std::future::pending().await

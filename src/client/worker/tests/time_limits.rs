@@ -31,7 +31,7 @@ async fn measure_stop(fake: &FakeServer, came: Duration) -> Option<(Duration, St
         let (t, d) = (Arc::clone(&t), Arc::clone(&d));
         async move {
             let began = Instant::now();
-            let _at_drop = DropTimer(d, began);
+            let _at_drop = DropTimeRecorder(d, began);
             let why = work.stopped().await;
             *t.lock() = Some((began.elapsed(), why));
             std::future::pending().await

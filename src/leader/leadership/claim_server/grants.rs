@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::admission::{PickRequest, SlotShares};
+use crate::admission::{JobPickRequest, TenantSlotUsage};
 use crate::claims::PendingClaim;
 use crate::leadership::claim_server::{ClaimServer, GrantAttempt};
 use crate::leadership::term::{CommandOrigin, TermContext};
@@ -42,14 +42,14 @@ impl ClaimServer {
             None => self.queues_of(memory, &waiter.claim),
         };
         let max_bytes = waiter.claim.max_bytes;
-        let mut want = PickRequest {
+        let mut want = JobPickRequest {
             filter: &filter,
             max,
             bytes: max_bytes.min(RESPONSE_BYTES),
             first: true,
             shares: waiter
                 .shared_slots
-                .map(|slots| SlotShares::of(memory, &waiter.claim.worker, slots)),
+                .map(|slots| TenantSlotUsage::of(memory, &waiter.claim.worker, slots)),
         };
         let mut items = Vec::new();
         for queue in queues {

@@ -58,14 +58,14 @@ type FiltersByQueue = BTreeMap<QueueNo, Vec<Arc<ClaimFilter>>>;
 
 /// Concurrency keys that have waiting jobs and may have a free slot, each with the earliest time for its next search.
 #[derive(Debug, Default)]
-pub(super) struct FreeSlots {
+pub(super) struct KeysToUnpark {
     keys: BTreeMap<KeyName, Instant>,
     searching: bool,
     /// Whether the keys or the waiting claims have changed since the last check.
     pub(super) changed: bool,
 }
 
-impl FreeSlots {
+impl KeysToUnpark {
     /// Collects every concurrency key that has executions waiting for a slot.
     pub(super) fn rebuild(memory: &MemoryState) -> Self {
         let now = Instant::now();

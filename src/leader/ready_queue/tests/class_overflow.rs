@@ -17,7 +17,7 @@ fn host(shown: &str) -> ClaimFilter {
 }
 
 fn small(classes: usize, found: usize, line: ReadyQueue) -> ReadyQueue {
-    let bounds = overflow::ClassLimits { classes, found };
+    let bounds = overflow::JobClassLimits { classes, found };
     ReadyQueue {
         limits: bounds,
         ..line
@@ -69,7 +69,7 @@ fn with_too_many_classes_a_worker_scans_the_queue_once() {
 fn a_paused_kind_of_too_many_classes_is_passed_by() {
     let (mut line, mut stored) = one_job_per_host(small(10, 4, ReadyQueue::empty()), 1_000);
     for n in 0..10 {
-        line.hold(ClassBlocker::Kind(value("a").kind), 4, &on_host("a", n));
+        line.hold(JobClassBlocker::Kind(value("a").kind), 4, &on_host("a", n));
     }
     read_all(&mut line, &stored);
     put(&mut line, &mut stored, 1_000, on_host("b", 5));
@@ -167,7 +167,7 @@ impl QueueFixture {
         while let Some((place, value)) = line.find(filter, Timestamp::EPOCH) {
             let (place, value) = (place.clone(), value.clone());
             if paused.contains(&value.kind) {
-                line.hold(ClassBlocker::Kind(value.kind.clone()), 4, &value);
+                line.hold(JobClassBlocker::Kind(value.kind.clone()), 4, &value);
                 continue;
             }
             let first = stored.0.iter().find(|(_, v)| **v == value);
@@ -205,7 +205,7 @@ impl QueueFixture {
             }
             QueueAction::Hold(k) => drop(self.2.insert(kind(k))),
             QueueAction::Release(k) if self.2.remove(&kind(k)) => {
-                self.0.release(&ClassBlocker::Kind(kind(k)))
+                self.0.release(&JobClassBlocker::Kind(kind(k)))
             }
             QueueAction::Begin if reading.is_none() => *reading = self.begin(),
             QueueAction::End => reading.take().into_iter().for_each(|p| self.0.end_page(p)),

@@ -6,8 +6,8 @@
 //! 2. Seeking to one tenant's records in one bucket counts as an examined row. This limits a page's cost even with ten
 //!    thousand tenants, but the page may be short.
 
-use super::prefix_scan::ScanFrom;
-use super::{BucketCursor, EXAMINED_MAX, ListReader, PageLimits, PageOf};
+use super::prefix_scan::ScanStart;
+use super::{BucketCursor, EXAMINED_MAX, ListPage, ListReader, PageLimits};
 use crate::audit::{self, AuditCheckItem};
 use crate::history::kept_buckets;
 use punctual_base::fault::Fault;
@@ -45,7 +45,7 @@ impl ListReader {
         &self,
         position: Option<&[u8]>,
         size: PageLimits,
-    ) -> Option<PageOf<AuditCheckItem>> {
+    ) -> Option<ListPage<AuditCheckItem>> {
         audit::check(
             self.view.as_ref(),
             &self.cluster,
@@ -64,7 +64,7 @@ impl ListReader {
         for bucket in kept_buckets(&self.cluster, audit::class(), self.now) {
             let prefix = keys::deleted_tenants(audit::class(), bucket);
             let (all, want) = (
-                ScanFrom::before(None),
+                ScanStart::before(None),
                 EXAMINED_MAX.saturating_sub(found.len()),
             );
             for (_, row) in self
@@ -94,7 +94,7 @@ impl ListReader {
         position: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&AuditRecord) -> bool,
-    ) -> Result<PageOf<IndexedAuditRecord>, Fault> {
+    ) -> Result<ListPage<IndexedAuditRecord>, Fault> {
         let class = audit::class();
         let (first, mut before) = match position.and_then(|p| p.split_first_chunk::<BUCKET_LEN>()) {
             Some((bucket, before)) => (u32::from_be_bytes(*bucket), before),
@@ -106,7 +106,7 @@ impl ListReader {
             range.since.is_none_or(|since| at >= since)
                 && range.until.is_none_or(|until| at < until)
         };
-        let mut found = PageOf::empty();
+        let mut found = ListPage::empty();
         let mut examined = 0;
         for bucket in kept_buckets(&self.cluster, class, self.now) {
             if bucket > newest || bucket < oldest {

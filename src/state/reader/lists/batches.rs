@@ -1,8 +1,8 @@
 //! Lists batches and their members, and looks up the outcome of one scheduled time.
 
 use super::page::PageBuilder;
-use super::prefix_scan::ScanFrom;
-use super::{ListReader, PageLimits, PageOf};
+use super::prefix_scan::ScanStart;
+use super::{ListPage, ListReader, PageLimits};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
@@ -26,11 +26,11 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&JobBatch) -> bool,
-    ) -> Result<PageOf<JobBatch>, Fault> {
+    ) -> Result<ListPage<JobBatch>, Fault> {
         let keep = |batch: &JobBatch| !batch.has_task(BatchTask::Remove) && keep(batch);
         self.page_of(
             &keys::of_tenant(keys::BATCH, tenant),
-            ScanFrom::before(before),
+            ScanStart::before(before),
             size,
             keep,
         )
@@ -48,10 +48,10 @@ impl ListReader {
         after: Option<&[u8]>,
         size: PageLimits,
         keep: impl FnMut(&Member) -> bool,
-    ) -> Result<PageOf<Member>, Fault> {
+    ) -> Result<ListPage<Member>, Fault> {
         self.page_of(
             &keys::member(tenant, batch, ""),
-            ScanFrom::after(after),
+            ScanStart::after(after),
             size,
             keep,
         )
@@ -60,10 +60,10 @@ impl ListReader {
     fn page_of<T: StoredRow>(
         &self,
         prefix: &[u8],
-        from: ScanFrom<'_>,
+        from: ScanStart<'_>,
         size: PageLimits,
         mut keep: impl FnMut(&T) -> bool,
-    ) -> Result<PageOf<T>, Fault> {
+    ) -> Result<ListPage<T>, Fault> {
         self.filtered(prefix, from, PageBuilder::new(size), |rows| {
             let mut items = Vec::with_capacity(rows.len());
             for (_, bytes) in rows {

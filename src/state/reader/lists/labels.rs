@@ -1,8 +1,8 @@
 //! Reads executions through a tenant's label index. Pages have the same order and positions as those of a scan.
 
 use super::page::{PageBuilder, with_size};
-use super::prefix_scan::ScanFrom;
-use super::{ListReader, PageLimits, PageOf, named_prefix, open};
+use super::prefix_scan::ScanStart;
+use super::{ListPage, ListReader, PageLimits, named_prefix, open};
 use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
@@ -25,7 +25,7 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&StoredExecution) -> bool,
-    ) -> Result<PageOf<StoredExecution>, Fault> {
+    ) -> Result<ListPage<StoredExecution>, Fault> {
         let start = search.prefix.as_bytes();
         let label = keys::label_prefix(None, tenant, search.name, search.value);
         let entries = [&label, start].concat();
@@ -33,7 +33,7 @@ impl ListReader {
             let key = [&named_prefix(tag, tenant), start, rest].concat();
             self.view.get(Family::Live, &key)
         };
-        let from = ScanFrom::before(before);
+        let from = ScanStart::before(before);
         self.filtered(&entries, from, PageBuilder::new(size), |entries| {
             let (mut items, mut count, mut bytes) = (Vec::new(), 0, 0);
             // Stop reading once the page will be full. The remaining entries are never reached.

@@ -13,7 +13,7 @@ pub const EXAMINED_MAX: usize = limits::PAGE_ROWS.longest();
 
 /// A page of items, with the position of the next page.
 #[derive(Clone, Debug)]
-pub struct PageOf<T> {
+pub struct ListPage<T> {
     pub items: Vec<T>,
     /// Key suffix of the last row examined, or `None` at the end of the list.
     pub next: Option<Vec<u8>>,
@@ -21,7 +21,7 @@ pub struct PageOf<T> {
     pub bytes: usize,
 }
 
-impl<T> PageOf<T> {
+impl<T> ListPage<T> {
     #[must_use]
     pub const fn empty() -> Self {
         Self {
@@ -59,7 +59,7 @@ impl PageLimits {
 
     /// Returns the limits that remain after subtracting `page`.
     #[must_use]
-    pub fn remaining_after<T>(self, page: &PageOf<T>) -> Self {
+    pub fn remaining_after<T>(self, page: &ListPage<T>) -> Self {
         Self {
             items: self.items.saturating_sub(page.items.len()),
             bytes: self.bytes.saturating_sub(page.bytes),
@@ -111,12 +111,12 @@ pub(super) fn with_size(
 /// Collects items into a page until a limit is reached.
 pub(super) struct PageBuilder<T> {
     pub(super) size: PageLimits,
-    page: PageOf<T>,
+    page: ListPage<T>,
 }
 
 impl<T> PageBuilder<T> {
     pub(super) const fn new(size: PageLimits) -> Self {
-        let page = PageOf::empty();
+        let page = ListPage::empty();
         Self { size, page }
     }
 
@@ -136,7 +136,7 @@ impl<T> PageBuilder<T> {
     }
 
     /// Finishes the page, with `next` as the position of the next page.
-    pub(super) fn ends_at(mut self, next: Option<Vec<u8>>) -> PageOf<T> {
+    pub(super) fn ends_at(mut self, next: Option<Vec<u8>>) -> ListPage<T> {
         self.page.next = next;
         self.page
     }

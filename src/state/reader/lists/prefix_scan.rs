@@ -3,19 +3,19 @@
 use std::ops::ControlFlow;
 
 use super::page::{PageBuilder, SizedItem};
-use super::{CHUNK, CHUNK_BYTES, ListReader, PageOf, Row, Rows};
+use super::{CHUNK, CHUNK_BYTES, ListPage, ListReader, Row, Rows};
 use punctual_base::fault::Fault;
 use punctual_store::{Direction, Family, KeyRange};
 
 /// Where a scan starts, and its direction.
 #[derive(Clone, Copy)]
-pub(super) struct ScanFrom<'a> {
+pub(super) struct ScanStart<'a> {
     /// The previous page's last key, without the prefix. `None` for the first page.
     start: Option<&'a [u8]>,
     direction: Direction,
 }
 
-impl<'a> ScanFrom<'a> {
+impl<'a> ScanStart<'a> {
     pub(super) fn after(start: Option<&'a [u8]>) -> Self {
         Self {
             start,
@@ -36,16 +36,16 @@ impl ListReader {
     pub(super) fn filtered<T>(
         &self,
         prefix: &[u8],
-        ScanFrom { start, direction }: ScanFrom<'_>,
+        ScanStart { start, direction }: ScanStart<'_>,
         mut page: PageBuilder<T>,
         mut convert: impl FnMut(&[Row]) -> Result<Vec<Option<SizedItem<T>>>, Fault>,
-    ) -> Result<PageOf<T>, Fault> {
+    ) -> Result<ListPage<T>, Fault> {
         let most = page.size.examined;
         let mut at = start.map(<[u8]>::to_vec);
         let mut examined = 0;
         loop {
             let want = CHUNK.min(most.saturating_sub(examined)).max(1);
-            let from = ScanFrom {
+            let from = ScanStart {
                 start: at.as_deref(),
                 direction,
             };
@@ -72,7 +72,7 @@ impl ListReader {
         &self,
         family: Family,
         prefix: &[u8],
-        ScanFrom { start, direction }: ScanFrom<'_>,
+        ScanStart { start, direction }: ScanStart<'_>,
         want: usize,
         take: impl Fn(&[u8]) -> V,
     ) -> Result<(Rows<V>, bool), Fault> {

@@ -3,7 +3,7 @@
 
 use super::labels::LabelSearch;
 use super::page::{PageBuilder, with_size};
-use super::{ListReader, PageLimits, PageOf};
+use super::{ListPage, ListReader, PageLimits};
 use crate::reader::StoredExecution;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
@@ -69,7 +69,7 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         keep: impl FnMut(&StoredExecution) -> bool,
-    ) -> Result<PageOf<StoredExecution>, Fault> {
+    ) -> Result<ListPage<StoredExecution>, Fault> {
         let prefix = search.prefix.as_str();
         let mut page = match &search.indexed_label {
             Some((name, value)) => self.labelled_open(
@@ -101,7 +101,7 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         mut keep: impl FnMut(&StoredExecution) -> bool,
-    ) -> Result<PageOf<StoredExecution>, Fault> {
+    ) -> Result<ListPage<StoredExecution>, Fault> {
         let start = search.prefix.as_bytes();
         let rows = |(class, bucket)| [&keys::final_prefix(class, bucket, tenant), start].concat();
         let mut buckets = self.buckets(|class, bucket| match &search.indexed_label {

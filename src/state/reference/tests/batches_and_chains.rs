@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{RealState, step};
+use super::{SystemUnderTest, step};
 use crate::reference::generate::{self, TestRng};
 use crate::reference::{HistoryRow, Model};
 use punctual_model::command::Envelope;
@@ -66,7 +66,7 @@ fn note_reached(model: &Model, reached: &mut BTreeSet<String>) {
 fn chains_batches_and_hosts_do_what_the_model_does() {
     let mut reached = BTreeSet::new();
     for seed in 0..30 {
-        let real = RealState::over(Arc::new(MemStore::new()));
+        let real = SystemUnderTest::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), TestRng::new(seed));
         for index in 1..=70 {
             let mut batch = generate::batches_and_chains::batch(&model, &mut dice);

@@ -75,7 +75,7 @@ fn crash_keeps_what_was_synced_and_a_prefix_of_the_rest() -> Result<(), Fault> {
     log.submit(LogWrite::Append(vec![record(1, 1), record(1, 2)]), synced())?;
     disk.crash(1, 1);
     assert!(log.status().is_err(), "the old handle is dead");
-    let log = MemLog::open(&disk, Arc::new(InstantSync));
+    let log = MemLog::open(&disk, Arc::new(InstantSyncDevice));
     assert_eq!(log.status()?.vote, Some(vote));
     assert_eq!(log.status()?.last.map(|p| p.index), Some(1));
     Ok(())
@@ -84,7 +84,7 @@ fn crash_keeps_what_was_synced_and_a_prefix_of_the_rest() -> Result<(), Fault> {
 #[test]
 fn a_gap_is_rejected_and_truncate_and_purge_keep_the_ends() -> Result<(), Fault> {
     let disk = MemDisk::new();
-    let log = MemLog::open(&disk, Arc::new(InstantSync));
+    let log = MemLog::open(&disk, Arc::new(InstantSyncDevice));
     let (_, synced) = flag();
     log.submit(
         LogWrite::Append((0..10).map(|i| record(1, i)).collect()),

@@ -3,7 +3,7 @@
 //! A period's times are never listed, because a year can have 31 million. They are indexed and found by arithmetic.
 
 use super::{END_DAY, Freq, Rrule, successors};
-use crate::excluded_days::Exclusions;
+use crate::excluded_days::DayExclusions;
 use crate::local_time::DAY;
 use punctual_base::time::date::{civil_from_days, days_from_civil};
 
@@ -105,7 +105,7 @@ impl PeriodTimes<'_> {
 }
 
 impl Rrule {
-    pub(super) fn next_long(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(super) fn next_long(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let today = from.div_euclid(DAY);
         let periods = (self.period_of(today).max(0)..).map_while(|k| self.period(k));
         let mut periods = periods.take_while(|(low, _)| low * DAY <= self.last);
@@ -125,7 +125,7 @@ impl Rrule {
         })
     }
 
-    pub(super) fn prev_long(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(super) fn prev_long(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let today = from.div_euclid(DAY);
         // Periods after the last supported year are left out.
         let mut periods = (0..=self.period_of(today))

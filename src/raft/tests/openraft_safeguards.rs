@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use openraft_rt_tokio::TokioRuntime as OnTokio;
 use parking_lot::Mutex;
 
-use super::fake_state_machine::TestMachine;
+use super::fake_state_machine::FakeStateMachine;
 use crate::message::{Reply, Request};
 use crate::{
     ConnectionKind, Consensus, ForwardHandler, MembershipError, NodeAddress, PeerError,
@@ -19,7 +19,7 @@ use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_state::state_machine::ReplicatedStateMachine;
 use punctual_store::MemStore;
-use punctual_store::log::mem::{InstantSync, MemDisk, MemLog, SyncDevice};
+use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog, SyncDevice};
 use punctual_store::log::peer_positions::PeerLogPositions;
 use punctual_store::log::{
     LogBody, LogRecord, LogStore, LogVote, LogWrite, Position, SyncCallback,
@@ -62,7 +62,7 @@ impl ForwardHandler for NoopForwardHandler {
 
 struct NodeFixture {
     node: RaftNode<OnTokio>,
-    machine: Arc<TestMachine>,
+    machine: Arc<FakeStateMachine>,
     stops: Arc<Mutex<Vec<String>>>,
     silence: Arc<UnresponsiveTransport>,
     peers: Arc<dyn PeerHandler>,
@@ -91,7 +91,7 @@ async fn start_on(
     settings: RaftSettings,
     store: Arc<MemStore>,
 ) -> Result<NodeFixture, Fault> {
-    let machine = TestMachine::open(store);
+    let machine = FakeStateMachine::open(store);
     let silence = Arc::new(UnresponsiveTransport::default());
     let stops: Arc<Mutex<Vec<String>>> = Arc::default();
     let noted = Arc::clone(&stops);
@@ -141,7 +141,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) -> Result<(), Fault> {
 }
 
 async fn alone() -> Result<NodeFixture, Fault> {
-    let subject = start(&MemDisk::new(), Arc::new(InstantSync), settings()).await?;
+    let subject = start(&MemDisk::new(), Arc::new(InstantSyncDevice), settings()).await?;
     subject.node.bootstrap(members(&[1])).await?;
     until("leads", || subject.node.status().role == Role::Leader).await?;
     Ok(subject)
@@ -268,7 +268,7 @@ async fn failed_apply_stops_the_node_and_says_so() -> Result<(), Fault> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_without_a_majority_keeps_asking_with_deadlines_and_is_not_recovered()
 -> Result<(), Fault> {
-    let subject = start(&MemDisk::new(), Arc::new(InstantSync), settings()).await?;
+    let subject = start(&MemDisk::new(), Arc::new(InstantSyncDevice), settings()).await?;
     subject.node.bootstrap(members(&[1, 2, 3])).await?;
     let asked = || subject.silence.deadlines.lock().len();
     until("several rounds of votes", || asked() >= 6).await?;
@@ -297,7 +297,7 @@ async fn start_with_log_of(term: u64) -> Result<NodeFixture, Fault> {
     };
     let disk = MemDisk::new();
     let entries = (0..10).map(|index| entry(term, index)).collect();
-    let log = MemLog::open(&disk, Arc::new(InstantSync));
+    let log = MemLog::open(&disk, Arc::new(InstantSyncDevice));
     log.submit(LogWrite::Append(entries), Box::new(drop))?;
     let vote = LogVote {
         term: 4,
@@ -306,19 +306,19 @@ async fn start_with_log_of(term: u64) -> Result<NodeFixture, Fault> {
     };
     log.submit(LogWrite::Vote(vote), Box::new(drop))?;
     let store = Arc::new(MemStore::new());
-    TestMachine::open(Arc::clone(&store)).apply(vec![entry(3, 5)])?;
+    FakeStateMachine::open(Arc::clone(&store)).apply(vec![entry(3, 5)])?;
     // A node that has lost its log must not start, because it could vote twice in the same term.
     let empty = MemDisk::new();
     let forgetful = start_on(
         &empty,
-        Arc::new(InstantSync),
+        Arc::new(InstantSyncDevice),
         settings(),
         Arc::clone(&store),
     )
     .await;
     let why = forgetful.err().map(|fault| fault.to_string());
     assert!(why.is_some_and(|why| why.contains("no vote for term 3")));
-    start_on(&disk, Arc::new(InstantSync), settings(), store).await
+    start_on(&disk, Arc::new(InstantSyncDevice), settings(), store).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -412,7 +412,7 @@ async fn huge_terms_are_rejected_and_large_jumps_need_membership() -> Result<(),
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_out_of_range_term_in_a_response_changes_nothing() -> Result<(), Fault> {
-    let subject = start(&MemDisk::new(), Arc::new(InstantSync), settings()).await?;
+    let subject = start(&MemDisk::new(), Arc::new(InstantSyncDevice), settings()).await?;
     let vote = LogVote {
         term: u64::MAX,
         leader: 2,

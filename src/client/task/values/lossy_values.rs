@@ -9,7 +9,7 @@ use super::describe_path;
 
 /// Which values to look for, among those that `serde_json` writes as `null` although they are not `None`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Search {
+pub(super) enum NullSearchMode {
     All,
     /// Only NaN or an infinity inside `Some`. A custom deserializer may restore other values, such as `Some(None)`,
     /// from `null`.
@@ -17,7 +17,7 @@ pub(super) enum Search {
 }
 
 /// Describes the first part of `value` that `serde_json` would write as `null` although it is not `None`.
-pub(super) fn find<T: Serialize>(value: &T, search: Search) -> Option<String> {
+pub(super) fn find<T: Serialize>(value: &T, search: NullSearchMode) -> Option<String> {
     let LossyValue { path, what } = value.serialize(NullFinder::new(search)).err()?;
     Some(format!(
         "{} {}",
@@ -59,13 +59,13 @@ impl ser::Error for LossyValue {
 type NullCheckResult = Result<bool, LossyValue>;
 
 struct NullFinder {
-    search: Search,
+    search: NullSearchMode,
     is_in_some: bool,
     items: usize,
 }
 
 impl NullFinder {
-    const fn new(search: Search) -> Self {
+    const fn new(search: NullSearchMode) -> Self {
         Self {
             search,
             is_in_some: false,
@@ -136,7 +136,7 @@ impl Serializer for NullFinder {
 
     fn serialize_f64(self, number: f64) -> NullCheckResult {
         const WHAT: &str = "is NaN or infinite, which JSON cannot hold; use an Option or a string";
-        (number.is_finite() || (self.search == Search::Unreadable && !self.is_in_some))
+        (number.is_finite() || (self.search == NullSearchMode::Unreadable && !self.is_in_some))
             .then_some(false)
             .ok_or(LossyValue::new(Some(WHAT)))
     }
@@ -147,7 +147,7 @@ impl Serializer for NullFinder {
             is_in_some: true,
             ..self
         };
-        match value.serialize(inner)? && self.search == Search::All {
+        match value.serialize(inner)? && self.search == NullSearchMode::All {
             true => Err(LossyValue::new(Some(WHAT))),
             false => Ok(false),
         }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{END_DAY, Rrule, successors};
-use crate::excluded_days::{Exclusions, NONE};
+use crate::excluded_days::{DayExclusions, NONE};
 use crate::local_time::DAY;
 
 /// If a recurrence repeats at most this many times a day, checking each repetition is faster than caching the day's
@@ -39,7 +39,7 @@ impl Rrule {
     }
 
     /// The first second at or after `from` that lies in a period that `INTERVAL` selects, on a day when the rule fires.
-    fn start_from(&self, mut from: i64, excluded: &Exclusions) -> Option<i64> {
+    fn start_from(&self, mut from: i64, excluded: &DayExclusions) -> Option<i64> {
         loop {
             from = from.max(self.step_from(from) * self.freq.unit());
             let today = from.div_euclid(DAY);
@@ -52,7 +52,7 @@ impl Rrule {
     }
 
     /// The last second at or before `from` that lies in a period that `INTERVAL` selects, on a day when the rule fires.
-    fn end_upto(&self, mut from: i64, excluded: &Exclusions) -> Option<i64> {
+    fn end_upto(&self, mut from: i64, excluded: &DayExclusions) -> Option<i64> {
         loop {
             from = from.min((self.step_upto(from) + 1) * self.freq.unit() - 1);
             let today = from.div_euclid(DAY);
@@ -99,17 +99,17 @@ impl Rrule {
     }
 
     /// The local time at which to start searching on each matching day, from `from` onwards.
-    fn days_from(&self, from: i64, excluded: &Exclusions) -> impl Iterator<Item = i64> {
+    fn days_from(&self, from: i64, excluded: &DayExclusions) -> impl Iterator<Item = i64> {
         successors(self.start_from(from, excluded), move |from| {
             self.start_from((from.div_euclid(DAY) + 1) * DAY, excluded)
         })
     }
 
-    pub(super) fn next_short(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(super) fn next_short(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         self.search(self.days_from(from, excluded), Self::next_on)
     }
 
-    pub(super) fn prev_short(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
+    pub(super) fn prev_short(&self, from: i64, excluded: &DayExclusions) -> Option<i64> {
         let days = successors(self.end_upto(from, excluded), |from| {
             self.end_upto(from.div_euclid(DAY) * DAY - 1, excluded)
         });

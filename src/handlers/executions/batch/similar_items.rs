@@ -40,14 +40,14 @@ fn swap_payloads(items: [&mut wire::SubmitExecution; 2], payloads: &mut [wire::J
 }
 
 /// Finds groups of consecutive items in a batch request that differ only in payload and were created by one Raft entry.
-pub(super) struct SimilarItems<'a> {
+pub(super) struct SimilarItemFinder<'a> {
     results: &'a [ItemResult],
     alike: &'a [bool],
     /// Items before this index have already been examined as part of a group of similar items.
     examined: usize,
 }
 
-impl<'a> SimilarItems<'a> {
+impl<'a> SimilarItemFinder<'a> {
     pub(super) const fn new(results: &'a [ItemResult], alike: &'a [bool]) -> Self {
         Self {
             results,

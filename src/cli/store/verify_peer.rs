@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use punctual_backup::Incoming;
 use punctual_base::record::{self, Format};
 use punctual_client::Client;
-use punctual_rocks::{RocksMemory, read_image};
+use punctual_rocks::{RocksResourceLimits, read_image};
 use punctual_state::backup::manifest::FOLDER;
 use punctual_state::digest::compare::REPLAY_BYTES_MAX;
 use punctual_state::memory::MemoryState;
@@ -50,7 +50,7 @@ async fn with_backup(
     client: &Client,
     report: &mut VerifyReport,
 ) -> Result<Option<u64>, Failure> {
-    let memory = RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES);
+    let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
     let image = read_image(&folder.join(FOLDER), &memory).map_err(failed)?;
     let last = MemoryState::load(image.as_ref())
         .map_err(failed)?

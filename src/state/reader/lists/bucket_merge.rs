@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use super::prefix_scan::ScanFrom;
+use super::prefix_scan::ScanStart;
 use crate::history::kept_buckets;
 use crate::reader::lists::page::{PageBuilder, SizedItem};
-use crate::reader::lists::{HistoryBucket, ListReader, PageLimits, PageOf};
+use crate::reader::lists::{HistoryBucket, ListPage, ListReader, PageLimits};
 use punctual_base::fault::Fault;
 use punctual_model::retention::RetentionClass;
 use punctual_store::Family;
@@ -37,7 +37,7 @@ impl ListReader {
         before: Option<&[u8]>,
         size: PageLimits,
         mut convert: impl FnMut(HistoryBucket, &[u8], &[u8]) -> Result<Option<SizedItem<T>>, Fault>,
-    ) -> Result<PageOf<T>, Fault> {
+    ) -> Result<ListPage<T>, Fault> {
         for bucket in buckets.iter_mut().filter(|bucket| !bucket.is_done) {
             self.refill(bucket, before, 1)?;
         }
@@ -84,7 +84,7 @@ impl ListReader {
         before: Option<&[u8]>,
         want: usize,
     ) -> Result<(), Fault> {
-        let from = ScanFrom::before(before);
+        let from = ScanStart::before(before);
         let short = |bytes: &[u8]| (bytes.len() <= BUFFERED_ROW_BYTES).then(|| bytes.to_vec());
         let (rows, is_last) = self.chunk(Family::History, &bucket.prefix, from, want, short)?;
         bucket.is_done = is_last;

@@ -180,7 +180,7 @@ fn speed_of_apply_in_memory() {
 #[ignore = "prints figures"]
 fn speed_of_apply_on_disk() {
     let dir = tempfile::tempdir().expect("a directory");
-    let memory = punctual_rocks::RocksMemory::default();
+    let memory = punctual_rocks::RocksResourceLimits::default();
     let store = punctual_rocks::RocksStore::open(dir.path(), &memory);
     Bench::new(store.expect("opens")).run();
 }

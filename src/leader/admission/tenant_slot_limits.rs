@@ -10,13 +10,13 @@ use punctual_state::memory::MemoryState;
 
 /// The slots of one worker, and which tenants use them.
 #[derive(Debug)]
-pub struct SlotShares {
+pub struct TenantSlotUsage {
     slots: u64,
     used: u64,
     by_tenant: BTreeMap<TenantNo, u64>,
 }
 
-impl SlotShares {
+impl TenantSlotUsage {
     /// Counts the leases that `worker` holds for each tenant. `slots` is its total number of slots.
     #[must_use]
     pub fn of(memory: &MemoryState, worker: &WorkerId, slots: u64) -> Self {

@@ -21,7 +21,7 @@ async fn the_leader_authorizes_forwarded_requests() {
 
 /// Sends a request with `token` to one of the two nodes.
 async fn ask_node(
-    nodes: &TwoNodes,
+    nodes: &TwoNodeFixture,
     node: usize,
     token: &str,
     call: &str,
@@ -39,18 +39,18 @@ async fn ask_node(
 
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_announces_one_admin_token_and_all_nodes_authorize_alike() {
-    let nodes = TwoNodes::with_login(1, AuthMode::Required).await;
+    let nodes = TwoNodeFixture::with_login(1, AuthMode::Required).await;
     let told = Arc::new(Mutex::new(Vec::new()));
-    let tended = nodes.apis.iter().map(|api| {
+    let maintenance = nodes.apis.iter().map(|api| {
         let told = Arc::clone(&told);
-        let tell = Box::new(move |token: &str| told.lock().push(token.to_owned()));
-        let first = FirstToken {
+        let announce = Box::new(move |token: &str| told.lock().push(token.to_owned()));
+        let first = BootstrapToken {
             given: None,
-            announce: tell,
+            announce,
         };
         maintain_access(Arc::clone(api), first)
     });
-    let tended = futures::future::join_all(tended);
+    let maintenance = futures::future::join_all(maintenance);
     let calls = async {
         nodes.cluster.pass(10_000).await;
         let root = told.lock().clone();
@@ -58,9 +58,8 @@ async fn a_new_cluster_announces_one_admin_token_and_all_nodes_authorize_alike()
             panic!("{} tokens were told", root.len());
         };
         let body = r#"{"token": "v", "roles": ["viewer"]}"#;
-        let made = ask_node(&nodes, 1, root, "POST /v1/tokens", body)
-            .await
-            .must(201);
+        let create = |node, body| ask_node(&nodes, node, root, "POST /v1/tokens", body);
+        let made = create(1, body).await.must(201);
         let viewer = made.body["secret"].as_str().unwrap();
         for node in [1, 0] {
             ask_node(&nodes, node, viewer, "GET /v1/queues", "")
@@ -73,9 +72,7 @@ async fn a_new_cluster_announces_one_admin_token_and_all_nodes_authorize_alike()
         // Access to a queue named in the body is checked on the node that handles the request, which also records the
         // denial.
         let body = r#"{"token": "w", "roles": ["worker"], "queues": ["a"]}"#;
-        let made = ask_node(&nodes, 0, root, "POST /v1/tokens", body)
-            .await
-            .must(201);
+        let made = create(0, body).await.must(201);
         let worker = made.body["secret"].as_str().unwrap();
         let claim = r#"{"worker_id": "w", "wait_ms": 0, "queues": ["b"]}"#;
         ask_node(&nodes, 1, worker, "POST /v1/leases:claim", claim)
@@ -102,13 +99,12 @@ async fn a_new_cluster_announces_one_admin_token_and_all_nodes_authorize_alike()
         assert_eq!(count("admin", "token.revoke"), 1, "{items:#?}");
         assert_eq!(count("v", "access.denied"), 2, "{items:#?}");
         assert_eq!(count("w", "access.denied"), 1, "{items:#?}");
-        let own = ask_node(&nodes, 1, root, "GET /v1/tokens:self", "")
-            .await
-            .must(200);
+        let own = "GET /v1/tokens:self";
+        let own = ask_node(&nodes, 1, root, own, "").await.must(200);
         assert!(own.body["last_used_at"].is_string(), "{}", own.body);
     };
     tokio::select! {
-        _ = tended => panic!("it is tended for ever"),
+        _ = maintenance => panic!("maintenance never ends"),
         () = calls => {}
     }
 }

@@ -14,7 +14,7 @@ use punctual_base::width;
 use punctual_calendar::ZoneData;
 use punctual_node::DataDir;
 use punctual_rocks::log::RocksLog;
-use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_rocks::{RocksResourceLimits, RocksStore};
 use punctual_state::backup::archive::ArchiveWriter;
 use punctual_state::backup::manifest::Manifest;
 use punctual_state::memory::MemoryState;
@@ -126,7 +126,7 @@ fn back_up_node(data: &DataDir, cluster: String, to: &Path) -> Result<PathBuf, F
 }
 
 fn copy_state(from: &Path, to: &Path) -> Result<RocksStore, Fault> {
-    let memory = RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES);
+    let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
     let (original, copy) = (
         RocksStore::open(from, &memory)?,
         RocksStore::open(to, &memory)?,
