@@ -33,7 +33,9 @@ def create_network(resolve):
     """Creates the bridge, and answers DNS queries with `resolve(name)`, a list of addresses."""
     Path("/run/netns").mkdir(exist_ok=True)
     output("mount", "-t", "tmpfs", "none", "/run/netns")
-    steps = ["link set lo up", "link add name pods type bridge", f"addr add {GATEWAY}/24 dev pods", "link set pods up"]
+    # Without a fixed address, the bridge takes that of a new pod's link, and running pods lose DNS until their ARP entry expires.
+    bridge = "link add name pods address 02:00:00:00:00:01 type bridge"
+    steps = ["link set lo up", bridge, f"addr add {GATEWAY}/24 dev pods", "link set pods up"]
     output("ip", "-batch", "-", input="\n".join(steps))
     server = socket.socket(type=socket.SOCK_DGRAM)
     server.bind((GATEWAY, 53))
