@@ -31,7 +31,7 @@ use self::prefix_scan::ScanStart;
 use crate::history::HistoryBucket;
 use crate::memory::read;
 use crate::reader::StoredExecution;
-use crate::reader::lists::merge::BucketCursor;
+use crate::reader::lists::bucket_merge::BucketCursor;
 use crate::reader::lists::page::{PageBuilder, SizedItem, with_size};
 use crate::replica::{Replica, log_index_of};
 use punctual_base::fault::Fault;
