@@ -36,7 +36,7 @@ use punctual_config::ServeConfig;
 use punctual_model::channel;
 use punctual_raft::Consensus;
 use punctual_wire::{
-    Channel, Claim, ClaimResult, HttpCall, RenewLeases, ReportLeases, ReportResults, Warning,
+    Channel, Claim, ClaimResult, HttpCall, RenewLeases, ReportLeases, ReportResults, Warning, v1,
 };
 
 /// Placeholder URL for the in-process client. It is never resolved.
@@ -256,18 +256,27 @@ impl LeaderAwareClient {
 
 impl LeaseCalls for LeaderAwareClient {
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
+        Box::pin(async move { Ok(self.claim_v1(claim.into()).await?.into()) })
+    }
+
+    fn claim_v1(&self, claim: v1::Claim) -> BoxFuture<'_, Result<v1::ClaimResult, Error>> {
         Box::pin(async move {
             let mut tries = 0;
             loop {
                 self.wait_for_leader().await;
                 // Retrying is safe: a repeated claim returns the leases that the first one was granted.
-                let answer = LeaseCalls::claim(&self.client, claim.clone()).await;
+                let answer = self.client.claim_v1(claim.clone()).await;
                 tries += 1;
                 match answer {
                     Err(error) if error.is_transient() && tries < QUIET_TRIES => {
                         tokio::time::sleep(PAUSE).await;
                     }
-                    answer => return answer,
+                    answer => {
+                        let mut result = answer?;
+                        // This client does not implement the requests that send job logs.
+                        result.accepts_logs = false;
+                        return Ok(result);
+                    }
                 }
             }
         })

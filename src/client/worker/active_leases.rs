@@ -20,7 +20,9 @@ use tokio::time::Instant;
 
 use super::health::Health;
 use super::log::LogBuffer;
-use punctual_wire::{Instant as ServerTime, Json, Lease, LeaseAdded, LeaseRef, RenewItem};
+use punctual_wire::{
+    Batch, Instant as ServerTime, Json, Lease, LeaseRef, ParentResult, RenewItem, v1,
+};
 
 /// How long progress updates are collected before sending, so that a job sends at most two renewals a second.
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
@@ -107,7 +109,7 @@ impl ActiveLeaseState {
 /// A lease that this worker holds, with its deadlines and its job's log buffer.
 pub(super) struct ActiveLease {
     lease: Lease,
-    pub(super) added: LeaseAdded,
+    pub(super) links: WorkflowLinks,
     pub(super) table: Weak<LeaseTable>,
     /// Whether the worker told the server that it would confirm this job's start with a renewal. If so, losing the
     /// lease before its first renewal does not use up an attempt.
@@ -118,6 +120,27 @@ pub(super) struct ActiveLease {
     timeout_warning: Duration,
     state: watch::Sender<ActiveLeaseState>,
     log: Mutex<LogBuffer>,
+}
+
+/// A job's parents, batch and host.
+#[derive(Default)]
+pub(super) struct WorkflowLinks {
+    pub(super) parents: Vec<ParentResult>,
+    pub(super) batch_id: Option<String>,
+    pub(super) host: Option<String>,
+    pub(super) batch: Option<Box<Batch>>,
+}
+
+impl WorkflowLinks {
+    /// Moves these fields out of `lease`, because the type that [`Work::lease`](super::Work::lease) returns lacks them.
+    pub(super) fn take(lease: &mut v1::Lease) -> Self {
+        Self {
+            parents: std::mem::take(&mut lease.parents),
+            batch_id: lease.batch_id.take(),
+            host: lease.host.take(),
+            batch: lease.batch.take(),
+        }
+    }
 }
 
 impl ActiveLease {
@@ -152,7 +175,7 @@ impl ActiveLease {
         Self {
             reference: lease.reference(),
             lease,
-            added: LeaseAdded::default(),
+            links: WorkflowLinks::default(),
             table: Weak::new(),
             needs_confirmation: false,
             stop_grace,

@@ -8,10 +8,8 @@ use super::log::post_with_logs;
 use crate::{Answer, Call, Client, Error};
 use punctual_wire::{
     AppendLogs, AppendLogsResult, Claim, ClaimResult, ClaimResultAdded, Extended, LogItem,
-    RenewLeases, ReportLeases, ReportResults,
+    RenewLeases, ReportLeases, ReportResults, v1,
 };
-
-pub(super) type ClaimResponse = Extended<ClaimResult, ClaimResultAdded>;
 
 /// The API requests that a worker makes. Each is sent once, and the worker's loop handles retries.
 pub trait LeaseCalls: Send + Sync + 'static {
@@ -39,6 +37,14 @@ pub trait LeaseCalls: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Extended<ClaimResult, ClaimResultAdded>, Error>> {
         let answer = self.claim(claim);
         Box::pin(async move { Ok(Extended::new(answer.await?, ClaimResultAdded::default())) })
+    }
+
+    /// Like [`LeaseCalls::claim_with_logs`], with the flat types. The worker claims through this method, and the default
+    /// implementation calls the older one.
+    fn claim_v1(&self, mut claim: v1::Claim) -> BoxFuture<'_, Result<v1::ClaimResult, Error>> {
+        let logs = std::mem::take(&mut claim.logs);
+        let answer = self.claim_with_logs(claim.into(), logs);
+        Box::pin(async move { Ok(answer.await?.into()) })
     }
 
     /// Like [`LeaseCalls::report`], but also sends the remaining log output of the reported jobs.
@@ -71,23 +77,28 @@ impl LeaseCalls for Client {
     }
 
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
-        Box::pin(async move { Ok(self.claim_with_logs(claim, Vec::new()).await?.base) })
+        Box::pin(async move { Ok(self.claim_v1(claim.into()).await?.into()) })
     }
 
     fn claim_with_logs(
         &self,
         claim: Claim,
         logs: Vec<LogItem>,
-    ) -> BoxFuture<'_, Result<ClaimResponse, Error>> {
+    ) -> BoxFuture<'_, Result<Extended<ClaimResult, ClaimResultAdded>, Error>> {
+        let mut claim = v1::Claim::from(claim);
+        claim.logs = logs;
+        Box::pin(async move { Ok(self.claim_v1(claim).await?.into()) })
+    }
+
+    fn claim_v1(&self, mut claim: v1::Claim) -> BoxFuture<'_, Result<v1::ClaimResult, Error>> {
         Box::pin(async move {
             let call = Self::claim_call(claim.wait_ms);
-            let answer: Answer<ClaimResult> =
+            let logs = std::mem::take(&mut claim.logs);
+            let answer: Answer<v1::ClaimResult> =
                 post_with_logs(self, call, &claim.worker_id, &claim, logs).await?;
             let is_whole = answer.value.server_time.is_some()
                 && answer.value.reports.len() == claim.reports.len();
-            let answer = answer.require(is_whole, "the result of the claim")?;
-            let added = added_to_claim(&answer);
-            Ok(Extended::new(answer.value, added))
+            Ok(answer.require(is_whole, "the result of the claim")?.value)
         })
     }
 
@@ -130,19 +141,6 @@ impl LeaseCalls for Client {
     fn sign_off<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { self.remove_worker(worker_id).await.map(drop) })
     }
-}
-
-/// Reads the fields of a claim response that `ClaimResult` lacks, usually without parsing the response again. They are
-/// read separately because a flattened [`Extended`] cannot keep the exact JSON text of payloads.
-fn added_to_claim(answer: &Answer<ClaimResult>) -> ClaimResultAdded {
-    // Searching for these two names is enough: a lease with a `batch` or a `host` always contains `batch_id` too.
-    let has_links = [r#""parents""#, r#""batch_id""#].map(|name| answer.text.contains(name));
-    if has_links.contains(&true) || !answer.text.ends_with(r#","accepts_logs":true}"#) {
-        return answer.added();
-    }
-    let mut added = ClaimResultAdded::default();
-    added.accepts_logs = true;
-    added
 }
 
 fn require_all_results(

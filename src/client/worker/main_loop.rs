@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::active_leases::{ActiveLease, LeasePhase, LeaseTable, Stop};
+use super::active_leases::{ActiveLease, LeasePhase, LeaseTable, Stop, WorkflowLinks};
 use super::attempt::{FinishedAttempt, run_attempt};
 use super::health;
-use super::lease_api::{ClaimResponse, LeaseCalls};
+use super::lease_api::LeaseCalls;
 use super::log::send_all;
 use super::prefetch::PrefetchQueue;
 use super::renew::{renew_all, set_reporting};
@@ -26,7 +26,7 @@ use super::shutdown::{ShutdownLevel, next_level};
 use super::{Drain, Handler, Outcome, Settings, Summary, Worker, millis};
 use crate::{Backoff, Error, random_id};
 use punctual_wire::{
-    Claim, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus,
+    Claim, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus, v1,
 };
 
 /// How long a draining worker still waits for the response to its last claim.
@@ -48,7 +48,7 @@ type RequestFuture<T> = BoxFuture<'static, Result<T, Error>>;
 struct ClaimInFlight {
     sent: Instant,
     reports: ReportBatch,
-    call: RequestFuture<ClaimResponse>,
+    call: RequestFuture<v1::ClaimResult>,
 }
 
 struct ReportInFlight {
@@ -279,7 +279,9 @@ impl<H: Handler> WorkerLoop<H> {
             ..Claim::default()
         };
         let (calls, logs) = (Arc::clone(&self.calls), reports.logs());
-        let call = Box::pin(async move { calls.claim_with_logs(claim, logs).await });
+        let mut claim = v1::Claim::from(claim);
+        claim.logs = logs;
+        let call = Box::pin(async move { calls.claim_v1(claim).await });
         self.claim = Some(ClaimInFlight {
             sent: now,
             reports,
@@ -289,12 +291,12 @@ impl<H: Handler> WorkerLoop<H> {
 
     fn on_claim(
         &mut self,
-        (sent, reports, answer): (Instant, ReportBatch, Result<ClaimResponse, Error>),
+        (sent, reports, answer): (Instant, ReportBatch, Result<v1::ClaimResult, Error>),
     ) {
         let now = Instant::now();
         self.table.health.set_connected(answer.is_ok());
-        let (answer, added) = match answer {
-            Ok(answer) => (answer.base, answer.added),
+        let answer = match answer {
+            Ok(answer) => answer,
             Err(error) => return self.on_claim_failed(reports, error, now),
         };
         self.claim_backoff.reset();
@@ -313,18 +315,18 @@ impl<H: Handler> WorkerLoop<H> {
         if u32::try_from(answer.leases.len()) == Ok(self.asked) {
             self.prefetch.claim_filled(now - sent);
         }
-        let mut links = added.leases.into_iter();
-        for lease in answer.leases {
+        for mut lease in answer.leases {
             let grace = self.settings.stop_grace;
-            let mut held = ActiveLease::new(lease, sent, answer.server_time, grace);
-            held.added = links.next().unwrap_or_default();
+            let links = WorkflowLinks::take(&mut lease);
+            let mut held = ActiveLease::new(lease.into(), sent, answer.server_time, grace);
+            held.links = links;
             held.table = Arc::downgrade(&self.table);
             held.needs_confirmation = needs_confirmation;
             let held = Arc::new(held);
             if !self.table.insert(Arc::clone(&held)) {
                 continue;
             }
-            if added.accepts_logs {
+            if answer.accepts_logs {
                 held.log().open(Arc::clone(&self.table.logged));
             }
             self.summary.claimed += 1;
@@ -554,7 +556,7 @@ fn died(error: &JoinError) -> Error {
 
 async fn await_claim(
     claim: &mut Option<ClaimInFlight>,
-) -> (Instant, ReportBatch, Result<ClaimResponse, Error>) {
+) -> (Instant, ReportBatch, Result<v1::ClaimResult, Error>) {
     let Some(under_way) = claim else {
         return std::future::pending().await;
     };

@@ -165,7 +165,7 @@ released! {
 released! {
     #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
     #[serde(default)]
-    pub struct Lease: from Lease {
+    pub struct Lease: from and into Lease {
         pub execution_id: String,
         pub attempt: u32,
         pub fencing_token: u64,
@@ -194,7 +194,7 @@ released! {
 released! {
     #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
     #[serde(default)]
-    pub struct ClaimResult: from ClaimResult {
+    pub struct ClaimResult: from and into ClaimResult {
         pub leases: Vec<Lease> => each,
         pub reports: Vec<ReportResult>,
         pub replayed: bool,

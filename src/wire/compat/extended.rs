@@ -224,6 +224,36 @@ impl ScheduleAdded {
     ];
 }
 
+impl From<Extended<crate::ClaimResult, ClaimResultAdded>> for v1::ClaimResult {
+    fn from(split: Extended<crate::ClaimResult, ClaimResultAdded>) -> Self {
+        let mut flat = Self::from(split.base);
+        flat.accepts_logs = split.added.accepts_logs;
+        for (lease, added) in flat.leases.iter_mut().zip(split.added.leases) {
+            lease.parents = added.parents;
+            lease.batch_id = added.batch_id;
+            lease.host = added.host;
+            lease.batch = added.batch;
+        }
+        flat
+    }
+}
+
+impl From<v1::ClaimResult> for Extended<crate::ClaimResult, ClaimResultAdded> {
+    fn from(mut flat: v1::ClaimResult) -> Self {
+        let leases = flat.leases.iter_mut().map(|lease| LeaseAdded {
+            parents: std::mem::take(&mut lease.parents),
+            batch_id: lease.batch_id.take(),
+            host: lease.host.take(),
+            batch: lease.batch.take(),
+        });
+        let added = ClaimResultAdded {
+            leases: leases.collect(),
+            accepts_logs: flat.accepts_logs,
+        };
+        Self::new(flat.into(), added)
+    }
+}
+
 impl FullHealth {
     /// See [`v1::ResourceHealth::severity`].
     #[must_use]

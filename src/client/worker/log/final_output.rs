@@ -8,10 +8,18 @@ use serde::de::DeserializeOwned;
 
 use super::REQUEST_BYTES;
 use crate::{Answer, Call, Client, Error};
-use punctual_wire::{AppendLogs, Extended, LogItem, ReportLogs};
+use punctual_wire::{AppendLogs, LogItem};
 
 /// Maximum time that a report is delayed to send the log output that does not fit into its request.
 const SURPLUS_TIME: Duration = Duration::from_secs(1);
+
+/// A request body with log output attached.
+#[derive(Serialize)]
+struct WithLogs<'a, B> {
+    #[serde(flatten)]
+    body: &'a B,
+    logs: Vec<LogItem>,
+}
 
 /// Bytes of output in `items`.
 pub(in crate::worker) fn size_of(items: &[LogItem]) -> usize {
@@ -32,12 +40,8 @@ pub(in crate::worker) async fn post_with_logs<B: Serialize + Sync, T: Deserializ
         let (surplus, kept) = split(logs);
         let _shown_as_dropped =
             tokio::time::timeout(SURPLUS_TIME, append(client, worker_id, surplus)).await;
-        let mut added = ReportLogs::default();
-        added.logs = kept;
-        match client
-            .call_once(call.clone().json(&Extended::new(body, added))?)
-            .await
-        {
+        let request = WithLogs { body, logs: kept };
+        match client.call_once(call.clone().json(&request)?).await {
             Err(error) if matches!(error.status(), Some(400 | 413 | 422)) => {
                 tracing::warn!(%error, "a report with logs was rejected; sending it without them");
             }

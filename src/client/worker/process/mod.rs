@@ -153,7 +153,7 @@ impl Handler for ProcessHandler {
         };
         command
             .env
-            .extend(workflow_env::variables(&work.held.added));
+            .extend(workflow_env::variables(&work.held.links));
         let began = tokio::time::Instant::now();
         let ending = match &self.source {
             Source::Payload(cron) if !cron.mail_with.is_empty() => {
