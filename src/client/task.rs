@@ -91,7 +91,7 @@ where
 impl<A, R> Task<A, R> {
     /// Defines a task in the queue `default`, with that queue's defaults. Prefer [`Task::checked`]. This constructor
     /// does not check that values survive a JSON round trip, so it misses skipped fields and ambiguous untagged enums,
-    /// and only warns of NaN and `Some(None)`.
+    /// and only warns of `Some(None)`.
     #[must_use]
     pub const fn new(kind: &'static str) -> Self {
         Self {

@@ -108,27 +108,14 @@ fn the_error_has_the_path_of_a_value_that_would_become_null() {
         double: f64::NAN,
     };
     let sent = Tree::List(vec![Tree::Unit, Tree::Map([(7, float)].into())]);
-    let error = received(&Task::checked("t"), &sent).unwrap_err();
-    assert!(error.contains("`List[1].Map[7].double` is NaN"), "{error}");
+    for task in [Task::new("t"), Task::checked("t")] {
+        let error = received(&task, &sent).unwrap_err();
+        assert!(error.contains("`List[1].Map[7].double` is NaN"), "{error}");
+    }
     let error = received(&Task::new("t"), &(Some(()), Some(f64::NAN))).unwrap_err();
     assert!(error.contains("`[1]` is NaN"), "{error}");
     assert!(received(&Task::checked("t"), &Some(())).is_err());
     assert!(received(&Task::checked("t"), &Some(serde_json::Value::Null)).is_err());
-}
-
-#[test]
-fn an_unchecked_task_accepts_a_type_that_reads_null_as_nan() {
-    #[derive(Serialize, Deserialize)]
-    struct Reading(#[serde(deserialize_with = "or_nan")] f64);
-    fn or_nan<'de, D: serde::Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
-        Ok(Option::deserialize(from)?.unwrap_or(f64::NAN))
-    }
-    assert!(
-        received(&Task::new("t"), &Reading(f64::NAN))
-            .unwrap()
-            .0
-            .is_nan()
-    );
 }
 
 #[test]

@@ -11,8 +11,7 @@ use super::describe_path;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NullSearchMode {
     All,
-    /// Only NaN or an infinity inside `Some`. A custom deserializer may restore other values, such as `Some(None)`,
-    /// from `null`.
+    /// Only NaN and infinities. A custom deserializer may read `Some(None)` back from `null`.
     Unreadable,
 }
 
@@ -60,17 +59,12 @@ type NullCheckResult = Result<bool, LossyValue>;
 
 struct NullFinder {
     search: NullSearchMode,
-    is_in_some: bool,
     items: usize,
 }
 
 impl NullFinder {
     const fn new(search: NullSearchMode) -> Self {
-        Self {
-            search,
-            is_in_some: false,
-            items: 0,
-        }
+        Self { search, items: 0 }
     }
 
     fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), LossyValue> {
@@ -136,18 +130,16 @@ impl Serializer for NullFinder {
 
     fn serialize_f64(self, number: f64) -> NullCheckResult {
         const WHAT: &str = "is NaN or infinite, which JSON cannot hold; use an Option or a string";
-        (number.is_finite() || (self.search == NullSearchMode::Unreadable && !self.is_in_some))
+        number
+            .is_finite()
             .then_some(false)
             .ok_or(LossyValue::new(Some(WHAT)))
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> NullCheckResult {
         const WHAT: &str = "is Some of a null value, and would arrive as None; use an enum";
-        let inner = Self {
-            is_in_some: true,
-            ..self
-        };
-        match value.serialize(inner)? && self.search == NullSearchMode::All {
+        let search = self.search;
+        match value.serialize(self)? && search == NullSearchMode::All {
             true => Err(LossyValue::new(Some(WHAT))),
             false => Ok(false),
         }
