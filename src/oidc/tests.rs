@@ -124,6 +124,17 @@ fn a_person_cannot_take_the_name_of_a_token_or_a_machine() {
 }
 
 #[test]
+fn an_unverified_address_is_not_accepted_as_a_group() {
+    let mut settings = settings();
+    settings.name_claim = "sub".into();
+    settings.groups_claim = "email".into();
+    for verified in [true, false] {
+        let claims = Claims(json!({"sub": "7", "email": "staff", "email_verified": verified}));
+        assert_eq!(identify(&settings, &claims).is_ok(), verified);
+    }
+}
+
+#[test]
 fn a_machine_must_match_every_condition() {
     let claims = Claims(
         json!({"sub": "system:serviceaccount:jobs:w", "kubernetes.io": {"namespace": "jobs"}, "protected": true}),

@@ -221,7 +221,8 @@ pub(crate) fn identify(settings: &Settings, claims: &Claims) -> Result<Identity,
             "the provider sent no claim {claim:?}; check oidc.scopes and oidc.name_claim"
         ))
     })?;
-    if claim == "email" && claims.matches("email_verified", "false") {
+    let trusts_email = claim == "email" || settings.groups_claim == "email";
+    if trusts_email && claims.matches("email_verified", "false") {
         return Err(Error::Invalid(
             "the provider has not verified your e-mail address; verify it and sign in again".into(),
         ));

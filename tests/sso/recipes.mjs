@@ -61,7 +61,7 @@ async function withNode(config, body) {
   };
   const cwd = mkdtempSync(`${process.env.SSO_DIR}/recipe-`);
   writeFileSync(`${cwd}/oidc-secret`, 'secret');
-  writeFileSync(`${cwd}/node.toml`, config.replace(line, `issuer = "${issuer}"`));
+  writeFileSync(`${cwd}/node.toml`, config.replace(line, `issuer = "${issuer}"`).replace('/etc/punctual/oidc', 'oidc'));
   const node = spawn(process.env.PUNCTUAL_BIN, ['serve', '--config', 'node.toml', '--listen', address, '--data-dir', 'data'], { cwd, env: {} });
   const closed = once(node, 'close');
   let log = '';
