@@ -52,7 +52,8 @@ impl Source {
             Some(node) => back_up_node(&DataDir::lock(path)?, node.cluster, temporary.path())?,
             None => unpack(path, temporary.path()).map_err(|fault| match fault {
                 Fault::Corrupt(why) => Fault::corrupt(format!(
-                    "{}: {why}. If the file is compressed or encrypted, undo that first; otherwise use another backup",
+                    "{}: {why}. If the file is compressed or encrypted, undo that first. If you packed it yourself, unpack it \
+                     and name the directory. Otherwise use another backup",
                     path.display()
                 )),
                 other => other,

@@ -80,6 +80,9 @@ pub(super) async fn run(
         BackupCommand::List { dir } => {
             let found = list(&dir).map_err(failed)?;
             show_list(&found, output);
+            if found.is_empty() && !output.is_json() {
+                output.note("only backup directories are listed; check a tar file with `punctual backup verify FILE`");
+            }
             Ok(Code::Ok)
         }
         BackupCommand::Verify { backup } => verify(&backup, output),

@@ -5,7 +5,8 @@
 {{- if ge (int .Values.restore.pod) (int .Values.replicas) }}
 {{- fail "restore.pod must be lower than replicas; pods are counted from 0" }}
 {{- end }}
-{{- if not (hasPrefix "/data/" ((.Values.config).data_dir | default "")) }}
+{{- $to := (.Values.config).data_dir | default "" | clean }}
+{{- if or (not (hasPrefix "/data/" $to)) (eq $to (clean $from)) }}
 {{- fail "a restore never overwrites data: set config.data_dir to a new directory on the data volume, such as /data/restored-1" }}
 {{- end }}
 apiVersion: batch/v1
@@ -40,4 +41,11 @@ spec:
         - name: data
           persistentVolumeClaim: { claimName: data-{{ $pod }} }
         {{- include "punctual.volumes" . | nindent 8 }}
+{{- else if (.Values.config).data_dir }}
+{{- $job := printf "%s-restore-%d" (include "punctual.name" .) (sub .Release.Revision 1) }}
+{{- with lookup "batch/v1" "Job" .Release.Namespace $job }}
+{{- if not (.status).succeeded }}
+{{- fail (printf "the job %s has not succeeded, so the nodes would start without data. Restore again, or delete that job to start them anyway" $job) }}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -50,7 +50,8 @@ def stateful_set(replicas: int) -> dict[str, object]:
         listed = [{"name": f"{kind.lower()}s", "kind": kind, "namespaced": True, "verbs": ["get"]} for kind in kinds]
         return {"groupVersion": version, "resources": listed}
 
-    groups = [{"name": name, "versions": [{"groupVersion": f"{name}/v1", "version": "v1"}]} for name in ("apps", "policy")]
+    names = ("apps", "batch", "policy")
+    groups = [{"name": name, "versions": [{"groupVersion": f"{name}/v1", "version": "v1"}]} for name in names]
     found = {"apiVersion": "apps/v1", "kind": "StatefulSet", "spec": {"replicas": replicas}}
     return {
         "/version": {"major": "1", "minor": "34", "gitVersion": "v1.34.0"},
@@ -58,6 +59,7 @@ def stateful_set(replicas: int) -> dict[str, object]:
         "/apis": {"groups": groups},
         "/api/v1": resources("v1", "Secret", "Service"),
         "/apis/policy/v1": resources("policy/v1", "PodDisruptionBudget"),
+        "/apis/batch/v1": resources("batch/v1", "Job"),
         "/apis/apps/v1": resources("apps/v1", "StatefulSet"),
         "/apis/apps/v1/namespaces/prod/statefulsets/jobs-punctual": found,
     }

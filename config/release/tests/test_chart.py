@@ -98,6 +98,7 @@ def test_configuration_values_become_variables(chart):
         ({"worker": {"enabled": True}}, "worker.tokenSecret is required"),
         ({"serviceMonitor": {"enabled": True}}, "serviceMonitor.tokenSecret is required"),
         ({**RESTORE, "config": {}}, "set config.data_dir"),
+        ({**RESTORE, "restore": {"from": "/data/restored/"}}, "set config.data_dir"),
         ({**RESTORE, "backup": {}}, "restore.from must be an absolute path"),
         ({**RESTORE, "restore": {"from": "/data/node", "pod": 3}}, "restore.pod must be lower"),
         ({"tls": {"peers": True}}, "tls.peers needs tls.secretName"),
@@ -127,12 +128,27 @@ def test_values_that_the_previous_chart_lacked_may_be_absent(chart):
     assert only(objects, "StatefulSet")["spec"]["replicas"] == 3
 
 
+def replicas_in_cluster(chart, documents, values):
+    with serving(documents, ("127.0.0.1", 0)) as port:
+        flags = ["--dry-run=server", "--kubeconfig=/dev/null", f"--kube-apiserver=http://127.0.0.1:{port}"]
+        flags += ["--disable-openapi-validation", "--take-ownership"]
+        return only(render(chart, values, *flags), "StatefulSet")["spec"]["replicas"]
+
+
+def test_nodes_do_not_start_after_a_failed_restore(chart):
+    def start(**status):
+        job = {"apiVersion": "batch/v1", "kind": "Job", "status": status}
+        documents = {**stateful_set(0), "/apis/batch/v1/namespaces/prod/jobs/jobs-punctual-restore-0": job}
+        return replicas_in_cluster(chart, documents, {"config": RESTORE["config"]})
+
+    assert start(succeeded=1) == 3
+    with pytest.raises(AssertionError, match="would start without data"):
+        start(failed=5)
+
+
 def test_a_scale_down_must_keep_the_majority(chart):
     def scale(current, **values):
-        with serving(stateful_set(current), ("127.0.0.1", 0)) as port:
-            flags = ["--dry-run=server", "--kubeconfig=/dev/null", f"--kube-apiserver=http://127.0.0.1:{port}"]
-            flags += ["--disable-openapi-validation", "--take-ownership"]
-            return only(render(chart, values, *flags), "StatefulSet")["spec"]["replicas"]
+        return replicas_in_cluster(chart, stateful_set(current), values)
 
     assert (scale(5, replicas=3), scale(1, replicas=1), scale(3, replicas=1, confirmScaleDown=1)) == (3, 1, 1)
     for current, confirmed in [(5, 0), (3, 0), (3, 7)]:
