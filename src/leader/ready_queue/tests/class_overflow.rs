@@ -201,7 +201,7 @@ impl QueueFixture {
                 self.0.withdraw(&order(n))
             }
             QueueAction::Grant(who) => {
-                drop(self.ask(&who.map_or(host("*"), |n| host(&n.to_string()))))
+                self.ask(&who.map_or(host("*"), |n| host(&n.to_string())));
             }
             QueueAction::Hold(k) => drop(self.2.insert(kind(k))),
             QueueAction::Release(k) if self.2.remove(&kind(k)) => {
