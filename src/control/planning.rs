@@ -42,7 +42,7 @@ pub(crate) enum PlanSource {
     History(wire::CreateRollback),
     /// The named resource's actual state, which differs from its manifest and is to become the desired state.
     Drift(String),
-    /// The resources in a set of manifests that differ from their manifest, or whose last update failed.
+    /// Repairs one set of manifests: resets each resource that has drifted, or whose last update failed.
     Repairs(wire::FixDrift),
     /// The external jobs in this set of manifests whose automatic reset to their manifest waits for approval.
     HeldRepairs(String),

@@ -169,7 +169,8 @@ pub struct PlannedChange {
     pub base: ChangeBase,
     /// The resource version before the change; 0 if there is none.
     pub version: u64,
-    /// The resource's state before the change, including edits that bypassed its manifest.
+    /// The definition before the change; `None` for a new resource. For a planned update or adoption, `spec` includes
+    /// edits made outside the manifest.
     pub before: Option<DesiredState>,
     /// The resource's state after the change; `None` if it is deleted or no longer managed.
     pub after: Option<DesiredState>,

@@ -160,7 +160,7 @@ impl Replica {
         self.unflushed_weight.load(Ordering::Relaxed)
     }
 
-    /// The store, for metrics and file cleanup.
+    /// The underlying state store.
     #[must_use]
     pub fn store(&self) -> &Arc<dyn StateStore> {
         &self.store

@@ -34,8 +34,8 @@ struct ItemResultOptions {
     executions: bool,
     /// For each item, whether it was submitted with the settings of the previous one. Empty without `Prefer: compact`.
     alike: Vec<bool>,
-    /// Whether to mark the items whose result was stored by an earlier request. Only set if items have their own
-    /// idempotency keys, because a batch retried under one key must get an identical response.
+    /// Whether to set `replayed` on items that an earlier request submitted. True only with per-item idempotency keys:
+    /// with one key for the whole batch, a retry's response must equal the first.
     replays: bool,
 }
 

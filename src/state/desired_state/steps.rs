@@ -247,7 +247,8 @@ impl<'a> Reconciler<'a> {
         self.archive();
         self.row.operation.repair_at = None;
         let row = &mut *self.row;
-        // Assume that the target is enabled if a request that is still in flight could enable it.
+        // Treat the job at the move's destination as enabled, unless no request can have reached it, or it was seen
+        // disabled after the latest request (`fenced`).
         let is_on = row.site.fenced > 0
             && row
                 .checkpoint

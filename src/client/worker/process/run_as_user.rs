@@ -144,7 +144,8 @@ fn join_groups(user: &User) -> nix::Result<()> {
     unistd::initgroups(&name, user.gid)
 }
 
-/// Always fails on Apple systems, where `initgroups` is not available, because a command must not keep root's groups.
+/// Always fails on Apple systems, where `nix` has no `initgroups`. Continuing would leave the command with root's
+/// groups.
 #[cfg(target_vendor = "apple")]
 fn join_groups(_: &User) -> nix::Result<()> {
     Err(nix::Error::ENOTSUP)
