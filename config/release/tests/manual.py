@@ -51,9 +51,10 @@ def shell(script: str, **variables: str) -> str:
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(bash.pid, signal.SIGKILL)
-        log.seek(0)
-        assert bash.wait() == 0, f"{script}\n{log.read()}"
-        return log.read()
+        # Dying processes share the file's offset, so it cannot be used for reading.
+        printed = os.pread(log.fileno(), os.fstat(log.fileno()).st_size, 0).decode(errors="replace")
+        assert bash.wait() == 0, f"{script}\n{printed}"
+        return printed
 
 
 def free_address() -> str:
@@ -116,8 +117,9 @@ def python_runs_a_job(release: Finder) -> None:
     tasks, caller = blocks("clients/python/README.md", "python")[:2]
     Path("tasks.py").write_text(tasks)
     Path("caller.py").write_text(caller)
-    script = ".venv/bin/python -m punctual worker tasks:app & .venv/bin/python caller.py"
-    assert "succeeded {'sent': True}" in with_node(release, script)
+    # In a shared output, the worker's log could split the printed line.
+    log = with_node(release, ".venv/bin/python -m punctual worker tasks:app & .venv/bin/python caller.py >printed")
+    assert Path("printed").read_text() == "succeeded {'sent': True}\n", log
 
 
 def typescript_runs_a_job(release: Finder) -> None:
