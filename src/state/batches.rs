@@ -12,7 +12,7 @@ pub(crate) mod host_deadlines;
 pub(crate) mod host_runs;
 mod steps;
 
-pub(crate) use steps::{remove, step};
+pub(crate) use steps::{remove, step, succeeded_up_to};
 
 use crate::apply::{Apply, ApplyResult};
 use crate::context::{Context, adjust_count};

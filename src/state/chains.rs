@@ -10,6 +10,7 @@
 //! 4. A parent with a time window only wakes the joins near its scheduled time. They look its runs up in
 //!    [`run_lookup`].
 
+mod backfills;
 mod decide;
 pub(crate) mod edits;
 pub(crate) mod followers;
@@ -257,8 +258,12 @@ fn report_to_follower(
             (join.backfill, join.skipped_at) = (None, None);
         }
     }
+    // A backfill's child may be waiting for a newer result than the one that it has.
+    let is_backfill = join.backfill.is_some() && join.operation.is_some();
+    let is_newer =
+        is_backfill && matches!(news.state, ParentState::Ended(_, ExecutionState::Succeeded));
     match join.parents.iter_mut().find(|(id, _)| id == news.parent) {
-        Some((_, known)) if replaces(&news.state, known) => *known = news.state,
+        Some((_, known)) if is_newer || replaces(&news.state, known) => *known = news.state,
         // The parent was added to the schedule's rule after this run began waiting.
         None => join.parents.push((news.parent.clone(), news.state)),
         Some(_) if has_lookups && opens && position == 0 => {}

@@ -10,10 +10,11 @@
 
 use crate::context::Context;
 use crate::finishing::{self, FinalOutcome};
-use crate::{executions, quotas};
+use crate::{batches, executions, quotas};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::{limits, width};
+use punctual_model::batch::STEP_MEMBERS;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::dependency::{After, Awaited, DependencyStatus, Otherwise};
 use punctual_model::execution::{Execution, ExecutionState, FinalReason};
@@ -82,24 +83,37 @@ pub(super) fn look_up_for_replay(context: &Context<'_>, dead: &Execution) -> Dep
         .chain(&former.open)
         .cloned()
         .collect();
+    let (mut expired, mut succeeded) = (Vec::new(), Vec::new());
     for id in &mut executions {
         for _ in 0..REPLAYS_FOLLOWED {
             // Check the open executions first, because a history lookup is slowest when it finds nothing.
             if open(context, dead.tenant, id)?.is_some() {
                 break;
             }
-            let done = context.final_execution(dead.tenant, id)?;
-            match done.and_then(|(_, _, done)| done.replayed_as) {
-                Some(replay) => *id = replay,
-                None => break,
-            }
+            let Some((_, _, done)) = context.final_execution(dead.tenant, id)? else {
+                expired.push(id.clone());
+                break;
+            };
+            let Some(replay) = done.replayed_as else {
+                break;
+            };
+            succeeded.extend(batches::succeeded_up_to(context, &done.execution, 1)?);
+            *id = replay;
         }
     }
+    if !expired.iter().all(|id| succeeded.contains(id)) {
+        succeeded.extend(batches::succeeded_up_to(context, dead, STEP_MEMBERS)?);
+    }
+    // A dependency that has left the history needs no lookup if its batch shows that it succeeded.
+    let needs_lookup = |id: &&ExecutionId| !(expired.contains(id) && succeeded.contains(id));
     let after = After {
-        executions,
+        executions: executions.iter().filter(needs_lookup).cloned().collect(),
         ..former.after
     };
-    let found = look_up(context, dead.tenant, Some(&after))?;
+    let mut found = look_up(context, dead.tenant, Some(&after))?;
+    if let Ok(Some(awaited)) = &mut found {
+        awaited.after.executions = executions;
+    }
     if let Ok(Some(awaited)) = &found
         && awaited.status() == DependencyStatus::Unmet
         && let Some(blocker) = awaited.blocker().cloned()

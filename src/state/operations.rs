@@ -312,6 +312,7 @@ pub(super) fn update_tally(
     count(&mut row.executions);
     let objection = row
         .auto_pause_reason()
+        .or_else(|| chain_trial_failure(&row))
         .filter(|_| row.state == OperationState::Running);
     let is_over = objection.is_some();
     if is_over {
@@ -323,6 +324,19 @@ pub(super) fn update_tally(
         true => audit(context, "operation.pause", tenant, id),
         false => Ok(()),
     }
+}
+
+/// Returns the reason to pause a chain backfill during its trial. Each failure counts as one failed scheduled time, so
+/// that successful parents cannot hide a child that always fails.
+fn chain_trial_failure(row: &Operation) -> Option<String> {
+    let times = u64::from(row.spec.canary);
+    let is_trial = row.spec.range.is_some_and(|range| range.chain) && row.done <= times;
+    let failed = row
+        .executions
+        .failed
+        .saturating_sub(row.resumed_from.failed);
+    let is_over = failed.min(times) * 100 > times * u64::from(row.spec.max_failed);
+    (is_trial && is_over).then(|| format!("{failed} of the trial's executions failed"))
 }
 
 fn audit(

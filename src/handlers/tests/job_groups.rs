@@ -6,6 +6,7 @@ mod hosts;
 mod permissions;
 mod pipelines;
 mod plans;
+mod repairs;
 
 use serde_json::{Value, json};
 

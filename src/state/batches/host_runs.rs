@@ -25,7 +25,7 @@ use punctual_model::chain::ChainRun;
 use punctual_model::command::executions::CancelMode;
 use punctual_model::command::outcome::{Refusal, Written};
 use punctual_model::execution::{
-    CancelRequest, Execution, ExecutionState, FinalReason, Labels, StoredPayload,
+    CancelRequest, Cause, Execution, ExecutionState, FinalReason, Labels, StoredPayload,
 };
 use punctual_model::host;
 use punctual_store::{Family, keys};
@@ -337,7 +337,34 @@ pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), 
         result: serde_json::to_vec(&summary).unwrap_or_default(),
         ..FinalOutcome::plain(state, reason)
     };
+    if state == ExecutionState::Succeeded {
+        mark_repaired(context, &run)?;
+    }
     finishing::finish(context, run, end)
+}
+
+/// Marks the failed runs of a scheduled time as replayed by `run`, which has succeeded. Failures are kept longer than
+/// successes, so a late replay could not otherwise tell that its hosts are done.
+fn mark_repaired(context: &mut Context<'_>, run: &Execution) -> Result<(), Fault> {
+    let is_rerun = matches!(run.cause, Cause::Backfill | Cause::Replay);
+    let time = run.occurrence.as_ref().zip(ChainRun::of(run).nominal_at());
+    let Some((own, at)) = time.filter(|_| is_rerun && context.has(feature::HOST_RUN_GUARANTEES))
+    else {
+        return Ok(());
+    };
+    let earlier = run_lookup::finished(context, run.tenant, &own.schedule, at)?;
+    for id in earlier.iter().rev().take(REPLAYS_FOLLOWED) {
+        if let Some((class, bucket, mut done)) = context.final_execution(run.tenant, id)?
+            && done.execution.is_host_run()
+            && done.execution.state != ExecutionState::Succeeded
+            && done.replayed_as.is_none()
+        {
+            done.replayed_as = Some(run.id.clone());
+            let key = keys::final_execution(class, bucket, run.tenant, id);
+            context.put(Family::History, key, &done)?;
+        }
+    }
+    Ok(())
 }
 
 /// Summarizes a run, for example `18 of 20 hosts succeeded; failed: web-3; missed: web-7`. The state machine stores

@@ -101,6 +101,32 @@ pub(super) fn members(
     first_rows(&context.txn, &range, Direction::Forward, max)
 }
 
+/// Reads up to `max` members, backwards from the member that `last` belongs to, and returns the executions that
+/// succeeded. A batch remembers them after their history has expired.
+///
+/// # Errors
+/// A [`Fault`] if the store cannot be read.
+pub(crate) fn succeeded_up_to(
+    context: &Context<'_>,
+    last: &Execution,
+    max: usize,
+) -> Result<Vec<ExecutionId>, Fault> {
+    let Some(own) = last
+        .membership()
+        .filter(|_| context.has(feature::BATCH_REPEATS))
+    else {
+        return Ok(Vec::new());
+    };
+    let key = |name: &str| keys::member(last.tenant, &own.batch, name);
+    let range = KeyRange::new(key(""), key(&format!("{}\0", own.name)));
+    let mut found: Vec<Member> = first_rows(&context.txn, &range, Direction::Backward, max)?;
+    found.retain(|member| member.end == Some(ExecutionState::Succeeded));
+    Ok(found
+        .into_iter()
+        .filter_map(|member| member.execution)
+        .collect())
+}
+
 /// Applies `task` to up to [`STEP_MEMBERS`] more members of the batch. The caller must write the returned batch.
 fn continue_task(
     context: &mut Context<'_>,

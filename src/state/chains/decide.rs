@@ -4,9 +4,9 @@
 //! gets none. If all parents defined the times, two of them could skip the same range, and it would be recorded twice.
 
 use super::parents::{self, ParentForecast, RunLikelihood};
-use super::{WAIT, joins, outcome, run_lookup};
+use super::{WAIT, backfills, joins, outcome, run_lookup};
 use crate::context::Context;
-use crate::{operations, schedules};
+use crate::schedules;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -58,9 +58,7 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         joins::wake(context, join.tenant, &join.schedule, &later)?;
     }
     if due_at.is_none() || join.skipped_at.is_some() || join.backfill.is_none() {
-        operations::update_tally(context, join.operation.take(), |tally| {
-            tally.made = tally.made.saturating_sub(1);
-        })?;
+        backfills::detach(context, &mut join)?;
     }
     match due_at {
         Some(at) => joins::store(context, join, at)?,
@@ -108,19 +106,17 @@ fn decide(
     if !is_final && let Some(pause) = next_check_delay(context, join, prospects) {
         return Ok(Some(context.now.plus(pause)));
     }
+    if backfills::awaits_parent(context, join)? {
+        return Ok(Some(context.now.plus(CHECK_INTERVAL_MIN)));
+    }
     let upstream = match rule.includes_upstream() && !is_final {
         true => meets_upstream(context, join, rule)?,
         false => None,
     };
     let run_if = rule.parents().map(|(_, run_if)| run_if).unwrap_or_default();
     let Some(cause) = skip_cause(join, run_if).filter(|_| upstream.is_none()) else {
-        return run(
-            context,
-            join,
-            schedule,
-            status,
-            upstream.unwrap_or_default(),
-        );
+        let failed = upstream.unwrap_or_default();
+        return run(context, join, schedule, status, failed);
     };
     // Keep the skipped run's tracking row while a parent may still be replayed or catch up, so that the parent's report
     // does not create a second row.
@@ -150,11 +146,15 @@ fn run(
     status: &mut ScheduleStatus,
     failed_upstream: Vec<ParentRun>,
 ) -> Result<Option<Timestamp>, Fault> {
-    let backfill = join.operation.filter(|_| join.backfill.is_some());
-    let operation = backfill.and_then(|id| context.state.operations.get(&id));
-    match operation.map(|row| &row.state) {
+    match backfills::state(context, join) {
+        Some(OperationState::Aborted { .. }) if backfills::survives_abort(context, join)? => {
+            backfills::detach(context, join)?;
+        }
         Some(OperationState::Aborted { .. }) => return Ok(None),
         Some(OperationState::Paused(_)) => return Ok(Some(context.now.plus(CHECK_INTERVAL_MIN))),
+        Some(_) if backfills::awaits_older_time(context, join, schedule)? => {
+            return Ok(Some(context.now.plus(CHECK_INTERVAL_MIN)));
+        }
         _ => {}
     }
     let is_done = outcome::run(context, join, schedule, status, failed_upstream)?;

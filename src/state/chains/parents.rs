@@ -78,7 +78,10 @@ pub(super) fn refresh(
                 state = ParentState::Awaited;
                 prospects.is_window_open |= is_window;
             } else if let Some(times) = times.filter(|_| may_look_up) {
-                state = run_lookup::latest(context, join.tenant, parent, &times)?.unwrap_or(state);
+                let backfilled_at =
+                    (is_window && join.backfill.is_some()).then_some(join.created_at);
+                state = run_lookup::latest(context, join.tenant, parent, &times, backfilled_at)?
+                    .unwrap_or(state);
             }
             if state == ParentState::Awaited {
                 prospects.best = prospects.best.max(prospect);

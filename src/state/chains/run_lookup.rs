@@ -56,6 +56,7 @@ pub(crate) fn latest(
     tenant: TenantNo,
     id: &ScheduleId,
     times: &ScheduledTimeRange,
+    backfilled_at: Option<Timestamp>,
 ) -> Result<Option<ParentState>, Fault> {
     let mut found = executions(context, tenant, id, times)?;
     let join = joins::among(context, tenant, id, times, Direction::Backward)?;
@@ -75,8 +76,13 @@ pub(crate) fn latest(
         ParentState::Running(_) => 1,
         _ => 0,
     };
+    // In a backfill, a new failure outranks a success from before the backfill.
+    let is_current = |run: &CandidateRun| {
+        Some(run.changed_at) > backfilled_at
+            || (is_window && matches!(run.state, ParentState::Running(_)))
+    };
     let wanted = found.into_iter().filter(|run| times.contains(&run.at));
-    let best = wanted.max_by_key(|run| (run.at, rank(&run.state), run.changed_at));
+    let best = wanted.max_by_key(|run| (run.at, is_current(run), rank(&run.state), run.changed_at));
     Ok(best.map(|run| run.state))
 }
 
@@ -238,6 +244,7 @@ pub(super) fn upstream_runs(
     rule: &RuleSpec,
 ) -> Result<Vec<(ParentRun, ExecutionState)>, Fault> {
     let times = join.run.nominal_at().map(|at| at..=at);
+    let backfilled_at = join.backfill.map(|_| join.created_at);
     let parents_of = |rule: &RuleSpec, times: Option<&ScheduledTimeRange>| -> Vec<_> {
         let parents = rule.parent_ids().iter();
         let with_times = |(position, id): (usize, &ScheduleId)| {
@@ -258,7 +265,7 @@ pub(super) fn upstream_runs(
                 continue;
             }
             let state = match &times {
-                Some(times) => latest(context, join.tenant, &schedule, times)?,
+                Some(times) => latest(context, join.tenant, &schedule, times, backfilled_at)?,
                 None => manual(context, join.tenant, &schedule, &join.run)?,
             };
             left.push_back((schedule.clone(), times));
@@ -284,7 +291,7 @@ pub(crate) fn unsuccessful(
     id: &ScheduleId,
     at: Timestamp,
 ) -> Result<Option<ExecutionId>, Fault> {
-    Ok(match latest(context, tenant, id, &(at..=at))? {
+    Ok(match latest(context, tenant, id, &(at..=at), None)? {
         Some(ParentState::Ended(run, end)) if end != ExecutionState::Succeeded => Some(run),
         _ => None,
     })

@@ -154,7 +154,7 @@ impl Apply for BackfillChain {
             }
             runs.push((schedule, *at));
         }
-        runs.sort_by_key(|(schedule, _)| schedule.spec.rule.parents().is_none());
+        runs.sort_by_key(|(schedule, at)| (schedule.spec.rule.parents().is_none(), *at));
         for (schedule, at) in &runs {
             let mut status = schedules::load_status(context, schedule)?;
             let (wanted, links) = ((*at, self.options), Links::of_schedule(&schedule.spec));
