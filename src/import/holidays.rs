@@ -37,7 +37,7 @@ pub struct Holidays {
     pub exclude_rules: Vec<String>,
     /// The holidays that no yearly rule covers.
     pub exclude_dates: Vec<String>,
-    /// Working days, and days that match a yearly rule but are not holidays, such as those in `EXDATE`.
+    /// Working days. Also the exceptions to a yearly rule that has too many days to list as dates.
     pub include_dates: Vec<String>,
     /// Lines of text that tell the user which of the file's events were imported.
     pub events: Vec<String>,
@@ -127,19 +127,23 @@ impl ParsedHolidays {
         self.add(Action::Skip, labels, &days);
     }
 
-    /// Builds the summary for the user. It lists each upcoming event with its next date, and counts the past events.
+    /// Builds the summary for the user. It lists each upcoming event with its next dates, and counts the past events.
     fn report(&self) -> Vec<String> {
         let upcoming = self
             .events
             .iter()
-            .filter_map(|((action, labels), days)| Some((*action, *days.first()?, labels)));
-        let line = |(action, day, labels): (Action, i64, &String)| {
-            let day = if action == Action::Skip {
-                String::new()
-            } else {
-                date(day)
-            };
-            format!("{}  {day:10}  {labels}", action.as_str())
+            .filter_map(|((action, labels), days)| Some((*action, *days.first()?, labels, days)));
+        let line = |(action, day, labels, days): (Action, i64, &String, &DaySet)| {
+            let verb = action.as_str();
+            match (action, days.len()) {
+                (Action::Skip, _) => format!("{verb}              {labels}"),
+                (_, 1) => format!("{verb}  {}  {labels}", date(day)),
+                (_, count) => format!(
+                    "{verb}  {}  {labels}  ({count} days: {})",
+                    date(day),
+                    spans(days)
+                ),
+            }
         };
         let mut lines: Vec<_> = BTreeSet::from_iter(upcoming)
             .into_iter()
@@ -155,6 +159,32 @@ impl ParsedHolidays {
         lines
     }
 
+    /// Drops the yearly patterns that have exceptions, so that their days are stored as dates. An exception would need
+    /// an included date, which also overrides the calendar's other exclusions.
+    fn drop_inexact_patterns(&mut self, year: i64) {
+        let first = days_from_civil(year, 1, 1);
+        let ordinary =
+            (first..END).filter(|day| !self.days.contains(day) && !self.workdays.contains(day));
+        let ordinary: BTreeMap<_, _> = ordinary.map(|day| (YearlyPattern::of(day), day)).collect();
+        let mut exact = self.patterns.clone();
+        exact.retain(|it| {
+            !ordinary
+                .values()
+                .any(|day| matches(std::iter::once(it), *day))
+        });
+        let soon = self
+            .days
+            .range(first..days_from_civil(year + YEARS_AHEAD, 1, 1));
+        if soon.filter(|day| !matches(exact.iter(), **day)).count()
+            <= limits::CALENDAR_DATES.longest()
+        {
+            self.patterns = exact;
+        } else {
+            let note = "the events have too many days to list, so their exceptions became included dates, which override --exclude; put other exclusions in a second calendar";
+            self.notes.push(note.into());
+        }
+    }
+
     fn into_calendar(mut self) -> Result<Holidays, String> {
         let (events, year) = (self.report(), civil_from_days(self.today).0);
         self.days.retain(|day| !self.workdays.contains(day));
@@ -165,6 +195,12 @@ impl ParsedHolidays {
             let note = "left out dates outside the years 1970 to 2199";
             self.notes.push(note.into());
         }
+        if self.days.range(self.today..).next().is_none() {
+            let note =
+                "no upcoming holiday was taken; check the file's dates, and --only and --skip";
+            self.notes.push(note.into());
+        }
+        self.drop_inexact_patterns(year);
         let patterns = self.patterns.iter().take(limits::CALENDAR_RULES.longest());
         let patterns: Vec<_> = patterns.collect();
         let ruled = |day: &i64| matches(patterns.iter().copied(), *day);
@@ -214,6 +250,19 @@ fn shorten(text: &str) -> String {
 fn date(day: i64) -> String {
     let (year, month, day) = civil_from_days(day);
     format!("{year:04}-{month:02}-{day:02}")
+}
+
+/// Formats the first few spans of consecutive days.
+fn spans(days: &DaySet) -> String {
+    const SHOWN: usize = 6;
+    let days: Vec<i64> = days.iter().copied().collect();
+    let mut spans = days.chunk_by(|a, b| a + 1 == *b).map(|span| match span {
+        [first, .., last] => format!("{} to {}", date(*first), date(*last)),
+        one => one.iter().copied().map(date).collect(),
+    });
+    let mut shown: Vec<String> = spans.by_ref().take(SHOWN).collect();
+    shown.extend(spans.next().map(|_| "...".to_owned()));
+    shown.join(", ")
 }
 
 fn day_of(year: &str, month: &str, day: &str) -> Option<i64> {

@@ -18,7 +18,8 @@ type Instances = BTreeMap<i64, i64>;
 
 pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
     let file = ical_file::components(text)?;
-    let events = || file.iter().filter(|it| it.name == "VEVENT");
+    let current = latest_revisions(&file, &mut found.notes);
+    let events = || current.iter().copied();
     let mut reader = EventReader {
         zones: ZoneTable::new(&file),
         budget: ExpansionBudget::default(),
@@ -63,6 +64,45 @@ pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String>
     }
 }
 
+/// Returns the events that no higher `SEQUENCE` replaces. Some publishers reuse one `UID` for different events, so
+/// revisions must also share their name and year. Each replaced event gets a note.
+fn latest_revisions<'a>(file: &'a [Component], notes: &mut Vec<String>) -> Vec<&'a Component> {
+    let key = |it: &'a Component| {
+        let year = it.value("DTSTART").and_then(|start| start.get(..4));
+        [
+            it.value("UID"),
+            it.value("RECURRENCE-ID"),
+            it.value("SUMMARY"),
+            year,
+        ]
+    };
+    let sequence = |it: &Component| {
+        it.value("SEQUENCE")
+            .and_then(|text| text.parse::<u64>().ok())
+            .unwrap_or(0)
+    };
+    let mut events: Vec<_> = file.iter().filter(|it| it.name == "VEVENT").collect();
+    let mut highest = BTreeMap::<_, u64>::new();
+    for &event in events.iter().filter(|it| it.get("UID").is_some()) {
+        let entry = highest.entry(key(event)).or_default();
+        *entry = sequence(event).max(*entry);
+    }
+    events.retain(|&event| {
+        let is_replaced = highest
+            .get(&key(event))
+            .is_some_and(|it| *it > sequence(event));
+        if is_replaced {
+            let [name, start] =
+                ["SUMMARY", "DTSTART"].map(|it| shorten(event.value(it).unwrap_or_default()));
+            notes.push(format!(
+                "left out event {name:?} on {start}: a higher SEQUENCE replaces it"
+            ));
+        }
+        !is_replaced
+    });
+    events
+}
+
 fn start_of(event: &Component) -> Result<Time<'_>, String> {
     Time::of(event.get("DTSTART").ok_or("has no DTSTART")?)
 }
@@ -102,6 +142,7 @@ impl<'a> EventReader<'a> {
             self.timed.push(labels.title());
             return Ok(());
         };
+        self.note_unclear_times(event, start);
         let (mut instances, patterns) = self.instances(event, start, length)?;
         if event.get("RECURRENCE-ID").is_some() {
             let later = self.later_instances(event)?;
@@ -116,6 +157,26 @@ impl<'a> EventReader<'a> {
         days.retain(|day| (0..END).contains(day) || instances.len() == 1);
         self.found.add(action, &labels, &days);
         Ok(())
+    }
+
+    /// Tells the user which day a UTC time was taken to mean, because an event with plain dates has no time zone.
+    fn note_unclear_times(&mut self, event: &'a Component, start: Time<'a>) {
+        if !start.is_date || self.is_over(event) {
+            return;
+        }
+        let items = event.items("EXDATE").chain(event.items("RECURRENCE-ID"));
+        let mut texts = items
+            .map(|(_, text)| text)
+            .chain(event.values("RRULE").filter_map(until));
+        let Some(text) = texts.find(|it| it.ends_with('Z') && !it.ends_with("T000000Z")) else {
+            return;
+        };
+        if let Ok(time) = Time::parse(text, None).and_then(|it| self.zones.localize(it, start)) {
+            let (name, day) = (self.labels(event).title(), super::date(time.day));
+            self.found.notes.push(format!(
+                "event {name:?} has no time zone; read {text} as {day}"
+            ));
+        }
     }
 
     fn is_over(&self, event: &Component) -> bool {
@@ -156,6 +217,7 @@ impl<'a> EventReader<'a> {
         {
             start = self.zones.localize(start, series)?;
         }
+        start = self.zones.local_midnight(start);
         if start.second != 0 {
             return Ok(None);
         }
@@ -249,7 +311,7 @@ impl<'a> EventReader<'a> {
         series: &'a Component,
     ) -> Result<(i64, bool), String> {
         let id = event.get("RECURRENCE-ID").ok_or("has no RECURRENCE-ID")?;
-        let start = start_of(series)?;
+        let start = self.zones.local_midnight(start_of(series)?);
         let time = Time::of(id).map_err(|why| format!("RECURRENCE-ID {why}"))?;
         let time = self.zones.localize(time, start)?;
         if time.second != 0 && start.second == 0 && !start.is_date {
@@ -298,7 +360,8 @@ impl<'a> EventReader<'a> {
         let (first, true) = self.overridden(event, series)? else {
             return Ok(Vec::new());
         };
-        let (mut instances, _) = self.instances(series, start_of(series)?, 1)?;
+        let (mut instances, _) =
+            self.instances(series, self.zones.local_midnight(start_of(series)?), 1)?;
         let ranges = self.remove_overridden(series, &mut instances)?;
         let end = ranges
             .range(first + 1..)

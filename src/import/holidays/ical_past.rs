@@ -52,6 +52,10 @@ fn latest_meaning(text: &str) -> Option<i64> {
     if let Ok(time) = Time::parse(date, None) {
         return Some(time.day);
     }
+    // Six digits may have a two-digit year: 190427 can mean 19 April 2027.
+    if date.len() != 4 && date.len() <= 6 {
+        return None;
+    }
     let ends = [date.get(..4), date.get(date.len().saturating_sub(4)..)];
     let years = ends
         .into_iter()

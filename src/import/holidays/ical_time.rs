@@ -124,7 +124,29 @@ impl<'a> ZoneTable<'a> {
         let is_edge = |it: &Time<'_>| it.second == 0 || it.second == DAY - 1;
         let main = self.main.filter(|_| !is_edge(&time));
         let converted = main.and_then(|zone| self.convert(time, zone).ok());
+        // Without a usable zone, a UTC time after noon is the next day's midnight in a zone east of Greenwich.
+        let is_eastern = start.is_date
+            && converted.is_none()
+            && time.zone == Some(UTC)
+            && time.second > DAY / 2
+            && time.second % 900 == 0;
+        if is_eastern {
+            return Ok(Time {
+                day: time.day + 1,
+                second: 0,
+                ..time
+            });
+        }
         Ok(converted.filter(is_edge).unwrap_or(time))
+    }
+
+    /// Converts a UTC time to the file's default zone, if it is midnight there.
+    pub(super) fn local_midnight(&self, time: Time<'a>) -> Time<'a> {
+        let main = self
+            .main
+            .filter(|_| time.zone == Some(UTC) && time.second != 0);
+        let converted = main.and_then(|zone| self.convert(time, zone).ok());
+        converted.filter(|it| it.second == 0).unwrap_or(time)
     }
 
     fn convert(&self, time: Time<'a>, zone: &'a str) -> Result<Time<'a>, String> {

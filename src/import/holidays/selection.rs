@@ -124,12 +124,14 @@ impl EventSelector {
             skip,
             workdays,
         } = &self.filters;
-        match only
-            .iter()
-            .chain(skip)
-            .chain(workdays)
-            .find(|it| !self.matched.contains(*it))
-        {
+        let all = || only.iter().chain(skip).chain(workdays);
+        // Only a filter without text matches an event without labels.
+        if let Some(filter) = all().find(|it| Labels::default().matches(it.trim())) {
+            return Err(format!(
+                "the filter {filter:?} is empty; add the text to look for"
+            ));
+        }
+        match all().find(|it| !self.matched.contains(*it)) {
             Some(filter) => Err(format!(
                 "no event matches {filter:?}; use --dry-run without this filter to list the events"
             )),

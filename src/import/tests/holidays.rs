@@ -39,23 +39,46 @@ fn all_day_events_end_before_their_dtend() {
 }
 
 #[test]
-fn endless_yearly_events_become_rules_with_their_exceptions() {
+fn only_endless_events_without_exceptions_become_rules() {
     let found = calendar(&[
         "DTSTART:19001225|DTEND:19001227|RRULE:FREQ=YEARLY|EXDATE;VALUE=DATE:20301225",
         "UID:a|DTSTART:20271125|RRULE:FREQ=YEARLY;BYMONTH=11;BYDAY=4TH",
         "UID:a|RECURRENCE-ID;VALUE=DATE:20281123|DTSTART:20281124",
+        "DTSTART:20200101|RRULE:FREQ=YEARLY",
         "DTSTART:20300704|RRULE:FREQ=YEARLY;UNTIL=20310704",
     ])
     .unwrap();
-    assert_eq!(found.exclude_rules, ["22-28 NOV THU", "25-26 DEC *"]);
+    assert_eq!(found.exclude_rules, ["1 JAN *"]);
+    assert!(found.include_dates.is_empty());
+    let has = |day: &str| found.exclude_dates.iter().any(|it| it == day);
     assert_eq!(
-        found.exclude_dates,
-        ["2028-11-24", "2030-07-04", "2031-07-04"]
+        ["2027-11-25", "2028-11-24", "2031-07-04", "2199-12-26"].map(has),
+        [true; 4]
     );
     assert_eq!(
-        found.include_dates,
-        ["2026-11-26", "2028-11-23", "2030-12-25", "2030-12-26"]
+        ["2026-11-26", "2028-11-23", "2030-12-25", "2030-12-26"].map(has),
+        [false; 4]
     );
+}
+
+#[test]
+fn a_higher_sequence_replaces_only_the_same_event() {
+    let found = calendar(&[
+        "UID:a|DTSTART:20310501",
+        "UID:a|DTSTART:20310503|SEQUENCE:1",
+        "UID:a|SUMMARY:Other|DTSTART:20310601",
+        "UID:b|DTSTART:20310701",
+        "UID:b|DTSTART:20310701|SEQUENCE:1|STATUS:CANCELLED",
+    ])
+    .unwrap();
+    assert_eq!(found.exclude_dates, ["2031-05-03", "2031-06-01"]);
+}
+
+#[test]
+fn long_events_and_a_lack_of_upcoming_holidays_are_reported() {
+    let found = calendar(&["DTSTART:20271224|DTEND:20281227"]).unwrap();
+    assert!(found.events[0].ends_with("(369 days: 2027-12-24 to 2028-12-26)"));
+    assert!(read("2020-01-01").unwrap().notes[0].contains("no upcoming holiday"));
 }
 
 #[test]
@@ -114,6 +137,19 @@ fn recurrences_follow_their_zone_and_their_overrides() {
         "UID:a|DTSTART;TZID=Europe/Berlin:20310101T000000|DTEND:20310101T230000Z|RRULE:FREQ=DAILY";
     let next = "END:VEVENT|BEGIN:VEVENT|UID:a|RECURRENCE-ID";
     for (event, days) in [
+        (
+            "DTSTART:20310101|RRULE:FREQ=DAILY;UNTIL=20310102T220000Z|EXDATE:20310101T220000Z"
+                .to_owned(),
+            "01 03",
+        ),
+        (
+            format!("UID:a|DTSTART:20310102|{next}:20310101T220000Z|DTSTART:20310105"),
+            "05",
+        ),
+        (
+            "DTSTART:20310101T230000Z|DTEND:20310102T230000Z|X-WR-TIMEZONE:Europe/Berlin".into(),
+            "02",
+        ),
         (format!("{berlin};UNTIL=20310102T230000Z"), "01 02 03"),
         (format!("{berlin};UNTIL=20310102T225959Z"), "01 02"),
         (format!("{berlin};COUNT=3|EXDATE:20310101T230000Z"), "01 03"),
@@ -198,6 +234,7 @@ fn a_broken_event_rejects_the_file_only_if_it_could_affect_the_future() {
             false,
         ),
         ("UID:a", false),
+        ("DTSTART:190427", false),
     ] {
         let text = file(&[&format!("SUMMARY:Fair|{event}"), "DTSTART:20321011"]);
         let found = read(&text);
@@ -247,7 +284,7 @@ fn filters_choose_events_and_the_report_lists_them() {
         assert_eq!(
             found.events,
             [
-                "holiday  2032-10-11  Harvest, late  category=Bank",
+                "holiday  2032-10-11  Harvest, late  category=Bank  (2 days: 2032-10-11, 2033-10-12)",
                 "workday  2032-10-16  Make-up day  category=Bank",
                 "skipped              Bank Fair  description=Observance",
             ]
@@ -255,6 +292,7 @@ fn filters_choose_events_and_the_report_lists_them() {
     }
     for (skip, expected) in [
         ("fair|name=observance", "no event matches"),
+        ("name=", "is empty"),
         ("bank", "no day is left"),
     ] {
         let error = holidays::read(&text, filters("", skip, ""), NOW).unwrap_err();
