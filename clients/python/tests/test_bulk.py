@@ -137,3 +137,22 @@ def test_mistakes_name_the_fix():
     ]:
         with pytest.raises((TypeError, ValueError), match=words):
             call()
+
+
+def test_an_exception_class_is_a_failure():
+    group = _bulk.Group([testing.make_job(), testing.make_job()])
+    assert list(map(type, group.outcomes([punctual.NotRetryable, punctual.RetryIn]))) == [punctual.NotRetryable, TypeError]
+
+
+def test_each_job_has_its_own_parent(app):
+    task = app.task(name="parent")(lambda: 0)
+    jobs = [testing.make_job(parents=[{**testing.make_parent(task, name), "execution_id": name}]) for name in "ab"]
+    assert [task.parent_result(job) for job in jobs] == ["a", "b"]
+    with testing.running(_bulk.Group(jobs)), pytest.raises(punctual.ResultUnavailable, match="different parents"):
+        task.parent_result()
+
+
+@pytest.mark.parametrize("language", ["python", "typescript"])
+def test_a_parent_with_a_changed_result_is_marked(language):
+    job = testing.make_job(parents=[{"result": 1, "result_types": {language: {"problem": "changed"}}}])
+    assert job.parents[0]["result"] == {"result_left_out": True, "reason": "changed"}

@@ -6,12 +6,13 @@ import os
 import signal
 import threading
 from datetime import date
+from unittest import mock
 
 import pytest
 from conftest import PATIENCE, problem, serving, until
 
 import punctual
-from punctual import _leases, testing
+from punctual import _cli, _leases, testing
 
 
 def submit(client, queue, payload=None, **fields):
@@ -309,7 +310,7 @@ def test_an_unconfirmed_last_attempt_is_kept_only_for_a_free_slot(monkeypatch):
     held = Held(monkeypatch, slots=2)
     leases = [testing.make_job(execution_id=name, max_attempts=1).lease for name in "abc"]
     held.leases.add([punctual.Job(lease, held.now, None, 5, must_confirm=True) for lease in leases], held.now)
-    assert [job.execution_id for job in held.leases.jobs.values() if job._wants_renewal(held.now)] == ["a", "b"]
+    assert [job.execution_id for job in held.leases.jobs.values() if job._wants_renewal(held.now)] == ["a"]
     assert [job.execution_id for job, _ in held.leases.take_reports()] == ["c"]
     assert held.started == []
 
@@ -351,3 +352,40 @@ def test_an_idle_worker_gets_the_jobs_behind_a_slow_one_with_no_attempt_spent(cl
         with serving(idle):
             executions = [ended(client, one) for one in submitted[2:]]
     assert {(one["state"], one["attempts_started"]) for one in executions} == {("succeeded", 1)}
+
+
+def test_a_blocked_loop_spends_no_last_attempt(monkeypatch):
+    held, loop = Held(monkeypatch, slots=2), mock.Mock()
+    held.leases.turns.loop_of = lambda job: loop
+    leases = [testing.make_job(execution_id=name, max_attempts=1).lease for name in "ab"]
+    jobs = [punctual.Job({**lease, "needs_confirmation": True}, held.now, None, 5) for lease in leases]
+    held.leases.add(jobs, held.now)
+    assert not any(job._wants_renewal(held.now) for job in jobs)
+    loop.call_soon_threadsafe.call_args.args[0]()
+    assert [job._wants_renewal(held.now) for job in jobs] == [True, False]
+    held.leases.confirm(jobs[0], held.now)
+    held.leases.advance()
+    held.leases.check_timers(held.now + 1)
+    assert held.actions() == ["release"]
+    assert not jobs[1]._wants_renewal(held.now)
+
+
+@pytest.mark.parametrize("text", ["4", "4s", "4000ms"])
+def test_the_lease_flag_takes_a_duration(text):
+    assert _cli._parser().parse_args(["worker", "tasks:app", "--lease", text]).lease == 4
+
+
+def test_a_server_that_does_not_know_last_attempt_confirmation_still_gives_jobs(client, queue, monkeypatch):
+    call, field = client.call, "last_attempt_confirmation_ms"
+
+    def call_old_server(method, path, body=None, *arguments, **options):
+        if field in (body or ()):
+            body = {**body, f"{field}_unknown": 1}
+        return call(method, path, body, *arguments, **options)
+
+    monkeypatch.setattr(client, "call", call_old_server)
+    worker = punctual.Worker(queue, client)
+    worker.job("work")(lambda job: 7)
+    with serving(worker):
+        assert ended(client, submit(client, queue))["result"] == 7
+    assert worker._is_old_server_until > 0

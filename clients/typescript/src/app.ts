@@ -383,8 +383,12 @@ function restored<Job extends RunningJob<unknown>>(job: Job): Job {
       const copy = { ...parent, result: unpackResult(parent.result, parent.result_types) };
       storedResults.set(copy, parent.result);
       return copy;
-    } catch {
-      return parent; // It keeps the reason, which `parentResult` throws.
+    } catch (error) {
+      if (!parent.result_types) return parent; // It is already marked as left out.
+      const reason = error instanceof Error ? error.message : String(error);
+      const marked = { ...parent, result: { result_left_out: true, reason } };
+      storedResults.set(marked, parent.result);
+      return marked;
     }
   });
   return { ...job, payload, labels, parents };

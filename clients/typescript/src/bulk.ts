@@ -23,8 +23,11 @@ export interface BulkItem<Args> {
   readonly job: TaskJob;
 }
 
-/** One outcome for each item, in order: a result, an `Error`, or a promise. Nothing means that all jobs succeeded. */
-export type BulkOutcomes<Result> = readonly (Result | Error | Promise<Result>)[] | void;
+/**
+ * One outcome for each item, in order: a result, an `Error`, a promise or an item of `Promise.allSettled`.
+ * Nothing means that all jobs succeeded.
+ */
+export type BulkOutcomes<Result> = readonly (Result | Error | Promise<Result> | PromiseSettledResult<Result>)[] | void;
 
 /** An exception fails every job of the group. */
 export type BulkHandler<Args, Result> = (
@@ -84,7 +87,11 @@ export class Bulk {
         );
       }
       group.forEach(({ resolve, reject }, i) => {
-        const outcome: unknown = outcomes?.[i];
+        let outcome: unknown = outcomes?.[i];
+        if (isSettled(outcome)) {
+          if (outcome.status === "rejected") return reject(outcome.reason);
+          outcome = outcome.value;
+        }
         // The second test also knows the errors of another realm.
         const isError = outcome instanceof Error || types.isNativeError(outcome);
         (isError ? reject : resolve)(outcome);
@@ -93,4 +100,10 @@ export class Bulk {
       for (const { reject } of group) reject(error);
     }
   }
+}
+
+function isSettled(outcome: unknown): outcome is PromiseSettledResult<unknown> {
+  if (typeof outcome !== "object" || outcome === null || !("status" in outcome)) return false;
+  if (Object.keys(outcome).length !== 2) return false;
+  return outcome.status === "rejected" ? "reason" in outcome : outcome.status === "fulfilled" && "value" in outcome;
 }

@@ -9,16 +9,12 @@ import { Refused } from "./errors.js";
 const CONFIRMATION_MS = 10_000;
 /** An older server may be upgraded, so it is asked again after this time. */
 const OLD_SERVER_MS = 60_000;
-const BLOCKED_MS = 100;
-const KINDS_MAX = 1_000;
 
 export type ConfirmationFields = Pick<Claim, "last_attempt_confirmation_ms" | "start_confirmation_ms">;
 
 export class Confirmation {
   readonly #within: number;
   #isOldUntil = 0;
-  /** The kinds of which a confirmed job has started since the event loop was last blocked. */
-  readonly #quickKinds = new Set<string>();
 
   constructor(lease: number) {
     this.#within = Math.min(CONFIRMATION_MS, Math.floor(lease / 2));
@@ -37,17 +33,5 @@ export class Confirmation {
     if (!isUnknown && error.code !== "upgrade_unfinished") return false;
     this.#isOldUntil = performance.now() + OLD_SERVER_MS;
     return true;
-  }
-
-  /** Whether later jobs may be confirmed together with one of this kind. If it blocks or crashes, they are at risk. */
-  startsQuickly(kind: string): boolean {
-    return this.#quickKinds.has(kind);
-  }
-
-  starting(kind: string, now: number): void {
-    setImmediate(() => {
-      if (performance.now() - now > BLOCKED_MS || this.#quickKinds.size > KINDS_MAX) this.#quickKinds.clear();
-      else this.#quickKinds.add(kind);
-    });
   }
 }

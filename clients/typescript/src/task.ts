@@ -84,6 +84,18 @@ export class Task<Args = void, Result = unknown> {
     this.#schema = schema;
   }
 
+  /** This task's result, for a job that ran after one of its jobs. Throws `ResultUnavailable` if the job did not get one. */
+  parentResult(job: TaskJob): Result {
+    const parents = job.parents ?? [];
+    // A server before version 0.3 does not name a parent's task, but a single parent leaves no choice.
+    const found = parents.filter((one) => (one.kind ? one.kind === this.name : parents.length === 1));
+    if (found.length !== 1)
+      throw new ResultUnavailable(
+        `job ${job.execution_id} has ${found.length} known parents of the task ${this.name}; use job.parents`,
+      );
+    return resultOfParent(this.name, found[0]!) as Result;
+  }
+
   /** Resolves when the job is stored durably. Concurrent calls share requests, so `Promise.all` is the way to enqueue many. */
   enqueue(args: Args, options?: EnqueueOptions): Promise<JobHandle<Result>> {
     const payload = args ?? {};
@@ -253,20 +265,24 @@ export class PeriodicTask<Result = unknown> extends Task<void, Result> {
   }
 
   /** This task's result, for a job that ran after it. Throws `ResultUnavailable` if the job did not get one. */
-  parentResult(job: TaskJob): Result {
+  override parentResult(job: TaskJob): Result {
     const parent = job.parents?.find((one) => one.schedule_id === this.scheduleId);
     if (!parent)
       throw new ResultUnavailable(`job ${job.execution_id} did not run after the periodic task ${this.name}`);
-    const name = `${this.name} ${parent.execution_id}`;
-    if (parent.state !== "succeeded")
-      throw new ResultUnavailable(`${name} has no result, because it is ${parent.state ?? "no longer in history"}`);
-    if (parent.truncated)
-      throw new ResultUnavailable(
-        `the results of the parents are too large together; get ${name} with handle(id).result()`,
-      );
-    const stored = storedResults.has(parent) ? storedResults.get(parent) : parent.result;
-    return resultOf(name, stored, parent.result_types) as Result;
+    return resultOfParent(this.name, parent) as Result;
   }
+}
+
+function resultOfParent(task: string, parent: NonNullable<TaskJob["parents"]>[number]): unknown {
+  const name = `${task} ${parent.execution_id}`;
+  if (parent.state !== "succeeded")
+    throw new ResultUnavailable(`${name} has no result, because it is ${parent.state ?? "no longer in history"}`);
+  if (parent.truncated)
+    throw new ResultUnavailable(
+      `the results of the parents are too large together; get ${name} with handle(id).result()`,
+    );
+  const stored = storedResults.has(parent) ? storedResults.get(parent) : parent.result;
+  return resultOf(name, stored, parent.result_types);
 }
 
 /** Without a queue, the server would use the batch's queue, which the task's workers may not serve. */

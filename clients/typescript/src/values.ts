@@ -197,7 +197,9 @@ export function shownResult(stored: unknown): { result: unknown; result_types?: 
 export function unpackResult(stored: unknown, types?: unknown): unknown {
   if (!types && isLeftOut(stored) && stored[RESULT_TYPES]) return unpackResult(stored["value"], stored[RESULT_TYPES]);
   const own = (types as ResultTypes | null | undefined)?.typescript;
-  if (own?.problem) throw new TypeError(own.problem);
+  // The library of any language may have marked the result as changed.
+  for (const note of isObject(types) ? Object.values(types) : [])
+    if (isObject(note) && typeof note["problem"] === "string") throw new TypeError(note["problem"]);
   if (own) return join("json" in own ? own.json : stored, own.shape);
   if (!isLeftOut(stored)) return stored;
   throw new RangeError(

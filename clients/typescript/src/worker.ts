@@ -427,12 +427,12 @@ export class Worker {
     if (this.#waiting[0]?.awaitsTurn && this.#running < this.#slots) setImmediate(() => this.#confirmNext());
   }
 
-  /** Confirms the start of the first waiting job if it has a slot, and of the jobs that can follow it at once. */
+  /** Confirms the start of the first waiting job if it has a slot, and of the jobs that share its call. */
   #confirmNext(): void {
     if (!this.#waiting[0]?.awaitsTurn || this.#isDraining || this.#over.signal.aborted) return;
     for (const held of this.#waiting.slice(0, this.#slots - this.#running)) {
       if (held.awaitsTurn && !held.stopped) this.#renewals.renewNow(held);
-      if (!this.#extension.isBulk && !this.#confirmation.startsQuickly(held.lease.kind)) break;
+      if (!this.#extension.isBulk) break;
     }
   }
 
@@ -476,7 +476,6 @@ export class Worker {
   async #runJob(held: Held, startedAt: number): Promise<void> {
     this.#running += 1;
     held.state = "running";
-    if (held.confirmsStart && !mayWait(held)) this.#confirmation.starting(held.lease.kind, startedAt);
     const job = held.lease as RunningJob;
     job.log = (...values) => this.#logs.write(held, values);
     job.setProgress = (progress) => this.#setProgress(held, progress);

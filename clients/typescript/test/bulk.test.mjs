@@ -101,3 +101,25 @@ test("the fake runs a bulk task, and invalid limits are named", async () => {
   assert.throws(() => app.bulkTask("a", { maxSize: 0 }, () => {}), /maxSize must be/);
   assert.throws(() => app.bulkTask("b", { maxWait: "soon" }, () => {}), /maxWait must be/);
 });
+
+test("the items of Promise.allSettled are outcomes", async (t) => {
+  const { app, reported } = await bulkApp(2, { maxSize: 2 }, () => Promise.allSettled([7, Promise.reject(Error())]));
+  runApp(t, app);
+  const [first, second] = await reported();
+  assert.deepEqual([first.result, second.action], [7, "fail"]);
+});
+
+test("any task gives a parent's result, unless it is marked as changed", async (t) => {
+  const parents = [
+    { kind: "exact", state: "succeeded", result: 1 },
+    { kind: "changed", state: "succeeded", result: 2, result_types: { python: { problem: "lost keys" } } },
+  ];
+  let job;
+  const { app, reported } = await bulkApp(1, { maxSize: 1 }, (items) => void (job = items[0].job), { parents });
+  runApp(t, app);
+  await reported();
+  const [exact, changed] = parents.map(({ kind }) => new App().task(kind, () => 0));
+  assert.equal(exact.parentResult(job), 1);
+  assert.throws(() => changed.parentResult(job), /lost keys/);
+  assert.deepEqual(job.parents[1].result, { result_left_out: true, reason: "lost keys" });
+});

@@ -42,18 +42,13 @@ for (const [server, rejection] of Object.entries(REJECTIONS)) {
   });
 }
 
-test("last attempts share confirmations once they have started without blocking", async (t) => {
-  for (const [blockMs, most] of [
-    [0, 4],
-    [150, 1],
-  ]) {
-    const clock = freezeClock(t);
-    const queue = await mockQueue(60, { lease: { max_attempts: 1, needs_confirmation: true } });
-    run(t, { client: queue.client, slots: 4 }, () => void (clock.now += blockMs));
-    await until("all are reported", () => queue.reports.length === 60);
-    const sizes = queue.requests.filter(({ path }) => path.endsWith(":renew")).map(({ body }) => body.leases.length);
-    assert.ok(sizes[0] === 1 && Math.max(...sizes) <= most && Math.max(...sizes) >= most / 2, String(sizes));
-  }
+test("last attempts are confirmed one at a time", async (t) => {
+  freezeClock(t);
+  const queue = await mockQueue(60, { lease: { max_attempts: 1, needs_confirmation: true } });
+  run(t, { client: queue.client, slots: 4 }, () => undefined);
+  await until("all are reported", () => queue.reports.length === 60);
+  const sizes = queue.requests.filter(({ path }) => path.endsWith(":renew")).map(({ body }) => body.leases.length);
+  assert.deepEqual(new Set(sizes), new Set([1]));
 });
 
 const CRASHING = `

@@ -58,7 +58,7 @@ class Group(Job):
                 "return None, or a list with a result or an exception for each job"
             ), False  # fmt: skip
         found = {**dict(zip(accepted, returned if is_list else [returned] * len(accepted))), **self.rejected}
-        return [found[member] for member in self.members]
+        return [_instantiated(found[member]) for member in self.members]
 
     def progress(self, value: Any) -> None:
         for member in self.members:
@@ -96,6 +96,14 @@ class Collection:
             self.start_at = now
         elif job._time_up is not None:
             self.start_at = min(self.start_at, now + (job._time_up - now) / 10)
+
+
+def _instantiated(outcome: Any) -> Any:
+    """As with `raise`, an exception class stands for an instance."""
+    try:
+        return outcome() if isinstance(outcome, type) and issubclass(outcome, BaseException) else outcome
+    except Exception as error:  # the class needs arguments
+        return error
 
 
 def members_of(job: Job) -> list[Job]:

@@ -15,6 +15,7 @@ from typing import Callable
 from . import _django_hooks, outbox
 from ._processes import ProcessOptions, ProcessRunner
 from ._runner import Handlers
+from ._validation import millis
 from .app import App
 from .errors import Error
 from .worker import Worker
@@ -68,8 +69,10 @@ def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
     size = worker.add_mutually_exclusive_group().add_argument
     size("--slots", type=_positive, default=10, metavar="N", help="how many jobs run at the same time (default: 10)")
     size("--processes", type=_positive, metavar="N", help="run jobs in N child processes, which enforces time limits")
-    add("--lease", type=float, default=30.0, metavar="SECONDS", help="retry a dead worker's jobs after this (default: 30)")
-    add("--stop-grace", type=float, default=5.0, metavar="SECONDS", help="how long a job may take to stop (default: 5)")
+    add(
+        "--lease", type=_seconds, default=30.0, metavar="SECONDS", help="retry a dead worker's jobs after this (default: 30)"
+    )
+    add("--stop-grace", type=_seconds, default=5.0, metavar="SECONDS", help="how long a job may take to stop (default: 5)")
     add("--prefetch", type=int, metavar="N", help="claim up to N short jobs in advance; 0 turns prefetch off")
     add(
         "--label",
@@ -104,6 +107,14 @@ def _positive(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
         raise argparse.ArgumentTypeError(f"{text!r} is not a whole number of 1 or more")
     return int(text)
+
+
+def _seconds(text: str) -> float:
+    length = millis(text)
+    try:
+        return float(text) if length is None else length / 1000
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"expected seconds or a duration such as 30s, not {text!r}") from None
 
 
 def _size(text: str) -> int:

@@ -19,6 +19,7 @@ from ._bulk import BulkLimits, Collection, Group
 from ._protocol import json_text
 from ._reports import Report
 from ._runner import Finish
+from ._turns import Turns
 from .job import Job
 
 #: Changed progress is sent this often.
@@ -65,6 +66,7 @@ class Leases:
         self.timer_at = math.inf
         #: Reports with a large log. They get requests of their own, so that no claim or other report waits for them.
         self.with_large_logs: deque[Finished] = deque()
+        self.turns = Turns(self._on_loop_free)
         self._slots, self._start = slots, start
         self._prefetch_max = min(slots * _PREFETCH_PER_SLOT, _PREFETCH_MAX) if prefetch_max is None else prefetch_max
         self._prefetch = 0
@@ -118,6 +120,8 @@ class Leases:
                 self._ready.append(job)
             else:
                 self._unconfirmed[job] = None
+                is_last = job.attempt >= job.lease["max_attempts"] or (job.attempt > 1 and "needs_confirmation" in job.lease)
+                job._must_not_renew = is_last and job._confirms_start and job.lease["kind"] not in self._bulk
         self.advance()
         self._release_those_that_cannot_wait()
         if min(first_timer, now + _WAIT_SECONDS_MAX if self._ready else math.inf) < self.timer_at:
@@ -160,6 +164,11 @@ class Leases:
             elif self._may_start(job := self._ready.popleft()):
                 self.running += 1
                 self._start(job, self.running + self._reserved, self.finish)
+                if job is self.turns.job:
+                    self.turns.started(monotonic())
+                    self.timers_changed.notify()
+        if self._unconfirmed:
+            self._confirm_next()
         if self.is_draining or self._collections or self.wanted():
             self.can_claim.notify()
         if self.needs_report_request():
@@ -191,6 +200,8 @@ class Leases:
 
     def check_timers(self, now: float) -> float:
         """Stops the jobs whose time is over and releases stalled prefetch. Returns when to check or renew next."""
+        if blocked := self.turns.check(now):
+            self.finish(blocked, _reports.release("another job blocked the event loop"))
         for job in [job for job in self._unconfirmed if job._is_lost or job._deadline <= now]:
             # The server may have got a renewal whose response was lost, and would then count the attempt.
             self._release([job], "the lease could not be confirmed")
@@ -215,8 +226,13 @@ class Leases:
                 times.append(stop_at)
             if job._wants_renewal(now):
                 times.append(job._next_renewal())
+        if stopped := [job for job in self._unconfirmed if job._must_not_renew and job.stop_reason]:
+            self._release(stopped, "the job could not start in time")
         self.advance()
         self._release_those_that_cannot_wait()
+        times.append(self.turns.check_at)
+        if self.turns.job and self.turns.job in self._unconfirmed:
+            times.append(self.turns.job._next_renewal())
         # A collection that is overdue starts when the claim for it ends.
         times += [one.start_at for one in self._collections.values() if one.start_at > now]
         if self._ready and self._ready[0]._ready_at + _WAIT_SECONDS_MAX <= now:
@@ -224,6 +240,16 @@ class Leases:
         elif self._ready:
             times.append(self._ready[0]._ready_at + _WAIT_SECONDS_MAX)
         return min(times, default=math.inf)
+
+    def _confirm_next(self, is_loop_free: bool = False) -> None:
+        has_slot = self.running + self._reserved < self._slots
+        if self.turns.give(self._unconfirmed if has_slot else (), monotonic(), is_loop_free):
+            self.timers_changed.notify()
+
+    def _on_loop_free(self) -> None:
+        """Takes the lock."""
+        with self.lock:
+            self._confirm_next(is_loop_free=True)
 
     def _may_start(self, job: Job) -> bool:
         """Releases the job if it may not."""
@@ -288,13 +314,15 @@ class Leases:
 
     def _release(self, waiting: list[Job], reason: str) -> None:
         for job in waiting:
-            job._is_withdrawn = job in self._unconfirmed
+            job._must_not_renew = job in self._unconfirmed
             self._unconfirmed.pop(job, None)
             self._queue_report(job, _reports.release(reason))
         released = set(waiting)
         self._ready = deque(job for job in self._ready if job not in released)
 
     def _queue_report(self, job: Job, report: Report) -> None:
+        if job is self.turns.job:
+            self.turns.end()
         if job._is_lost:
             return self.forget(job)
         if job._output and len(job._output) > _SMALL_LOG_BYTES:

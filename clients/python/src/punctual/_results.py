@@ -55,8 +55,8 @@ def shown(holder: Mapping[str, Any]) -> dict[str, Any]:
 def problem_of(holder: Mapping[str, Any]) -> str | None:
     """Why the result cannot be restored."""
     result, own = _parts(holder)
-    if own is not None:
-        return own.get("problem")
+    if (problem := _marked_problem(holder)) or own is not None:
+        return problem
     if not _is_left_out(result):
         return None
     return result.get("reason") or f"it has {result.get('bytes')} bytes, and the limit is {result.get('max')}"
@@ -75,6 +75,20 @@ def decode_foreign(holder: Mapping[str, Any]) -> Any:
         return decode(holder, Any, _NO_CLASSES)
     except Exception:  # registered functions can raise anything
         return shown(holder)["result"]
+
+
+def parent_value(holder: Mapping[str, Any]) -> Any:
+    """Like `decode_foreign`, but a result that was changed to be stored is marked as left out."""
+    if reason := _marked_problem(holder):
+        return {"result_left_out": True, "reason": reason}
+    return decode_foreign(holder)
+
+
+def _marked_problem(holder: Mapping[str, Any]) -> str | None:
+    """Why the library that stored the result, in any language, had to change it."""
+    types = shown(holder).get("result_types")
+    notes = types.values() if isinstance(types, dict) else ()
+    return next((one["problem"] for one in notes if isinstance(one, dict) and one.get("problem")), None)
 
 
 def _parts(holder: Mapping[str, Any]) -> tuple[Any, dict[str, Any] | None]:

@@ -182,6 +182,9 @@ class LocalRunner:
         else:
             self._loop.call_soon_threadsafe(self._spawn, job, function, finish, context=Context())
 
+    def loop_of(self, job: Job) -> asyncio.AbstractEventLoop | None:
+        return self._loop if self._sharing.share_event_loop and self._handlers.find(job)[1] else None
+
     def run(self, job: Job) -> Report:
         """Runs a job of either kind and blocks until it ends."""
         function, is_async = self._handlers.find(job)
@@ -212,6 +215,8 @@ class LocalRunner:
 
     async def _run_async(self, job: Job, function: Function, finish: Finish) -> None:
         try:
+            if job._entry and not job._entry.acquire(blocking=False):
+                return None
             # Handlers that block the loop may have kept this job waiting for too long.
             if job.stop_reason is not None:
                 return finish(job, _reports.release(job.stop_reason))

@@ -11,7 +11,7 @@ from typing import Any, Callable
 
 from ._output import Output
 from ._protocol import json_text
-from ._results import decode_foreign
+from ._results import parent_value
 from ._values import to_json
 from .calls import Batch, Lease, ParentResult
 
@@ -62,9 +62,11 @@ class Job:
     _has_dropped_progress = False
     # Since when a proxy rejects the job's report, although other requests get through.
     _rejected_since: float | None = None
+    # Unconfirmed, and either released or waiting for its turn. A renewal would make the server count the attempt.
+    _must_not_renew = False
+    # Taken by whichever comes first: the event loop that starts a last attempt, or the timer that releases it.
+    _entry: threading.Lock | None = None
     # Converts the handler's return value, if `to_json` is not to.
-    # Released before its start was confirmed. A renewal would make the server count the attempt.
-    _is_withdrawn = False
     _encode_result: Callable[[Any], Any] | None = None
 
     def __init__(self, lease: Lease, sent: float, server_time: str | None, grace: float, must_confirm: bool = False) -> None:
@@ -78,6 +80,7 @@ class Job:
         self.fencing_token = lease["fencing_token"]
         self.stop_reason: str | None = None
 
+        self._confirms_start = must_confirm = must_confirm or lease.get("needs_confirmation", False)
         left = lease["expires_in_ms"] / 1000
         limit = _seconds_between(server_time, lease["deadline_at"])
         # `expires_in_ms` is cut short by a time limit or a confirmation that is due first. The lease itself lasts longer.
@@ -100,9 +103,7 @@ class Job:
 
         A result that needs its task's annotation or classes is in its JSON form. `Task.parent_result` restores those too.
         """
-        return [
-            {**one, "result": decode_foreign(one)} if "result" in one else one for one in self.lease.get("parents") or ()
-        ]
+        return [{**one, "result": parent_value(one)} if "result" in one else one for one in self.lease.get("parents") or ()]
 
     @property
     def batch_id(self) -> str | None:
@@ -188,7 +189,7 @@ class Job:
         return min(self._renew_at, self._progress_at) if self._has_unsent_progress() else self._renew_at
 
     def _wants_renewal(self, now: float) -> bool:
-        return not (self._is_lost or self._is_reporting or self._is_withdrawn) and now < self._deadline
+        return not (self._is_lost or self._is_reporting or self._must_not_renew) and now < self._deadline
 
     def _reference(self) -> dict[str, Any]:
         return {"execution_id": self.execution_id, "attempt": self.attempt, "fencing_token": self.fencing_token}

@@ -9,6 +9,7 @@ from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
 
 from . import _key_limits
+from ._bulk import Group
 from ._codec import has_notes
 from ._definition import READS_NOTES, Definition
 from ._values import to_json
@@ -107,9 +108,15 @@ class Enqueuer(Generic[P, R]):
         """`handle` for asyncio."""
         return AsyncHandle(self._app, self._tenant(), execution_id, *self._definition.result)
 
-    def parent_result(self) -> R:
-        """In a job that runs `after` a job of this task: that job's result. For periodic tasks, that of the same run."""
-        parent = self._parent_of(current_job())
+    def parent_result(self, job: Job | None = None) -> R:
+        """In a job that runs `after` a job of this task: that job's result. For periodic tasks, that of the same run.
+
+        In a bulk task, pass one of `current_jobs()`.
+        """
+        job = job or current_job()
+        parent, *others = map(self._parent_of, job.accepted if isinstance(job, Group) else [job])
+        if any(one["execution_id"] != parent["execution_id"] for one in others):
+            raise ResultUnavailable("the jobs of this call have different parents; pass one of punctual.current_jobs()")
         name = f"{self.name} {parent['execution_id']}"
         if parent["state"] != "succeeded":
             raise ResultUnavailable(f"{name} has no result, because it is {parent['state'] or 'no longer in history'}")

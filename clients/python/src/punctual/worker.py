@@ -52,6 +52,8 @@ _REJECTED_TOKEN_SECONDS = 120.0
 # A proxy that rejects one report for this long, while other requests get through, objects to its content.
 _REJECTED_REPORT_SECONDS = 60.0
 _CONFIRMATION_MS = 10_000
+# An older server may be upgraded, so it is asked again after this time.
+_OLD_SERVER_SECONDS = 60.0
 # A claim for a bulk handler waits at most this long, because no other job is claimed meanwhile.
 _BULK_POLL_SECONDS = 0.25
 
@@ -62,6 +64,10 @@ def _new_worker_id() -> str:
     with contextlib.suppress(OSError), open("/proc/sys/kernel/random/boot_id", encoding="ascii") as boot_id:
         name += f".{boot_id.read(8)}"
     return name
+
+
+def _is_from_old_server(error: Refused) -> bool:
+    return error.code == "upgrade_unfinished" or "last_attempt_confirmation_ms" in str(error.problem)
 
 
 class Worker:
@@ -111,6 +117,8 @@ class Worker:
         self._sharing = Sharing(reuse_threads, share_event_loop)
         self._runner: Runner = LocalRunner(self._handlers, self._crash, self._sharing)
         self._leases = Leases(slots, prefetch, self._start_job, self._handlers.bulk)
+        self._leases.turns.loop_of = lambda job: self._runner.loop_of(job) if isinstance(self._runner, LocalRunner) else None
+        self._is_old_server_until = 0.0
         # Further loops, which run in threads of their own until `_over` is set.
         self._background: list[Callable[[], None]] = []
         self._over = threading.Event()
@@ -387,6 +395,8 @@ class Worker:
         if wanted > self._leases.free_slots():
             # If this worker crashes before it can release a prefetched last attempt, the attempt does not count.
             request["start_confirmation_ms"] = min(_CONFIRMATION_MS, request["lease_ms"] // 2)
+        if "start_confirmation_ms" not in request and self._is_old_server_until <= monotonic():
+            request = {**request, "last_attempt_confirmation_ms": min(_CONFIRMATION_MS, request["lease_ms"] // 2)}
         return {**request, "max": wanted, "wait_ms": int(min(20.0, self._lease / 3) * 1000) if waits else 0}
 
     def _claim_once(self, claim: dict[str, Any], carried: list[Finished], collection: _bulk.Collection | None) -> float:
@@ -414,6 +424,11 @@ class Worker:
 
     def _after_failed_claim(self, error: Refused | Unavailable, carried: list[Finished], backoff: Backoff) -> float:
         """Returns the seconds to wait before the next claim."""
+        if isinstance(error, Refused) and self._is_old_server_until <= monotonic() and _is_from_old_server(error):
+            self._is_old_server_until = monotonic() + _OLD_SERVER_SECONDS
+            with self._leases.lock:
+                self._leases.return_reports(carried)
+            return 0.0
         if isinstance(error, Refused) and carried:
             # One of the reports may be the cause.
             self._send_reports(carried, backoff)
