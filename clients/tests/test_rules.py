@@ -146,8 +146,10 @@ class Rules(unittest.TestCase):
             assert lines[0] == lines[1] != lines[2], (fake, lines)
 
     def test_enqueue_keeps_its_timeout_while_the_server_is_down_or_silent(self) -> None:
-        with silent_node():
-            for url in (f"http://{free_address()}", server):
+        with silent_node(), socket.socket() as closed:
+            # A bound port refuses connections, and another test's node cannot take it.
+            closed.bind(("127.0.0.1", 0))
+            for url in (f"http://127.0.0.1:{closed.getsockname()[1]}", server):
                 began = time.monotonic()
                 (line,) = run({"do": "enqueue", "fake": False, "timeout_ms": 1_000, "jobs": [job()]}, url)
                 assert "error" in line, line
