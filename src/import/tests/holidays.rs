@@ -195,11 +195,8 @@ fn recurrences_follow_their_zone_and_their_overrides() {
         ),
     ] {
         let found = calendar(&[&event]).unwrap();
-        assert_eq!(
-            found.exclude_dates.join(" ").replace("2031-01-", ""),
-            days,
-            "{event}"
-        );
+        let dates = found.exclude_dates.join(" ");
+        assert_eq!(dates.replace("2031-01-", ""), days, "{event}");
         assert!(found.exclude_rules.is_empty(), "{event}");
     }
 }
