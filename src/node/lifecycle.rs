@@ -111,6 +111,8 @@ pub(super) async fn serve(
     if let Some(calls) = calls {
         calls.ended().await;
     }
+    // Forming a cluster on a stopped Raft would be reported as a fatal fault.
+    drop(raft.joining);
     raft.node.shutdown().await;
     let last = Arc::clone(&replica);
     if let Some(Err(fault)) = punctual_base::rt::blocking(rt.as_ref(), move || last.flush()).await {
@@ -247,7 +249,7 @@ struct RunningRaft {
     node: Arc<TokioNode>,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
-    _entrance: AbortOnDrop,
+    joining: AbortOnDrop,
 }
 
 async fn start_raft(
@@ -302,7 +304,7 @@ async fn start_raft(
     let node = Arc::new(node);
     let consensus: std::sync::Weak<dyn Consensus> = Arc::downgrade(&node) as _;
     let greetings = presence.start_handshakes(&transport, consensus, &rt);
-    let entrance = join_cluster(config, &node, &presence, rt.as_ref());
+    let joining = join_cluster(config, &node, &presence, rt.as_ref());
     let parts = ListenerDependencies {
         local: presence,
         handler,
@@ -314,7 +316,7 @@ async fn start_raft(
         node,
         _listener: listener.transpose()?,
         _greetings: greetings.into(),
-        _entrance: entrance,
+        joining,
     })
 }
 
