@@ -53,6 +53,10 @@ class Machine:
                 unit = [Path(__file__).with_name("run_unit.py"), self.root, Path("/lib/systemd/system/punctual.service")]
                 self.service = subprocess.Popen(["unshare", "--mount", sys.executable, *unit])
                 self.wait_for("curl --silent --insecure $PUNCTUAL_SERVER/healthz", '"ok"')
+            elif line == "systemctl reload punctual":
+                assert self.service
+                reload = self.shell("sed -n 's/^ExecReload=//p' /lib/systemd/system/punctual.service")
+                self.shell(f"MAINPID={self.service.pid}\n{reload}")
             elif line == "systemctl stop punctual":
                 assert self.service
                 self.service.terminate()
@@ -141,6 +145,34 @@ def test_the_runbook_restores_the_cluster_from_one_machine(install_on: Callable[
         assert "is a voter" in survivor.run(add.replace("2", str(machine.number)))
     survivor.crash()
     lost[0].wait_for("punctual schedule list", "precious")
+
+
+def test_nginx_forwards_to_the_packaged_node(install_on: Callable[[int], Machine]) -> None:
+    machine = install_on(1)
+    start_alone(machine, "")
+    machine.write("nginx.conf", "events {}\nhttp {\n" + examples("deploy", "Behind a load balancer")[0] + "}")
+    printed = machine.shell("""cd /etc/punctual
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=proxy -keyout key.pem -out certificate.pem
+        nginx -c $PWD/nginx.conf
+        trap 'nginx -c $PWD/nginx.conf -s stop' EXIT
+        curl --fail --insecure --retry 20 -H "Authorization: Bearer $PUNCTUAL_TOKEN" https://10.0.0.1/v1/tenants""")
+    assert '"default"' in printed
+
+
+def test_a_reload_changes_the_peer_secret_under_the_unit(install_on: Callable[[int], Machine]) -> None:
+    old, new = install_on(3), install_on(4)
+    joining, commands = examples("deploy", "Add or remove a node")
+    alone = 'admin_token_file = "/etc/punctual/admin-token"\n' + joining.replace("4", "3").replace("true", "false")
+    former, latest = "0123" * 16, "4567" * 16
+    for machine, config, secret in ((old, alone, former), (new, joining, latest)):
+        machine.write("peer-secret", secret)
+        machine.write("punctual.toml", config + RAFT)
+        machine.run("systemctl start punctual")
+    for secrets in (f"{latest}\n{former}", latest):
+        old.write("peer-secret", secrets)
+        old.run("systemctl reload punctual")
+    old.wait_for("punctual queue list && echo ready", "ready")
+    assert "is a voter" in old.run(commands)
 
 
 def test_a_node_joins_with_tls_under_the_unit(install_on: Callable[[int], Machine]) -> None:
