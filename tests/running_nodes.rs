@@ -6,6 +6,9 @@
     reason = "a test fails by panicking, and waits for real processes"
 )]
 
+mod managed_schedules;
+mod reloaded_settings;
+
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::process::Stdio;

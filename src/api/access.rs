@@ -10,6 +10,7 @@
 //! 2. A route that declares no required right is admin-only.
 //! 3. An object that the token cannot access is reported as not found, whether or not it exists.
 
+mod combined;
 pub mod first_token;
 pub mod recorder;
 pub mod token_scope;
@@ -183,11 +184,14 @@ pub struct CallerPermissions {
     /// The name under which the caller's requests count against the node's per-tenant limits. `None` if the caller can
     /// access all tenants.
     pub share: Option<Arc<str>>,
+    /// The grants with which a person in several groups may read the requested list; see [`Self::any`].
+    others: Vec<Self>,
 }
 
 impl CallerPermissions {
     /// Whether the token was granted access to specific collections (named sets of manifests).
-    pub(crate) fn has_grants(&self) -> bool {
+    #[must_use]
+    pub fn has_grants(&self) -> bool {
         self.token
             .as_ref()
             .is_some_and(|token| !token.spec.collections.is_empty())
@@ -200,6 +204,7 @@ impl CallerPermissions {
             actor: Actor::Anonymous,
             token: None,
             share: None,
+            others: Vec::new(),
         }
     }
 
@@ -304,19 +309,16 @@ pub fn covers(wanted: &str, name: &str) -> bool {
 ///
 /// # Errors
 /// `tenant_not_found`, `queue_not_found`, `forbidden`.
-pub fn authorize(rights: &CallerPermissions, route: &Route, call: &Call) -> Result<(), Error> {
-    if call
-        .path
-        .get("tenant")
-        .is_some_and(|name| !rights.allows_tenant(name))
-    {
+pub fn authorize(
+    rights: &CallerPermissions,
+    route: &Route,
+    tenant: Option<&str>,
+    queue: Option<&str>,
+) -> Result<(), Error> {
+    if tenant.is_some_and(|name| !rights.allows_tenant(name)) {
         return Err(Refusal::TenantNotFound.into());
     }
-    if call
-        .path
-        .get("queue")
-        .is_some_and(|name| !rights.allows_queue(name))
-    {
+    if queue.is_some_and(|name| !rights.allows_queue(name)) {
         return Err(Refusal::QueueNotFound.into());
     }
     let right = route.right();
@@ -382,6 +384,7 @@ impl Api {
             CallerPermissions {
                 actor: actor_of(token),
                 share: share_of(&memory, token),
+                others: Vec::new(),
                 token: Some(Arc::new(token.clone())),
             }
         })
@@ -455,7 +458,8 @@ impl Api {
         let judged = rights.and_then(|rights| {
             call.rights = Arc::new(rights);
             call.actor = call.rights.actor.clone();
-            authorize(&call.rights, route, call)
+            let named = |name| call.path.get(name).map(String::as_str);
+            call.rights.check(route, named("tenant"), named("queue"))
         });
         match &judged {
             Ok(()) => recorder::note_use(self, &call.rights),

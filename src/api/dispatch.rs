@@ -262,7 +262,30 @@ impl Api {
         }
     }
 
+    /// Runs the handler. For a person in several groups, a request that is denied is tried with the next grant, because
+    /// only the handler knows which objects the body names.
     async fn handle(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
+        let mut denial: Option<Error> = None;
+        for view in call.rights.views_for(route, &call) {
+            let call = Call {
+                rights: Arc::new(view),
+                ..call.clone()
+            };
+            match Box::pin(self.run_handler(route, call)).await {
+                Err(error) if matches!(error.code.status(), 403 | 404) => {
+                    denial.take_if(|first| first.code.status() > error.code.status());
+                    denial.get_or_insert(error);
+                }
+                result => return result,
+            }
+        }
+        match denial {
+            Some(error) => Err(error),
+            None => self.run_handler(route, call).await,
+        }
+    }
+
+    async fn run_handler(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
         check_path_object(self, route, &call)?;
         let mut handling = (route.handler)(Arc::clone(self), call);
         if let Some(corrections) = self.leader.corrections() {

@@ -58,6 +58,11 @@ fn long_form(kind: Option<&str>, payload: &wire::Json) -> Option<HttpCall> {
 
 /// The built-in HTTP worker of a node.
 pub trait HttpWorker: Send + Sync {
+    /// Whether the configuration turns the worker on. A reload can change that.
+    fn is_enabled(&self) -> bool {
+        true
+    }
+
     /// Whether the worker is currently claiming jobs.
     fn is_running(&self) -> bool;
 
@@ -76,9 +81,16 @@ pub fn set_http_worker(api: &Api, worker: Option<Arc<dyn HttpWorker>>) {
     let _set_once = api.http_worker.set(worker);
 }
 
+fn enabled_worker(api: &Api) -> Option<&dyn HttpWorker> {
+    api.http_worker
+        .get()?
+        .as_deref()
+        .filter(|it| it.is_enabled())
+}
+
 /// Whether the node's HTTP worker runs; `None`: the node is not meant to have one.
 pub fn http_worker_runs(api: &Api) -> Option<bool> {
-    Some(api.http_worker.get()?.as_ref()?.is_running())
+    Some(enabled_worker(api)?.is_running())
 }
 
 /// Warnings about the HTTP job and the notifications of a schedule.
@@ -186,7 +198,7 @@ fn missing_channels<'a>(
 
 /// Returns the reasons why this node could not deliver to a channel.
 pub fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec<Warning> {
-    match api.http_worker.get() {
+    match api.http_worker.get().map(|_| enabled_worker(api)) {
         Some(Some(worker)) => worker.check_channel(tenant, channel),
         Some(None) if lacks_channel_senders(api) => vec![Warning {
             code: "no_http_worker".to_owned(),
@@ -203,7 +215,7 @@ pub fn lacks_channel_senders(api: &Api) -> bool {
 }
 
 fn request_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Vec<Warning> {
-    match api.http_worker.get() {
+    match api.http_worker.get().map(|_| enabled_worker(api)) {
         Some(Some(worker)) => {
             let mut warnings = worker.check(tenant, call);
             for warning in &mut warnings {

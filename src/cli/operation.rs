@@ -317,6 +317,7 @@ async fn follow(
     let stays = wait || (output.redraws() && !output.is_json());
     let Some(id) = answer.value.operation.clone().filter(|_| stays) else {
         show_started(&answer, output);
+        report_early_refusals(answer.value, client, output).await;
         return Ok(());
     };
     output.note(&format!(
@@ -336,6 +337,48 @@ async fn follow(
         OperationState::Done => Ok(()),
         state => Err(Failure::other(format!("{id} is {}", word(state)))),
     }
+}
+
+/// Waits briefly for the first step of an operation on schedules, because manifests and policies may refuse all of them.
+async fn report_early_refusals(mut o: Operation, client: &Client, output: &Output) {
+    use OperationAction::{DeleteSchedules, PauseSchedules, ResumeSchedules, UpdateSchedules};
+    const POLLS: usize = 8;
+    let may_be_refused = matches!(
+        o.action,
+        PauseSchedules | ResumeSchedules | UpdateSchedules | DeleteSchedules
+    );
+    let Some(id) = o.operation.clone().filter(|_| may_be_refused) else {
+        return;
+    };
+    for _ in 0..POLLS {
+        if o.state != OperationState::Running || o.done > 0 {
+            break;
+        }
+        tokio::time::sleep(STEP).await;
+        // The operation has started, so the command must not fail now.
+        let Ok(answer) = client.v1().get_operation(&id).await else {
+            break;
+        };
+        o = answer.value;
+    }
+    report_refusals(&o, output);
+}
+
+fn report_refusals(o: &Operation, output: &Output) {
+    let Some(last) = o.refusal.as_ref().filter(|_| o.refused > 0) else {
+        return;
+    };
+    let result = match (o.done, o.state) {
+        (0, OperationState::Done) => {
+            "nothing was changed, because every item was refused".to_owned()
+        }
+        (done, _) => format!(
+            "{} of {} processed items were refused",
+            o.refused,
+            done + o.refused
+        ),
+    };
+    output.note(&format!("warning: {result}: {}", last.detail));
 }
 
 fn show_started(answer: &Answer<Operation>, output: &Output) {
@@ -439,6 +482,7 @@ fn show(o: &Operation, output: &Output) {
         ("ended", format_time(o.ended_at)),
         ("reason", o.reason.clone().unwrap_or_default()),
     ]);
+    report_refusals(o, output);
 }
 
 async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), Failure> {

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 
@@ -161,7 +162,10 @@ pub(super) fn run(args: &ServeArgs, output: &Output) -> Result<Code, Failure> {
         tell.note("this is the cluster's first admin token. It is shown only once; save it and set it as PUNCTUAL_TOKEN:");
         tell.line(token);
     };
-    node::run(config, Box::new(tell), punctual_backup::on_schedule)
+    let (file, flags) = (args.settings.config.clone(), args.settings.overrides()?);
+    let reread =
+        Arc::new(move || ServeConfig::load(file.as_deref(), &flags).map_err(|e| e.to_string()));
+    node::run(config, Box::new(tell), punctual_backup::on_schedule, reread)
         .map_err(|e| Failure::other(e.to_string()))?;
     Ok(Code::Ok)
 }

@@ -149,13 +149,20 @@ const HEADINGS: [&str; 7] = [
 
 fn cells(token: &Token) -> Vec<String> {
     let names = |names: &Option<Vec<String>>| names.as_ref().map_or("all".into(), |n| n.join(","));
-    let roles: Vec<&str> = token.roles.iter().map(|role| role.as_str()).collect();
+    let mut own = punctual_wire::v1::TokenGrant::default();
+    (own.roles, own.payloads) = (token.roles.clone(), token.payloads);
+    (own.tenants, own.queues) = (token.tenants.clone(), token.queues.clone());
+    // A session whose groups add up has one entry for each group, in the same order in every column.
+    let grants = token.grants.clone().unwrap_or_else(|| vec![own]);
+    let each = |cell: &dyn Fn(&punctual_wire::v1::TokenGrant) -> String| {
+        Vec::from_iter(grants.iter().map(cell)).join(" | ")
+    };
     vec![
         token.token.clone(),
-        roles.join(","),
-        names(&token.tenants),
-        names(&token.queues),
-        if token.payloads { "yes" } else { "no" }.to_owned(),
+        each(&|it| Vec::from_iter(it.roles.iter().map(|role| role.as_str())).join(",")),
+        each(&|it| names(&it.tenants)),
+        each(&|it| names(&it.queues)),
+        each(&|it| if it.payloads { "yes" } else { "no" }.to_owned()),
         format_time(token.expires_at),
         format_time(token.last_used_at),
     ]

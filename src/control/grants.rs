@@ -62,7 +62,17 @@ fn can_access_collection(rights: &CallerPermissions, name: &str) -> bool {
 }
 
 pub(crate) fn can_access_provider(rights: &CallerPermissions, name: &str) -> bool {
+    rights.any(|it| has_provider(it, name))
+}
+
+fn has_provider(rights: &CallerPermissions, name: &str) -> bool {
     name == NATIVE || is_granted(rights, name, |spec| &spec.providers)
+}
+
+/// The queue of one of Punctual's own schedules.
+pub(crate) fn queue_of(state: &DesiredState) -> String {
+    let spec: Value = serde_json::from_str(&state.spec).unwrap_or_default();
+    spec["queue"].as_str().unwrap_or("default").to_owned()
 }
 
 /// Returns the reason why the token may not use a resource with this desired state, or `None` if it may.
@@ -75,10 +85,8 @@ fn denial_reason(
         return None;
     }
     let reaches_queue = || {
-        let spec: Value = serde_json::from_str(&state.spec).unwrap_or_default();
         name.kind == ResourceKind::Schedule
-            && (state.foreign.is_some()
-                || rights.allows_queue(spec["queue"].as_str().unwrap_or("default")))
+            && (state.foreign.is_some() || rights.allows_queue(&queue_of(state)))
     };
     if !matches!(
         name.kind,
@@ -89,7 +97,7 @@ fn denial_reason(
         )
     } else if !name.tenant().is_some_and(|it| rights.allows_tenant(it)) {
         Some("the token cannot access this tenant")
-    } else if !can_access_provider(rights, &state.provider) {
+    } else if !has_provider(rights, &state.provider) {
         Some("the token was not granted this provider (--for-provider)")
     } else if !rights.allows_all_queues() && !reaches_queue() {
         Some("the token cannot access all queues that this resource affects")
@@ -99,8 +107,10 @@ fn denial_reason(
 }
 
 pub(crate) fn can_access_resource(rights: &CallerPermissions, row: &ResourceSpec) -> bool {
-    can_access_collection(rights, &row.collection)
-        && denial_reason(rights, &row.name, &row.desired).is_none()
+    rights.any(|it| {
+        can_access_collection(it, &row.collection)
+            && denial_reason(it, &row.name, &row.desired).is_none()
+    })
 }
 
 fn change_denial_reason(
@@ -117,13 +127,18 @@ pub(crate) fn can_access_plan(
     registry: ResourceRegistry<'_>,
     plan: &ChangePlan,
 ) -> Result<bool, Error> {
-    if rights.is_unscoped() || !can_access_collection(rights, &plan.frozen.collection) {
+    let has_collection =
+        |it: &CallerPermissions| can_access_collection(it, &plan.frozen.collection);
+    if rights.is_unscoped() || !rights.any(has_collection) {
         return Ok(rights.is_unscoped());
     }
     let changes = registry.changes(plan)?;
-    Ok(changes
-        .iter()
-        .all(|change| change_denial_reason(rights, change).is_none()))
+    Ok(rights.any(|it| {
+        has_collection(it)
+            && changes
+                .iter()
+                .all(|change| change_denial_reason(it, change).is_none())
+    }))
 }
 
 fn forbidden(name: &ResourceName, why: &str) -> Error {

@@ -13,6 +13,7 @@
 
 mod apply_plan;
 mod chains;
+pub mod concerns;
 mod endpoints;
 mod grants;
 mod health;

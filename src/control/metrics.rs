@@ -6,8 +6,10 @@
 
 use std::sync::Arc;
 
-use crate::summary::{control_summary, health_states};
+use crate::concerns::Findings;
+use crate::summary::{health_states, survey};
 use punctual_api::Api;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::metric::{MetricSample, Value};
 use punctual_validate::problem::Error;
 use punctual_wire::BrakeState;
@@ -15,6 +17,8 @@ use punctual_wire::v1::ControlSummary;
 
 /// A summary is cached for this multiple of the time that it took to compute.
 const CACHE_TIME_FACTOR: u64 = 20;
+/// A summary is also reused for this long while nothing is written.
+const IDLE_CACHE_TIME: Millis = Millis::secs(1);
 
 punctual_leader::metrics! {
     /// Metrics of manifests, plans and providers.
@@ -78,24 +82,47 @@ fn collection_metrics(summary: &ControlSummary, all: &mut Vec<MetricSample>) {
     }
 }
 
-/// Returns the cached summary, and recomputes it if it has expired. May block on the store.
-pub fn recent_summary(api: &Api) -> Result<Arc<ControlSummary>, Error> {
-    let (mut counted, clock) = (api.metrics.control_summary.lock(), api.runtime.clock());
-    let began = clock.monotonic().0;
-    if counted.1 <= began {
-        let summary = Arc::new(control_summary(api)?);
-        *counted = (
-            summary,
-            began + clock.monotonic().0.saturating_sub(began) * CACHE_TIME_FACTOR,
-        );
+/// The result of reading all resources and plans.
+pub(crate) struct Survey {
+    pub(crate) summary: ControlSummary,
+    pub(crate) findings: Findings,
+    log_index: u64,
+    at: Timestamp,
+    /// Until this time on the monotonic clock, it is reused even after writes.
+    kept_until: u64,
+}
+
+/// Returns the cached survey, and repeats it if it has expired. May block on the store.
+pub(crate) fn recent_survey(api: &Api) -> Result<Arc<Survey>, Error> {
+    let (mut cached, clock) = (api.metrics.control_summary.lock(), api.runtime.clock());
+    let (began, at) = (clock.monotonic().0, api.leader.now());
+    let log_index = api.replica.read().log_index();
+    // A manual clock neither measures the time that a survey took, nor makes it expire.
+    let is_recent = |it: &Arc<Survey>| {
+        it.log_index == log_index && at.since(it.at) < IDLE_CACHE_TIME
+            || began < it.kept_until && !clock.is_manual()
+    };
+    let last = cached.clone().and_then(|it| it.downcast().ok());
+    if let Some(last) = last.filter(is_recent) {
+        return Ok(last);
     }
-    Ok(Arc::clone(&counted.0))
+    let (summary, findings) = survey(api)?;
+    let kept_until = began + clock.monotonic().0.saturating_sub(began) * CACHE_TIME_FACTOR;
+    let new = Arc::new(Survey {
+        summary,
+        findings,
+        log_index,
+        at,
+        kept_until,
+    });
+    *cached = Some(Arc::clone(&new) as _);
+    Ok(new)
 }
 
 pub fn control_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<(), Error> {
     use ControlMetric as M;
-    let (summary, now) = (recent_summary(api)?, api.leader.now().shown());
-    let it = &*summary;
+    let (survey, now) = (recent_survey(api)?, api.leader.now().shown());
+    let it = &survey.summary;
     collection_metrics(it, all);
     for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
         all.extend(

@@ -203,32 +203,23 @@ fn schedule_writes(
         api.leader.now().shown(),
     );
     let present = schedule(&api.state(call), &change.name)?;
+    let status = present.as_ref().map(|(_, status)| status);
+    let stops = change.after.as_ref().is_none_or(|after| after.paused);
+    if stops && status.is_some_and(|status| is_due(call, status, now)) {
+        return Ok(None);
+    }
+    let can_pause = status.is_some_and(|it| !matches!(it.state, ScheduleState::Completed { .. }));
+    let pause = ObjectWrite::Pause(PauseSchedule {
+        tenant: tenant.clone(),
+        id: id.clone(),
+        expect,
+        until: None,
+    });
     let Some(after) = &change.after else {
-        return Ok(match present.map(|(_, status)| status) {
-            Some(status) if is_due(call, &status, now) => None,
-            Some(ScheduleStatus {
-                state: ScheduleState::Completed { .. },
-                ..
-            })
-            | None => Some(Vec::new()),
-            Some(_) => Some(vec![ObjectWrite::Pause(PauseSchedule {
-                tenant,
-                id,
-                expect,
-                until: None,
-            })]),
-        });
+        return Ok(Some(Vec::from_iter(can_pause.then_some(pause))));
     };
     // A schedule that moves into Punctual from an external scheduler stays paused until the old job is disabled.
     let moves_here = change.before.iter().any(|before| before.foreign.is_some());
-    let pause = moves_here.then(|| {
-        ObjectWrite::Pause(PauseSchedule {
-            tenant: tenant.clone(),
-            id: id.clone(),
-            expect,
-            until: None,
-        })
-    });
     let mut put = None;
     // Write the schedule only if necessary, so that a newly managed schedule keeps its payload's exact bytes and a
     // completed schedule stays completed.
@@ -251,6 +242,10 @@ fn schedule_writes(
             return Ok(None);
         }
     }
+    let will_run = put
+        .as_ref()
+        .is_some_and(|put| put.plan.next.is_some() || present.is_none());
+    let pause = (moves_here || stops && (can_pause || will_run)).then_some(pause);
     let resume = resumption(api, call, change, present, put.as_ref())?;
     let put = put.map(|put| ObjectWrite::PutSchedule(Box::new(put)));
     Ok(Some(put.into_iter().chain(resume).chain(pause).collect()))
@@ -279,7 +274,7 @@ fn has_already_completed(
     })
 }
 
-/// Builds the command that resumes a schedule whose manifest is back, if removing that manifest had paused it.
+/// Builds the command that resumes a schedule that was paused because its manifest was removed or said `disabled`.
 fn resumption(
     api: &Api,
     call: &Call,
@@ -288,12 +283,15 @@ fn resumption(
     put: Option<&PutSchedule>,
 ) -> Result<Option<ObjectWrite>, Error> {
     let ((tenant, id), expect) = (schedule_id(&change.name)?, Expect::Any);
-    let resumes = change.action == ChangeAction::Restore
+    let was_held = change.action == ChangeAction::Restore
         && api
             .state(call)
             .registry()
             .resource(&change.name)?
             .is_some_and(|row| row.paused_by_hold);
+    let [was_paused, is_paused] =
+        [&change.before, &change.after].map(|side| side.iter().any(|it| it.paused));
+    let resumes = (was_held || was_paused) && !is_paused;
     let mut resume = None;
     if let Some((mut row, mut status)) =
         present.filter(|(_, status)| resumes && matches!(status.state, ScheduleState::Paused(_)))

@@ -316,7 +316,9 @@ pub(crate) fn resource(rights: &CallerPermissions, row: &ResourceSpec) -> wire::
             orphan: Some(desired.orphan),
             expected_version: None,
             external_name: options.map(|options| options.external_name.clone()),
-            disabled: options.map(|options| options.disabled),
+            disabled: options
+                .map(|options| options.disabled)
+                .or(desired.paused.then_some(true)),
             drift: options.and_then(|options| options.drift),
             ignore_fields: options
                 .map(|options| options.ignore_fields.clone())

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use super::concerns::{AWAITING_APPROVAL, Findings, UNFINISHED};
 use super::health::HealthReader;
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
@@ -91,12 +92,18 @@ impl HealthReader<'_> {
         Ok(self.now.since(progress_at) >= STALLED)
     }
 
-    fn count_plan(&self, all: &mut ControlSummary, plan: &ChangePlan) -> Result<(), Error> {
+    fn count_plan(
+        &self,
+        all: &mut ControlSummary,
+        findings: &mut Findings,
+        plan: &ChangePlan,
+    ) -> Result<(), Error> {
         // Derive the latest planning time from the expiry, because planning again does not update `author.at`.
         let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
         match plan_status::status(plan, self.now) {
             PlanStatus::AwaitingApproval => {
                 all.awaiting_approval += 1;
+                findings.note_plan(self.reader, plan, AWAITING_APPROVAL)?;
                 self.age(&mut all.approval_age_ms, plan.author.at);
             }
             PlanStatus::Denied if self.now.since(planned_at) < Millis::hours(1) => {
@@ -108,6 +115,7 @@ impl HealthReader<'_> {
             let own = all.collections.entry(plan.frozen.collection.clone());
             let id = plan_id(&plan.frozen.hash).to_owned();
             own.or_default().unfinished_plans.push(id);
+            findings.note_plan(self.reader, plan, UNFINISHED)?;
         }
         Ok(())
     }
@@ -162,6 +170,12 @@ impl PlanHealthCounts {
 }
 
 pub(crate) fn control_summary(api: &Api) -> Result<ControlSummary, Error> {
+    survey(api).map(|(summary, _)| summary)
+}
+
+/// Counts all resources and plans, and collects their problems.
+pub(crate) fn survey(api: &Api) -> Result<(ControlSummary, Findings), Error> {
+    let mut findings = Findings::default();
     let (now, copy) = (api.leader.now(), api.replica.dry_run()?);
     let reader = &copy.read();
     let onlooker = HealthReader {
@@ -177,12 +191,13 @@ pub(crate) fn control_summary(api: &Api) -> Result<ControlSummary, Error> {
     }
     onlooker.walk(None, None, |spec, health| {
         onlooker.count_resource(&mut all, spec, &health)?;
+        findings.note_resource(reader, spec, &health)?;
         Ok(ControlFlow::Continue(()))
     })?;
     for plan in registry.plans()? {
-        onlooker.count_plan(&mut all, &plan)?;
+        onlooker.count_plan(&mut all, &mut findings, &plan)?;
     }
-    Ok(all)
+    Ok((all, findings))
 }
 
 /// Adds the health of its resources to each plan that has succeeded.

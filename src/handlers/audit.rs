@@ -64,7 +64,7 @@ struct AuditFilter {
 impl AuditFilter {
     fn keeps(&self, record: &AuditRecord) -> bool {
         let parts = audit_target(record);
-        self.rights.allows_audit_record(&parts)
+        self.rights.any(|it| it.allows_audit_record(&parts))
             && self
                 .objects
                 .as_ref()
@@ -108,7 +108,13 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             items: found
                 .items
                 .iter()
-                .map(|found| audit_out(found, filter.rights.sees_payloads()))
+                .map(|found| {
+                    let parts = audit_target(&found.record);
+                    let is_full = filter
+                        .rights
+                        .any(|it| it.sees_payloads() && it.allows_audit_record(&parts));
+                    audit_out(found, is_full)
+                })
                 .collect(),
             next_cursor: query.next(found.next),
         })

@@ -99,8 +99,9 @@ fn forecast(api: &Api, call: &Call) -> Result<wire::Forecast, Error> {
 /// The requested tenants that the caller can access, each with its number of schedules.
 fn tenants(api: &Api, call: &Call) -> Result<Vec<(TenantNo, u64)>, Error> {
     let (memory, only) = (api.replica.memory(), call.param("tenant")?);
-    let is_meant =
-        |name: &str| only.is_none_or(|only| only == name) && call.rights.allows_tenant(name);
+    let is_meant = |name: &str| {
+        only.is_none_or(|only| only == name) && call.rights.any(|it| it.allows_tenant(name))
+    };
     let meant = memory
         .tenants
         .iter()
@@ -172,7 +173,9 @@ impl LoadByMinute {
         };
         let queue = queue_name_of(&reader, row.queue);
         if call.param("queue")?.is_some_and(|only| only != queue)
-            || !call.rights.allows_queue(&queue)
+            || !call
+                .rights
+                .any(|it| it.allows_tenant(owner.id.as_str()) && it.allows_queue(&queue))
         {
             return Ok(None);
         }

@@ -192,8 +192,9 @@ pub(super) fn shown(
         Some(deletion) => &deletion.tenant,
         None => &memory.tenants.get(&row.tenant)?.id,
     };
-    let is_reached = rights.allows_tenant(tenant.as_str())
-        && can_access(rights, row.spec.selection.queue.as_deref());
+    let is_reached = rights.any(|it| {
+        it.allows_tenant(tenant.as_str()) && can_access(it, row.spec.selection.queue.as_deref())
+    });
     is_reached.then(|| operation_out(row, tenant))
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{deleted_reply, pauses, precondition, written_reply};
 use punctual_api::cursor::{ListQuery, page_of};
-use punctual_api::reads::{backlog, queue_no};
+use punctual_api::reads::{backlog_for, queue_no, sees_tenant};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
@@ -103,7 +103,7 @@ fn definitions() -> Vec<Route> {
         )
         .summary(
             "queues",
-            "Shows a queue's depth by state and tenant, and its oldest due time.",
+            "Shows a queue's depth by state and tenant, and its oldest due time. They cover only the token's tenants.",
         )
         .reads()
         .scoped()
@@ -145,7 +145,7 @@ fn shown_as(
     }
     let shown = wire::Queue {
         revision: call.shown_revision(row.revision),
-        ..queue_out(&row, backlog(&reader, no))
+        ..queue_out(&row, backlog_for(&reader, &call.rights, no))
     };
     Ok((call.rights.redact_queue(shown), row.revision))
 }
@@ -180,9 +180,9 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let memory = api.replica.memory();
     let rights = &call.rights;
     let reached = memory.queue_numbers.iter();
-    let reached = reached.filter(|(id, _)| rights.allows_queue(id.as_str()));
+    let reached = reached.filter(|(id, _)| rights.any(|it| it.allows_queue(id.as_str())));
     let all = reached.filter_map(|(id, no)| {
-        let shown = queue_out(memory.queues.get(no)?, backlog(&memory, *no));
+        let shown = queue_out(memory.queues.get(no)?, backlog_for(&memory, rights, *no));
         Some((id.as_str(), rights.redact_queue(shown)))
     });
     page_of(&query, all)
@@ -258,14 +258,16 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let reader = api.replica.read();
         let now = now.max(reader.now());
         let no = queue_no(&reader, &queue)?;
-        let oldest = reader.oldest_ready(no)?;
-        let tenants = reader.tenant_counts(no).filter(|(_, c)| c.open() > 0);
+        let is_visible = |tenant| sees_tenant(&reader, &rights, tenant);
+        let oldest = reader.oldest_ready_among(no, is_visible)?;
+        let tenants = reader
+            .tenant_counts(no)
+            .filter(|(tenant, c)| c.open() > 0 && is_visible(*tenant));
         let tenants =
             tenants
                 .take(limits::STATS_TENANTS.longest())
                 .filter_map(|(tenant, counts)| {
                     let row = reader.tenants.get(&tenant)?;
-                    let row = Some(row).filter(|row| rights.allows_tenant(row.id.as_str()))?;
                     let own = reader.queues.get(&no)?.spec.weights.get(&row.id).copied();
                     let mut backlog = wire::Backlog::default();
                     add_counts(&mut backlog, counts);
@@ -282,7 +284,7 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
         let stats = wire::Fields::<v1::QueueStats> {
             queue: queue.to_string(),
-            backlog: backlog(&reader, no),
+            backlog: backlog_for(&reader, &rights, no),
             oldest_due_at: oldest.map(Into::into),
             oldest_wait_ms: oldest.map(|at| now.since(at)).map(|Millis(ms)| ms),
             tenants: tenants.collect(),

@@ -13,8 +13,8 @@ use punctual_api::actions::WriteContext;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
-use punctual_base::limits;
-use punctual_model::access::{Token, TokenSpec};
+use punctual_base::{feature, limits};
+use punctual_model::access::{Token, TokenGrant, TokenSpec};
 use punctual_model::command::admin::{PutToken, RevokeToken};
 use punctual_model::command::{Actor, Expect};
 use punctual_oidc::{self as oidc, Identity, SignInAttempt};
@@ -113,7 +113,7 @@ async fn exchange(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::ExchangeJwt = call.body()?;
     let jwt = punctual_base::text::trim(&body.jwt);
     require(&[("jwt", jwt)])?;
-    let machines = api.sso.get().and_then(|sso| sso.machines.as_ref());
+    let machines = api.sso.read().machines.clone();
     let machines = machines.ok_or_else(|| not_configured("oidc.machines"))?;
     let verified = machines.exchange(jwt, api.runtime.clock().wall()).await;
     sign_in(&api, call, verified).await
@@ -143,6 +143,23 @@ async fn sign_in(
     Err(error)
 }
 
+/// Converts the grants of a person's groups. During an upgrade they cannot be stored, but people must still sign in.
+fn grants_of(api: &Api, groups: Vec<oidc::Grant>) -> Vec<TokenGrant> {
+    if !groups.is_empty() && !api.replica.memory().cluster.has(feature::COMBINED_GROUPS) {
+        tracing::warn!("oidc.combine_groups has no effect until the cluster's upgrade is finished");
+        return Vec::new();
+    }
+    let stored = |grant: oidc::Grant| TokenGrant {
+        roles: grant.roles,
+        tenants: grant.tenants,
+        queues: grant.queues,
+        sees_payloads: grant.payloads,
+        collections: grant.collections,
+        providers: grant.providers,
+    };
+    groups.into_iter().map(stored).collect()
+}
+
 /// Creates or extends the token that represents the signed-in person or machine, then derives a session token from it.
 pub(crate) async fn start_session(
     api: &Arc<Api>,
@@ -152,6 +169,7 @@ pub(crate) async fn start_session(
     let Identity {
         name,
         grant,
+        groups,
         lifetime,
     } = identity;
     let _one_at_a_time = lock_children(api, &name).await;
@@ -164,6 +182,7 @@ pub(crate) async fn start_session(
         sees_payloads: grant.payloads,
         collections: grant.collections,
         providers: grant.providers,
+        grants: grants_of(api, groups),
         parent: Some(name.clone()),
         expires_at: Some(now.plus(lifetime.into())),
     };

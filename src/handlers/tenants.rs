@@ -204,7 +204,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let memory = api.replica.memory();
     let reached = memory.tenant_numbers.iter();
-    let reached = reached.filter(|(id, _)| call.rights.allows_tenant(id.as_str()));
+    let reached = reached.filter(|(id, _)| call.rights.any(|it| it.allows_tenant(id.as_str())));
     let all = reached.filter_map(|(id, no)| {
         let row = memory.tenants.get(no)?;
         Some((id.as_str(), tenant_out(row)))

@@ -396,6 +396,7 @@ impl TestNode {
             sees_payloads: true,
             collections: Vec::new(),
             providers: Vec::new(),
+            grants: Vec::new(),
             parent: None,
             expires_at: None,
         };

@@ -14,7 +14,7 @@ use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::access::{Role, Token, TokenSecret, TokenSpec};
+use punctual_model::access::{Role, Token, TokenGrant, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken, RevokeToken};
 use punctual_model::command::{Command, Expect};
 use punctual_validate::defaults;
@@ -101,6 +101,20 @@ fn shown(row: &Token) -> v1::Token {
         last_used_at: row.last_used_at.map(Into::into),
         collections: listed(&row.spec.collections),
         providers: listed(&row.spec.providers),
+        grants: (!row.spec.grants.is_empty())
+            .then(|| row.spec.grants.iter().cloned().map(grant_out).collect()),
+    }
+    .into()
+}
+
+fn grant_out(grant: TokenGrant) -> v1::TokenGrant {
+    wire::Fields::<v1::TokenGrant> {
+        roles: grant.roles,
+        tenants: grant.tenants,
+        queues: grant.queues,
+        payloads: grant.sees_payloads,
+        collections: grant.collections,
+        providers: grant.providers,
     }
     .into()
 }
@@ -176,6 +190,7 @@ fn requested_spec(
         sees_payloads: body.payloads.unwrap_or(false),
         collections: names(issues, &root.key("collections"), body.collections).unwrap_or_default(),
         providers: names(issues, &root.key("providers"), body.providers).unwrap_or_default(),
+        grants: Vec::new(),
         parent: None,
         expires_at: life.map(|life| now.plus(life)),
     };

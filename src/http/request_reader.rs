@@ -137,7 +137,11 @@ fn check_origin(api: &Api, head: &Parts) -> Result<(), Error> {
     let host = host.ok_or_else(|| malformed("the Host header is required"))?;
     let name =
         host_name(host).ok_or_else(|| malformed("the Host header is not a host with a port"))?;
-    if !is_known_host(&api.config, name) {
+    // A reload can change the console's address for single sign-on.
+    let console = || api.login_issuer()?.console_host();
+    if !is_known_host(&api.config, name)
+        && !console().is_some_and(|it| it.eq_ignore_ascii_case(name))
+    {
         let detail = format!(
             "{name:?} is not known as a name of this node; use its IP address, or add the name to api_hosts in its \
              configuration"

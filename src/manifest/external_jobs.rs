@@ -37,9 +37,15 @@ pub fn options(
     manifest: &wire::Manifest,
 ) -> Option<ForeignOptions> {
     let Some(provider) = manifest.provider.as_deref().filter(|name| *name != NATIVE) else {
+        if manifest.disabled.is_some() && manifest.kind != ResourceKind::Schedule.released() {
+            issues.add(
+                &at.key("disabled"),
+                "invalid",
+                "is valid only for a schedule; remove it",
+            );
+        }
         let given = [
             ("external_name", manifest.external_name.is_some()),
-            ("disabled", manifest.disabled.is_some()),
             ("drift", manifest.drift.is_some()),
             ("ignore_fields", manifest.ignore_fields.is_some()),
         ];

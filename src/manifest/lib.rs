@@ -238,6 +238,7 @@ impl ManifestChecker {
                 .map_err(|error| add_nested_errors(issues, &at.key("spec").pointer(), error))
                 .ok()?,
             provider: manifest.provider.as_deref().unwrap_or(NATIVE).to_owned(),
+            paused: foreign.is_none() && manifest.disabled == Some(true),
             foreign,
             class: manifest.class.clone(),
             region: manifest.region.clone(),

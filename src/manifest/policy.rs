@@ -148,6 +148,7 @@ fn typed_rules(
         allowed_commands: globs(issues, &at.key("allowed_commands"), wire.allowed_commands),
         denied_commands: globs(issues, &at.key("denied_commands"), wire.denied_commands),
         windows,
+        approve_pauses: wire.approve_pauses.unwrap_or_default(),
         waves: wire.waves.map(|it| waves(issues, &at.key("waves"), &it)),
         max_in_flight: caps(
             issues,

@@ -43,6 +43,19 @@ pub struct TokenSpec {
     pub collections: Vec<String>,
     /// The external schedulers that this token's manifests may use, by name or prefix.
     pub providers: Vec<String>,
+    /// For a person whose groups add up, the permissions of each group. The fields above then allow only a part of them.
+    pub grants: Vec<TokenGrant>,
+}
+
+/// The permissions that one group gives to a session. The fields are as in [`TokenSpec`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenGrant {
+    pub roles: Vec<Role>,
+    pub tenants: Option<Vec<String>>,
+    pub queues: Option<Vec<String>>,
+    pub sees_payloads: bool,
+    pub collections: Vec<String>,
+    pub providers: Vec<String>,
 }
 
 /// A stored API token.

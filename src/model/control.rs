@@ -104,6 +104,8 @@ pub struct DesiredState {
     pub orphan: bool,
     /// Options for an external provider; `None` exactly when the provider is [`NATIVE`].
     pub foreign: Option<crate::provider::ForeignOptions>,
+    /// Whether the manifest of one of Punctual's own schedules says `disabled`.
+    pub paused: bool,
 }
 
 /// Who performed an action, when (on the cluster's replicated clock) and why.
@@ -374,6 +376,7 @@ pub struct PolicyRules {
     pub approvers: Option<Approvers>,
     pub max_in_flight: BTreeMap<String, u32>,
     pub waves: Option<Waves>,
+    pub approve_pauses: bool,
 }
 
 /// How a plan's changes to external schedulers are rolled out in successive groups (waves). The strictest setting sorts

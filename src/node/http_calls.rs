@@ -7,7 +7,9 @@
 //! 2. It uses its node's API in-process and without a token, as [`RequestOrigin::Node`], which no external request can be. On
 //!    a follower, the API forwards its requests to the leader.
 //! 3. When idle, it costs one waiting claim per node. Without a leader, it sends no claims.
-//! 4. It stops permanently only when the node stops. After a drain, an error or a panic, it restarts.
+//! 4. It stops permanently only when the node stops or a reload replaces it. After a drain, an error or a panic, it
+//!    restarts.
+//! 5. A reload interrupts no job: each finishes with the settings that it started with.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,15 +19,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tokio::sync::Semaphore;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
 
 use punctual_api::access::Credential;
 use punctual_api::dispatch::RequestOrigin;
 use punctual_api::http_jobs::{HttpWorker, set_http_worker};
 use punctual_api::{Api, request};
-use punctual_base::rt::{Runtime, TaskHandle};
+use punctual_base::rt::TaskHandle;
 use punctual_base::time::Timestamp;
-use punctual_base::width;
 use punctual_channels::{self as channels, NotificationSender};
 use punctual_client::worker::http::{self, HttpHandler};
 use punctual_client::worker::{
@@ -58,82 +60,140 @@ const AFTER_DRAIN: Duration = Duration::from_millis(100);
 
 /// A handle to the node's built-in HTTP worker.
 pub(super) struct BuiltInHttpWorker {
+    api: Arc<Api>,
+    making: Arc<HttpJobRunner>,
+    /// The current worker, preceded by those that a reload has replaced and that still have jobs.
+    workers: Mutex<Vec<StartedWorker>>,
+}
+
+struct StartedWorker {
     shutdown: Shutdown,
     task: TaskHandle,
     slots: u32,
-    making: Arc<HttpJobRunner>,
+    load: watch::Sender<Load>,
+}
+
+#[derive(Default)]
+struct Load {
+    running: usize,
+    /// The worker claims no more jobs, and stops when it has none.
+    is_retired: bool,
+}
+
+/// Counts a job as running until it is dropped.
+struct RunningJob(watch::Sender<Load>);
+
+impl Drop for RunningJob {
+    fn drop(&mut self) {
+        self.0.send_modify(|load| load.running -= 1);
+    }
 }
 
 /// Executes HTTP jobs and notifications.
 struct HttpJobRunner {
-    handler: HttpHandler,
+    handler: RwLock<Arc<HttpHandler>>,
     sender: NotificationSender,
-    /// Each running job holds one permit.
-    places: Semaphore,
+    is_enabled: AtomicBool,
     is_running: AtomicBool,
 }
 
 impl HttpWorker for HttpJobRunner {
+    fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Relaxed)
+    }
+
     fn is_running(&self) -> bool {
         self.is_running.load(Ordering::Relaxed)
     }
 
     fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning> {
-        self.handler.check(tenant, call)
+        self.handler().check(tenant, call)
     }
 
     fn check_channel(&self, tenant: &str, channel: &Channel) -> Vec<Warning> {
-        channels::check(&self.handler, tenant, channel)
+        channels::check(&self.handler(), tenant, channel)
     }
 }
 
 impl HttpJobRunner {
-    async fn call(self: Arc<Self>, work: Work) -> Outcome {
-        let _place = self.places.acquire().await;
+    fn handler(&self) -> Arc<HttpHandler> {
+        Arc::clone(&self.handler.read())
+    }
+
+    async fn call(self: Arc<Self>, work: Work, load: watch::Sender<Load>) -> Outcome {
+        load.send_modify(|load| load.running += 1);
+        let (_running, handler) = (RunningJob(load), self.handler());
         match work.lease().kind == channel::KIND {
-            true => Box::pin(self.sender.deliver(&self.handler, &work)).await,
+            true => Box::pin(self.sender.deliver(&handler, &work)).await,
             false if work.lease().cause == punctual_wire::Cause::Notification => {
-                let outcome = self.handler.run(work).await;
+                let outcome = handler.run(work).await;
                 self.sender.count(&outcome);
                 outcome
             }
-            false => self.handler.run(work).await,
+            false => handler.run(work).await,
         }
     }
 }
 
 impl BuiltInHttpWorker {
-    /// Starts the worker, unless `http_calls.enabled` is false.
+    /// Starts the worker. It claims no jobs while `http_calls.enabled` is false.
     ///
     /// # Errors
     /// If the HTTP client cannot be created.
-    pub(super) fn start(
-        config: &ServeConfig,
-        api: &Arc<Api>,
-        rt: &Arc<dyn Runtime>,
-    ) -> Result<Option<Self>, Error> {
-        let wanted = &config.http_calls;
-        if !wanted.enabled {
-            set_http_worker(api, None);
-            return Ok(None);
-        }
-        let mut handler = HttpHandler::new(places(config))?;
-        if let Some(proxy) = &wanted.proxy {
-            handler = handler.with_proxy(proxy, wanted.no_proxy.clone())?;
-        }
+    pub(super) fn start(config: &ServeConfig, api: &Arc<Api>) -> Result<Arc<Self>, Error> {
         let console_url = config.console_url.clone();
         let making = Arc::new(HttpJobRunner {
-            handler,
+            handler: RwLock::new(handler_of(config)?),
             sender: NotificationSender {
                 api: Arc::downgrade(api),
                 console_url: console_url.unwrap_or_else(|| config.own_api_url()),
             },
-            places: Semaphore::new(width::to_usize(wanted.slots.into())),
+            is_enabled: AtomicBool::new(false),
             is_running: AtomicBool::new(true),
         });
         set_http_worker(api, Some(Arc::clone(&making) as _));
+        let this = Self {
+            api: Arc::clone(api),
+            making,
+            workers: Mutex::default(),
+        };
+        this.resize(config)?;
+        Ok(Arc::new(this))
+    }
+
+    /// Uses `config.http_calls` for the jobs that start from now on.
+    ///
+    /// # Errors
+    /// If the HTTP client cannot be created.
+    pub(super) fn reload(&self, config: &ServeConfig) -> Result<(), Error> {
+        *self.making.handler.write() = handler_of(config)?;
+        self.resize(config)
+    }
+
+    /// Replaces the worker if `enabled` or `slots` has changed.
+    fn resize(&self, config: &ServeConfig) -> Result<(), Error> {
+        let (wanted, mut workers) = (&config.http_calls, self.workers.lock());
+        let current = workers.last().filter(|it| !it.load.borrow().is_retired);
+        let slots = wanted.enabled.then_some(wanted.slots);
+        if current.map(|it| it.slots) == slots || self.api.is_stopping() {
+            return Ok(());
+        }
+        let new = slots.map(|_| self.spawn(config)).transpose()?;
+        if let Some(old) = current {
+            old.load.send_modify(|load| load.is_retired = true);
+        }
+        workers.retain(|it| !it.load.is_closed());
+        workers.extend(new);
+        self.making
+            .is_enabled
+            .store(wanted.enabled, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn spawn(&self, config: &ServeConfig) -> Result<StartedWorker, Error> {
+        let (slots, rt) = (config.http_calls.slots, &self.api.runtime);
         let mut settings = Settings::for_queues(["*"]);
-        settings.slots = wanted.slots;
+        settings.slots = slots;
         settings.drain_timeout = Some(DRAIN_TIMEOUT);
         http::claim_calls(&mut settings);
         settings
@@ -146,36 +206,57 @@ impl BuiltInHttpWorker {
             worker_id: format!("node-{node}-{:08x}", random.random_u64() >> 32),
             ..settings.clone()
         };
-        let (shutdown, drain) = worker::shutdown();
-        let task = work(
-            settings,
-            LeaderAwareClient::new(api)?,
-            Arc::clone(&making),
-            drain,
+        let ((shutdown, drain), (load, mut changes)) =
+            (worker::shutdown(), watch::channel(Load::default()));
+        let calls = LeaderAwareClient::new(&self.api, load.clone())?;
+        let (working, stop) = (
+            work(settings, calls, Arc::clone(&self.making), drain),
+            shutdown.clone(),
         );
-        Ok(Some(Self {
+        let task = async move {
+            let mut working = std::pin::pin!(working);
+            let is_done = |load: &Load| load.is_retired && load.running == 0;
+            tokio::select! {
+                () = &mut working => return,
+                () = changes.wait_for(is_done).map(drop) => stop.drain(),
+            }
+            working.await;
+        };
+        Ok(StartedWorker {
             shutdown,
             task: rt.spawn("http calls", Box::pin(task)),
-            slots: config.http_calls.slots,
-            making,
-        }))
+            slots,
+            load,
+        })
     }
 
-    /// Returns a handle that drains the worker: it claims no more jobs, and running ones get a short time to finish.
-    pub(super) fn shutdown(&self) -> Shutdown {
-        self.shutdown.clone()
+    /// Stops claiming jobs, and gives running ones a short time to finish.
+    pub(super) fn drain(&self) {
+        for worker in self.workers.lock().iter() {
+            worker.shutdown.drain();
+        }
     }
 
     /// Waits, for a limited time, until all running jobs have finished and been reported.
-    pub(super) async fn ended(self) {
-        // An idle worker only needs to deregister. Wait only briefly for that, because there may be no leader.
-        let free = width::to_u64(self.making.places.available_permits());
-        let patience = match free < u64::from(self.slots) {
-            true => 2 * DRAIN_TIMEOUT,
-            false => SIGN_OFF_TIMEOUT,
-        };
-        let _given_back_by_time = tokio::time::timeout(patience, self.task.ended()).await;
+    pub(super) async fn ended(&self) {
+        let workers = std::mem::take(&mut *self.workers.lock());
+        for worker in workers {
+            // An idle worker only needs to deregister. Wait only briefly for that, because there may be no leader.
+            let patience = match worker.load.borrow().running {
+                0 => SIGN_OFF_TIMEOUT,
+                _ => 2 * DRAIN_TIMEOUT,
+            };
+            let _given_back_by_time = tokio::time::timeout(patience, worker.task.ended()).await;
+        }
     }
+}
+
+fn handler_of(config: &ServeConfig) -> Result<Arc<HttpHandler>, Error> {
+    let mut handler = HttpHandler::new(places(config))?;
+    if let Some(proxy) = &config.http_calls.proxy {
+        handler = handler.with_proxy(proxy, config.http_calls.no_proxy.clone())?;
+    }
+    Ok(Arc::new(handler))
 }
 
 /// Builds the settings that restrict the destinations of HTTP jobs. A development node may contact private addresses,
@@ -193,13 +274,13 @@ fn places(config: &ServeConfig) -> http::Settings {
 
 async fn work(
     settings: impl Fn() -> Settings,
-    calls: impl LeaseCalls + Clone,
+    calls: LeaderAwareClient,
     making: Arc<HttpJobRunner>,
     drain: Drain,
 ) {
     loop {
-        let own = Arc::clone(&making);
-        let run = move |work| Arc::clone(&own).call(work);
+        let (own, load) = (Arc::clone(&making), calls.load.clone());
+        let run = move |work| Arc::clone(&own).call(work, load.clone());
         // Do not claim jobs ahead of free slots. Each HTTP job takes a network round trip anyway, so that would gain
         // little.
         let worker = Worker::new(settings(), calls.clone(), run)
@@ -209,7 +290,7 @@ async fn work(
         let ended = AssertUnwindSafe(worker.run(drain.clone()))
             .catch_unwind()
             .await;
-        if drain.is_requested() {
+        if drain.is_requested() || calls.load.borrow().is_retired {
             return;
         }
         making.is_running.store(false, Ordering::Relaxed);
@@ -234,14 +315,16 @@ async fn work(
 struct LeaderAwareClient {
     client: Client,
     consensus: Arc<dyn Consensus>,
+    load: watch::Sender<Load>,
 }
 
 impl LeaderAwareClient {
-    fn new(api: &Arc<Api>) -> Result<Self, Error> {
+    fn new(api: &Arc<Api>, load: watch::Sender<Load>) -> Result<Self, Error> {
         let transport = Arc::new(InProcessTransport(Arc::clone(api)));
         Ok(Self {
             client: Client::with_transport(IN_PROCESS_URL.parse()?, transport, Options::default()),
             consensus: Arc::clone(&api.consensus),
+            load,
         })
     }
 
@@ -261,6 +344,10 @@ impl LeaseCalls for LeaderAwareClient {
 
     fn claim_v1(&self, claim: v1::Claim) -> BoxFuture<'_, Result<v1::ClaimResult, Error>> {
         Box::pin(async move {
+            if self.load.borrow().is_retired {
+                tokio::time::sleep(PAUSE).await;
+                return Ok(v1::ClaimResult::default());
+            }
             let mut tries = 0;
             loop {
                 self.wait_for_leader().await;

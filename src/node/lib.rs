@@ -87,18 +87,32 @@ pub type Tell = Box<dyn Fn(&str) + Send + Sync>;
 pub type Background =
     fn(std::sync::Arc<punctual_api::Api>, &ServeConfig) -> futures::future::BoxFuture<'static, ()>;
 
+/// Reads and validates the configuration again, with the flags and variables of the start.
+pub type Reread = std::sync::Arc<dyn Fn() -> Result<ServeConfig, String> + Send + Sync>;
+
 /// Runs a node until SIGTERM or SIGINT. It blocks, and creates its own runtimes. `tell` receives the first admin token,
 /// if this node generates it.
 ///
 /// # Errors
 /// [`NodeError`] if the node cannot start.
-pub fn run(config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
+pub fn run(
+    config: ServeConfig,
+    tell: Tell,
+    background: Background,
+    reread: Reread,
+) -> Result<(), NodeError> {
     reload::defer_hangup()?;
     full_disk::wait(&config);
-    run_node(config, tell, background).inspect_err(|error| full_disk::restart_if_full(error))
+    run_node(config, tell, background, reread)
+        .inspect_err(|error| full_disk::restart_if_full(error))
 }
 
-fn run_node(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
+fn run_node(
+    mut config: ServeConfig,
+    tell: Tell,
+    background: Background,
+    reread: Reread,
+) -> Result<(), NodeError> {
     let first = first_token(&config, tell)?;
     logging::install(&config.log).map_err(NodeError::Config)?;
     stop::end_process_on_panic();
@@ -126,7 +140,7 @@ fn run_node(mut config: ServeConfig, tell: Tell, background: Background) -> Resu
         &data,
         files.store,
         first,
-        background,
+        (background, reread),
         raft_handle,
     ));
     // A flush or checkpoint may still occupy a thread. It can be abandoned, because its data is already durable.

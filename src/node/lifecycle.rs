@@ -27,7 +27,6 @@ use punctual_api::{Api, ApiComponents};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
 use punctual_base::width;
-use punctual_client::worker::Shutdown;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
 use punctual_leader::clock::{NoopTrustedTimeStore, TrustedTimeStore};
@@ -56,9 +55,10 @@ pub(super) async fn serve(
     data: &DataDir,
     open_files: u16,
     first: BootstrapToken,
-    background: crate::Background,
+    (background, reread): (crate::Background, crate::Reread),
     raft_handle: Handle,
 ) -> Result<(), NodeError> {
+    let reloader = reload::SettingsReloader::listen(reread)?;
     let issuers = issuers(&config)?;
     let signals = ShutdownSignals::listen()?;
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
@@ -100,17 +100,14 @@ pub(super) async fn serve(
     api.set_pages(Arc::new(Console::default()));
     late.0
         .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
-    let calls = BuiltInHttpWorker::start(&config, &api, &rt)
-        .map_err(|error| NodeError::Config(format!("http_calls: {error}")))?;
+    let (calls, _reloading_settings) = reloader.start(&config, &api)?;
     let _tasks = start_tasks(&config, &api, first, background);
     announce(&config, raft.node.status().members.voters.is_empty());
-    let told = calls.as_ref().map(BuiltInHttpWorker::shutdown);
+    let told = Arc::clone(&calls);
     let node = Arc::clone(&raft.node);
     let stop = shut_down_on_signal(signals, told, node, Arc::clone(&api), Arc::clone(&rt));
     punctual_http::serve(api, listener, tls.clients, server_config(&config), stop).await;
-    if let Some(calls) = calls {
-        calls.ended().await;
-    }
+    calls.ended().await;
     // Forming a cluster on a stopped Raft would be reported as a fatal fault.
     drop(raft.joining);
     raft.node.shutdown().await;
@@ -136,6 +133,10 @@ fn start_tasks(
     let rt = &api.runtime;
     let mut tasks = vec![
         rt.spawn("access", Box::pin(maintain_access(Arc::clone(api), first))),
+        rt.spawn(
+            "problems",
+            Box::pin(punctual_handlers::watch_problems(Arc::clone(api))),
+        ),
         rt.spawn("background", background(Arc::clone(api), config)),
     ];
     if config.peer_listen.is_some() {
@@ -165,7 +166,7 @@ fn start_maintenance(
 /// Waits for a signal to stop, then stops accepting work and transfers leadership.
 async fn shut_down_on_signal(
     mut signals: ShutdownSignals,
-    calls: Option<Shutdown>,
+    calls: Arc<BuiltInHttpWorker>,
     node: Arc<TokioNode>,
     api: Arc<Api>,
     rt: Arc<dyn Runtime>,
@@ -177,9 +178,7 @@ async fn shut_down_on_signal(
     );
     super::full_disk::disable_restart();
     api.begin_stop();
-    if let Some(calls) = calls {
-        calls.drain();
-    }
+    calls.drain();
     hand_over(node.as_ref()).await;
     let _ends_with_the_process = rt.spawn("second signal", end_on(signals));
 }

@@ -15,6 +15,7 @@ mod sign_in_attempt;
 mod tests;
 mod user_sign_in;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use punctual_base::ids::TokenId;
@@ -30,6 +31,8 @@ pub struct Identity {
     /// The name in the audit log and in approvals.
     pub name: TokenId,
     pub grant: Grant,
+    /// The grants of a person's groups, if there are several and they add up. `grant` is then only a part of them.
+    pub groups: Vec<Grant>,
     /// How long the token issued to this person or machine is valid.
     pub lifetime: Duration,
 }
@@ -55,9 +58,9 @@ pub enum Error {
 #[derive(Default)]
 pub struct Sso {
     /// Handles sign-in for people. `None` if `oidc.issuer` is not set.
-    pub people: Option<UserSignIn>,
+    pub people: Option<Arc<UserSignIn>>,
     /// Handles sign-in for machines. `None` if `oidc.machines` is empty.
-    pub machines: Option<MachineSignIn>,
+    pub machines: Option<Arc<MachineSignIn>>,
 }
 
 impl Sso {
@@ -67,8 +70,10 @@ impl Sso {
     /// The configuration key whose file cannot be used, and why.
     pub fn new(settings: &Settings) -> Result<Self, (&'static str, String)> {
         Ok(Self {
-            people: UserSignIn::new(settings)?,
-            machines: MachineSignIn::new(settings).map_err(|why| ("oidc.machines", why))?,
+            people: UserSignIn::new(settings)?.map(Arc::new),
+            machines: MachineSignIn::new(settings)
+                .map_err(|why| ("oidc.machines", why))?
+                .map(Arc::new),
         })
     }
 }

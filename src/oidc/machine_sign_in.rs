@@ -91,6 +91,7 @@ impl MachineSignIn {
         Ok(Identity {
             name,
             grant: rule.grant(),
+            groups: Vec::new(),
             lifetime: self.lifetime,
         })
     }

@@ -31,6 +31,7 @@ pub struct Settings {
     pub session: Duration,
     pub machine_session: Duration,
     pub groups: Vec<GroupRule>,
+    pub combine_groups: bool,
     pub machines: Vec<MachineRule>,
 }
 
@@ -48,6 +49,7 @@ impl Default for Settings {
             session: Duration::from_secs(8 * 3_600),
             machine_session: Duration::from_secs(3_600),
             groups: Vec::new(),
+            combine_groups: false,
             machines: Vec::new(),
         }
     }

@@ -53,6 +53,36 @@ fn groups_combine_only_where_that_adds_no_permission() {
 }
 
 #[test]
+fn the_grants_of_groups_are_kept_apart_if_they_add_up() {
+    let grants = |combine_groups, groups: &[&str]| {
+        let claims = Claims(json!({"email": "a@example.com", "groups": groups}));
+        let all = identify(
+            &Settings {
+                combine_groups,
+                ..settings()
+            },
+            &claims,
+        )
+        .unwrap()
+        .groups;
+        Vec::from_iter(
+            all.into_iter()
+                .map(|it| (it.roles, it.tenants.map(|names| names.join(",")))),
+        )
+    };
+    let all = ["billing", "shop", "staff"];
+    assert_eq!(
+        grants(true, &all),
+        [
+            (vec![Operator], Some("billing,shop".into())),
+            (vec![Viewer], None)
+        ]
+    );
+    assert_eq!(grants(true, &all[..2]), []);
+    assert_eq!(grants(false, &all), []);
+}
+
+#[test]
 fn a_person_without_a_mapped_group_has_no_access() {
     for groups in [json!(["Staff", "staff-2"]), json!([]), Value::Null] {
         let claims = Claims(json!({"email": "a@example.com", "groups": groups}));

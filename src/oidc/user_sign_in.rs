@@ -5,12 +5,14 @@ use serde_json::Value;
 use crate::claims::Claims;
 use crate::issuer::Issuer;
 use crate::settings::{CALLBACK_PATH, PERSON_PREFIX};
-use crate::{Error, GroupRule, Identity, Settings, SignInAttempt, http};
+use crate::{Error, Grant, GroupRule, Identity, Settings, SignInAttempt, http};
 use punctual_base::ids::TokenId;
 use punctual_base::time::Timestamp;
 
 /// How much of a provider's error is shown.
 const ERROR_CHARACTERS: usize = 200;
+/// Maximum number of different grants in a session. Every request of the session compares them.
+const GRANTS_MAX: usize = 32;
 const GOOGLE: &str = "https://accounts.google.com";
 
 /// Signs users in at the configured identity provider.
@@ -52,6 +54,12 @@ impl UserSignIn {
     #[must_use]
     pub fn console_url(&self) -> &str {
         self.redirect_url.trim_end_matches(CALLBACK_PATH)
+    }
+
+    /// The host name in the console's address.
+    #[must_use]
+    pub fn console_host(&self) -> Option<String> {
+        self.settings.console_host()
     }
 
     /// The provider's sign-in page, without the parameters that [`SignInAttempt::url`] adds.
@@ -244,15 +252,40 @@ pub(crate) fn identify(settings: &Settings, claims: &Claims) -> Result<Identity,
         .iter()
         .filter(|rule| groups.contains(&rule.group));
     let Some(grant) = rules
+        .clone()
         .map(GroupRule::grant)
         .reduce(|all, next| all.merge(&next))
     else {
         let detail = format!("{name} {}", why_no_access(&settings.groups_claim, claims));
         return Err(Error::NoAccess { name, detail });
     };
+    let groups = distinct_grants(rules.filter(|_| settings.combine_groups));
+    if groups.len() > GRANTS_MAX {
+        let detail = format!(
+            "{name} is in groups with more than {GRANTS_MAX} different sets of permissions; replace some of them with one wider group in oidc.groups"
+        );
+        return Err(Error::NoAccess { name, detail });
+    }
     Ok(Identity {
         name,
         grant,
+        groups,
         lifetime: settings.session,
     })
+}
+
+/// Joins the grants that differ only in their tenants. Returns none if one grant remains, which a plain token can hold.
+fn distinct_grants<'a>(rules: impl Iterator<Item = &'a GroupRule>) -> Vec<Grant> {
+    let anywhere = |grant: &Grant| Grant {
+        tenants: None,
+        ..grant.clone()
+    };
+    let mut all = Vec::<Grant>::new();
+    for grant in rules.map(GroupRule::grant) {
+        match all.iter_mut().find(|it| anywhere(it) == anywhere(&grant)) {
+            Some(alike) => *alike = grant.merge(alike),
+            None => all.push(grant),
+        }
+    }
+    if all.len() > 1 { all } else { Vec::new() }
 }

@@ -25,6 +25,7 @@ pub use registry::ResourceRegistry;
 
 use crate::apply::{Apply, ApplyResult, NO_TENANT, body};
 use crate::context::Context;
+use crate::desired_state::rules::guarding_pause;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
@@ -43,8 +44,28 @@ pub(super) fn schedule(tenant: &TenantId, id: &ScheduleId) -> ResourceName {
     ResourceName::new(ResourceKind::Schedule, format_args!("{tenant}/{id}"))
 }
 
-/// The resource whose definition a command writes or deletes. Pauses and triggers are not edits.
-pub(super) fn edited_by(command: &Command) -> Option<ResourceName> {
+/// What a command does directly to an object that a manifest may manage.
+#[derive(Clone, Copy)]
+pub(super) enum Edit {
+    Definition,
+    Pause,
+    Resume,
+}
+
+pub(super) fn edited_by(command: &Command) -> Option<(ResourceName, Edit)> {
+    Some(match command {
+        Command::Schedule(ScheduleCommand::Pause(it)) => {
+            (schedule(&it.tenant, &it.id), Edit::Pause)
+        }
+        Command::Schedule(ScheduleCommand::Resume(it)) => {
+            (schedule(&it.tenant, &it.id), Edit::Resume)
+        }
+        _ => (defined_by(command)?, Edit::Definition),
+    })
+}
+
+/// The resource whose definition a command writes or deletes.
+fn defined_by(command: &Command) -> Option<ResourceName> {
     Some(match command {
         Command::Schedule(ScheduleCommand::Put(put)) => schedule(&put.tenant, &put.id),
         Command::Schedule(ScheduleCommand::Delete(delete)) => schedule(&delete.tenant, &delete.id),
@@ -71,24 +92,39 @@ pub(super) fn edited_by(command: &Command) -> Option<ResourceName> {
     })
 }
 
-pub(super) fn edited_by_item(item: &OperationItem) -> Option<ResourceName> {
-    match item {
-        OperationItem::Delete(delete) => Some(schedule(&delete.tenant, &delete.id)),
-        OperationItem::Update(update) => Some(schedule(&update.tenant, &update.id)),
-        _ => None,
-    }
+pub(super) fn edited_by_item(item: &OperationItem) -> Option<(ResourceName, Edit)> {
+    Some(match item {
+        OperationItem::Delete(it) => (schedule(&it.tenant, &it.id), Edit::Definition),
+        OperationItem::Update(it) => (schedule(&it.tenant, &it.id), Edit::Definition),
+        OperationItem::Pause(it) => (schedule(&it.tenant, &it.id), Edit::Pause),
+        OperationItem::Resume(it) => (schedule(&it.tenant, &it.id), Edit::Resume),
+        _ => return None,
+    })
 }
 
-/// Applies a command, or rejects it if the object that it edits is managed by a manifest.
+/// Applies a command, or rejects it if only a plan may make this edit. Pauses need no check of the feature level,
+/// because the fields that restrict them cannot be stored below it.
 pub(super) fn apply_unless_managed(
     context: &mut Context<'_>,
-    edited: Option<ResourceName>,
+    edited: Option<(ResourceName, Edit)>,
     command: &dyn Apply,
 ) -> ApplyResult {
-    if let Some(name) = edited
-        && let Some(row) = ResourceRegistry(&context.txn).resource(&name)?
+    let registry = ResourceRegistry(&context.txn);
+    if let Some((name, edit)) = edited
+        && let Some(row) = registry.resource(&name)?
     {
-        return Err(ControlRefusal::Managed(row.collection).into());
+        let refusal = match edit {
+            Edit::Definition => Some(ControlRefusal::Managed(row.collection)),
+            // The manifest is gone, and its removal has passed the policies.
+            _ if row.held_until.is_some() => None,
+            _ if row.desired.paused => Some(ControlRefusal::Disabled(row.collection)),
+            Edit::Pause => guarding_pause(&registry.state()?, &row, context.now)
+                .map(|policy| ControlRefusal::PauseNeedsApproval(policy.policy_id.clone())),
+            Edit::Resume => None,
+        };
+        if let Some(refusal) = refusal {
+            return Err(refusal.into());
+        }
     }
     command.apply(context)
 }
@@ -116,7 +152,7 @@ impl Apply for ForceWrite {
         let answer = body(&command).apply(context)?;
         if let Outcome::Written { written, .. } | Outcome::Schedule { written, .. } = &answer
             && *written != Written::Unchanged
-            && let Some(name) = edited_by(&command)
+            && let Some(name) = defined_by(&command)
             && let Some(mut row) = ResourceRegistry(&context.txn).resource(&name)?
         {
             row.drift.get_or_insert_with(|| signed(context));

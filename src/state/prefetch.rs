@@ -26,7 +26,7 @@ pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family,
                 rows.add(Family::Keys, keys::idempotency(bucket, tenant, &key.hash));
             }
         }
-        if let Some(name) = crate::control::edited_by(&envelope.command) {
+        if let Some((name, _)) = crate::control::edited_by(&envelope.command) {
             rows.add(Family::Live, keys::control::resource(&name));
         }
         command.reads(&mut rows);

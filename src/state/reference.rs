@@ -318,6 +318,15 @@ impl Model {
     fn command(&mut self, command: &Command) -> CommandResult {
         self.is_open_to(command)?;
         self.unmanaged(control::edited(command))?;
+        match command {
+            Command::Schedule(ScheduleCommand::Pause(c)) => {
+                self.may_switch(&format!("{}/{}", c.tenant, c.id), true)?;
+            }
+            Command::Schedule(ScheduleCommand::Resume(c)) => {
+                self.may_switch(&format!("{}/{}", c.tenant, c.id), false)?;
+            }
+            _ => {}
+        }
         self.unguarded(command)
     }
 
@@ -363,6 +372,7 @@ impl Model {
         let name = match command {
             Command::Admin(AdminCommand::PutKey(c)) => &c.tenant,
             Command::Admin(AdminCommand::PutChannel(c)) => &c.tenant,
+            Command::Admin(AdminCommand::SetMute(c)) => &c.tenant,
             Command::Admin(AdminCommand::PutSubscription(c)) => match &c.subscriber {
                 Subscriber::Tenant(tenant) => tenant,
                 Subscriber::Queue(_) => return 0,

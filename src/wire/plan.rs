@@ -38,7 +38,7 @@ pub struct Manifest {
     pub expected_version: Option<u64>,
     /// For an external job: its name at the provider. By default, it is derived from `name`.
     pub external_name: Option<String>,
-    /// For an external job: keep the job at the provider, but disabled.
+    /// For a schedule: keep it, but paused, or disabled at its provider.
     pub disabled: Option<bool>,
     /// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was deleted
     /// or its `class` begins with `prod`, and otherwise `automatic`.

@@ -92,6 +92,9 @@ object! {
         /// Applies a plan's changes at providers in waves, and stops the plan when too many fail.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub waves: Option<PolicyWaves>,
+        /// Schedules in scope cannot be paused directly, and a plan that disables or removes one needs approval.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub approve_pauses: Option<bool>,
     }
 }
 

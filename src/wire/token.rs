@@ -37,6 +37,30 @@ object! {
         /// External providers that the token can use in those collections, in the same format.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub providers: Option<Vec<String>>,
+        /// For a person whose groups add up: the permissions of each group. The other fields then show only a part of them.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub grants: Option<Vec<TokenGrant>>,
+    }
+}
+
+object! {
+    /// The permissions that one group gives to a single sign-on session.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct TokenGrant {
+        /// The group's roles.
+        pub roles: Vec<Role>,
+        /// The tenants in which the roles apply; `null` means all.
+        pub tenants: Option<Vec<String>>,
+        /// The queues in which the roles apply; `null` means all.
+        pub queues: Option<Vec<String>>,
+        /// Whether the group can read payloads, results, progress and errors there.
+        pub payloads: bool,
+        /// The collections in which a group with `tenants` can use plans and drift.
+        pub collections: Vec<String>,
+        /// The external providers that it can use in those collections.
+        pub providers: Vec<String>,
     }
 }
 

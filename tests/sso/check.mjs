@@ -253,5 +253,23 @@ await check('a session expires, and a worker renews its own', async () => {
   }
 });
 
+await check('with combine_groups, each group applies in its own tenants', async () => {
+  await startNodes({ PUNCTUAL_OIDC_COMBINE_GROUPS: 'true' });
+  await admin('PUT', '/v1/tenants/billing', {});
+  const page = await signIn('cy');
+  await cliLogin('cy');
+  assert.match((await punctual('token', 'show')).output, /producer \| viewer\s+tenants:?\s+billing \| all/);
+  for (const [tenant, isOwn] of [['billing', true], ['default', false]]) {
+    await admin('PUT', `/v1/tenants/${tenant}/schedules/of-${tenant}`, { rule: { cron: '@yearly' } });
+    await page.goto(`${base}/schedules?tenant=`);
+    await click(page, 'link', `of-${tenant}`);
+    assert.equal(await page.getByRole('link', { name: 'Pause', exact: true }).count(), Number(isOwn));
+    const paused = await punctual('schedule', 'pause', `of-${tenant}`, '--tenant', tenant);
+    assert.equal(paused.code === 0, isOwn, paused.output);
+  }
+  await page.goto(`${base}/cluster`);
+  await says(page, /leader/i);
+});
+
 await browser.close();
 process.exit(0);

@@ -103,6 +103,7 @@ async fn make_admin(api: &Api, first: &BootstrapToken, made: &mut Option<String>
         sees_payloads: true,
         collections: Vec::new(),
         providers: Vec::new(),
+        grants: Vec::new(),
         parent: None,
         expires_at: None,
     };

@@ -172,7 +172,10 @@ pub(crate) fn check_path_object(api: &Api, route: &Route, call: &Call) -> Result
         return Ok(());
     }
     let error = Error::from(refusal);
-    note_denial(api, route, &call.actor, error.code);
+    // Another of the person's grants may still allow the request.
+    if call.rights.token.iter().all(|it| it.spec.grants.is_empty()) {
+        note_denial(api, route, &call.actor, error.code);
+    }
     Err(error)
 }
 
@@ -227,7 +230,7 @@ pub fn workers_of(
 ) -> Vec<KnownWorker> {
     let mut found = api
         .leader
-        .find_workers(id, |owner| rights.allows_owner(owner));
-    found.retain(|seen| rights.allows_queues_of(seen));
+        .find_workers(id, |owner| rights.any(|it| it.allows_owner(owner)));
+    found.retain(|seen| rights.any(|it| it.allows_owner(&seen.owner) && it.allows_queues_of(seen)));
     found
 }

@@ -40,8 +40,8 @@ pub(super) enum ExitCodeScope {
     /// Only the resources that the plan changes.
     Plan,
     /// All resources in the plan's collection (its named set of manifests), because success must mean that they all
-    /// match their manifests.
-    Collection,
+    /// match their manifests. With `ignore_health`, they are only listed.
+    Collection { ignore_health: bool },
 }
 
 /// The progress of a change to a job in an external scheduler, ordered from worst to best.
@@ -166,12 +166,12 @@ impl WaitArgs {
             let now = client.v1().get_plan(&plan.plan_hash).await?.value;
             (plan.detail, plan.outcome) = (now.detail, now.outcome);
         }
-        if scope == ExitCodeScope::Collection {
+        if let ExitCodeScope::Collection { ignore_health } = scope {
             let attention = UnhealthyResources::of(&plan.collection, client).await?;
             context.warnings.extend(attention.lines(&plan.collection));
             // Failed job runs do not affect the exit code. An apply cannot repair them, and they must not block a
             // change that fixes the job.
-            if attention.worst() == Severity::OutOfSync {
+            if attention.worst() == Severity::OutOfSync && !ignore_health {
                 code = Code::Failed;
             }
         }

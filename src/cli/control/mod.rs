@@ -130,6 +130,9 @@ pub(super) struct PlanArgs {
     /// Origin of the manifests, such as a commit id.
     #[arg(long, value_name = "TEXT", requires = "dir")]
     source: Option<String>,
+    /// Let only the plan decide the exit code, as in 0.1.0. Unhealthy resources are still listed.
+    #[arg(long)]
+    ignore_health: bool,
     /// Output format for the plan.
     #[arg(long, value_enum, default_value_t)]
     format: PlanFormat,
@@ -205,14 +208,8 @@ pub(super) async fn run(
         }
         ControlCommand::Diff(planning) | ControlCommand::Plan(planning) => {
             let plan = planning.plan(client, is_diff, output).await?;
-            return unhealthy_resources::report_plan(
-                &plan,
-                is_diff,
-                planning.format,
-                client,
-                output,
-            )
-            .await;
+            return unhealthy_resources::report_plan(&plan, is_diff, &planning, client, output)
+                .await;
         }
         ControlCommand::Apply {
             planning,
@@ -316,7 +313,9 @@ impl PlanArgs {
         wait.report(
             &plan,
             self.format,
-            ExitCodeScope::Collection,
+            ExitCodeScope::Collection {
+                ignore_health: self.ignore_health,
+            },
             client,
             output,
         )

@@ -3,8 +3,8 @@
 //! The server decides each resource's health. This module only lists it and turns it into an exit code.
 
 use super::lists::fetch_all;
-use super::plan_output::{self, PlanFormat, PlanPrintContext};
-use super::{CHANGES, exit_code};
+use super::plan_output::{self, PlanPrintContext};
+use super::{CHANGES, PlanArgs, exit_code};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -104,7 +104,7 @@ pub(super) async fn providers_in_use(plan: &Plan, client: &Client) -> Result<Vec
 pub(super) async fn report_plan(
     plan: &Plan,
     is_preview: bool,
-    form: PlanFormat,
+    args: &PlanArgs,
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
@@ -115,9 +115,9 @@ pub(super) async fn report_plan(
         is_preview,
         warnings,
     };
-    plan_output::print_with(plan, &context, form, output);
+    plan_output::print_with(plan, &context, args.format, output);
     Ok(match exit_code(plan) {
-        Code::Ok if attention.worst() != Severity::Fine => CHANGES,
+        Code::Ok if attention.worst() != Severity::Fine && !args.ignore_health => CHANGES,
         code => code,
     })
 }

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use super::{Key, Scope, key};
-use crate::toml_values::{list_of, path_of, quoted, span, span_of, tables_of, text};
+use crate::toml_values::{
+    boolean, list_of, path_of, plain, quoted, span, span_of, tables_of, text,
+};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -120,6 +122,17 @@ pub(super) const KEYS: &[Key] = &[
         ..shared(
             "oidc.groups",
             &["The permissions of each group. People in none of them have no access."],
+        )
+    },
+    Key {
+        default: "false",
+        range: "true or false",
+        since: "0.3.0",
+        set: |c, v| boolean(v).map(|b| c.oidc.combine_groups = b),
+        get: |c| plain(c.oidc.combine_groups),
+        ..shared(
+            "oidc.combine_groups",
+            &["Gives a person the permissions of all their groups, up to 32 different sets."],
         )
     },
     Key {

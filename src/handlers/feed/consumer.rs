@@ -74,9 +74,9 @@ impl EventFilter {
             wanted.is_none() || wanted.as_deref() == found
         };
         let is_it = |action: &String| action == parts.object || *action == event.record.action;
-        self.rights.allows_audit_record(&parts)
-            && queue.is_none_or(|name| self.rights.allows_queue(name))
-            && (self.actions.is_empty() || self.actions.iter().any(is_it))
+        self.rights.any(|it| {
+            it.allows_audit_record(&parts) && queue.is_none_or(|name| it.allows_queue(name))
+        }) && (self.actions.is_empty() || self.actions.iter().any(is_it))
             && fits(&self.tenant, parts.tenant)
             && fits(&self.queue, queue)
             && fits(&self.kind, kind)

@@ -24,6 +24,7 @@ const ANY: &str = "#/components/schemas/Json";
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Attempt", &["lease_expires_at"]),
     ("Batch", &["hosts"]),
+    ("ChannelStatus", &["muted_until"]),
     (
         "Execution",
         &[
@@ -46,7 +47,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("OccurrenceRecord", &["parent_reason", "parent"]),
     ("ParentResult", &["expired", "kind", "result_types"]),
     ("Plan", &["outcome"]),
-    ("Token", &["collections", "providers"]),
+    ("Token", &["collections", "providers", "grants"]),
     (
         "Problem",
         &[
@@ -70,7 +71,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "reason",
         ],
     ),
-    ("ScheduleStatus", &["upcoming"]),
+    ("ScheduleStatus", &["upcoming", "muted_until"]),
     (
         "SubmitResult",
         &[

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::plans::{TestUser, job, jobs, with};
+use super::plans::{JOBS, TestUser, job, jobs, with};
 use crate::testing::each;
 use punctual_base::time::Millis;
 
@@ -309,4 +309,105 @@ async fn an_approval_outlives_a_moved_base_if_the_diff_is_the_same_and_is_spent_
         (&again["plan_hash"], &again["approvals"]),
         (&plan["plan_hash"], &json!([]))
     );
+}
+
+impl TestUser {
+    /// Waits until the new cluster has raised its feature level.
+    pub(super) async fn upgraded() -> Self {
+        let admin = Self::admin().await;
+        while admin.0.api.replica.memory().cluster.level() < punctual_base::record::LEVEL {
+            admin.0.cluster.pass(100).await;
+        }
+        admin
+    }
+
+    async fn switch(&self, name: &str, verb: &str) -> u16 {
+        self.ask("POST", &format!("{JOBS}/{name}:{verb}"), json!({}))
+            .await
+            .status
+    }
+
+    async fn state_of(&self, name: &str) -> Value {
+        self.get(&format!("{JOBS}/{name}")).await["status"]["state"].take()
+    }
+}
+
+const PRUNE: &[&str] = &["prune", "allow_mass_prune"];
+
+#[tokio::test]
+async fn a_guarded_schedule_is_paused_only_by_an_approved_plan() {
+    let admin = TestUser::upgraded().await;
+    let prod = |hour| with(job("a", hour), "class", json!("prod"));
+    admin.apply(json!([prod(0), job("b", 0)]), &[]).await;
+    let spec = json!({"scope": {"classes": ["prod"]}, "rules": {"approve_pauses": true}});
+    policy(&admin, "p", with(spec.clone(), "status", json!("shadow"))).await;
+    assert_eq!(admin.switch("a", "pause").await, 200);
+    policy(&admin, "p", spec).await;
+    assert_eq!(admin.switch("a", "resume").await, 200);
+    assert_eq!(admin.switch("a", "pause").await, 409);
+    assert_eq!(admin.switch("b", "pause").await, 200);
+    admin.apply(json!([prod(1)]), &[]).await;
+    for way_round in [json!([job("a", 1)]), json!([])] {
+        assert_eq!(
+            admin.plan(way_round, PRUNE).await["status"],
+            "awaiting_approval"
+        );
+    }
+    let disabled = json!([with(prod(1), "disabled", json!(true))]);
+    let plan = admin.plan(disabled.clone(), &[]).await;
+    assert_eq!(admin.decide("apply", &plan).await, "approval_required");
+    let other = admin.add_user("other", "operator").await;
+    assert_eq!(other.decide("approve", &plan).await, "approved");
+    assert_eq!(admin.decide("apply", &plan).await, "succeeded");
+    assert_eq!(admin.state_of("a").await, "paused");
+    assert_eq!(admin.switch("a", "resume").await, 409);
+    assert_eq!(admin.plan(disabled, &[]).await["status"], "empty");
+    let enabling = admin.apply(json!([prod(2)]), &[]).await;
+    assert_eq!(admin.state_of("a").await, "active");
+    let undo = admin
+        .ask(
+            "POST",
+            "/v1/plans:rollback",
+            json!({"plan": enabling["plan_id"]}),
+        )
+        .await;
+    assert_eq!(undo.body["status"], "awaiting_approval");
+}
+
+#[tokio::test]
+async fn disabled_decides_the_state_of_a_new_or_restored_schedule() {
+    let admin = TestUser::upgraded().await;
+    for (disabled, state) in [(true, "paused"), (false, "active"), (true, "paused")] {
+        admin
+            .apply(json!([with(job("a", 0), "disabled", json!(disabled))]), &[])
+            .await;
+        assert_eq!(admin.state_of("a").await, state);
+        admin.apply(json!([]), PRUNE).await;
+    }
+}
+
+#[tokio::test]
+async fn neither_a_release_nor_a_new_class_avoids_the_approval_of_deletions() {
+    for selector in ["actions", "operations"] {
+        let admin = TestUser::admin().await;
+        let scope = json!({selector: ["delete"], "classes": ["prod"]});
+        policy(
+            &admin,
+            "p",
+            json!({"scope": scope, "rules": {"approvers": {"count": 1}}}),
+        )
+        .await;
+        let prod = with(job("a", 0), "class", json!("prod"));
+        admin.apply(json!([prod]), &[]).await;
+        admin
+            .apply(json!([with(prod, "orphan", json!(true))]), &[])
+            .await;
+        for way_round in [json!([job("a", 0)]), json!([])] {
+            assert_eq!(
+                admin.plan(way_round, PRUNE).await["status"],
+                "awaiting_approval"
+            );
+        }
+        assert_eq!(admin.switch("a", "pause").await, 200);
+    }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+mod combined_groups;
+
 use super::access::{ask, guarded};
 use crate::sso::start_session;
 use crate::testing::TestNode;
@@ -21,6 +23,21 @@ const NAME: &str = "ci:repo:acme/app";
 const PATH: &str = "/v1/tokens/ci%3Arepo%3Aacme%2Fapp";
 
 async fn session(node: &TestNode, role: Role, hours: u64) -> String {
+    session_with(node, grant(role), Vec::new(), hours).await
+}
+
+fn grant(role: Role) -> Grant {
+    Grant {
+        roles: vec![role],
+        tenants: None,
+        queues: None,
+        payloads: false,
+        collections: Vec::new(),
+        providers: Vec::new(),
+    }
+}
+
+async fn session_with(node: &TestNode, grant: Grant, groups: Vec<Grant>, hours: u64) -> String {
     let call = Call {
         request: Request::default(),
         path: Default::default(),
@@ -31,14 +48,8 @@ async fn session(node: &TestNode, role: Role, hours: u64) -> String {
     };
     let identity = Identity {
         name: TokenId::of_identity(NAME).unwrap(),
-        grant: Grant {
-            roles: vec![role],
-            tenants: None,
-            queues: None,
-            payloads: false,
-            collections: Vec::new(),
-            providers: Vec::new(),
-        },
+        grant,
+        groups,
         lifetime: Duration::from_secs(hours * 3_600),
     };
     let reply = start_session(&node.api, &call, identity).await.unwrap();

@@ -157,6 +157,10 @@ pub enum ControlRefusal {
     /// An operation in progress at a provider prevents the command. The message says why, and what to do.
     Busy(String),
     NotAtProvider,
+    /// The named policy allows the schedule to be paused only by an approved plan.
+    PauseNeedsApproval(String),
+    /// The schedule's manifest, in the named collection, keeps it paused.
+    Disabled(String),
 }
 
 impl From<ControlRefusal> for super::outcome::Refusal {

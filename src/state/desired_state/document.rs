@@ -35,7 +35,7 @@ pub fn strip(value: &mut Value, defaults: &Value) {
 pub fn of(state: &DesiredState) -> Value {
     let mut document = json!({
         "provider": state.provider, "class": state.class, "region": state.region,
-        "protect": state.protect, "orphan": state.orphan,
+        "protect": state.protect, "orphan": state.orphan, "disabled": state.paused,
     });
     if let Some(options) = &state.foreign {
         document["external_name"] = json!(options.external_name);

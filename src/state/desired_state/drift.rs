@@ -26,6 +26,7 @@ pub fn is_enabled(desired: &DesiredState) -> bool {
         .foreign
         .as_ref()
         .is_none_or(|options| !options.disabled)
+        && !desired.paused
 }
 
 fn is_same(desired: &DesiredState, observed: &str) -> bool {

@@ -24,6 +24,7 @@ pub(super) fn passed(policy: &PolicyVersion) -> String {
         ("max_percent", rules.max_percent.is_some()),
         ("max_in_flight", !rules.max_in_flight.is_empty()),
         ("waves", rules.waves.is_some()),
+        ("approve_pauses", rules.approve_pauses),
     ];
     let set = all.into_iter().filter(|(_, is_set)| *is_set);
     let names: Vec<_> = set.map(|(name, _)| name).collect();

@@ -45,12 +45,14 @@ pub fn spec_hash(state: Option<&DesiredState>) -> String {
         protect,
         orphan,
         foreign,
+        paused,
     }) = state
     else {
         return DELETED.to_owned();
     };
     let [class, region] = [class, region].map(|text| text.as_deref().unwrap_or_default());
     let mut more = vec![format!("{protect} {orphan}")];
+    more.extend(paused.then(|| "paused".to_owned()));
     if let Some(options) = foreign {
         let drift = options.drift.map_or("", |class| class.as_str());
         more.extend([

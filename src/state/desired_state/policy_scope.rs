@@ -1,8 +1,9 @@
 //! Decides which resources and changes fall within a policy's scope, using glob patterns.
 
-use crate::desired_state::document;
+use crate::desired_state::{document, drift};
 use punctual_model::control::{
-    DesiredState, PlannedChange, PolicyScope, PolicyVersion, ResourceKind, ResourceName,
+    ChangeAction, DesiredState, PlannedChange, PolicyScope, PolicyVersion, ResourceKind,
+    ResourceName, StepPurpose,
 };
 
 /// Matches `text` against a pattern in which only `*` is special. No library is used, because the state machine depends
@@ -52,12 +53,47 @@ pub(crate) fn selects(
 }
 
 /// Whether a change is in the policy's scope. Both the old and the new state count, so a change cannot escape a policy
-/// by removing a label.
+/// by removing a label. A release also counts as a deletion, because a released object can be deleted directly.
 pub(crate) fn covers(scope: &PolicyScope, collection: &str, change: &PlannedChange) -> bool {
     let mut states = change.before.iter().chain(&change.after);
-    (scope.actions.is_empty() || scope.actions.contains(&change.action))
-        && (scope.operations.is_empty() || scope.operations.contains(&change.purpose()))
+    (selects_action(scope, change.action, change.purpose())
+        || change.action == ChangeAction::Release && selects_deletions(scope))
         && states.any(|state| selects(scope, collection, &change.name, state))
+}
+
+fn selects_action(scope: &PolicyScope, action: ChangeAction, purpose: StepPurpose) -> bool {
+    (scope.actions.is_empty() || scope.actions.contains(&action))
+        && (scope.operations.is_empty() || scope.operations.contains(&purpose))
+}
+
+pub(crate) fn selects_deletions(scope: &PolicyScope) -> bool {
+    selects_action(scope, ChangeAction::Delete, StepPurpose::Delete)
+}
+
+/// Whether a managed resource is in scope and `matters` before the change, but not after it.
+fn ceases(
+    scope: &PolicyScope,
+    collection: &str,
+    change: &PlannedChange,
+    matters: fn(&DesiredState) -> bool,
+) -> bool {
+    let holds = |state| matters(state) && selects(scope, collection, &change.name, state);
+    !change.is_repair
+        && !matches!(change.action, ChangeAction::Adopt | ChangeAction::Restore)
+        && change.before.iter().any(holds)
+        && !change.after.iter().any(holds)
+}
+
+/// Whether a change takes a resource out of the scope, so that the policy would not see what happens to it next.
+pub(crate) fn leaves(scope: &PolicyScope, collection: &str, change: &PlannedChange) -> bool {
+    ceases(scope, collection, change, |_| true)
+}
+
+/// Whether a change disables a schedule in scope, or makes it possible to pause it directly.
+pub(crate) fn pauses(scope: &PolicyScope, collection: &str, change: &PlannedChange) -> bool {
+    change.name.kind == ResourceKind::Schedule
+        && (leaves(scope, collection, change)
+            || ceases(scope, collection, change, drift::is_enabled))
 }
 
 pub(crate) fn is_itself(policy: &PolicyVersion, change: &PlannedChange) -> bool {

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::desired_state::policy_scope::{allows, covers, is_itself, selects};
+use crate::desired_state::policy_scope::{
+    allows, covers, is_itself, leaves, pauses, selects, selects_deletions,
+};
 use crate::desired_state::{document, evaluation_summary};
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp, duration};
@@ -54,6 +56,21 @@ pub struct PolicyInput<'a> {
 #[must_use]
 pub fn in_effect(versions: &[PolicyVersion], now: Timestamp) -> Option<&PolicyVersion> {
     versions.iter().rfind(|version| version.effective_at <= now)
+}
+
+/// Returns an enforced policy that allows this schedule to be paused only by an approved plan.
+pub(crate) fn guarding_pause<'a>(
+    state: &'a ControlState,
+    row: &ResourceSpec,
+    now: Timestamp,
+) -> Option<&'a PolicyVersion> {
+    let all = state.policies.values();
+    all.filter_map(|versions| in_effect(versions, now))
+        .find(|policy| {
+            policy.status == PolicyStatus::Active
+                && policy.rules.approve_pauses
+                && selects(&policy.scope, &row.collection, &row.name, &row.desired)
+        })
 }
 
 pub fn evaluate(
@@ -156,14 +173,25 @@ impl PolicyEvaluator<'_> {
         }
         let is_covered = !changes.is_empty() || !policies.is_empty();
         // Drift repairs that change more resources at once than the policy allows need approval, even if the policy
-        // names no approvers.
-        let anyone = (is_over && are_repairs(&changes)).then(|| Approvers {
+        // names no approvers. So do pauses.
+        let is_mass_repair = is_over && are_repairs(&changes);
+        let anyone = (is_mass_repair || policy.rules.approve_pauses).then(|| Approvers {
             count: 1,
             expires_after: Millis::days(1),
             ..Approvers::default()
         });
         if let Some(approvers) = policy.rules.approvers.as_ref().or(anyone.as_ref()) {
-            self.approvers(approvers, is_covered, is_over);
+            let escapes = |change| leaves(&policy.scope, subject.collection, change);
+            let is_asked = match &policy.rules.approvers {
+                None => is_mass_repair,
+                Some(named) if named.only_over_limits => is_over,
+                // Otherwise one plan could change a resource's class or labels, and the next delete it without approval.
+                Some(_) => {
+                    is_covered
+                        || selects_deletions(&policy.scope) && subject.changes.iter().any(escapes)
+                }
+            };
+            self.approvers(approvers, is_asked);
         }
         if policy.status != PolicyStatus::Active {
             return;
@@ -179,13 +207,12 @@ impl PolicyEvaluator<'_> {
         }
     }
 
-    fn approvers(&mut self, approvers: &Approvers, is_covered: bool, is_over: bool) {
+    fn approvers(&mut self, approvers: &Approvers, is_asked: bool) {
         let (policy, subject) = (self.policy, self.subject);
-        let is_asked = match approvers.only_over_limits {
-            true => is_over,
-            false => is_covered,
-        };
+        let is_pause = |change| pauses(&policy.scope, subject.collection, change);
+        let has_pause = policy.rules.approve_pauses && subject.changes.iter().any(is_pause);
         if is_asked
+            || has_pause
             || subject
                 .changes
                 .iter()
@@ -193,7 +220,11 @@ impl PolicyEvaluator<'_> {
         {
             self.add_finding(
                 RuleEffect::Approval,
-                "approvers",
+                if has_pause {
+                    "approve_pauses"
+                } else {
+                    "approvers"
+                },
                 None,
                 format!("{} of its approvers must approve", approvers.count),
             );

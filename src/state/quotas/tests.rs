@@ -168,6 +168,7 @@ fn a_tenant_leaves_tokens_for_others() {
             sees_payloads: false,
             collections: Vec::new(),
             providers: Vec::new(),
+            grants: Vec::new(),
             parent,
             expires_at: None,
         }

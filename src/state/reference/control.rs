@@ -135,6 +135,29 @@ impl Model {
         }
     }
 
+    /// Checks a direct pause or resume. Generated policies have every resource in scope.
+    pub(super) fn may_switch(&self, schedule: &str, is_pause: bool) -> Result<(), Refusal> {
+        let row = self
+            .control
+            .newest(&ResourceName::new(ResourceKind::Schedule, schedule));
+        let Some(row) = row.filter(|row| row.held_until.is_none()) else {
+            return Ok(());
+        };
+        if row.desired.paused {
+            return Err(ControlRefusal::Disabled(row.collection.clone()).into());
+        }
+        for (id, versions) in self.control.state.iter().flat_map(|it| &it.policies) {
+            let policy = versions.iter().rfind(|it| it.effective_at <= self.now);
+            if is_pause
+                && policy
+                    .is_some_and(|it| it.status == PolicyStatus::Active && it.rules.approve_pauses)
+            {
+                return Err(ControlRefusal::PauseNeedsApproval(id.clone()).into());
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn control(&mut self, command: &ControlCommand) -> CommandResult {
         match command {
             ControlCommand::PutPlan(c) => self.put_plan(c),

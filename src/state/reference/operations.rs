@@ -214,6 +214,15 @@ impl Model {
             self.unmanaged(ResourceName::parse(&format!("Schedule/{tenant}/{id}")))?;
         }
         match item {
+            OperationItem::Pause(c) => {
+                self.may_switch(&format!("{}/{}", c.tenant, c.id), true)?;
+            }
+            OperationItem::Resume(c) => {
+                self.may_switch(&format!("{}/{}", c.tenant, c.id), false)?;
+            }
+            _ => {}
+        }
+        match item {
             OperationItem::Replay(c) => self.replay(c),
             OperationItem::Discard(c) => self.delete_execution(c),
             OperationItem::Cancel(c) => self.cancel(c),

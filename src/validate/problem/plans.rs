@@ -30,6 +30,18 @@ impl From<ControlRefusal> for Error {
                     "the collection {collection} manages this object: change its manifest; an admin can override this with force=true (--force-managed)"
                 ),
             ),
+            ControlRefusal::PauseNeedsApproval(policy) => Self::new(
+                Code::ManagedByManifest,
+                format!(
+                    "policy {policy} requires approval to pause this schedule: add `disabled: true` to its manifest and apply it; in an emergency, pause its queue or tenant"
+                ),
+            ),
+            ControlRefusal::Disabled(collection) => Self::new(
+                Code::ManagedByManifest,
+                format!(
+                    "the collection {collection} keeps this schedule paused: to resume it, remove `disabled` from its manifest and apply it"
+                ),
+            ),
             ControlRefusal::TenantManaged(name) => Self::new(
                 Code::ManagedByManifest,
                 format!(

@@ -71,7 +71,15 @@ impl FakeProvider {
         assert_eq!(listed.contains("Schedule/default/a"), state != "in_sync");
         let summary = self.admin.get("/v1/drift:summary").await;
         assert!(summary["collections"]["c"]["resources"][state].as_u64() >= Some(1));
-        if !["in_sync", "pending", "paused"].contains(&state) {
+        if health["provider"] == "native" && ["failing", "not_running"].contains(&state) {
+            // The runs of Punctual's own schedules are listed under their cause.
+            let problems = self.admin.get("/v1/problems").await;
+            let mut all = problems["items"].as_array().unwrap().iter();
+            assert!(
+                all.any(|it| it["schedules"].to_string().contains("a\"")),
+                "{problems:#}"
+            );
+        } else if !["in_sync", "pending"].contains(&state) {
             assert!(self.concerns().await.contains(&state.to_owned()), "{state}");
         }
     }

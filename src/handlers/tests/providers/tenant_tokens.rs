@@ -188,3 +188,69 @@ async fn a_new_name_for_the_same_job_renames_the_resource_without_a_write() {
     assert_eq!(site.admin.get(NEW).await["code"], "resource_not_found");
     assert_eq!(site.jobs, before);
 }
+
+#[tokio::test]
+async fn a_plain_viewer_sees_exactly_the_problems_of_their_tenant() {
+    let mut site = FakeProvider::with_jobs(4).await;
+    FakeProvider::of(site.admin.clone(), "unused").await;
+    team(&site).await;
+    let native =
+        |name| json!({"kind": "Schedule", "name": name, "spec": {"rule": {"cron": "@daily"}}});
+    site.admin
+        .apply(
+            json!([of_team("b"), native("team/n"), native("default/n")]),
+            &[],
+        )
+        .await;
+    site.work(0).await;
+    site.jobs.retain(|name, _| name != "b" && name != "j0");
+    site.scan().await;
+    site.admin
+        .apply(json!([policy(json!({"approvers": {"count": 1}}))]), &[])
+        .await;
+    for tenant in ["team", "default"] {
+        site.admin
+            .ask(
+                "POST",
+                &format!("/v1/tenants/{tenant}/schedules/n:pause"),
+                json!({}),
+            )
+            .await
+            .must(200);
+    }
+    let own = site.admin.plan(json!([native("team/m")]), &[]).await;
+    site.admin
+        .plan(json!([native("team/m"), native("default/m")]), &[])
+        .await;
+    let viewer = site
+        .token(json!({"token": "v", "roles": ["viewer"], "tenants": ["team"]}))
+        .await;
+    let seen = || {
+        let api = &viewer.0.api;
+        let rights = api
+            .rights_of(&punctual_api::access::hash(&viewer.1))
+            .unwrap();
+        let all = punctual_control::concerns::concerns(api, &rights).unwrap();
+        Vec::from_iter(all.into_iter().map(|it| {
+            format!(
+                "{} {} {}",
+                it.tenant.unwrap_or_default(),
+                it.condition,
+                it.detail
+            )
+        }))
+    };
+    site.wait(1);
+    let mut expected = vec![
+        "team missing 1 managed resource: Schedule/team/b".to_owned(),
+        "team paused 1 managed schedule: Schedule/team/n".to_owned(),
+        format!(
+            "team awaiting_approval 1 plan: {}",
+            own["plan_id"].as_str().unwrap()
+        ),
+    ];
+    assert_eq!(seen(), expected);
+    site.wait(3_600);
+    expected.push(" stale Provider pg has no recent complete scan".to_owned());
+    assert_eq!(seen(), expected);
+}

@@ -25,6 +25,7 @@ fn spec(secret: u8) -> TokenSpec {
         sees_payloads: false,
         collections: Vec::new(),
         providers: Vec::new(),
+        grants: Vec::new(),
         parent: None,
         expires_at: None,
     }

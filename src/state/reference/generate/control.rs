@@ -195,6 +195,7 @@ fn change(model: &Model, name: &str, dice: &mut TestRng) -> PlannedChange {
     let state = DesiredState {
         spec: "{}".into(),
         protect: dice.once_in(2),
+        paused: dice.once_in(4),
         ..DesiredState::default()
     };
     let after = (!matches!(action, Delete | Release)).then_some(state);
@@ -224,6 +225,7 @@ fn item(model: &Model, change: &PlannedChange, dice: &mut TestRng) -> PlanItem {
         effective_at: model.now.plus(Millis::minutes(*dice.pick(&[0, 30]))),
         rules: PolicyRules {
             allowed_names: ["a", "default/s1", "default/s2"].map(String::from).into(),
+            approve_pauses: dice.once_in(2),
             ..PolicyRules::default()
         },
         ..PolicyVersion::default()

@@ -43,6 +43,7 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> AdminCommand {
                 sees_payloads: dice.once_in(2),
                 collections: Vec::new(),
                 providers: Vec::new(),
+                grants: Vec::new(),
                 parent: token.as_str().starts_with("ops.").then(ops),
                 expires_at: dice.once_in(3).then(|| later(dice)),
             };
