@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use crate::access::CallerPermissions;
 use crate::actions::schedules::upcoming;
 use crate::chains;
 use crate::explain::brief;
@@ -116,11 +117,35 @@ pub fn total_open(status: &ScheduleStatus) -> wire::OpenCounts {
 /// Counts a queue's unfinished executions across all tenants.
 #[must_use]
 pub fn backlog(memory: &MemoryState, no: QueueNo) -> wire::Backlog {
+    backlog_for(memory, &CallerPermissions::everything(), no)
+}
+
+/// Counts a queue's unfinished executions in the tenants that the caller can access.
+#[must_use]
+pub fn backlog_for(memory: &MemoryState, rights: &CallerPermissions, no: QueueNo) -> wire::Backlog {
     let mut backlog = wire::Backlog::default();
-    for (_, counts) in memory.tenant_counts(no) {
-        queue::add_counts(&mut backlog, counts);
+    for (tenant, counts) in memory.tenant_counts(no) {
+        if sees_jobs(memory, rights, no, tenant) {
+            queue::add_counts(&mut backlog, counts);
+        }
     }
     backlog
+}
+
+/// Whether the caller can access a tenant's jobs in a queue.
+#[must_use]
+pub fn sees_jobs(
+    memory: &MemoryState,
+    rights: &CallerPermissions,
+    queue: QueueNo,
+    tenant: TenantNo,
+) -> bool {
+    let row = || memory.tenants.get(&tenant);
+    rights.is_unscoped()
+        || rights.any(|it| {
+            it.allows_work_in(memory, queue)
+                && row().is_some_and(|row| it.allows_tenant(row.id.as_str()))
+        })
 }
 
 /// Converts an execution for a response, as of the cluster time `now`. The payload is omitted if `payload` is `None`.
@@ -218,6 +243,7 @@ impl ScheduleView<'_> {
             queue: self.queue.clone(),
             basic: is_basic,
             open,
+            now: self.now,
             local: planned.map(|(rule, next)| rule.local(next.nominal_at)),
             warnings,
         };

@@ -259,7 +259,8 @@ impl Route {
     /// Whether the route applies to all queues of a tenant, as operator actions on a tenant do.
     #[must_use]
     pub fn is_tenant_wide(&self) -> bool {
-        self.right() == Permission::Operate && self.path_names().any(|name| name == "tenant")
+        let names = |wanted| self.path_names().any(|name| name == wanted);
+        self.right() == Permission::Operate && names("tenant") && !names("schedule")
     }
 
     /// Marks the route as a read of data that only the leader has.

@@ -248,6 +248,10 @@ words! {
         Recovered: "recovered",
         /// An attempt has been running for too long.
         RunningLong: "running_longer_than",
+        /// An attempt failed, timed out or lost its lease.
+        AttemptFailed: "attempt_failed",
+        /// A schedule needs attention, whatever the cause.
+        Problem: "problem",
     }
 
     /// How an attempt ended.

@@ -20,11 +20,11 @@ use serde_json::{Value, json};
 use message::{MessageSeverity, Notification, NotificationMessage};
 use punctual_api::Api;
 use punctual_base::ids::{ChannelId, ExecutionId, TenantId, TenantNo};
-use punctual_base::time::Millis;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_client::worker::http::{Delivery, HttpHandler};
 use punctual_client::worker::{Outcome, Work};
-use punctual_model::notification::{NoticeEvent, NotificationHistory, changes_state};
+use punctual_model::notification::{NoticeEvent, NotificationHistory, changes_state, is_healthy};
 use punctual_validate::convert::channel::{self, MailServer, whole_secret};
 use punctual_wire::{Cause, Channel, ChannelType, HttpCall, Lease, Span, Warning};
 
@@ -54,8 +54,8 @@ pub struct NotificationSender {
 struct DeliveryContext {
     channel: Channel,
     log: String,
-    /// The events that this channel was last notified of for the same source, such as a schedule.
-    memory: Option<NotificationHistory>,
+    /// Whether a newer message about the same source, such as a schedule, has made this one outdated.
+    is_superseded: bool,
     cluster_id: u64,
 }
 
@@ -102,9 +102,8 @@ impl NotificationSender {
         let message =
             NotificationMessage::new(&notification, &lease.tenant, &self.console_url, stored.log);
         let is_late = lease.attempt > 1 || lease.cause == Cause::Replay;
-        if (is_late || kind == ChannelType::PagerDuty)
-            && is_superseded(&message, stored.memory.as_ref())
-        {
+        let is_checked = is_late || kind == ChannelType::PagerDuty;
+        if is_checked && stored.is_superseded {
             let result = json!({"skipped": "a newer event replaced this one"});
             return Err(Outcome::success_with(&result));
         }
@@ -190,21 +189,42 @@ impl NotificationSender {
         // any of the tenant's logs.
         let job = job.filter(|_| lines > 0 && origin == Some(Cause::Notification));
         let log = job.map(|id| reader.log_tail(row.tenant, &id, None, lines));
+        let memory = row.sources.get(&notification.source);
+        let known = memory.zip(NoticeEvent::from_word(&notification.event.event));
+        let latest = row.latest.get(&notification.source);
+        let overtaken = ExecutionId::new(&lease.execution_id)
+            .ok()
+            .filter(|id| lease.cause == Cause::Notification && latest.is_some_and(|it| it != id))
+            .and_then(|id| reader.execution(row.tenant, &id).ok()?)
+            .map(|own| own.execution().created_at);
         Ok(DeliveryContext {
             channel,
             // If the log cannot be read, send the notification without it.
             log: log.and_then(Result::ok).unwrap_or_default(),
-            memory: row.sources.get(&notification.source).cloned(),
+            is_superseded: known
+                .is_some_and(|(memory, event)| is_superseded(event, overtaken, memory)),
             cluster_id: reader.cluster.id,
         })
     }
 }
 
-/// Whether the job has recovered, or failed again, since this message was created. Delivered late, the message would leave the
-/// incident in the wrong state.
-fn is_superseded(message: &NotificationMessage, memory: Option<&NotificationHistory>) -> bool {
-    let known = memory.zip(NoticeEvent::from_word(&message.event));
-    known.is_some_and(|(memory, event)| changes_state(memory, event))
+/// Whether a message would misstate the job's state if it were delivered late. `overtaken` is its creation time, if a newer
+/// message exists.
+fn is_superseded(
+    event: NoticeEvent,
+    overtaken: Option<Timestamp>,
+    memory: &NotificationHistory,
+) -> bool {
+    let is_outdated = |created_at| match event {
+        NoticeEvent::AttemptFailed | NoticeEvent::Problem | NoticeEvent::Recovered => true,
+        // The other events each report their own run, and `at_most_every: 0s` promises to deliver them all. An alert is
+        // outdated only if its incident has been resolved.
+        _ if is_healthy(event) => false,
+        _ => memory
+            .iter()
+            .any(|(other, told)| is_healthy(*other) && told.at >= Some(created_at)),
+    };
+    changes_state(memory, event) || overtaken.is_some_and(is_outdated)
 }
 
 fn tenant_of(api: &Api, lease: &Lease) -> Option<TenantNo> {

@@ -29,7 +29,7 @@ impl Notification {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Event {
-    event: String,
+    pub(super) event: String,
     /// A sentence that describes the event, with `&`, `<` and `>` escaped.
     text: String,
     at: String,
@@ -39,6 +39,13 @@ pub(super) struct Event {
     reason: Option<String>,
     error: Option<String>,
     left_out: u64,
+}
+
+impl Event {
+    /// Whether another attempt follows. Only a finished execution has a `reason`.
+    fn will_retry(&self) -> bool {
+        self.event == "attempt_failed" && self.reason.is_none()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +90,8 @@ impl NotificationMessage {
             "recovered" => (MessageSeverity::Good, "recovered"),
             "brake_released" => (MessageSeverity::Good, "was released"),
             "brake_engaged" => (MessageSeverity::Bad, "has engaged"),
+            "problem" => (MessageSeverity::Bad, "needs attention"),
+            "attempt_failed" if event.will_retry() => (MessageSeverity::Bad, "failed an attempt"),
             "skipped" => (MessageSeverity::Bad, "skipped runs"),
             "paused_itself" => (MessageSeverity::Bad, "paused itself"),
             "not_succeeded" => (MessageSeverity::Bad, "has not succeeded in time"),
@@ -148,6 +157,9 @@ fn details(event: &Event, tone: MessageSeverity) -> String {
         0 => String::new(),
         count => format!(" {count} more failed since the last notification."),
     };
+    if event.will_retry() {
+        return format!("Attempt {attempts} of execution {id} failed, and will be retried.{more}");
+    }
     format!("Execution {id} failed after {attempts} attempt{plural} ({reason}).{more}")
 }
 

@@ -9,6 +9,7 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::field_diff;
 use super::http_job::header;
+use super::notify::{MuteArgs, UnmuteArgs, show_mute};
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use super::request_body::Body;
@@ -28,6 +29,10 @@ pub(super) enum ChannelCommand {
     Get(ChannelNameArg),
     /// List channels.
     List(PageArgs),
+    /// Hold back a channel's notifications for a time. Jobs keep running.
+    Mute(MuteArgs),
+    /// End a channel's mute early.
+    Unmute(UnmuteArgs),
     /// Delete a channel.
     Delete(ChannelNameArg),
 }
@@ -134,6 +139,14 @@ pub(super) async fn run(
             };
             paging::list(&page, output, &headings, fetch, row).await?;
         }
+        ChannelCommand::Mute(args) => {
+            let answer = client.mute_channel(&args.name, &args.body()).await?;
+            show_mute(&args.name, &answer, output);
+        }
+        ChannelCommand::Unmute(args) => {
+            let answer = client.unmute_channel(&args.name, &args.body()).await?;
+            show_mute(&args.name, &answer, output);
+        }
         ChannelCommand::Delete(ChannelNameArg { channel }) => {
             let answer = client.delete_channel(&channel).await?;
             output.response(&answer, |_| output.line(&format!("deleted {channel}")));
@@ -185,11 +198,14 @@ fn warn(channel: &Channel, output: &Output) {
 fn facts(it: &Channel) -> Vec<(&'static str, String)> {
     let status = it.status.clone().unwrap_or_default();
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let state = match (status.failing_since, status.delivered_at) {
+    let mut state = match (status.failing_since, status.delivered_at) {
         (Some(_), _) => format!("failing since {}", format_time(status.failing_since)),
         (None, Some(_)) => "ok".to_owned(),
         (None, None) => "unused".to_owned(),
     };
+    if status.muted_until.is_some() {
+        state += &format!(", muted until {}", format_time(status.muted_until));
+    }
     vec![
         ("channel", text(&it.channel)),
         ("type", text(&it.kind)),
@@ -213,13 +229,16 @@ pub(super) struct SubscribeArgs {
     /// A channel to notify. Repeatable. The channels replace the current ones.
     #[arg(long = "channel", value_name = "NAME")]
     channels: Vec<String>,
-    /// Event to notify on: failed, recovered, dead_lettered, succeeded, skipped, paused_itself or running_longer_than:1h
-    /// (default: failed and recovered). Repeatable.
+    /// Event to notify on: failed, recovered, problem, attempt_failed, dead_lettered, succeeded, skipped, paused_itself or
+    /// running_longer_than:1h (default: failed and recovered). Repeatable.
     #[arg(long, value_name = "EVENT", requires = "channels")]
     on: Vec<String>,
     /// Minimum time between two messages about the same job and event (default: 5m).
     #[arg(long, value_name = "DURATION", requires = "channels")]
     at_most_every: Option<String>,
+    /// Notify only after N failures in a row: failed runs of a schedule, or failed attempts for attempt_failed.
+    #[arg(long, value_name = "N", requires = "channels")]
+    after_failures: Option<u32>,
     /// Stop notifying.
     #[arg(long, conflicts_with = "channels")]
     off: bool,
@@ -245,6 +264,10 @@ impl SubscribeArgs {
                     ("channels", it.channels().collect::<Vec<_>>().join(", ")),
                     ("on", events.join(", ")),
                     (
+                        "after failures",
+                        it.after_failures().unwrap_or(1).to_string(),
+                    ),
+                    (
                         "at most every",
                         it.at_most_every
                             .map(|span| span.to_string())
@@ -261,6 +284,7 @@ impl SubscribeArgs {
         );
         body.set("on", Some(self.on).filter(|all| !all.is_empty()));
         body.set("at_most_every", self.at_most_every);
+        body.set("after_failures", self.after_failures);
         let write = SettingsUpdate {
             path,
             name: &self.name,

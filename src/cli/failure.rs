@@ -21,6 +21,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("/http/url", "call"),
     ("/http/headers", "header"),
     ("/notify/http", "notify-post"),
+    ("/duration", "for"),
 ];
 
 /// The reason why a command failed.
@@ -141,6 +142,12 @@ impl Failure {
                 }
                 lines
             }
+            Self::Request(error @ Error::Unavailable { cause, .. })
+                if cause.contains("no_quorum") || cause.contains("no_leader") => vec![
+                format!("no server is available: {error}"),
+                "  the cluster needs a majority of its nodes: start them or, if they are lost, see docs/guides/disaster-recovery.md".into(),
+                "  a write that timed out may still have been applied".into(),
+            ],
             Self::Request(error @ Error::Unavailable { .. }) => vec![
                 format!("no server is available: {error}"),
                 "  check that the server is running and that --server or PUNCTUAL_SERVER is correct; a write that timed out may still have been applied"
@@ -160,5 +167,23 @@ impl From<Error> for Failure {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         Self::Config(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lost_majority_points_to_the_disaster_runbook() {
+        for (cause, expected) in [("503 no_quorum", true), ("connection refused", false)] {
+            let error = Error::Unavailable {
+                server: "a".into(),
+                cause: cause.into(),
+                retry_after: None,
+            };
+            let text = Failure::from(error).lines().concat();
+            assert_eq!(text.contains("disaster-recovery.md"), expected, "{text}");
+        }
     }
 }

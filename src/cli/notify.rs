@@ -1,17 +1,23 @@
-//! Defines the `--notify-*` flags, and converts them to request fields.
+//! Defines the `--notify-*` flags and the arguments of `mute` and `unmute`, and converts them to requests.
 
 use clap::Args;
 use serde_json::json;
 
+use super::output::Output;
 use super::request_body::Body;
+use super::rules_and_times::format_time;
+use punctual_base::time::{Millis, duration};
+use punctual_client::Answer;
+use punctual_wire::{Mute, MuteStatus, Span, Unmute};
 
 const HEADING: &str = "Notifications";
 
 /// The flags that choose which events cause notifications, and where those are sent.
 #[derive(Debug, Args)]
 pub(super) struct NotifyArgs {
-    /// Event to notify on: failed, recovered, dead_lettered, succeeded or running_longer_than:1h. Schedules also have skipped,
-    /// paused_itself and not_succeeded_within:2h. Circuit breakers have brake_engaged and brake_released. Repeatable.
+    /// Event to notify on: failed, recovered, attempt_failed, dead_lettered, succeeded or running_longer_than:1h. Schedules
+    /// also have problem, skipped, paused_itself and not_succeeded_within:2h. Circuit breakers have
+    /// brake_engaged and brake_released. Repeatable.
     #[arg(long, value_name = "EVENT", help_heading = HEADING)]
     notify_on: Vec<String>,
     /// Notify this channel (see `punctual channel`). Without --notify-on, it is notified of failures and recoveries. Repeatable.
@@ -24,6 +30,9 @@ pub(super) struct NotifyArgs {
     /// Send notifications to this queue, for your own worker to handle.
     #[arg(long, value_name = "QUEUE", help_heading = HEADING)]
     notify_queue: Option<String>,
+    /// Notify only after N failures in a row: failed runs of a schedule, or failed attempts for attempt_failed.
+    #[arg(long, value_name = "N", help_heading = HEADING)]
+    notify_after_failures: Option<u32>,
 }
 
 impl NotifyArgs {
@@ -35,5 +44,50 @@ impl NotifyArgs {
         let call = self.notify_post.map(|url| json!({"url": url}));
         body.set_in("notify", "http", call);
         body.set_in("notify", "queue", self.notify_queue);
+        body.set_in("notify", "after_failures", self.notify_after_failures);
     }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct MuteArgs {
+    /// Name of the schedule or channel.
+    pub(super) name: String,
+    /// How long the mute lasts, such as 2h. At most 30d.
+    #[arg(long = "for", visible_alias = "duration", value_name = "DURATION", value_parser = duration::parse)]
+    duration: Millis,
+    /// Reason, recorded in the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl MuteArgs {
+    pub(super) fn body(&self) -> Mute {
+        let mut body = Mute::default();
+        (body.duration, body.reason) = (Some(Span(self.duration)), self.reason.clone());
+        body
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct UnmuteArgs {
+    /// Name of the schedule or channel.
+    pub(super) name: String,
+    /// Reason, recorded in the audit log.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl UnmuteArgs {
+    pub(super) fn body(&self) -> Unmute {
+        let mut body = Unmute::default();
+        body.reason.clone_from(&self.reason);
+        body
+    }
+}
+
+pub(super) fn show_mute(name: &str, answer: &Answer<MuteStatus>, output: &Output) {
+    output.response(answer, |status| match status.muted_until {
+        None => output.line(&format!("{name} is not muted")),
+        until => output.line(&format!("{name} is muted until {}", format_time(until))),
+    });
 }

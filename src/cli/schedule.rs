@@ -15,6 +15,7 @@ use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
 use super::logs;
+use super::notify::{MuteArgs, UnmuteArgs, show_mute};
 use super::operation;
 use super::output::Output;
 use super::paging::{self, ListArgs, PageArgs};
@@ -66,6 +67,10 @@ pub(super) enum ScheduleCommand {
     },
     /// Resume a paused schedule.
     Resume(ResumeScheduleArgs),
+    /// Hold back a schedule's notifications for a time. Jobs keep running.
+    Mute(MuteArgs),
+    /// End a schedule's mute early.
+    Unmute(UnmuteArgs),
     /// Run a schedule now.
     Trigger(TriggerArgs),
     /// Print the log of a schedule's current run, or else of its last one.
@@ -182,6 +187,14 @@ pub(super) async fn run(
             output.response(&answer, |s| show(s, output));
         }
         ScheduleCommand::Resume(resume) => self::resume(resume, client, output).await?,
+        ScheduleCommand::Mute(args) => {
+            let answer = client.mute_schedule(&args.name, &args.body()).await?;
+            show_mute(&args.name, &answer, output);
+        }
+        ScheduleCommand::Unmute(args) => {
+            let answer = client.unmute_schedule(&args.name, &args.body()).await?;
+            show_mute(&args.name, &answer, output);
+        }
         ScheduleCommand::Trigger(trigger) => return self::trigger(trigger, client, output).await,
         ScheduleCommand::Logs { schedule, args } => {
             return logs::of_schedule(&schedule, args, client, output).await;
@@ -297,6 +310,7 @@ fn show(schedule: &Schedule, output: &Output) {
         ),
         ("state", state(&status.state)),
         ("paused", paused.unwrap_or_default()),
+        ("muted until", format_time(status.muted_until)),
         ("rule", chain::rule(schedule)),
         ("runs on", chain::hosts(schedule)),
         (

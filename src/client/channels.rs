@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::lists::paged;
 use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{Channel, ChannelTest, Notify, Page};
+use punctual_wire::{Channel, ChannelTest, Mute, MuteStatus, Notify, Page, Unmute};
 
 /// How long the server may wait for a channel's test message to be delivered.
 const TEST_WAIT: Duration = Duration::from_secs(30);
@@ -68,6 +68,54 @@ impl Client {
     pub async fn test_channel(&self, name: &str) -> Result<Answer<ChannelTest>, Error> {
         let call = Call::new(Method::Post, format!("{}:test", self.channel_path(name)));
         self.call(call.slow(TEST_WAIT)).await
+    }
+
+    /// Holds back a schedule's notifications for a time.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`.
+    pub async fn mute_schedule(
+        &self,
+        name: &str,
+        body: &Mute,
+    ) -> Result<Answer<MuteStatus>, Error> {
+        let path = self.schedule_path(name, ":mute");
+        self.call(Self::with_body(Method::Post, path, body)?).await
+    }
+
+    /// Ends a schedule's mute, if it has one.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`.
+    pub async fn unmute_schedule(
+        &self,
+        name: &str,
+        body: &Unmute,
+    ) -> Result<Answer<MuteStatus>, Error> {
+        let path = self.schedule_path(name, ":unmute");
+        self.call(Self::with_body(Method::Post, path, body)?).await
+    }
+
+    /// Holds back a channel's notifications for a time.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `channel_not_found`.
+    pub async fn mute_channel(&self, name: &str, body: &Mute) -> Result<Answer<MuteStatus>, Error> {
+        let path = self.channel_path(name) + ":mute";
+        self.call(Self::with_body(Method::Post, path, body)?).await
+    }
+
+    /// Ends a channel's mute, if it has one.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `channel_not_found`.
+    pub async fn unmute_channel(
+        &self,
+        name: &str,
+        body: &Unmute,
+    ) -> Result<Answer<MuteStatus>, Error> {
+        let path = self.channel_path(name) + ":unmute";
+        self.call(Self::with_body(Method::Post, path, body)?).await
     }
 
     /// Sets the channels that are notified about all jobs of a tenant. Passing the default [`Notify`] removes them.

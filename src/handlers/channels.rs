@@ -15,8 +15,8 @@ use punctual_api::routes::{Route, handler};
 use punctual_base::fault::Fault;
 use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, ExecutionId, Kind, Revision, TenantNo};
-use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::channel::{Channel, KIND, LABEL, PutChannel};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Outcome, Written};
@@ -94,7 +94,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn name(call: &Call) -> Result<ChannelId, Error> {
+pub(super) fn name(call: &Call) -> Result<ChannelId, Error> {
     ChannelId::new(call.part("channel"))
         .map_err(|e| invalid_name("channel", Code::InvalidParameter, &e))
 }
@@ -103,9 +103,10 @@ fn not_found() -> Error {
     Error::new(Code::ChannelNotFound, "the channel does not exist")
 }
 
-fn shown(call: &Call, row: &Channel) -> wire::Channel {
+fn shown(call: &Call, row: &Channel, now: Timestamp) -> wire::Channel {
     let mut status = wire::ChannelStatus::default();
     status.delivered_at = row.delivered_at.map(Into::into);
+    status.muted_until = row.muted_until.filter(|at| *at > now).map(Into::into);
     status.failing_since = row.failure.as_ref().map(|failure| failure.since.into());
     status.error = row.failure.as_ref().map(|failure| failure.error.clone());
     let mut shown = channel::channel_definition_out(&row.definition, call.rights.sees_payloads());
@@ -115,14 +116,14 @@ fn shown(call: &Call, row: &Channel) -> wire::Channel {
     shown
 }
 
-fn find(api: &Api, call: &Call) -> Result<Channel, Error> {
+pub(super) fn find(api: &Api, call: &Call) -> Result<Channel, Error> {
     let reader = api.state(call);
     let key = (tenant_no(&reader, &call.tenant()?)?, name(call)?);
     reader.channels.get(&key).cloned().ok_or_else(not_found)
 }
 
 fn with_warnings(api: &Api, call: &Call, row: &Channel) -> (wire::Channel, Revision) {
-    let mut out = shown(call, row);
+    let mut out = shown(call, row, api.leader.now());
     let whole = channel::channel_definition_out(&row.definition, true);
     out.status.get_or_insert_default().warnings =
         channel_warnings(api, call.part("tenant"), &whole);
@@ -169,6 +170,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         failure: None,
         latest: [].into(),
         delayed: [].into(),
+        muted_until: None,
     });
     written_reply(&done, &with_warnings(&api, &call, &row))
 }
@@ -190,11 +192,14 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let query = ListQuery::of(&call)?;
+    let (query, now) = (ListQuery::of(&call)?, api.leader.now());
     let reader = api.state(&call);
     let tenant = tenant_no(&reader, &call.tenant()?)?;
     let own = reader.channels.values().filter(|row| row.tenant == tenant);
-    page_of(&query, own.map(|row| (row.id.as_str(), shown(&call, row))))
+    page_of(
+        &query,
+        own.map(|row| (row.id.as_str(), shown(&call, row, now))),
+    )
 }
 
 /// Builds the job that sends a test message to a channel. It resembles a real notification job, so that it tests the
@@ -286,7 +291,7 @@ pub(super) fn concerns(api: &Api, rights: &CallerPermissions) -> Vec<Concern> {
     let (now, state) = (api.leader.now(), api.replica.memory());
     let mut all = Vec::new();
     let mut add = |tenant: &str, id: &ChannelId, problem: String| {
-        if rights.allows_tenant(tenant) {
+        if rights.any(|it| it.allows_tenant(tenant)) {
             all.push(Concern {
                 object: ConcernObject::Cluster,
                 tenant: Some(tenant.to_owned()),

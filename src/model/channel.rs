@@ -36,8 +36,10 @@ pub struct Channel {
     pub failure: Option<ChannelFailure>,
     /// For each schedule, job kind or circuit breaker, the execution that delivers the latest notification about it.
     pub latest: BTreeMap<String, ExecutionId>,
-    /// The notifications that wait for a rate limit or a quota, at most one per schedule, job kind or circuit breaker.
+    /// The notifications that wait for a rate limit, quota or mute, at most one per schedule, job kind or circuit breaker.
     pub delayed: BTreeMap<String, DelayedNotification>,
+    /// The end of the latest mute, on the cluster's replicated clock. It may have passed.
+    pub muted_until: Option<Timestamp>,
 }
 
 impl Channel {
@@ -65,7 +67,7 @@ pub fn parse_timer_id(id: &str) -> Option<(ChannelId, &str)> {
     Some((ChannelId::new(channel).ok()?, source))
 }
 
-/// A notification held back by a rate limit or quota. The job that delivers it is created later.
+/// A notification held back by a rate limit, quota or mute. The job that delivers it is created later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DelayedNotification {
     pub event: NoticeEvent,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::due::DueKey;
-use punctual_base::ids::{ChannelId, Kind, QueueId};
+use punctual_base::ids::{ChannelId, Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::NoticeEvent;
 
@@ -35,9 +35,20 @@ pub struct Notify {
     pub running_longer_than: Option<Millis>,
     /// Channels of the job's tenant that are notified.
     pub channels: BTreeSet<ChannelId>,
+    /// Report failures only once there are this many in a row; `None`: report the first.
+    pub after_failures: Option<u32>,
 }
 
 impl Notify {
+    /// Whether `event` is reported. `attempt_failed` and `problem` often end by themselves, so they imply `recovered`.
+    #[must_use]
+    pub fn wants(&self, event: NoticeEvent) -> bool {
+        let has = |event| self.on.contains(&event);
+        has(event)
+            || (event == NoticeEvent::Recovered
+                && (has(NoticeEvent::AttemptFailed) || has(NoticeEvent::Problem)))
+    }
+
     /// Whether a worker or URL is notified, in addition to any channels.
     #[must_use]
     pub fn has_own_destination(&self) -> bool {
@@ -59,6 +70,8 @@ pub const fn is_problem(event: NoticeEvent) -> bool {
             | NoticeEvent::PausedItself
             | NoticeEvent::NotSucceeded
             | NoticeEvent::RunningLong
+            | NoticeEvent::AttemptFailed
+            | NoticeEvent::Problem
     )
 }
 
@@ -94,7 +107,7 @@ pub fn changes_state(memory: &NotificationHistory, event: NoticeEvent) -> bool {
 pub struct Told {
     /// Time of the latest notification, on the cluster's replicated clock.
     pub at: Option<Timestamp>,
-    /// Number of notifications suppressed since the latest one, because of `at_most_every` or a quota.
+    /// Number of notifications suppressed since the latest one, because of `at_most_every`, a quota or a mute.
     pub left_out: u64,
 }
 
@@ -107,4 +120,20 @@ pub struct Alarm {
     pub since: Timestamp,
     /// The key of the stored timer, which is due at or before the deadline; `None` once the alarm has fired.
     pub due_key: Option<DueKey>,
+}
+
+/// The object whose notifications a mute holds back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MuteTarget {
+    Schedule(ScheduleId),
+    Channel(ChannelId),
+}
+
+/// Starts, replaces or ends a mute. It changes nothing if the target does not exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetMute {
+    pub tenant: TenantId,
+    pub target: MuteTarget,
+    /// `None` ends the mute.
+    pub duration: Option<Millis>,
 }

@@ -60,6 +60,7 @@ impl Apply for PutChannel {
                 failure: None,
                 latest: BTreeMap::new(),
                 delayed: BTreeMap::new(),
+                muted_until: None,
             };
             context.state.channels.insert(key.clone(), row);
         }

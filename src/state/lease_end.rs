@@ -11,6 +11,7 @@ use crate::channels;
 use crate::circuit_breakers;
 use crate::context::{Context, QueueCounterKind};
 use crate::finishing::{self, FinalOutcome};
+use crate::notifications;
 use crate::operations;
 use crate::parked_executions;
 use crate::retries::{self, RetryDecision, RetryHint};
@@ -126,6 +127,7 @@ pub(super) fn end(
     });
     if !matches!(next, RetryDecision::Final(..)) {
         context.feed_execution("requeued", &execution, end.outcome.as_str());
+        notifications::on_retry(context, &execution, end.outcome)?;
     }
     execution.state = ExecutionState::Leased;
     let after = match next {
@@ -143,11 +145,8 @@ pub(super) fn end(
                 reason: Some(reason),
             }
         }
-        RetryDecision::Ready => {
-            // The execution takes back the concurrency key slot that it freed, so no other waiting execution is
-            // released.
-            return requeue(context, execution);
-        }
+        // The execution takes back the concurrency key slot that it freed, so no other waiting execution is released.
+        RetryDecision::Ready => return requeue(context, execution),
         RetryDecision::Later { state, delay } => {
             let at = context.now.plus(delay);
             execution.next_attempt_at = Some(at);
@@ -230,6 +229,7 @@ fn record_attempt(
 
 fn requeue(context: &mut Context<'_>, mut execution: Execution) -> Result<StateAfterLease, Fault> {
     let line_at = execution.line_at.unwrap_or(execution.due_at);
+    crate::problems::watch(context, &mut execution, false);
     context.make_ready(&mut execution, line_at)?;
     let row = keys::execution(execution.tenant, &execution.id);
     context.put(Family::Live, row, &execution)?;
@@ -251,6 +251,7 @@ pub(super) fn wait(
     state: ExecutionState,
     at: Timestamp,
 ) -> Result<StateAfterLease, Fault> {
+    crate::problems::watch(context, &mut execution, true);
     let due_at = execution.total_deadline().map_or(at, |end| end.min(at));
     let tenant = execution.tenant;
     let key = context.arm(tenant, DueKind::Execution, execution.id.as_str(), due_at);

@@ -10,56 +10,172 @@
 //! 4. `recovered` is sent only after a notification about a problem. The first problem after a recovery is never
 //!    suppressed.
 //! 5. Despite 2 and 3, a channel always learns of a change of state: see [`delayed`].
+//! 6. No notification is created during a mute: see [`mutes`].
 
 pub(crate) mod alarm;
 pub(crate) mod channels;
 pub(crate) mod delayed;
 mod event;
+mod mutes;
 pub(crate) mod overdue;
 
 use std::collections::BTreeMap;
 
 use crate::context::Context;
 use crate::executions::{self, NewExecution};
+use crate::memory::MemoryState;
 use event::NotificationTrigger;
 pub(crate) use event::{EventDetails, EventSubject, PayloadContext, attempt_error, payload};
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::circuit_breaker::Brake;
-use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
+use punctual_model::execution::{AttemptOutcome, Cause, Execution, ExecutionState, FinalExecution};
 use punctual_model::notification::{
     NoticeEvent, NotificationHistory, Notify, has_problem, is_problem,
 };
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus, SkipReason, SkipRecord};
+use punctual_store::{Family, keys};
 
 /// Notifications go ahead of other work of their queue.
 pub(crate) const PRIORITY: u8 = 9;
 
-/// Sends the notifications for a finished execution. `memory` is its schedule's record of sent notifications, if it has
-/// a schedule.
+/// Sends the notifications for a finished execution. `status` is that of its schedule, if it has one, and already counts
+/// this outcome.
 ///
 /// # Errors
 /// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
 pub(crate) fn on_execution_end(
     context: &mut Context<'_>,
     done: &FinalExecution,
-    memory: Option<&mut NotificationHistory>,
+    status: Option<&mut ScheduleStatus>,
 ) -> Result<(), Fault> {
+    let is_partial = |status| {
+        context.has(feature::DELAYED_NOTIFICATIONS) && still_fails(status, &done.execution)
+    };
     let events: &[NoticeEvent] = match done.execution.state {
+        ExecutionState::Succeeded if status.as_deref().is_some_and(is_partial) => {
+            &[NoticeEvent::Succeeded]
+        }
         ExecutionState::Succeeded => &[NoticeEvent::Recovered, NoticeEvent::Succeeded],
-        ExecutionState::DeadLettered => &[NoticeEvent::DeadLettered, NoticeEvent::Failed],
+        ExecutionState::DeadLettered => &[
+            NoticeEvent::DeadLettered,
+            NoticeEvent::Failed,
+            NoticeEvent::AttemptFailed,
+        ],
         ExecutionState::Expired => &[NoticeEvent::Failed],
         _ => return Ok(()),
     };
     let occasion = NotificationTrigger {
         subject: EventSubject::Execution(&done.execution),
-        details: EventDetails::Ended(done),
+        details: EventDetails::Ended {
+            done,
+            failed_runs: status.as_ref().map(|status| status.failures_in_row),
+        },
         events,
     };
     let own = done.execution.template.notify.as_ref();
-    notify(context, &occasion, own, memory)
+    notify(context, &occasion, own, status.map(|it| &mut it.told))
+}
+
+/// Whether a schedule has not recovered although `run` succeeded: its announced problem remains, or `run` repaired an older
+/// time than the latest of its recent runs, which failed.
+pub(crate) fn still_fails(status: &ScheduleStatus, run: &Execution) -> bool {
+    let is_announced = status
+        .evidence
+        .as_ref()
+        .is_some_and(|it| it.announced.is_some());
+    if is_announced || !matches!(run.cause, Cause::Replay | Cause::Backfill) {
+        return is_announced;
+    }
+    let ran = status
+        .recent
+        .iter()
+        .filter(|it| it.state != ExecutionState::Cancelled);
+    let latest = ran.max_by_key(|it| {
+        it.nominal_at
+            .unwrap_or(it.finished_at.shifted(-status.offset))
+    });
+    latest.is_some_and(|it| it.state != ExecutionState::Succeeded)
+}
+
+/// Sends `attempt_failed` for an execution that will run again, unless its worker only gave it back.
+///
+/// # Errors
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
+pub(crate) fn on_retry(
+    context: &mut Context<'_>,
+    execution: &Execution,
+    outcome: AttemptOutcome,
+) -> Result<(), Fault> {
+    let subject = EventSubject::Execution(execution);
+    let is_wanted = channels::settings(context.state, subject, execution.template.notify.as_ref())
+        .any(|notify| notify.wants(NoticeEvent::AttemptFailed));
+    // A run on every host has one notification, after all its hosts have ended.
+    if !is_wanted || crate::retries::is_release(outcome) || execution.host().is_some() {
+        return Ok(());
+    }
+    let details = EventDetails::Retried(execution);
+    on_attempt_event(context, execution, NoticeEvent::AttemptFailed, details)
+}
+
+/// Sends the notifications for an event of an unfinished execution, and records them in its schedule's status.
+fn on_attempt_event(
+    context: &mut Context<'_>,
+    row: &Execution,
+    event: NoticeEvent,
+    details: EventDetails<'_>,
+) -> Result<(), Fault> {
+    let occasion = NotificationTrigger {
+        subject: EventSubject::Execution(row),
+        details,
+        events: &[event],
+    };
+    let own = row.template.notify.as_ref();
+    let schedule = row.occurrence.as_ref().filter(|_| own.is_some());
+    let status_key = schedule.map(|of| keys::status(row.tenant, &of.schedule));
+    let mut status: Option<ScheduleStatus> = match &status_key {
+        Some(key) => context.get(Family::Live, key)?,
+        None => None,
+    };
+    status = status.filter(|status| status.open.contains(&row.id));
+    let memory = status.as_mut().map(|status| &mut status.told);
+    notify(context, &occasion, own, memory)?;
+    if let Some((key, status)) = status_key.zip(status) {
+        context.put(Family::Live, key, &status)?;
+    }
+    Ok(())
+}
+
+/// Whether the settings of a schedule, its queue or its tenant subscribe to the event `problem`.
+#[must_use]
+pub fn wants_problems(state: &MemoryState, schedule: &Schedule) -> bool {
+    let own = schedule.spec.template.notify.as_ref();
+    channels::settings(state, EventSubject::Schedule(schedule), own)
+        .any(|notify| notify.wants(NoticeEvent::Problem))
+}
+
+/// Announces a schedule's problem, given as its cause and a description. `None` means that the problem has ended, and
+/// sends `recovered` to the destinations that still think otherwise. The caller writes the status.
+///
+/// # Errors
+/// A [`Fault`] if the store fails or an invariant is broken. The entry's changes are then discarded.
+pub(crate) fn notify_problem(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    problem: Option<(&str, &str)>,
+) -> Result<(), Fault> {
+    let (event, details) = match problem {
+        Some((cause, detail)) => (
+            NoticeEvent::Problem,
+            EventDetails::Problem { cause, detail },
+        ),
+        None => (NoticeEvent::Recovered, EventDetails::ProblemEnded),
+    };
+    on_schedule_event(context, schedule, status, event, &details)
 }
 
 /// Notifies about scheduled times skipped because of an overlap, a misfire or a quota. Intended skips, such as pauses,
@@ -150,8 +266,9 @@ fn notify(
         let mut unremembered = NotificationHistory::new();
         let memory = memory.unwrap_or(&mut unremembered);
         let tenant = occasion.subject.tenant();
-        let is_sent =
-            !is_early(notify, memory, event, now) && can_enqueue(context, tenant, &notify.queue);
+        let is_sent = !is_early(notify, memory, event, now)
+            && can_enqueue(context, tenant, &notify.queue)
+            && mutes::of_source(context, tenant, &occasion.subject.source())?.is_none();
         if let Some(left_out) = record(memory, event, is_sent.then_some(now)) {
             let event = payload_now(context, notify, occasion, event, left_out)?;
             let payload = [notify.before.as_slice(), &event, &notify.after].concat();
@@ -175,19 +292,25 @@ fn choose(
     let applies = |event: &NoticeEvent| match (*event, occasion.details) {
         // If the last `recovered` notification was too recent, leave this one to a later success. This limits
         // notifications about a flapping job.
-        (NoticeEvent::Recovered, _) => memory.is_some_and(|sent| {
-            has_problem(sent)
-                && rate_limit_at.is_none_or(|now| !is_early(notify, sent, *event, now))
+        (NoticeEvent::Recovered, details) => memory.is_some_and(|sent| {
+            let is_open = match details {
+                EventDetails::ProblemEnded => sent
+                    .get(&NoticeEvent::Problem)
+                    .is_some_and(|told| told.at.is_some()),
+                _ => has_problem(sent),
+            };
+            is_open && rate_limit_at.is_none_or(|now| !is_early(notify, sent, *event, now))
         }),
         (_, EventDetails::RunningLong { passed, .. }) => notify
             .running_longer_than
             .is_some_and(|limit| (passed.0..=passed.1).contains(&limit)),
-        _ => true,
+        (event, details) => details
+            .failures_in_row(event)
+            .zip(notify.after_failures)
+            .is_none_or(|(count, needed)| count >= needed),
     };
     let events = occasion.events.iter().copied();
-    events
-        .filter(|event| notify.on.contains(event))
-        .find(applies)
+    events.filter(|event| notify.wants(*event)).find(applies)
 }
 
 fn is_early(

@@ -84,7 +84,7 @@ pub(super) const fn is_loss(outcome: AttemptOutcome) -> bool {
 
 /// Whether the worker gave the job back or never started it. This uses no attempt and never counts as a failure,
 /// however often it happens.
-const fn is_release(outcome: AttemptOutcome) -> bool {
+pub(super) const fn is_release(outcome: AttemptOutcome) -> bool {
     matches!(
         outcome,
         AttemptOutcome::Released | AttemptOutcome::Undelivered | AttemptOutcome::StartUnconfirmed

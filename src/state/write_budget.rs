@@ -343,6 +343,7 @@ fn notifications(measured: &mut WriteCounts) {
         before: Vec::new(),
         after: Vec::new(),
         running_longer_than: None,
+        after_failures: None,
         channels: std::collections::BTreeSet::new(),
     });
     world.put_seen(put);

@@ -216,6 +216,7 @@ pub const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
         &limits::FORECAST_MINUTES,
         Some(limits::FORECAST_MINUTES.max),
     ),
+    ("limit", &punctual_base::limits::PROBLEMS_LISTED, Some(100)),
     ("min_index", &limits::LIMIT_VALUE, None),
     ("from_index", &limits::LIMIT_VALUE, None),
     ("page_size", &limits::PAGE_SIZE, Some(PAGE_SIZE)),

@@ -76,6 +76,7 @@ codes! {
     BatchNotFound: "batch_not_found", 404, false, "The batch does not exist.";
     HostNotFound: "host_not_found", 404, false, "The host is not known.";
     OperationNotFound: "operation_not_found", 404, false, "The operation does not exist.";
+    ProblemNotFound: "problem_not_found", 404, false, "No open problem has this id.";
     PlanNotFound: "plan_not_found", 404, false, "The plan does not exist.";
     ResourceNotFound: "resource_not_found", 404, false, "No manifest manages a resource of this name.";
     WorkerNotFound: "worker_not_found", 404, false, "The leader has not seen this worker.";

@@ -74,6 +74,9 @@ pub struct ChannelStatus {
     pub error: Option<String>,
     /// Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists.
     pub warnings: Vec<Warning>,
+    /// When the mute ends. Present only while the channel is muted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub muted_until: Option<Instant>,
 }
 
 /// The result of sending a test message.

@@ -232,6 +232,9 @@ object! {
         /// The next five occurrences. Present only in the response to a dry run.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub upcoming: Vec<NextOccurrence>,
+        /// When the mute ends. Present only while the schedule's notifications are muted.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub muted_until: Option<Instant>,
     }
 }
 

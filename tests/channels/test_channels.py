@@ -118,13 +118,13 @@ def put_all(path):
     return [f"{name}-{path}" for name in flags]
 
 
-def subscribe_all(path):
+def subscribe_all(path, *events, attempts=1):
     """Names the channels in the queue `path` and in the schedule `path`, because each takes at most five."""
     names = put_all(path)
     node.run(f"queue put {path}")
-    node.run(f"queue notify {path}", *(f"--channel={name}" for name in names[:4]))
-    channels = (f"--notify-channel={name}" for name in names[3:])
-    node.run(f"schedule put {path} --cron '0 0 1 1 *' --queue {path} --max-attempts 1", *channels)
+    node.run(f"queue notify {path}", *(f"--channel={name}" for name in names[:4]), *(f"--on={it}" for it in events))
+    flags = [f"--notify-channel={name}" for name in names[3:]] + [f"--notify-on={it}" for it in events]
+    node.run(f"schedule put {path} --cron '0 0 1 1 *' --queue {path} --max-attempts {attempts}", *flags)
     node.run(f"schedule trigger {path}")
 
 
@@ -189,6 +189,29 @@ class Messages(unittest.TestCase):
             [got["pagerduty"].json()[key] for key in ("event_action", "dedup_key")], ["resolve", trigger["dedup_key"]]
         )
         self.assertEqual(got["email"]["subject"], "[Punctual] flaky recovered")
+
+    def assert_all_say(self, path, count, *parts):
+        for name, message in received(path, count).items():
+            whole = str(message).replace("=\n", "") if name == "email" else f"{message.headers}{message.body.decode()}"
+            for part in parts:
+                self.assertIn(part, whole, name)
+
+    def test_a_failed_attempt_is_followed_by_a_recovery(self):
+        subscribe_all("retry", "attempt_failed", attempts=2)
+        report = node.claim("retry") | {"error": {"message": "no route"}, "retry_in_ms": 0}
+        node.post("/v1/leases:fail", {"worker_id": "w", "leases": [report]})
+        self.assert_all_say("retry", 1, "retry failed an attempt", "will be retried", "no route")
+        node.finish(node.claim("retry"))
+        self.assertEqual(received("retry", 2)["pagerduty"].json()["event_action"], "resolve")
+
+    def test_a_problem_is_announced_and_a_replay_ends_it(self):
+        subscribe_all("stuck", "problem")
+        lease = node.claim("stuck")
+        node.finish(lease, "no route")
+        self.assert_all_say("stuck", 1, "stuck needs attention", "/t/default/schedules/stuck")
+        node.post(f"/v1/tenants/default/executions/{lease['execution_id']}:replay", {})
+        node.finish(node.claim("stuck"))
+        self.assertEqual(received("stuck", 2)["pagerduty"].json()["event_action"], "resolve")
 
     def test_a_tenant_hears_of_a_job_that_runs_long_even_without_a_renewal(self):
         node.run("tenant put acme")
@@ -331,6 +354,41 @@ class LastMessage(unittest.TestCase):
         until("the recovery", lambda: self.count("succeeded"))
         self.advance("5m")
         self.expect("failed", "recovered")
+
+    def test_a_failure_is_not_retried_during_a_later_incident(self) -> None:
+        services.SERVICES["picky"] = lambda request: 503 if request.json()["error"] == "old" else 200
+        self.subscribe("later", "picky")
+        self.run_job("old")
+        until("the failed attempt", lambda: self.count("backing_off"))
+        self.run_job()
+        self.run_job("new")
+        until("the newer messages", lambda: self.count("succeeded") == 2)
+        self.advance("5m")
+        self.expect("failed", "recovered", "failed")
+
+    def test_a_mute_survives_an_apply_is_no_drift_and_ends_by_itself(self) -> None:
+        self.subscribe("muted")
+        path = root / "muted.json"
+
+        def apply(every: str) -> None:
+            spec = {"rule": {"every": every}, "queue": "muted", "notify": {"channels": ["ops"], "after_failures": 2}}
+            path.write_text(json.dumps([{"kind": "Schedule", "name": "muted/job", "spec": spec}]))
+            self.node.run(f"apply {path} -c muted")
+
+        apply("300d")
+        end = self.node.run("schedule mute job --tenant muted --for 2h").stdout.split("until ")[1].strip()
+        self.node.run(f"diff {path} -c muted")
+        apply("301d")
+        self.assertIn(end, self.node.run("schedule get job --tenant muted").stdout)
+        self.node.run("schedule trigger job --tenant muted")
+        self.node.finish(self.node.claim("muted"), "down")
+        self.node.run("channel mute ops --tenant muted --for 3h")
+        self.assertIn("muted until", self.node.run("channel list --tenant muted").stdout)
+        self.advance("2h")
+        self.assertNotIn(end, self.node.run("schedule get job --tenant muted").stdout)
+        self.expect()
+        self.node.run("channel unmute ops --tenant muted")
+        self.expect("failed")
 
     def test_a_paused_tenant_gets_its_alarm_and_runs_nothing_else(self) -> None:
         self.node.run("tenant put paused")

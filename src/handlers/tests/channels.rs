@@ -221,3 +221,46 @@ async fn no_request_can_define_a_job_of_the_reserved_kind() {
         assert_eq!(response.must(422).pointer(), pointer);
     }
 }
+
+#[tokio::test]
+async fn a_mute_is_limited_and_audited_and_survives_an_edit() {
+    let node = TestNode::leading();
+    let schedule = "/v1/tenants/default/schedules/s";
+    let rules = [r#"{"rule":{"every":"1d"}}"#, r#"{"rule":{"every":"2d"}}"#];
+    let other = SLACK.replace("slack", "teams");
+    let body = r#"{"duration":"2h","reason":"repair"}"#;
+    for (item, [first, second]) in [(schedule, rules), (OPS, [SLACK, other.as_str()])] {
+        let (mute, unmute) = (format!("{item}:mute"), format!("{item}:unmute"));
+        node.ask("POST", &mute, body).await.must(404);
+        node.ask("PUT", item, first).await.must(201);
+        for wrong in ["{}", r#"{"duration":"0s"}"#, r#"{"duration":"31d"}"#] {
+            let answer = node.ask("POST", &mute, wrong).await.must(422);
+            assert_eq!(answer.pointer(), "/duration");
+        }
+        let muted = node.ask("POST", &mute, body).await.must(200).body;
+        assert!(muted["muted_until"].is_string());
+        let edited = node.ask("PUT", item, second).await.must(200).body;
+        assert_eq!(edited["status"]["muted_until"], muted["muted_until"]);
+        node.ask("POST", &unmute, "").await.must(200);
+        let read = node.ask("GET", item, "").await.must(200).body;
+        assert_eq!(read["status"]["muted_until"], Value::Null);
+        assert_eq!(read["revision"], edited["revision"]);
+    }
+    let audit = node.ask("GET", "/v1/audit", "").await.must(200).body;
+    for text in ["schedule.mute", "channel.unmute", "for 2h: repair"] {
+        assert!(audit.to_string().contains(text), "{audit}");
+    }
+}
+
+#[tokio::test]
+async fn after_failures_keeps_the_default_events_and_needs_an_event_that_it_counts() {
+    let node = TestNode::leading();
+    node.ask("PUT", OPS, SLACK).await.must(201);
+    let mut body = json!({"channels": ["ops"], "after_failures": 3});
+    let made = node.ask("PUT", NOTIFY, &body.to_string()).await.body;
+    assert_eq!(made["on"], json!(["failed", "recovered"]));
+    assert_eq!(made["after_failures"], 3);
+    body["on"] = json!(["problem"]);
+    let answer = node.ask("PUT", NOTIFY, &body.to_string()).await;
+    assert_eq!(answer.must(422).pointer(), "/after_failures");
+}

@@ -13,10 +13,12 @@ use punctual_base::ids::ExecutionId;
 use punctual_base::time::Clock;
 
 const RATE: &str = r#"{"rate":{"count":5,"per":"1s"}}"#;
+const MUTE: &str = r#"{"duration":"2h"}"#;
 
 /// The write requests to compare with their dry runs: method, path and body. Each comes after the requests that it
 /// depends on. [`UNCOMPARED`] lists the other writes.
 const WRITES: &[(&str, &str, &str)] = &[
+    ("POST", "/v1/problems/{problem}:acknowledge", ""),
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":3}"#),
     ("POST", "/v1/tenants/acme:pause", r#"{"reason":"audit"}"#),
@@ -36,6 +38,8 @@ const WRITES: &[(&str, &str, &str)] = &[
     ),
     ("PUT", "/v1/tenants/acme/notify", r#"{"channels":["c"]}"#),
     ("PUT", "/v1/queues/q/notify", r#"{"channels":["c"]}"#),
+    ("POST", "/v1/tenants/acme/channels/c:mute", MUTE),
+    ("POST", "/v1/tenants/acme/channels/c:unmute", ""),
     ("DELETE", "/v1/tenants/acme/channels/c", ""),
     ("PUT", "/v1/tzdata", super::calendars::BERLIN_AS_UTC),
     ("POST", "/v1/tenants/acme/keys/k:pause", ""),
@@ -82,6 +86,8 @@ const WRITES: &[(&str, &str, &str)] = &[
         r#"{"schedule_id":"t","rule":{"every":"1h"},"overlap":{"policy":"skip"}}"#,
     ),
     ("POST", "/v1/tenants/acme/schedules/s:trigger", ""),
+    ("POST", "/v1/tenants/acme/schedules/s:mute", MUTE),
+    ("POST", "/v1/tenants/acme/schedules/s:unmute", ""),
     (
         "POST",
         "/v1/tenants/acme/schedules/s:pause",
@@ -220,7 +226,7 @@ fn comparable(value: &mut Value) {
             members.retain(|name, value| match name.as_str() {
                 "revision" | "incarnation" | "upcoming" | "since" | "state_since" | "log_time"
                 | "figures" | "operation" | "sample" | "done" | "left" | "executions"
-                | "waits_for" | "hold_until" | "moves" | "replanning" => false,
+                | "waits_for" | "hold_until" | "muted_until" | "moves" | "replanning" => false,
                 "execution_id" | "batch_id" => !is_generated(value),
                 name => !name.ends_with("_at") && !name.ends_with("_index"),
             });
@@ -250,6 +256,7 @@ async fn submitted(node: &TestNode) {
 async fn a_dry_run_returns_the_same_response_as_the_write() {
     let node = TestNode::leading();
     submitted(&node).await;
+    let problems = node.ask("GET", "/v1/problems", "").await.body;
     let routes = node.api.routes();
     let may_change = |route: &&Route| {
         route.method != "GET"
@@ -274,6 +281,7 @@ async fn a_dry_run_returns_the_same_response_as_the_write() {
     let (mut operation, mut batch) = (String::new(), String::new());
     for (method, target, body) in WRITES {
         let target = &target
+            .replace("{problem}", problems["items"][0]["id"].as_str().unwrap())
             .replace("{operation}", &operation)
             .replace("{batch}", &batch);
         let (target, body) = (

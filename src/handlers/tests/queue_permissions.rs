@@ -46,6 +46,8 @@ const OTHERS: &[&str] = &[
     "listChannels",
     "putChannel",
     "testChannel",
+    "muteChannel",
+    "unmuteChannel",
     "getTenantNotify",
     "putTenantNotify",
     "getIndexedLabels",
@@ -110,6 +112,7 @@ fn body_of(route: &Route) -> &'static str {
     match route.id {
         "putSchedule" => r#"{"queue": "a-q", "rule": {"every": "2h"}}"#,
         "backfillSchedule" => r#"{"from": "2026-03-01T00:00:00Z", "to": "2026-03-01T00:30:00Z"}"#,
+        "muteSchedule" => r#"{"duration": "1h"}"#,
         "patchSchedule" => r#"{"priority": 7}"#,
         "rescheduleExecution" => r#"{"delay": "1s"}"#,
         _ if route.body.is_some() => "{}",

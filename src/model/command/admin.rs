@@ -12,6 +12,7 @@ use crate::command::Expect;
 use crate::due::Level;
 pub use crate::host::{NoteHosts, RetireHost};
 pub use crate::label_index::{AdvanceLabelIndex, PutIndexedLabels};
+pub use crate::notification::SetMute;
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
 use crate::tenant::TenantSpec;
@@ -58,6 +59,10 @@ pub enum AdminCommand {
     NoteHosts(NoteHosts),
     /// Forgets a host.
     RetireHost(RetireHost),
+    /// Acknowledges a problem.
+    AcknowledgeProblem(crate::problem::AcknowledgeProblem),
+    /// Announces problems that began or ended.
+    ReviewProblems(crate::problem::ReviewProblems),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
     /// Moves executions that wait for a concurrency key to the ready queue, once the key has free slots.
@@ -70,6 +75,8 @@ pub enum AdminCommand {
     PutChannel(PutChannel),
     /// Sets the channels of a tenant or queue.
     PutSubscription(PutSubscription),
+    /// Mutes or unmutes a schedule or channel.
+    SetMute(SetMute),
     /// Pauses or resumes the cluster, a tenant, a queue, a kind or a key.
     SetPause(SetPause),
     /// Sets the time zone database release, or the offset added to externally visible Raft log indexes.

@@ -6,11 +6,12 @@ use serde_json::Value;
 
 use super::*;
 use crate::testkit::*;
-use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantId};
+use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::Expect;
 use punctual_model::command::leases::{ExpireItem, ExpireLeases, LeaseRef, ReportAction};
-use punctual_model::notification::{NoticeEvent, Notify};
+use punctual_model::notification::{MuteTarget, NoticeEvent, Notify, SetMute};
+use punctual_model::problem::{ProblemChange, ReviewProblems};
 use punctual_store::{Family, keys};
 
 fn settings(channels: &[&str]) -> Notify {
@@ -24,6 +25,7 @@ fn settings(channels: &[&str]) -> Notify {
         before: Vec::new(),
         after: Vec::new(),
         running_longer_than: None,
+        after_failures: None,
         channels: channels
             .iter()
             .map(|name| ChannelId::new(name).unwrap())
@@ -273,4 +275,184 @@ fn an_error_loses_its_escape_sequences_and_progress_bars_from_level_4() {
             serde_json::from_slice(&deliveries(&world)[0].template.payload).unwrap();
         assert_eq!(payload["event"]["error"], expected);
     }
+}
+
+/// Adds the schedule `s`, whose tenant has these notification settings.
+fn scheduled(notify: Notify, max_attempts: u32) -> StateFixture {
+    let mut world = world();
+    world.raise_level(4);
+    subscribe(
+        &mut world,
+        Subscriber::Tenant(TenantId::default_tenant()),
+        notify,
+    );
+    let mut put = a_put("s");
+    put.spec.template.retry.max_attempts = max_attempts;
+    world.put_seen(put);
+    world
+}
+
+fn trigger(world: &mut StateFixture) -> ExecutionId {
+    world.trigger("s");
+    world.status("s").open.pop().unwrap()
+}
+
+fn run_schedule(world: &mut StateFixture, fails: bool) -> ExecutionId {
+    let id = trigger(world);
+    finish(world, &id, if fails { fail() } else { complete() });
+    id
+}
+
+fn events(world: &StateFixture) -> String {
+    sent(world).join(" ").replace("ops schedule/s ", "")
+}
+
+fn targets() -> [MuteTarget; 2] {
+    [
+        MuteTarget::Schedule(ScheduleId::new("s").unwrap()),
+        MuteTarget::Channel(ChannelId::new("ops").unwrap()),
+    ]
+}
+
+fn mute(world: &mut StateFixture, target: &MuteTarget, hours: Option<u64>) {
+    let command = SetMute {
+        tenant: TenantId::default_tenant(),
+        target: target.clone(),
+        duration: hours.map(Millis::hours),
+    };
+    world.one(command.into());
+    world.process_due();
+}
+
+#[test]
+fn after_a_mute_the_last_message_matches_the_last_run() {
+    for target in targets() {
+        for case in 0..16 {
+            let [before, first, last, is_early] = [1, 2, 4, 8].map(|bit| case & bit != 0);
+            let mut world = scheduled(settings(&["ops"]), 1);
+            run_schedule(&mut world, before);
+            mute(&mut world, &target, Some(2));
+            run_schedule(&mut world, first);
+            run_schedule(&mut world, last);
+            wait(&mut world, Millis::hours(1));
+            assert_eq!(sent(&world).len(), usize::from(before));
+            match is_early {
+                true => mute(&mut world, &target, None),
+                false => wait(&mut world, Millis::hours(1)),
+            }
+            let expected = match (before, last) {
+                (false, false) => "",
+                (false, true) => "failed",
+                (true, false) => "failed recovered",
+                (true, true) => "failed failed",
+            };
+            assert_eq!(events(&world), expected, "{target:?} {case}");
+        }
+    }
+}
+
+#[test]
+fn a_message_waits_for_both_mutes_and_follows_a_shortened_one() {
+    let mut world = scheduled(settings(&["ops"]), 1);
+    let [schedule, channel] = targets();
+    mute(&mut world, &schedule, Some(9));
+    mute(&mut world, &channel, Some(9));
+    run_schedule(&mut world, true);
+    mute(&mut world, &channel, None);
+    mute(&mut world, &schedule, Some(1));
+    assert_eq!(events(&world), "");
+    wait(&mut world, Millis::hours(1));
+    assert_eq!(events(&world), "failed");
+}
+
+#[test]
+fn only_failures_in_a_row_reach_the_threshold_and_a_replay_recovers() {
+    let notify = Notify {
+        after_failures: Some(2),
+        ..settings(&["ops"])
+    };
+    let mut world = scheduled(notify, 1);
+    for fails in [true, false, true] {
+        run_schedule(&mut world, fails);
+    }
+    assert_eq!(events(&world), "");
+    let failed = run_schedule(&mut world, true);
+    let replay = world.replayed(&failed, false);
+    world.succeed(&replay);
+    run(&mut world, "mail", fail());
+    assert_eq!(events(&world), "failed recovered ops kind/mail failed");
+}
+
+#[test]
+fn a_lost_lease_is_a_failed_attempt_and_a_release_is_not() {
+    let notify = Notify {
+        on: [NoticeEvent::AttemptFailed].into(),
+        after_failures: Some(2),
+        ..settings(&["ops"])
+    };
+    let mut world = scheduled(notify, 5);
+    let id = trigger(&mut world);
+    finish(&mut world, &id, fail());
+    wait(&mut world, Millis::hours(1));
+    let lease = world.grant("w", &id).lease;
+    assert_eq!(events(&world), "");
+    world.advance(Millis::hours(1));
+    world.expire(&lease);
+    wait(&mut world, Millis::hours(1));
+    finish(&mut world, &id, release(Millis::ZERO));
+    finish(&mut world, &id, complete());
+    assert_eq!(events(&world), "attempt_failed recovered");
+}
+
+#[test]
+fn replaying_an_older_run_is_no_recovery_while_the_latest_has_failed() {
+    let mut world = scheduled(settings(&["ops"]), 1);
+    let failed = [1, 2].map(|n| {
+        let id = world.tick("s", n);
+        world.dead_letter(&id);
+        id
+    });
+    for (id, expected) in failed.iter().zip(["failed", "failed recovered"]) {
+        let replay = world.replayed(id, false);
+        world.succeed(&replay);
+        assert_eq!(events(&world), expected);
+    }
+}
+
+#[test]
+fn a_problem_obeys_mutes_and_the_rate_limit_and_recovers_once() {
+    let review = |world: &mut StateFixture, cause: Option<&str>| {
+        let changes = vec![ProblemChange {
+            tenant: TenantNo::DEFAULT,
+            schedule: ScheduleId::new("s").unwrap(),
+            succeeded: 0,
+            problem: cause.map(|cause| (cause.to_owned(), "detail".to_owned())),
+        }];
+        world.one(
+            ReviewProblems {
+                changes,
+                ended: Vec::new(),
+            }
+            .into(),
+        );
+    };
+    let notify = Notify {
+        on: [NoticeEvent::Problem].into(),
+        ..settings(&["ops"])
+    };
+    let mut world = scheduled(notify, 1);
+    mute(&mut world, &targets()[0], Some(1));
+    review(&mut world, Some("quota"));
+    review(&mut world, None);
+    wait(&mut world, Millis::hours(1));
+    assert_eq!(events(&world), "");
+    review(&mut world, Some("quota"));
+    review(&mut world, Some("hung"));
+    assert_eq!(events(&world), "problem");
+    wait(&mut world, Millis::minutes(5));
+    review(&mut world, None);
+    assert_eq!(events(&world), "problem problem recovered");
+    run_schedule(&mut world, false);
+    wait(&mut world, Millis::hours(1));
+    assert_eq!(sent(&world).len(), 3);
 }

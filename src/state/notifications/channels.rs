@@ -5,8 +5,8 @@
 //! 2. A job only notifies channels of its own tenant.
 //! 3. Notifications inherit no settings, so a failed delivery causes no further notification.
 
-use super::event::{EventSubject, NotificationTrigger};
-use super::{choose, delayed, is_early, record};
+use super::event::{EventDetails, EventSubject, NotificationTrigger};
+use super::{choose, delayed, is_early, mutes, record};
 use crate::channels::{ChannelKey, note_failure};
 use crate::context::Context;
 use crate::memory::MemoryState;
@@ -58,7 +58,14 @@ pub(super) fn publish(
 ) -> Result<(), Fault> {
     let (state, tenant) = (&*context.state, occasion.subject.tenant());
     let rate_limit_at = (!context.has(feature::DELAYED_NOTIFICATIONS)).then_some(context.now);
-    let is_success = occasion.events.iter().copied().any(is_healthy);
+    let is_recovery = matches!(
+        occasion.events,
+        [NoticeEvent::Recovered | NoticeEvent::BrakeReleased, ..]
+    );
+    let cancels = |waiting: &DelayedNotification| match occasion.details {
+        EventDetails::ProblemEnded => waiting.event == NoticeEvent::Problem,
+        _ => is_recovery && !is_healthy(waiting.event),
+    };
     let (mut source, mut outdated) = (None, Vec::new());
     let mut wanted: Vec<(ChannelKey, NoticeEvent, Notify)> = Vec::new();
     for notify in settings(state, occasion.subject, own) {
@@ -70,7 +77,7 @@ pub(super) fn publish(
             let source = source.get_or_insert_with(|| occasion.subject.source());
             let memory = channel.sources.get(source.as_str());
             let waiting = channel.delayed.get(source.as_str());
-            if is_success && waiting.is_some_and(|waiting| !is_healthy(waiting.event)) {
+            if waiting.is_some_and(cancels) {
                 outdated.push(key.clone());
             }
             if let Some(event) = choose(notify, occasion, memory, rate_limit_at)
@@ -113,17 +120,27 @@ fn notify_channel(
     }
     delayed::take(context, key, source);
     let told = memory.get(&event).copied().unwrap_or_default();
-    let is_due = !is_early(notify, &memory, event, context.now);
+    let muted_until = mutes::of_delivery(context, key, source)?;
+    let is_due = muted_until.is_none() && !is_early(notify, &memory, event, context.now);
     if is_due && super::can_enqueue(context, key.0, &notify.queue) {
         let payload = super::payload_now(context, notify, occasion, event, told.left_out)?;
         return send(context, key, source, event, &notify.queue, &payload);
     }
-    let is_delayed = context.has(feature::DELAYED_NOTIFICATIONS) && changes_state(&memory, event);
+    // An alert that is held back may be the only one: `problem` is not repeated, and a job may not run again after a mute.
+    let is_kept = !is_healthy(event)
+        && (muted_until.is_some()
+            || event == NoticeEvent::Problem
+            || waiting.is_some_and(|it| !is_healthy(it)));
+    let is_delayed =
+        context.has(feature::DELAYED_NOTIFICATIONS) && (is_kept || changes_state(&memory, event));
     if is_delayed {
-        let at = match told.at.filter(|_| !is_due) {
-            Some(at) => at.plus(notify.at_most_every),
-            None => context.now.plus(delayed::RETRY),
-        };
+        let allowed_at = told
+            .at
+            .filter(|_| !is_due)
+            .map(|at| at.plus(notify.at_most_every));
+        let at = muted_until
+            .or(allowed_at)
+            .unwrap_or(context.now.plus(delayed::RETRY));
         let payload = super::payload_now(context, notify, occasion, event, told.left_out)?;
         let notification = DelayedNotification {
             event,
@@ -262,6 +279,7 @@ mod tests {
             failure: None,
             latest: [].into(),
             delayed: [].into(),
+            muted_until: None,
         };
         assert_eq!(source_to_evict(&channel, "kind/0"), None);
         for (n, forgotten) in [(1_000, "kind/7"), (1_001, "kind/0")] {

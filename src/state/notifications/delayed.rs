@@ -1,4 +1,4 @@
-//! Keeps a notification that reports a change of state until the channel's rate limit and the quotas allow it.
+//! Keeps a notification that reports a change of state until the channel's rate limit, quotas and mutes allow it.
 //!
 //! Invariants:
 //! 1. Each delayed notification has one timer.
@@ -8,7 +8,7 @@
 use crate::channels::{ChannelKey, note_failure};
 use crate::context::Context;
 use punctual_base::fault::Fault;
-use punctual_base::time::Millis;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::channel::{DelayedNotification, parse_timer_id, timer_id};
 use punctual_model::due::{DueEntry, DueKey, DueKind};
 
@@ -44,6 +44,14 @@ pub(super) fn take(
     Some(delayed)
 }
 
+/// Moves the timer of the channel's delayed notification about `source` to `at`.
+pub(super) fn reschedule(context: &mut Context<'_>, key: &ChannelKey, source: &str, at: Timestamp) {
+    if let Some(mut delayed) = take(context, key, source) {
+        delayed.due_key = DueKey::new(context.now, at);
+        put(context, key, source, delayed);
+    }
+}
+
 /// Sends the notification of a due timer, or sets the timer again. Returns `false` if the entry is outdated.
 ///
 /// # Errors
@@ -54,23 +62,17 @@ pub(crate) fn on_timer(context: &mut Context<'_>, entry: &DueEntry) -> Result<bo
     };
     let key = (entry.tenant, id);
     let channel = context.state.channels.get(&key);
-    let is_current = channel
-        .and_then(|row| row.delayed.get(source))
-        .is_some_and(|delayed| delayed.due_key == entry.key);
-    let Some(due) = is_current.then(|| take(context, &key, source)).flatten() else {
+    let delayed = channel.and_then(|row| row.delayed.get(source));
+    let Some(delayed) = delayed.filter(|it| it.due_key == entry.key) else {
         return Ok(false);
     };
-    if super::can_enqueue(context, key.0, &due.queue) {
-        super::channels::send(context, &key, source, due.event, &due.queue, &due.payload)?;
-    } else {
-        let due_key = DueKey::new(context.now, context.now.plus(RETRY));
-        put(
-            context,
-            &key,
-            source,
-            DelayedNotification { due_key, ..due },
-        );
+    if let Some(until) = super::mutes::of_delivery(context, &key, source)? {
+        reschedule(context, &key, source, until);
+    } else if !super::can_enqueue(context, key.0, &delayed.queue) {
+        reschedule(context, &key, source, context.now.plus(RETRY));
         note_failure(context, &key, ERROR.to_owned());
+    } else if let Some(due) = take(context, &key, source) {
+        super::channels::send(context, &key, source, due.event, &due.queue, &due.payload)?;
     }
     Ok(true)
 }

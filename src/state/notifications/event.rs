@@ -16,6 +16,8 @@ use punctual_model::schedule::{Schedule, SkipRecord};
 
 /// Maximum number of characters of an error message in a notification.
 const ERROR_MAX: usize = 300;
+/// Maximum number of characters of a problem's description in a notification.
+const DETAIL_MAX: usize = 800;
 
 /// The object that a notification is about.
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +71,17 @@ pub(super) struct NotificationTrigger<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum EventDetails<'a> {
     /// An execution ended.
-    Ended(&'a FinalExecution),
+    Ended {
+        done: &'a FinalExecution,
+        /// Its schedule's consecutive dead letters, including this execution; `None` without a schedule.
+        failed_runs: Option<u32>,
+    },
+    /// The execution's latest attempt failed, and another will follow.
+    Retried(&'a Execution),
+    /// A schedule needs attention.
+    Problem { cause: &'a str, detail: &'a str },
+    /// A schedule no longer needs attention.
+    ProblemEnded,
     /// An attempt is still running.
     RunningLong {
         execution: &'a Execution,
@@ -102,6 +114,31 @@ pub(crate) enum EventDetails<'a> {
     },
     /// A circuit breaker has fully recovered and no longer limits jobs.
     Released,
+}
+
+impl EventDetails<'_> {
+    /// The count that `after_failures` is compared with; `None` if that setting does not apply.
+    pub(super) fn failures_in_row(self, event: NoticeEvent) -> Option<u32> {
+        match self {
+            Self::Retried(row) => Some(failed_attempts(row)),
+            Self::Ended { done, failed_runs }
+                if done.execution.state == ExecutionState::DeadLettered =>
+            {
+                match event {
+                    NoticeEvent::AttemptFailed => {
+                        Some(failed_runs?.max(failed_attempts(&done.execution)))
+                    }
+                    _ => failed_runs,
+                }
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Includes the attempts that a circuit breaker did not count towards `max_attempts`.
+const fn failed_attempts(row: &Execution) -> u32 {
+    row.attempts_started.saturating_add(row.spared)
 }
 
 /// The JSON form of a notification's event. Fields that do not apply are omitted.
@@ -216,7 +253,14 @@ fn describe_event<'a>(
             let limit = duration::format(notify.running_longer_than.unwrap_or_default());
             format!("has been running for more than {limit}")
         }
-        EventDetails::Ended(done) => ended(told, done, level),
+        EventDetails::Ended { done, .. } => ended(told, done, level),
+        EventDetails::Retried(execution) => retried(told, execution, level),
+        EventDetails::Problem { cause, detail } => {
+            told.reason = Some(cause);
+            let detail: String = detail.chars().take(DETAIL_MAX).collect();
+            format!("needs attention: {}", detail.trim_end_matches('.'))
+        }
+        EventDetails::ProblemEnded => "no longer needs attention".to_owned(),
         EventDetails::Engaged { failed, of } => {
             told.count = Some(u64::from(*failed));
             format!("has engaged: {failed} of the last {of} attempts failed")
@@ -256,6 +300,17 @@ fn describe_event<'a>(
     }
 }
 
+fn retried<'a>(told: &mut Event<'a>, execution: &'a Execution, level: u16) -> String {
+    let nominal_at = execution.occurrence.as_ref().and_then(|o| o.nominal_at);
+    let attempt = failed_attempts(execution);
+    told.execution_id = Some(execution.id.as_str());
+    told.nominal_at = nominal_at.map(|at| at.to_string());
+    told.attempts = Some(attempt);
+    told.error = error(execution, level);
+    let error = told.error.as_deref().unwrap_or_default();
+    format!("failed in attempt {attempt} and will be retried: {error}")
+}
+
 fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution, level: u16) -> String {
     let execution = &done.execution;
     let nominal_at = execution.occurrence.as_ref().and_then(|o| o.nominal_at);
@@ -280,7 +335,7 @@ fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution, level: u16) -> Stri
         }
         ExecutionState::Expired => format!("{due}was not started in time and has expired"),
         _ => {
-            let error = error(done, level);
+            let error = error(execution, level).unwrap_or_else(|| done.reason.as_str().to_owned());
             let attempts = match execution.attempts_started {
                 1 => "1 attempt".to_owned(),
                 n => format!("{n} attempts"),
@@ -302,14 +357,12 @@ struct Reported<'a> {
 }
 
 /// Describes an execution's last error: the first line of the worker's message, or else the attempt's outcome.
-fn error(done: &FinalExecution, level: u16) -> String {
-    let Some(last) = done.execution.attempts.last() else {
-        return done.reason.as_str().to_owned();
-    };
+fn error(execution: &Execution, level: u16) -> Option<String> {
+    let last = execution.attempts.last()?;
     let is_plain =
         last.outcome == AttemptOutcome::Failed && feature::PLAIN_NOTIFICATION_ERRORS.is_in(level);
     let plain = is_plain.then(|| plain_error(&last.error)).flatten();
-    plain.unwrap_or_else(|| attempt_error(last.outcome, &last.error))
+    Some(plain.unwrap_or_else(|| attempt_error(last.outcome, &last.error)))
 }
 
 /// Returns the first non-empty line of a worker's error, without escape sequences and progress bars.

@@ -4,7 +4,7 @@
 //! Invariant: each setting that applies to the job causes at most one notification per attempt.
 
 use super::channels::settings;
-use super::event::{EventDetails, EventSubject, NotificationTrigger};
+use super::event::{EventDetails, EventSubject};
 use crate::context::Context;
 use crate::lease_end;
 use crate::memory::{LeaseKey, MemoryState};
@@ -14,7 +14,6 @@ use punctual_model::command::outcome::Effect;
 use punctual_model::execution::Execution;
 use punctual_model::lease::Lease;
 use punctual_model::notification::NoticeEvent;
-use punctual_model::schedule::ScheduleStatus;
 use punctual_store::{Family, keys};
 
 /// The shortest `running_longer_than` above `elapsed` that applies to the execution.
@@ -42,28 +41,12 @@ pub(crate) fn notify_if_overdue(context: &mut Context<'_>, key: &LeaseKey) -> Re
     let mut lease = Lease::clone(lease);
     let row = lease_end::leased_row(context, lease.tenant, &lease.execution)?;
     let elapsed = context.now.since(lease.granted_at);
-    let occasion = NotificationTrigger {
-        subject: EventSubject::Execution(&row),
-        details: EventDetails::RunningLong {
-            execution: &row,
-            attempt: lease.attempt,
-            passed: (overdue_at.since(lease.granted_at), elapsed),
-        },
-        events: &[NoticeEvent::RunningLong],
+    let details = EventDetails::RunningLong {
+        execution: &row,
+        attempt: lease.attempt,
+        passed: (overdue_at.since(lease.granted_at), elapsed),
     };
-    let own = row.template.notify.as_ref();
-    let schedule = row.occurrence.as_ref().filter(|_| own.is_some());
-    let status_key = schedule.map(|of| keys::status(row.tenant, &of.schedule));
-    let mut status: Option<ScheduleStatus> = match &status_key {
-        Some(key) => context.get(Family::Live, key)?,
-        None => None,
-    };
-    status = status.filter(|status| status.open.contains(&row.id));
-    let memory = status.as_mut().map(|status| &mut status.told);
-    super::notify(context, &occasion, own, memory)?;
-    if let Some((key, status)) = status_key.zip(status) {
-        context.put(Family::Live, key, &status)?;
-    }
+    super::on_attempt_event(context, &row, NoticeEvent::RunningLong, details)?;
     let next = next_limit(context.state, &row, elapsed);
     lease.overdue_at = next.map(|limit| lease.granted_at.plus(limit));
     context.effects.push(Effect::WatchLease {

@@ -26,6 +26,7 @@ fn notify(on: &[NoticeEvent], within: Option<Millis>) -> Notify {
         before: b"{\"event\":".to_vec(),
         after: b"}".to_vec(),
         running_longer_than: None,
+        after_failures: None,
         channels: BTreeSet::new(),
     }
 }
@@ -317,4 +318,22 @@ fn the_alarm_sounds_in_a_pause_and_follows_edits() {
         .into_iter()
         .filter(|e| e.id == id.as_str());
     assert_eq!(left.count(), 0);
+}
+
+#[test]
+fn a_muted_schedule_does_not_notify_its_worker_and_counts_what_it_left_out() {
+    use punctual_model::notification::{MuteTarget, SetMute};
+    let mut world = StateFixture::new();
+    world.raise_level(4);
+    watched(&mut world, notify(&[NoticeEvent::Failed], None));
+    let mute = SetMute {
+        tenant: TenantId::default_tenant(),
+        target: MuteTarget::Schedule(ScheduleId::new("s").unwrap()),
+        duration: Some(Millis::secs(90)),
+    };
+    world.one(mute.into());
+    run(&mut world, 1, broken());
+    run(&mut world, 2, broken());
+    let [event] = <[Value; 1]>::try_from(sent_events(&world)).unwrap();
+    assert_eq!(event["left_out"], 1);
 }

@@ -63,6 +63,7 @@ impl Model {
             AdminCommand::PutBrake(c) => self.put_breaker(c),
             AdminCommand::PutChannel(c) => self.put_channel(c),
             AdminCommand::PutSubscription(c) => self.put_subscription(c),
+            AdminCommand::SetMute(c) => self.set_mute(c),
             AdminCommand::SetPause(c) => self.set_pause(c),
             AdminCommand::PutSettings(c) => self.put_settings(c),
             AdminCommand::EndHolds(c) => Ok(self.end_holds(c)),
@@ -70,6 +71,9 @@ impl Model {
             AdminCommand::RevokeToken(c) => self.revoke_token(&c.token),
             AdminCommand::NoteAccess(c) => Ok(self.note_access(c)),
             AdminCommand::RecordMembers(c) => Ok(self.record_members(c)),
+            AdminCommand::AcknowledgeProblem(c) => self.acknowledge(c),
+            // The model keeps no evidence of problems, so the generator only ends problems that were never announced.
+            AdminCommand::ReviewProblems(_) => Ok(Outcome::Done),
             AdminCommand::RecordBackup(c) => Ok(self.record_backup(c)),
             AdminCommand::RaiseLevel(c) => {
                 if c.to > self.cluster.raised_to.max(1) {

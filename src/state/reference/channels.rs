@@ -9,14 +9,15 @@ use crate::notifications::channels::{DROPPED_ERROR, template};
 use crate::notifications::{EventDetails, EventSubject, attempt_error, delayed};
 use punctual_base::feature;
 use punctual_base::ids::{ChannelId, Revision, TenantNo};
-use punctual_base::time::{Millis, Timestamp};
+use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_model::channel::{
     Channel, ChannelFailure, DelayedNotification, PutChannel, PutSubscription, Subscriber,
 };
-use punctual_model::command::outcome::{Refusal, Written};
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::due::DueEntry;
 use punctual_model::execution::{AttemptOutcome, Cause, Execution};
-use punctual_model::notification::{NoticeEvent, NotificationHistory, Notify};
+use punctual_model::notification::{MuteTarget, NoticeEvent, NotificationHistory, Notify, SetMute};
+use punctual_model::problem::AcknowledgeProblem;
 
 const HEALTHY: [NoticeEvent; 3] = [
     NoticeEvent::Recovered,
@@ -62,6 +63,7 @@ impl Model {
                     definition,
                     revision,
                     delivered_at: former.as_ref().and_then(|row| row.delivered_at),
+                    muted_until: former.as_ref().and_then(|row| row.muted_until),
                     latest: former.iter().flat_map(|row| row.latest.clone()).collect(),
                     delayed: former.iter().flat_map(|row| row.delayed.clone()).collect(),
                     sources: former.map(|row| row.sources).unwrap_or_default(),
@@ -97,6 +99,74 @@ impl Model {
             }
         }
         wrote(Written::Updated, revision)
+    }
+
+    pub(super) fn acknowledge(&mut self, command: &AcknowledgeProblem) -> CommandResult {
+        let tenant = self
+            .tenants
+            .get(&command.tenant.0)
+            .ok_or(Refusal::TenantNotFound)?;
+        let target = format!("{}/{}", tenant.id, command.subject);
+        self.audit(command.tenant.0, "problem.acknowledge", target);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn set_mute(&mut self, command: &SetMute) -> CommandResult {
+        let (tenant, now) = (self.tenant(&command.tenant)?, self.now);
+        let until = command.duration.map(|span| now.plus(span));
+        let (noun, id, stored) = match &command.target {
+            MuteTarget::Schedule(id) => {
+                let found = self.schedules.get_mut(&(tenant, id.to_string()));
+                (
+                    "schedule",
+                    id.as_str(),
+                    found.map(|it| &mut it.status.muted_until),
+                )
+            }
+            MuteTarget::Channel(id) => {
+                let found = self.channels.get_mut(&(TenantNo(tenant), id.clone()));
+                ("channel", id.as_str(), found.map(|it| &mut it.muted_until))
+            }
+        };
+        match stored {
+            Some(stored) if stored.filter(|at| *at > now) != until => *stored = until,
+            _ => return wrote(Written::Unchanged, Revision::default()),
+        }
+        let muted = format!("{noun}/{id}");
+        for (key, channel) in &mut self.channels {
+            for (source, message) in &mut channel.delayed {
+                if key.0.0 == tenant && (*source == muted || format!("channel/{}", key.1) == muted)
+                {
+                    message.due_key = timer(now, until.unwrap_or(now));
+                }
+            }
+        }
+        let given = self.caller.reason.clone();
+        if let Some(span) = command.duration.map(duration::format) {
+            let rest = given.as_ref().map(|it| format!(": {it}"));
+            self.caller.reason = Some(format!("for {span}{}", rest.unwrap_or_default()));
+        }
+        let verb = until.map_or("unmute", |_| "mute");
+        self.audit(
+            tenant,
+            &format!("{noun}.{verb}"),
+            format!("{}/{id}", command.tenant),
+        );
+        self.caller.reason = given;
+        wrote(Written::Updated, Revision::default())
+    }
+
+    pub(super) fn muted_until(
+        &self,
+        tenant: TenantNo,
+        channel: Option<&ChannelId>,
+        source: &str,
+    ) -> Option<Timestamp> {
+        let of_channel = channel.and_then(|id| self.channels[&(tenant, id.clone())].muted_until);
+        let name = source.strip_prefix("schedule/");
+        let schedule = name.and_then(|id| self.schedules.get(&(tenant.0, id.to_owned())));
+        let of_schedule = schedule.and_then(|it| it.status.muted_until);
+        of_channel.max(of_schedule).filter(|at| *at > self.now)
     }
 
     /// Returns the notification settings that apply to `subject`: its own, then its queue's and its tenant's.
@@ -135,7 +205,9 @@ impl Model {
                 else {
                     continue;
                 };
-                if events.iter().any(|event| HEALTHY.contains(event)) {
+                if events.contains(&NoticeEvent::Recovered)
+                    || events == [NoticeEvent::BrakeReleased]
+                {
                     channel
                         .delayed
                         .retain(|name, it| *name != source || HEALTHY.contains(&it.event));
@@ -167,17 +239,21 @@ impl Model {
     ) {
         let source = subject.source();
         let channel = self.channels.get_mut(key).expect("there");
-        channel.delayed.remove(&source);
+        let replaced = channel.delayed.remove(&source);
         let memory = channel.sources.entry(source.clone()).or_default();
         let told = memory.entry(event).or_default();
         told.left_out += 1;
         let told = *told;
         let memory = memory.clone();
-        let is_due = self.is_due(notify, &memory, event);
-        let at = match is_due {
+        let muted_until = self.muted_until(key.0, Some(&key.1), &source);
+        let is_due = muted_until.is_none() && self.is_due(notify, &memory, event);
+        let at = muted_until.unwrap_or_else(|| match is_due {
             true => self.now.plus(delayed::RETRY),
             false => told.at.expect("sent").plus(notify.at_most_every),
-        };
+        });
+        let holds_alerts =
+            muted_until.is_some() || replaced.is_some_and(|it| !HEALTHY.contains(&it.event));
+        let waits = contradicts(&memory, event) || (holds_alerts && !HEALTHY.contains(&event));
         let message = DelayedNotification {
             event,
             queue: notify.queue.clone(),
@@ -188,7 +264,7 @@ impl Model {
             return self.send_to_channel(key, &source, &message);
         }
         let mut error = DROPPED_ERROR;
-        if self.cluster.has(feature::DELAYED_NOTIFICATIONS) && contradicts(&memory, event) {
+        if self.cluster.has(feature::DELAYED_NOTIFICATIONS) && waits {
             let channel = self.channels.get_mut(key).expect("there");
             channel.delayed.insert(source, message);
             error = delayed::ERROR;
@@ -243,8 +319,13 @@ impl Model {
         }
         let (id, source) = entry.id.split_once(' ').expect("two parts");
         let key = (entry.tenant, ChannelId::new(id).expect("a name"));
+        let muted_until = self.muted_until(key.0, Some(&key.1), source);
         let channel = self.channels.get_mut(&key).expect("there");
         let message = channel.delayed.get_mut(source).expect("there");
+        if let Some(until) = muted_until {
+            message.due_key = timer(self.now, until);
+            return true;
+        }
         message.due_key = timer(self.now, self.now.plus(delayed::RETRY));
         let message = message.clone();
         match self.notification_fits(key.0.0, &message.queue) {
@@ -294,6 +375,31 @@ impl Model {
         times.filter(|at| *at > self.now).min()
     }
 
+    pub(super) fn notify_retry(&mut self, row: &Execution, outcome: AttemptOutcome) {
+        use AttemptOutcome::{AttemptTimeout, Failed, LeaseExpired, Revoked};
+        if matches!(outcome, Failed | AttemptTimeout | LeaseExpired | Revoked)
+            && row.host().is_none()
+        {
+            self.notify_attempt(row, NoticeEvent::AttemptFailed, &EventDetails::Retried(row));
+        }
+    }
+
+    fn notify_attempt(&mut self, row: &Execution, event: NoticeEvent, news: &EventDetails<'_>) {
+        let schedule = row.occurrence.as_ref().map(|of| of.schedule.to_string());
+        let schedule = (row.tenant.0, schedule.unwrap_or_default());
+        let known = self.schedules.get(&schedule).cloned();
+        let mut planned = known.filter(|planned| planned.status.open.contains(&row.id));
+        self.send_notifications(
+            row.template.notify.as_ref(),
+            &[event],
+            EventSubject::Execution(row),
+            news,
+            planned.as_mut().map(|planned| &mut planned.status.told),
+        );
+        self.schedules
+            .extend(planned.map(|planned| (schedule, planned)));
+    }
+
     pub(super) fn notify_if_overdue(&mut self, name: &(u32, String)) {
         let open = self.open[name].clone();
         let (row, mut lease) = (open.row, open.lease.expect("leased"));
@@ -305,19 +411,7 @@ impl Model {
             attempt: lease.attempt,
             passed: (at.since(lease.granted_at), self.now.since(lease.granted_at)),
         };
-        let schedule = row.occurrence.as_ref().map(|of| of.schedule.to_string());
-        let schedule = (name.0, schedule.unwrap_or_default());
-        let known = self.schedules.get(&schedule).cloned();
-        let mut planned = known.filter(|planned| planned.status.open.contains(&row.id));
-        self.send_notifications(
-            row.template.notify.as_ref(),
-            &[NoticeEvent::RunningLong],
-            EventSubject::Execution(&row),
-            &news,
-            planned.as_mut().map(|planned| &mut planned.status.told),
-        );
-        self.schedules
-            .extend(planned.map(|planned| (schedule, planned)));
+        self.notify_attempt(&row, NoticeEvent::RunningLong, &news);
         lease.overdue_at = self.overdue_at(&row, lease.granted_at);
         self.open.get_mut(name).expect("there").lease = Some(lease);
     }

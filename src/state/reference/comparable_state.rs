@@ -19,7 +19,7 @@ use punctual_model::calendars::{Calendar, Zones};
 use punctual_model::channel::Channel;
 use punctual_model::circuit_breaker::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
-use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
+use punctual_model::command::outcome::{GrantResult, IdempotencyRecord, LineValue, Outcome};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
 use punctual_model::feed::FeedRow;
@@ -424,11 +424,25 @@ fn named(key: &[u8]) -> (u32, String) {
     (u32_at(key, 1), text(&key[5..]))
 }
 
+/// Clears the mark of the problem index in granted executions, as [`read_live`] does in stored ones.
+pub(super) fn unwatch(outcome: &mut Outcome) {
+    let Outcome::Granted(results) = outcome else {
+        return;
+    };
+    for result in results {
+        if let GrantResult::Granted(granted) = result {
+            std::sync::Arc::make_mut(&mut granted.execution).is_watched = false;
+        }
+    }
+}
+
+/// Leaves out the evidence of problems, which the model does not cover. `verify` checks its index.
 fn read_live(seen: &mut ComparableState, view: &dyn View) {
     for (key, bytes) in rows(view, Family::Live, &[]) {
         match key[0] {
             b'E' => {
-                let row = value::decode(&bytes).expect("an execution");
+                let mut row: Execution = value::decode(&bytes).expect("an execution");
+                row.is_watched = false;
                 seen.executions.insert(named(&key), row);
             }
             b'R' | b'r' | b'V' | b'P' | b'p' | b'X' | b'x' => drop(seen.control.insert(key, bytes)),
@@ -440,12 +454,14 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
                 let name = named(&key);
                 let status_key = [b"s", &key[1..]].concat();
                 let status = view.get(Family::Live, &status_key).expect("reads");
-                let status = value::decode(&status.expect("a status")).expect("a status");
+                let mut status: ScheduleStatus =
+                    value::decode(&status.expect("a status")).expect("a status");
+                (status.evidence, status.usual_minutes) = (None, 0);
                 let row: Schedule = value::decode(&bytes).expect("a schedule");
                 assert_eq!(row.id, ScheduleId::new(&name.1).expect("a name"));
                 seen.schedules.insert(name, (row, status));
             }
-            b's' | b'I' | b'B' | b'b' | b'F' | b'W' | b'H' => {}
+            b's' | b'I' | b'B' | b'b' | b'F' | b'W' | b'H' | b'Q' => {}
             b'G' => {
                 let (name, numbers) = key.split_at(key.len() - 16);
                 let (tenant, id) = named(&name[..name.len() - 1]);

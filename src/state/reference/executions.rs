@@ -149,6 +149,7 @@ impl Model {
             dependents: Vec::new(),
             spared: 0,
             delivery_id: None,
+            is_watched: false,
             links: new.links,
         };
         row.delivery_id = self.delivery_id(&row);

@@ -198,7 +198,7 @@ impl Model {
         if row.state == ExecutionState::Succeeded {
             self.restart_alarm(&mut planned);
         }
-        self.notify_end(done, Some(&mut planned.status.told));
+        self.notify_end(done, Some(&mut planned.status));
         self.start_buffered(&mut planned, false);
         self.after_an_end(&mut planned, row.state);
         self.schedules.insert(name, planned);

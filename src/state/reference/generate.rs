@@ -130,6 +130,9 @@ fn newest(model: &Model, dice: &mut TestRng) -> Option<Command> {
     match dice.below(24) {
         0 => Some(raise.into()),
         1 | 2 => Some(dead_letters::command(model, dice)),
+        3 if model.cluster.has(feature::PROBLEM_INDEX) && dice.once_in(2) => {
+            Some(channels::problem(model, dice))
+        }
         3 => Some(channels::command(dice)),
         18 | 19 if model.cluster.has(feature::LABEL_INDEXES) => {
             Some(label_index::command(model, dice))

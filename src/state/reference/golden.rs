@@ -43,6 +43,7 @@ use punctual_model::host::Host;
 use punctual_model::lease::Lease;
 use punctual_model::log::{LogChunk, LogExpiry};
 use punctual_model::operation::Operation;
+use punctual_model::problem::{Acknowledgement, FailedJobs};
 use punctual_model::provider::{CallsInFlight, ExternalName, ProviderInstance, Reconciliation};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
 use punctual_model::rows::KINDS;
@@ -116,7 +117,7 @@ fn print(line: &GoldenLine) -> String {
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
-            Throttle JobBatch Member FollowUps Followers Join Host
+            Throttle JobBatch Member FollowUps Followers Join Host FailedJobs Acknowledgement
             FeedState FeedRow LogChunk LogExpiry ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord

@@ -534,6 +534,7 @@ impl Model {
         });
         if let NextState::Again(..) = next {
             self.event("execution.requeued", name);
+            self.notify_retry(&row, ending.outcome);
         }
         let followed = match next {
             NextState::Final(state, reason) => {

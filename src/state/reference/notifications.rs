@@ -2,15 +2,19 @@
 
 use super::executions::NewExecution;
 use super::{Model, ModelSchedule, timer};
-use crate::notifications::{EventDetails, EventSubject, PayloadContext, payload, template};
+use crate::notifications::{
+    EventDetails, EventSubject, PayloadContext, payload, still_fails, template,
+};
 use punctual_base::ids::{QueueId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::due::DueEntry;
 use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
 use punctual_model::notification::{Alarm, NoticeEvent, NotificationHistory, Notify};
-use punctual_model::schedule::{ScheduleState, SkipReason, SkipRecord};
+use punctual_model::schedule::{ScheduleState, ScheduleStatus, SkipReason, SkipRecord};
 
-pub(super) const PROBLEMS: [NoticeEvent; 6] = [
+pub(super) const PROBLEMS: [NoticeEvent; 8] = [
+    NoticeEvent::AttemptFailed,
+    NoticeEvent::Problem,
     NoticeEvent::DeadLettered,
     NoticeEvent::Failed,
     NoticeEvent::Skipped,
@@ -23,21 +27,31 @@ impl Model {
     pub(super) fn notify_end(
         &mut self,
         done: &FinalExecution,
-        memory: Option<&mut NotificationHistory>,
+        status: Option<&mut ScheduleStatus>,
     ) {
         let row = &done.execution;
+        let is_partial =
+            self.cluster.level() >= 4 && status.as_ref().is_some_and(|it| still_fails(it, row));
         let events = match row.state {
+            ExecutionState::Succeeded if is_partial => vec![NoticeEvent::Succeeded],
             ExecutionState::Succeeded => vec![NoticeEvent::Recovered, NoticeEvent::Succeeded],
             ExecutionState::Expired => vec![NoticeEvent::Failed],
-            ExecutionState::DeadLettered => vec![NoticeEvent::DeadLettered, NoticeEvent::Failed],
+            ExecutionState::DeadLettered => vec![
+                NoticeEvent::DeadLettered,
+                NoticeEvent::Failed,
+                NoticeEvent::AttemptFailed,
+            ],
             _ => Vec::new(),
         };
         self.send_notifications(
             row.template.notify.as_ref(),
             &events,
             EventSubject::Execution(row),
-            &EventDetails::Ended(done),
-            memory,
+            &EventDetails::Ended {
+                done,
+                failed_runs: status.as_ref().map(|it| it.failures_in_row),
+            },
+            status.map(|it| &mut it.told),
         );
     }
 
@@ -124,9 +138,23 @@ impl Model {
         let was_sent = |event| memory.get(event).is_some_and(|told| told.at.is_some());
         let recovers =
             PROBLEMS.iter().any(was_sent) && self.is_due(notify, memory, NoticeEvent::Recovered);
-        let mut events = events.iter().copied();
-        events.find(|event| {
-            notify.on.contains(event) && (recovers || *event != NoticeEvent::Recovered)
+        let (runs, attempts) = match news {
+            EventDetails::Retried(row) => (0, row.attempts_started + row.spared),
+            EventDetails::Ended {
+                done,
+                failed_runs: Some(runs),
+            } if done.execution.state == ExecutionState::DeadLettered => (
+                *runs,
+                done.execution.attempts_started + done.execution.spared,
+            ),
+            _ => (u32::MAX, 0),
+        };
+        let needed = notify.after_failures.unwrap_or(0);
+        let mut events = events.iter().copied().filter(|event| notify.wants(*event));
+        events.find(|event| match event {
+            NoticeEvent::Recovered => recovers,
+            NoticeEvent::AttemptFailed => runs >= needed || attempts >= needed,
+            _ => runs >= needed,
         })
     }
 
@@ -142,7 +170,12 @@ impl Model {
         let fits = self.notification_fits(subject.tenant().0, &notify.queue);
         let is_due = self.is_due(notify, memory, event);
         let told = memory.entry(event).or_default();
-        if !fits || !is_due {
+        if !fits
+            || !is_due
+            || self
+                .muted_until(subject.tenant(), None, &subject.source())
+                .is_some()
+        {
             told.left_out += 1;
             return None;
         }

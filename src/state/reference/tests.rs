@@ -95,7 +95,8 @@ fn step(
     real: &SystemUnderTest,
 ) -> Result<Coverage, TestCaseError> {
     let expected = model.apply(index, batch);
-    let outcomes = real.apply(committed(index, batch));
+    let mut outcomes = real.apply(committed(index, batch));
+    outcomes.iter_mut().for_each(comparable_state::unwatch);
     for ((command, expected), outcome) in batch.commands.iter().zip(&expected).zip(&outcomes) {
         prop_assert_eq!(expected, outcome, "entry {}: {:?}", index, command);
     }
@@ -273,6 +274,7 @@ fn channels_do_what_the_model_does() {
     }
     for word in [
         "recovered",
+        "attempt_failed",
         "running_longer_than",
         "failing",
         "delivered",

@@ -43,6 +43,7 @@ fn execution() -> Execution {
         dependents: Vec::new(),
         spared: 0,
         delivery_id: None,
+        is_watched: false,
         links: None,
     }
 }

@@ -21,6 +21,7 @@ pub const OBJECTS: &[&str] = &[
     "step",
     "move",
     "policy",
+    "problem",
     "lease",
     "queue",
     "tenant",
@@ -60,7 +61,7 @@ pub fn audit_target(record: &AuditRecord) -> AuditTarget<'_> {
     let object = record.action.split('.').next().unwrap_or_default();
     let (tenant, id) = match object {
         "schedule" | "calendar" | "channel" | "execution" | "batch" | "host" | "operation"
-        | "lease" | "key" => match target.split_once('/') {
+        | "lease" | "key" | "problem" => match target.split_once('/') {
             Some((tenant, id)) => (Some(tenant), id),
             None => (None, target),
         },

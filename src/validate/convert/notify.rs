@@ -56,9 +56,10 @@ impl NotifyOwnerKind {
             NoticeEvent::Succeeded
             | NoticeEvent::DeadLettered
             | NoticeEvent::Failed
+            | NoticeEvent::AttemptFailed
             | NoticeEvent::Recovered
             | NoticeEvent::RunningLong => self != Self::CircuitBreaker,
-            NoticeEvent::Skipped | NoticeEvent::PausedItself => {
+            NoticeEvent::Skipped | NoticeEvent::PausedItself | NoticeEvent::Problem => {
                 matches!(self, Self::Schedule | Self::Group)
             }
             NoticeEvent::NotSucceeded => self == Self::Schedule,
@@ -124,6 +125,7 @@ pub fn notify_spec(
         on: on.keys().copied().collect(),
         not_succeeded_within: on.get(&NoticeEvent::NotSucceeded).copied().flatten(),
         running_longer_than: on.get(&NoticeEvent::RunningLong).copied().flatten(),
+        after_failures: after_failures(issues, &at.key("after_failures"), &wire, &on),
         channels,
         at_most_every,
         queue: queue?,
@@ -163,6 +165,25 @@ pub fn shared(
         issues.add(&at.key("channels"), "required", detail);
     }
     notify_spec(issues, at, wire, NotifyOwnerKind::Group)
+}
+
+fn after_failures(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    wire: &wire::Notify,
+    on: &BTreeMap<NoticeEvent, Option<Millis>>,
+) -> Option<u32> {
+    let count = issues.count(at, wire.after_failures()?, &limits::NOTIFY_AFTER_FAILURES);
+    let counted = [
+        NoticeEvent::Failed,
+        NoticeEvent::DeadLettered,
+        NoticeEvent::AttemptFailed,
+    ];
+    if count > 1 && !counted.iter().any(|event| on.contains_key(event)) {
+        let detail = "applies only to the events failed, dead_lettered and attempt_failed; list one of them, or set it to 1";
+        issues.add(at, "contradiction", detail);
+    }
+    Some(count)
 }
 
 fn channels(
@@ -265,12 +286,16 @@ pub fn notify_out(notify: &Notify, is_basic: bool) -> wire::Notify {
     let payload = [notify.before.as_slice(), b"null", &notify.after].concat();
     let call = Json::from_stored(&payload).parse::<HttpPayload>().ok();
     let is_call = call.is_some();
-    wire::Notify {
+    let out = wire::Notify {
         on: Some(notify.on.iter().map(word).collect()),
         queue: Some(notify.queue.to_string()),
         kind: (!is_call && notify.has_own_destination()).then(|| notify.kind.to_string()),
         http: call.map(|payload| payload.http).filter(|_| !is_basic),
         at_most_every: Some(notify.at_most_every.into()),
     }
-    .with_channels(notify.channels.iter().map(ChannelId::as_str))
+    .with_channels(notify.channels.iter().map(ChannelId::as_str));
+    match notify.after_failures {
+        Some(count) => out.with_after_failures(count),
+        None => out,
+    }
 }

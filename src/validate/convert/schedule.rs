@@ -236,6 +236,8 @@ pub struct ScheduleResponseContext<'a> {
     pub local: Option<String>,
     /// Warnings about the rule.
     pub warnings: Vec<wire::Warning>,
+    /// The time on the cluster's replicated clock.
+    pub now: Timestamp,
 }
 
 #[must_use]
@@ -254,6 +256,7 @@ pub fn schedule_out(
         shown.open,
         shown.local,
         shown.warnings,
+        shown.now,
     ));
     out
 }
@@ -331,6 +334,7 @@ fn status_out(
     open: wire::OpenCounts,
     local: Option<String>,
     warnings: Vec<wire::Warning>,
+    now: Timestamp,
 ) -> v1::ScheduleStatus {
     let (state, pause, completed_at) = match &status.state {
         ScheduleState::Active => (wire::ScheduleState::Active, None, None),
@@ -370,6 +374,7 @@ fn status_out(
         updated_at: Some(row.updated_at.into()),
         warnings,
         upcoming: Vec::new(),
+        muted_until: status.muted_until.filter(|at| *at > now).map(Into::into),
     }
     .into()
 }

@@ -4,6 +4,7 @@ use super::{EXECUTIONS, SCHEDULES};
 
 /// For each type: its name, an endpoint, a body that contains the type, and its JSON pointer in that body.
 pub(super) const SAMPLES: &[(&str, &str, &str, &str)] = &[
+    ("Mute", "/v1/tenants/default/channels/x:mute", "{}", ""),
     ("AdvanceClock", "/v1/dev/clock:advance", "{}", ""),
     (
         "Backfill",

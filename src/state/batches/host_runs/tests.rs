@@ -50,6 +50,7 @@ fn fleet_at(level: u16, each: EachHost) -> StateFixture {
         before: Vec::new(),
         after: Vec::new(),
         running_longer_than: None,
+        after_failures: None,
         channels: [].into(),
     });
     world.put_seen(put);

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use super::{Model, TestRng, expect, jobs, queue, schedules, tenant};
 use crate::testkit::{a_pause, queue_id};
-use punctual_base::ids::{ChannelId, Kind, TenantId};
+use punctual_base::ids::{ChannelId, Kind, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::channel::{Channel, KIND, PutChannel, PutSubscription, Subscriber};
 use punctual_model::command::admin::{PauseScope, PutQueue, RaiseLevel, SetPause};
 use punctual_model::command::executions::ProcessDue;
 use punctual_model::command::{Command, CommandBatch, Envelope, Expect};
-use punctual_model::notification::{NoticeEvent, Notify};
+use punctual_model::notification::{MuteTarget, NoticeEvent, Notify, SetMute};
+use punctual_model::problem::{AcknowledgeProblem, Acknowledgement, ProblemChange, ReviewProblems};
 use punctual_model::queue::QueueSpec;
 
 fn channel(dice: &mut TestRng) -> ChannelId {
@@ -27,10 +28,62 @@ pub(super) fn extend(mut notify: Notify, dice: &mut TestRng) -> Notify {
     if dice.once_in(2) {
         notify.kind = Kind::new(KIND).expect("a kind");
     }
+    let mut dice = dice.fork();
+    if dice.once_in(2) {
+        notify
+            .on
+            .extend([NoticeEvent::AttemptFailed, NoticeEvent::Problem]);
+        notify.after_failures = dice.once_in(2).then_some(2);
+    }
     notify
 }
 
+/// Acknowledges a problem, or reports its end.
+pub(super) fn problem(model: &Model, dice: &mut TestRng) -> Command {
+    let tenant = TenantNo(*dice.pick(&[1, 2, 9]));
+    let (id, incident) = ("p".to_owned(), "1".to_owned());
+    if dice.once_in(2) {
+        let failed_jobs = dice.once_in(3).then(|| "jobs".to_owned());
+        return AcknowledgeProblem {
+            tenant,
+            id,
+            incident,
+            subject: "s".to_owned(),
+            failed_jobs,
+        }
+        .into();
+    }
+    let changes = model.schedules.values().take(1).map(|it| ProblemChange {
+        tenant: it.row.tenant,
+        schedule: it.row.id.clone(),
+        succeeded: it.status.succeeded,
+        problem: None,
+    });
+    let seen = Acknowledgement {
+        by: "ann".to_owned(),
+        at: model.now,
+        incident,
+    };
+    ReviewProblems {
+        changes: changes.collect(),
+        ended: vec![(tenant, id, seen)],
+    }
+    .into()
+}
+
+fn mute(schedule: Option<ScheduleId>, dice: &mut TestRng) -> Command {
+    SetMute {
+        tenant: tenant(dice),
+        target: schedule.map_or_else(|| MuteTarget::Channel(channel(dice)), MuteTarget::Schedule),
+        duration: *dice.pick(&[None, Some(Millis::secs(2)), Some(Millis::secs(20))]),
+    }
+    .into()
+}
+
 pub(super) fn command(dice: &mut TestRng) -> Command {
+    if dice.fork().once_in(5) {
+        return mute(None, dice);
+    }
     if dice.once_in(2) {
         let definition = (!dice.once_in(6)).then(|| dice.word(&["{}", "{ }"]).to_owned());
         return PutChannel {
@@ -107,6 +160,11 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut TestRng) -> CommandB
     };
     let mut commands: Vec<_> = (0..10).map(one).collect();
     commands.extend(obstacle(dice).map(Envelope::leader));
+    for planned in model.schedules.values() {
+        if dice.once_in(12) {
+            commands.push(Envelope::leader(mute(Some(planned.row.id.clone()), dice)));
+        }
+    }
     // A minute is long enough for the retry of a notification that a quota delayed.
     let step = if dice.once_in(30) { 60_000 } else { 700 };
     let items: Vec<_> = model.channels.values().flat_map(Channel::timers).collect();

@@ -86,6 +86,7 @@ pub(super) fn notify(dice: &mut TestRng) -> Notify {
         before: b"[".to_vec(),
         after: b"]".to_vec(),
         running_longer_than: None,
+        after_failures: None,
         channels: std::collections::BTreeSet::new(),
     };
     let mut dice = dice.fork();
