@@ -13,6 +13,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 mod batches;
+mod outcomes;
 mod tenants;
 
 use crate::processes::{Process, TIMEOUT, free_address, punctual};

@@ -69,9 +69,19 @@ pub(crate) struct FormField {
     pub(crate) kind: FieldKind,
     /// If this field starts a new section of the form, that section's heading. Otherwise empty.
     pub(crate) heading: &'static str,
+    /// Whether the "Advanced" part of the form starts with this field. That part ends before the audit reason.
+    pub(crate) starts_advanced: bool,
 }
 
 impl FormField {
+    const fn advanced(self, heading: &'static str) -> Self {
+        Self {
+            heading,
+            starts_advanced: true,
+            ..self
+        }
+    }
+
     const fn starts(self, heading: &'static str) -> Self {
         Self { heading, ..self }
     }
@@ -89,6 +99,8 @@ pub(crate) enum FieldKind {
     Pairs(&'static str),
     /// Values separated by commas.
     List,
+    /// Notification events: checkboxes, and a text input for those that take a value.
+    Events,
     /// True, false, or unset.
     Boolean,
     /// One of the listed values, or unset.
@@ -107,6 +119,7 @@ const fn field(
         hint,
         kind,
         heading: "",
+        starts_advanced: false,
     }
 }
 
@@ -120,6 +133,12 @@ const UNTIL: FormField = field(
     "/until",
     "Pause until",
     "For example 2027-03-01T09:00:00Z. If empty, it stays paused until it is resumed.",
+    FieldKind::Text,
+);
+const MUTE_FOR: FormField = field(
+    "/duration",
+    "Mute for",
+    "For example 2h or 3d. The mute then ends by itself.",
     FieldKind::Text,
 );
 const PAYLOAD: FormField = field(
@@ -232,6 +251,14 @@ const ACTIONS: &[Action] = &[
             SCHEDULE,
         )
     },
+    action(
+        "acknowledgeProblem",
+        "Acknowledge",
+        "Acknowledged.",
+        &[REASON],
+    ),
+    action("muteSchedule", "Mute", "Muted.", &[MUTE_FOR, REASON]),
+    action("unmuteSchedule", "Unmute", "Unmuted.", &[REASON]),
     action("pauseSchedule", "Pause", "Paused.", &[REASON, UNTIL]),
     action(
         "resumeSchedule",

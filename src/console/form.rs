@@ -10,8 +10,8 @@ mod selection;
 use askama::Template;
 
 use crate::actions::{Action, FieldKind, FormField, InitialValues};
-use crate::formatting::is_local;
-use crate::json_pointers::at;
+use crate::formatting::{encoded, is_local};
+use crate::json_pointers::{at, event_list};
 use crate::layout::Layout;
 use crate::pages::{redirect_to, render};
 use crate::session;
@@ -33,6 +33,20 @@ const OFFERED: &str = "offered:";
 /// The page size for searching a schedule's earlier definitions.
 const GENERATIONS: &str = "100";
 
+/// The notification events that have a checkbox.
+const EVENTS: [&str; 8] = [
+    "problem",
+    "failed",
+    "recovered",
+    "attempt_failed",
+    "dead_lettered",
+    "skipped",
+    "paused_itself",
+    "succeeded",
+];
+/// Maximum number of queues or channels that an input suggests.
+const SUGGESTIONS: &str = "200";
+
 /// The names and values of a submitted form.
 pub(crate) struct FormValues(Vec<(String, String)>);
 
@@ -40,6 +54,16 @@ impl FormValues {
     pub(crate) fn of(body: &[u8]) -> Self {
         let text = std::str::from_utf8(body).unwrap_or_default();
         Self(parse_query(text).unwrap_or_default())
+    }
+
+    /// The submitted text of a field.
+    fn text(&self, field: &FormField) -> Option<String> {
+        let first = self.get(field.place)?;
+        let all = self.0.iter().filter(|(name, _)| name == field.place);
+        Some(match field.kind {
+            FieldKind::Events => event_list(all.map(|(_, value)| value.as_str())),
+            _ => plain(first),
+        })
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
@@ -70,10 +94,29 @@ struct FormInput {
     before: String,
     /// Whether to show the stored value, because it differs from the input's value.
     is_news: bool,
+    /// Values that the input offers. It accepts others too.
+    suggestions: Option<Vec<String>>,
     error: String,
 }
 
 impl FormInput {
+    /// Each event's checkbox, and whether it is checked.
+    fn checkboxes(&self) -> [(&'static str, bool); EVENTS.len()] {
+        EVENTS.map(|event| (event, self.value.split(", ").any(|word| word == event)))
+    }
+
+    fn is_events(&self) -> bool {
+        self.field.kind == FieldKind::Events
+    }
+
+    /// The text input's value, without the events that have a checkbox.
+    fn text(&self) -> String {
+        match self.is_events() {
+            true => event_list(self.value.split(", ").filter(|word| !EVENTS.contains(word))),
+            false => self.value.clone(),
+        }
+    }
+
     fn choices(&self) -> &'static [&'static str] {
         match self.field.kind {
             FieldKind::Choice(words) => words,
@@ -140,6 +183,23 @@ struct FormPage<'a> {
 }
 
 impl FormPage<'_> {
+    fn has_advanced(&self) -> bool {
+        self.inputs.iter().any(|it| it.field.starts_advanced)
+    }
+
+    /// Whether "Advanced" is open, because it holds an error, an unsaved value, or the schedule's rule or URL.
+    fn opens_advanced(&self) -> bool {
+        let inputs = self
+            .inputs
+            .iter()
+            .skip_while(|it| !it.field.starts_advanced);
+        inputs.filter(|it| it.field.place != "reason").any(|it| {
+            let is_essential =
+                it.field.is_rule() || ["/after_schedules", "/http/url"].contains(&it.field.place);
+            !it.error.is_empty() || it.value != it.before || (is_essential && !it.value.is_empty())
+        })
+    }
+
     /// Whether the form shows the preview of a schedule, so that its confirm button will save that schedule.
     fn saves(&self) -> bool {
         let is_known = |tried: &DryRunPreview| tried.operation.is_none();
@@ -177,12 +237,20 @@ impl<'a> ActionContext<'a> {
     async fn new(visitor: &'a RequestContext) -> Result<Self, PageError> {
         let call = visitor.path().strip_prefix("/do/").unwrap_or_default();
         let action = Action::named(call).ok_or_else(PageError::no_page)?;
-        let named = |name: &str| visitor.param(name).map(str::to_owned);
+        let named = |name: &str| match (call, name) {
+            // A new channel's name comes from the form.
+            ("putChannel", "channel") => Some(plain(
+                FormValues::of(visitor.body())
+                    .get("/channel")
+                    .unwrap_or_default(),
+            )),
+            _ => visitor.param(name).map(str::to_owned),
+        };
         let target = visitor
             .endpoint(call, named)
             .ok_or_else(PageError::no_page)?;
         if !visitor.may(call) {
-            let detail = "Your token's roles do not allow this action.";
+            let detail = "Your token's roles or scope do not allow this action.";
             return Err(PageError::new(403, "Permission denied", detail));
         }
         let reader = match action.source {
@@ -219,6 +287,7 @@ impl<'a> ActionContext<'a> {
     /// The name of the object that the action applies to.
     fn object(&self) -> &str {
         let names = [
+            "name",
             "execution",
             "schedule",
             "batch",
@@ -232,8 +301,8 @@ impl<'a> ActionContext<'a> {
             "resource",
             "tenant",
         ];
-        let is_new =
-            self.action.call.starts_with("create") || self.action.call.starts_with("submit");
+        let is_new = self.action.call.starts_with("create")
+            || ["submitExecution", "putChannel"].contains(&self.action.call);
         let mut named = names
             .iter()
             .filter(|_| !is_new)
@@ -266,7 +335,7 @@ impl<'a> ActionContext<'a> {
                 .param(&format!("{OFFERED}{}", field.place))
                 .filter(|_| field.kind == FieldKind::Number);
             let begin = offered.map_or_else(|| field.text_of(&self.begin), str::to_owned);
-            let typed = sent.and_then(|sent| sent.get(field.place)).map(plain);
+            let typed = sent.and_then(|sent| sent.text(field));
             let before = sent
                 .and_then(|sent| sent.get(&format!("{BEFORE}{}", field.place)))
                 .map(plain);
@@ -282,6 +351,7 @@ impl<'a> ActionContext<'a> {
                 value,
                 before: now,
                 is_news,
+                suggestions: None,
                 error: String::new(),
             };
             let errors = problem.iter().flat_map(|problem| &problem.errors);
@@ -294,7 +364,37 @@ impl<'a> ActionContext<'a> {
         self.action.fields.iter().map(input).collect()
     }
 
-    fn draw(
+    async fn suggestions(&self, field: &FormField) -> Option<Vec<String>> {
+        let (call, path, name) = match field.place {
+            // The page's script adds the browser's time zones.
+            "/rule/time_zone" => return Some(vec!["UTC".to_owned()]),
+            "/duration" => return Some(["1h", "8h", "1d", "7d"].map(str::to_owned).into()),
+            "/queue" => ("listQueues", "/v1/queues".to_owned(), "/queue"),
+            "/notify/channels" => {
+                let tenant = encoded(self.visitor.param("tenant")?);
+                (
+                    "listChannels",
+                    format!("/v1/tenants/{tenant}/channels"),
+                    "/channel",
+                )
+            }
+            _ => return None,
+        };
+        if !self.visitor.may(call) {
+            return None;
+        }
+        let page: Page<Json> = self
+            .visitor
+            .try_get(&path, &[("page_size", SUGGESTIONS)])
+            .await?;
+        let names = page
+            .items
+            .iter()
+            .filter_map(|it| at(it, name)?.parse::<String>().ok());
+        Some(names.filter(|name| !name.starts_with("sys.")).collect())
+    }
+
+    async fn draw(
         &self,
         f: &Layout,
         sent: Option<&FormValues>,
@@ -306,6 +406,10 @@ impl<'a> ActionContext<'a> {
         };
         let revision =
             at(&self.present, "/revision").and_then(|json| serde_json::from_str(json.text()).ok());
+        let mut inputs = self.inputs(sent, problem.as_ref());
+        for input in &mut inputs {
+            input.suggestions = self.suggestions(input.field).await;
+        }
         render(&FormPage {
             f,
             action: self.action,
@@ -318,7 +422,7 @@ impl<'a> ActionContext<'a> {
                     .into_iter()
                     .filter(|(place, _)| *place != "/force"),
             ),
-            inputs: self.inputs(sent, problem.as_ref()),
+            inputs,
             revision: revision.unwrap_or_default(),
             key: self.visitor.name(),
             problem,
@@ -353,7 +457,7 @@ async fn earlier(visitor: &RequestContext, schedule: &str) -> Result<Json, PageE
 pub(crate) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let doing = ActionContext::new(visitor).await?;
     let f = Layout::new(visitor, "", doing.verb()).await.every(0);
-    doing.draw(&f, None, Ok(None))
+    doing.draw(&f, None, Ok(None)).await
 }
 
 /// Handles a submitted form.
@@ -375,5 +479,5 @@ pub(crate) async fn posted(visitor: &RequestContext) -> Result<Reply, PageError>
     };
     let f = Layout::new(visitor, "", doing.verb()).await.every(0);
     // Show the form again with the submitted values.
-    doing.draw(&f, Some(&sent), told)
+    doing.draw(&f, Some(&sent), told).await
 }

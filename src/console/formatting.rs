@@ -1,5 +1,5 @@
-//! Formats times, numbers, states and JSON for the templates. Times are shown in UTC; time zone calculations stay in
-//! the planner.
+//! Formats times, numbers, states and JSON for the templates. Times are written in UTC; the page's script can switch
+//! them to local time.
 //!
 //! Invariant: every `HtmlSafe` type here either escapes its text or writes only text that the console generated.
 
@@ -165,13 +165,13 @@ impl StatusBadge {
         }
         let (class, mark) = match word {
             "active" | "ok" | "in_sync" | "approved" => ("ok", '✓'),
-            "paused" => ("late", '‖'),
+            "paused" | "muted" => ("late", '‖'),
             "completed" | "skipped" | "rejected" | "draft" | "deleting" | "unused" => ("off", '–'),
             "awaiting_approval" | "awaiting_window" => ("late", '○'),
             "open" | "unfinished" => ("run", '●'),
             "awaiting_parents" => ("off", '○'),
             "missed" => ("late", '!'),
-            "not_run" | "no_run_recorded" => ("off", '–'),
+            "not_run" | "not_checked" | "no_run_recorded" => ("off", '–'),
             "drifted" => ("late", '≠'),
             "unknown" => ("bad", '?'),
             "leader" | "running" | "applying" | "pending" => ("run", '▶'),

@@ -1,6 +1,6 @@
 //! Converts between form inputs and JSON. Each input is named by the JSON pointer of its field.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use punctual_wire::Json;
 use serde::Serialize;
@@ -67,6 +67,10 @@ impl FormField {
                 .map(|(name, value)| format!("{name}{separator}{value}"));
             return lines.collect::<Vec<_>>().join("\n");
         }
+        if self.kind == FieldKind::Events {
+            let events: Vec<String> = json.parse().unwrap_or_default();
+            return event_list(events.iter().map(String::as_str));
+        }
         if self.kind == FieldKind::List {
             let items: Vec<Json> = json.parse().unwrap_or_default();
             let items = items.iter().map(|item| item.text().trim_matches('"'));
@@ -86,7 +90,7 @@ impl FormField {
         if let FieldKind::Pairs(separator) = self.kind {
             return pairs(text, separator);
         }
-        if self.kind == FieldKind::List {
+        if matches!(self.kind, FieldKind::List | FieldKind::Events) {
             let words = text.split([',', ' ']).filter(|word| !word.is_empty());
             let is_status = self.place.starts_with("/http/");
             let item = |word: &str| match word.parse::<u16>() {
@@ -103,6 +107,13 @@ impl FormField {
         }
         Json::from_value(&text).map_err(|error| error.to_string())
     }
+}
+
+/// Joins lists of events in sorted order, so that an unchanged choice gives the same text.
+pub(crate) fn event_list<'a>(lists: impl Iterator<Item = &'a str>) -> String {
+    let words = lists.flat_map(|list| list.split([',', ' ']));
+    let words: BTreeSet<_> = words.filter(|word| !word.is_empty()).collect();
+    Vec::from_iter(words).join(", ")
 }
 
 fn pairs(text: &str, separator: &str) -> Result<Json, String> {

@@ -12,7 +12,7 @@ use punctual_wire::{ExecutionState, Instant, Json};
 use crate::actions::{self, Action};
 use crate::formatting::{self, HtmlEscaped, StatusBadge, TimeDisplay, encoded};
 use crate::job_report::JobReport;
-use crate::navigation::{Tenants, list_address};
+use crate::navigation::{Tenants, allowed_pages, list_address};
 use crate::visitor::RequestContext;
 
 /// The data for a page's header, menu and footer, with formatting helpers for its template.
@@ -23,6 +23,8 @@ pub(crate) struct Layout {
     /// The selected tenant; empty for all tenants.
     pub(crate) tenant: String,
     pub(crate) tenants: Tenants,
+    /// The paths of the pages that the menu offers.
+    pub(crate) pages: Vec<&'static str>,
     /// The current URL's filters, as a query string for links to other tenants' lists.
     pub(crate) filters: String,
     pub(crate) cluster: String,
@@ -61,6 +63,7 @@ impl Layout {
             place,
             tenant: tenants.select(&bare.tenant),
             tenants,
+            pages: allowed_pages(visitor),
             who: own.map(|token| token.parent.unwrap_or(token.token)),
             is_whole: true,
             has_no_leader: visitor.has_no_leader(),
@@ -82,6 +85,7 @@ impl Layout {
                 .unwrap_or_default()
                 .to_owned(),
             tenants: Tenants::default(),
+            pages: Vec::new(),
             filters: visitor.filters(),
             cluster: visitor.cluster().to_owned(),
             version: visitor.version(),
@@ -242,7 +246,9 @@ impl fmt::Display for Button {
         };
         let class = match action.call {
             _ if action.is_grave => "button grave",
-            "createSchedule" | "submitExecution" | "triggerSchedule" => "button primary",
+            "createSchedule" | "putChannel" | "submitExecution" | "triggerSchedule" => {
+                "button primary"
+            }
             _ => "button",
         };
         write!(
@@ -257,7 +263,9 @@ impl fmt::Display for Button {
 impl RequestContext {
     /// A button for the action with the route id `call`, on the object that `named` identifies.
     pub(crate) fn button(&self, call: &str, named: &[(&str, &str)]) -> Button {
-        let action = Action::named(call).filter(|_| self.may(call) && !self.has_no_leader());
+        let tenant = named.iter().find(|it| it.0 == "tenant").map(|it| it.1);
+        let is_allowed = self.may_in(call, tenant);
+        let action = Action::named(call).filter(|_| is_allowed && !self.has_no_leader());
         let address = |action| actions::address(action, named, &self.address());
         Button(action.map(|action| (address(action), action, action.verb)))
     }

@@ -66,6 +66,7 @@ const PATH_PREFIXES: &[&str] = &[
     "hosts",
     "operations",
     "plans",
+    "problems",
     "queues",
     "schedules",
     "sign-in",

@@ -20,37 +20,45 @@ pub(crate) const LISTS: [&str; 6] = [
     "hosts",
     "channels",
 ];
-/// Groups of pages, each page with its path and title.
-const MENU: &[(&str, &[(&str, &str)])] = &[
+/// A page's path, its title, and the id of the API route that it needs.
+type MenuEntry = (&'static str, &'static str, &'static str);
+/// The groups of pages.
+const MENU: &[(&str, &[MenuEntry])] = &[
     (
         "Jobs",
         &[
-            ("", "Overview"),
-            ("schedules", "Schedules"),
-            ("executions", "Executions"),
-            ("batches", "Batches"),
-            ("dead-letters", "Dead letters"),
-            ("operations", "Operations"),
+            ("", "Overview", "getOverview"),
+            ("schedules", "Schedules", "listSchedules"),
+            ("executions", "Executions", "listExecutions"),
+            ("batches", "Batches", "listBatches"),
+            ("dead-letters", "Dead letters", "groupDeadLetters"),
+            ("operations", "Operations", "listOperations"),
         ],
     ),
     (
         "Capacity",
         &[
-            ("queues", "Queues"),
-            ("workers", "Workers"),
-            ("hosts", "Hosts"),
-            ("forecast", "Forecast"),
+            ("queues", "Queues", "listQueues"),
+            ("workers", "Workers", "listWorkers"),
+            ("hosts", "Hosts", "listHosts"),
+            ("forecast", "Forecast", "getForecast"),
         ],
     ),
-    ("Manifests", &[("plans", "Plans"), ("drift", "Drift")]),
+    (
+        "Manifests",
+        &[
+            ("plans", "Plans", "listPlans"),
+            ("drift", "Drift", "listDrift"),
+        ],
+    ),
     (
         "Admin",
         &[
-            ("tenants", "Tenants"),
-            ("channels", "Channels"),
-            ("cluster", "Cluster"),
-            ("audit", "Audit"),
-            ("docs", "API"),
+            ("tenants", "Tenants", "listTenants"),
+            ("channels", "Channels", "listChannels"),
+            ("cluster", "Cluster", "getCluster"),
+            ("audit", "Audit", "listAudit"),
+            ("docs", "API", "getOwnToken"),
         ],
     ),
 ];
@@ -102,24 +110,34 @@ pub(crate) fn list_address(tenant: &str, list: &str) -> String {
     }
 }
 
+/// The paths of the menu's pages that the visitor may open.
+pub(crate) fn allowed_pages(visitor: &RequestContext) -> Vec<&'static str> {
+    let pages = MENU.iter().flat_map(|(_, pages)| *pages);
+    let allowed = pages.filter(|(.., call)| visitor.may(call));
+    allowed.map(|(path, ..)| *path).collect()
+}
+
 impl Layout {
     pub(crate) fn menu(&self) -> Vec<(&'static str, Vec<Link>)> {
-        let link = |(path, title): &(&str, &str)| Link {
+        let link = |(path, title, _): &MenuEntry| Link {
             address: self.address_in(&self.tenant, path),
             title: (*title).to_owned(),
             is_current: *title == self.place,
         };
-        let group =
-            |(heading, pages): &(&'static str, &[_])| (*heading, pages.iter().map(link).collect());
-        MENU.iter().map(group).collect()
+        let group = |(heading, pages): &(&'static str, &[MenuEntry])| {
+            let allowed = pages.iter().filter(|(path, ..)| self.pages.contains(path));
+            let links: Vec<_> = allowed.map(link).collect();
+            (!links.is_empty()).then_some((*heading, links))
+        };
+        MENU.iter().filter_map(group).collect()
     }
 
     /// The tenant selector's links. They lead to the same overview or filtered list in each tenant, or from other pages
     /// to the tenant's schedules.
     pub(crate) fn tenant_links(&self) -> Vec<Link> {
         let mut pages = MENU.iter().flat_map(|(_, pages)| *pages);
-        let here = pages.find(|(path, title)| *title == self.place && LISTS.contains(path));
-        let (list, filters) = here.map_or(("schedules", ""), |(path, _)| (path, &self.filters));
+        let here = pages.find(|(path, title, _)| *title == self.place && LISTS.contains(path));
+        let (list, filters) = here.map_or(("schedules", ""), |(path, ..)| (path, &self.filters));
         let link = |tenant: &str| Link {
             address: match self.place {
                 "Overview" => self.address_in(tenant, ""),

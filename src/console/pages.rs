@@ -14,9 +14,12 @@ mod executions;
 mod forecast;
 mod hosts;
 mod log;
+mod log_search;
 mod operations;
+mod outcomes;
 mod overview;
 mod plans;
+mod problems;
 mod queues;
 mod schedules;
 mod search;
@@ -49,6 +52,7 @@ pub(crate) async fn route_page(visitor: &RequestContext) -> Result<Reply, PageEr
             Err(PageError::new(401, "", ""))
         }
         [""] => overview::page(visitor).await,
+        ["problems"] => problems::page(visitor).await,
         ["find"] => search::page(visitor).await,
         ["forecast"] => forecast::page(visitor).await,
         ["do", _] => form::page(visitor).await,
@@ -78,6 +82,9 @@ pub(crate) async fn route_page(visitor: &RequestContext) -> Result<Reply, PageEr
         ["t", tenant, "executions", execution] => execution::page(visitor, tenant, execution).await,
         ["t", tenant, "executions", execution, "log"] => {
             log::page(visitor, tenant, execution).await
+        }
+        ["t", tenant, "executions", execution, "search"] => {
+            log_search::page(visitor, tenant, execution).await
         }
         ["t", tenant, "batches", batch] => batches::one(visitor, tenant, batch).await,
         ["t", tenant, "dead-letters", group] => dead_letters::group(visitor, tenant, group).await,

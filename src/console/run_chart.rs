@@ -5,8 +5,8 @@ use std::fmt;
 use askama::filters::HtmlSafe;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
-use punctual_wire::v1::Execution;
-use punctual_wire::{Batch, ExecutionState};
+use punctual_wire::LastOutcome;
+use punctual_wire::v1::{Execution, OccurrenceRecord};
 
 use crate::formatting::{StatusBadge, encoded, measured};
 
@@ -19,72 +19,101 @@ const BASELINE: u64 = 140;
 const TALLEST: u64 = 120;
 
 struct RunBar {
-    address: String,
+    /// `None` if the run was skipped, or is no longer stored.
+    address: Option<String>,
     finished_at: Timestamp,
-    /// Duration of the last attempt, which excludes retry delays. `None` if no attempt started.
+    /// Duration of the last attempt, which excludes retry delays. `None` if no attempt is known.
     duration_ms: Option<u64>,
-    state: ExecutionState,
+    badge: StatusBadge,
 }
 
-/// A chart of finished runs, oldest first.
+/// A chart of finished and skipped runs, oldest first.
 pub(crate) struct RunChart(Vec<RunBar>);
 
 impl RunChart {
-    pub(crate) fn of(executions: &[Execution]) -> Self {
+    /// Charts the stored `executions`, and those of the `recent` outcomes whose executions are gone.
+    pub(crate) fn of(executions: &[Execution], recent: &[LastOutcome]) -> Self {
         let run = |it: &Execution| {
-            let last = it.attempts.last();
-            let times = last.and_then(|last| last.leased_at.zip(last.ended_at));
+            let (list, times) = match it.each.as_ref().and(it.started_at) {
+                // A run on every host lasts until its last host has finished.
+                Some(_) => ("batches", it.started_at.zip(it.finished_at)),
+                None => (
+                    "executions",
+                    it.attempts
+                        .last()
+                        .and_then(|last| last.leased_at.zip(last.ended_at)),
+                ),
+            };
             Some(RunBar {
-                address: format!("../executions/{}", encoded(&it.execution_id)),
+                address: Some(format!("../{list}/{}", encoded(&it.execution_id))),
                 finished_at: it.finished_at?.0,
                 duration_ms: times.map(|(from, to)| to.0.since(from.0).0),
-                state: it.state,
+                badge: StatusBadge::of(it.state),
             })
         };
-        Self::sorted(executions.iter().filter_map(run).collect())
-    }
-
-    /// Builds the chart for a schedule that runs on every host. Each run lasts until its last host has finished.
-    pub(crate) fn of_batches(batches: &[Batch]) -> Self {
-        let run = |it: &Batch| {
-            let finished_at = it.ended_at?.0;
+        let gone = recent.iter().filter(|last| {
+            executions
+                .iter()
+                .all(|it| it.execution_id != last.execution_id)
+        });
+        let gone = gone.filter_map(|last| {
             Some(RunBar {
-                address: format!("../batches/{}", encoded(&it.batch_id)),
-                finished_at,
-                duration_ms: it.created_at.map(|from| finished_at.since(from.0).0),
-                state: match it.state.as_str() {
-                    "succeeded" => ExecutionState::Succeeded,
-                    "cancelled" => ExecutionState::Cancelled,
-                    _ => ExecutionState::DeadLettered,
-                },
+                address: None,
+                finished_at: last.finished_at?.0,
+                duration_ms: None,
+                badge: StatusBadge::of(last.state),
             })
-        };
-        Self::sorted(batches.iter().filter_map(run).collect())
+        });
+        Self::latest(executions.iter().filter_map(run).chain(gone).collect())
     }
 
-    fn sorted(mut runs: Vec<RunBar>) -> Self {
+    /// Adds a bar for each skipped run. Skips before the first bar are left out, unless all `finished` runs have a bar.
+    pub(crate) fn with_skips(mut self, skips: &[OccurrenceRecord], finished: u64) -> Self {
+        let first = self.0.first().map(|run| run.finished_at);
+        let from = first.filter(|_| width::to_u64(self.0.len()) < finished);
+        let bars = skips.iter().flat_map(|skip| {
+            let at = skip
+                .to
+                .or(skip.nominal_at)
+                .or(skip.triggered_at)
+                .map(|at| at.0);
+            let word = match skip.count {
+                1 => "skipped".to_owned(),
+                count => format!("one of {count} runs skipped until this time"),
+            };
+            (0..skip.count).map_while(move |_| {
+                Some(RunBar {
+                    address: None,
+                    finished_at: at.filter(|_| at >= from)?,
+                    duration_ms: None,
+                    badge: StatusBadge {
+                        word: word.clone(),
+                        ..StatusBadge::named("missed")
+                    },
+                })
+            })
+        });
+        self.0.extend(bars.take(RUNS));
+        Self::latest(self.0)
+    }
+
+    fn latest(mut runs: Vec<RunBar>) -> Self {
         runs.sort_by_key(|run| run.finished_at);
-        Self(runs)
+        Self(runs.split_off(runs.len().saturating_sub(RUNS)))
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The totals above the chart, each with its name.
-    pub(crate) fn totals(&self) -> Vec<(&'static str, String)> {
-        let is_good = |run: &&RunBar| run.state == ExecutionState::Succeeded;
-        let good = self.0.iter().filter(is_good).count();
-        let mut durations: Vec<_> = self.0.iter().filter_map(|run| run.duration_ms).collect();
-        durations.sort_unstable();
-        let mut totals = vec![("Succeeded", format!("{good} of {}", self.0.len()))];
-        for (name, ms) in [
-            ("Median duration", durations.get(durations.len() / 2)),
-            ("Longest duration", durations.last()),
-        ] {
-            totals.extend(ms.map(|ms| (name, measured(*ms))));
-        }
-        totals
+    /// The median and the longest duration in the chart, each with its name.
+    pub(crate) fn durations(&self) -> Vec<(&'static str, String)> {
+        let mut all: Vec<_> = self.0.iter().filter_map(|run| run.duration_ms).collect();
+        all.sort_unstable();
+        let named = [
+            ("Median duration", all.get(all.len() / 2)),
+            ("Longest duration", all.last()),
+        ];
+        named
+            .into_iter()
+            .filter_map(|(name, ms)| Some((name, measured(*ms?))))
+            .collect()
     }
 }
 
@@ -121,17 +150,27 @@ impl fmt::Display for RunChart {
             percent(slot * 3 / 4),
         );
         for run in &self.0 {
-            let StatusBadge { class, mark, word } = StatusBadge::of(run.state);
+            let StatusBadge { class, mark, word } = &run.badge;
             let height = (TALLEST * run.duration_ms.unwrap_or(0) / top).max(2);
-            let duration = run.duration_ms.map_or("not started".to_owned(), measured);
-            let (address, at, y) = (&run.address, label(run.finished_at), BASELINE - height);
+            let duration = run
+                .duration_ms
+                .map_or("no duration stored".to_owned(), measured);
+            let link = run
+                .address
+                .as_ref()
+                .map(|address| format!(" href=\"{address}\" tabindex=\"-1\""));
+            let (link, at, y) = (
+                link.unwrap_or_default(),
+                label(run.finished_at),
+                BASELINE - height,
+            );
             write!(
                 f,
-                "<a href=\"{address}\" class=\"{class}\" tabindex=\"-1\"><title>{at}: {word}, {duration}</title>\
+                "<a{link} class=\"{class}\"><title>{at} UTC: {word}, {duration}</title>\
                  <rect x=\"{}\" y=\"{y}\" width=\"{bar}\" height=\"{height}\"/>",
                 percent(x)
             )?;
-            if run.state != ExecutionState::Succeeded {
+            if *class != "ok" || run.duration_ms.is_none() {
                 let (x, y) = (percent(x + slot * 3 / 8), y - 9);
                 write!(f, "<text x=\"{x}\" y=\"{y}\">{mark}</text>")?;
             }
@@ -140,7 +179,7 @@ impl fmt::Display for RunChart {
         }
         write!(
             f,
-            "</svg><figcaption><span>One bar for each run</span><span>{} to {}</span></figcaption></figure>",
+            "</svg><figcaption><span>One bar for each recent run</span><span>{} to {} UTC</span></figcaption></figure>",
             label(first.finished_at),
             label(last.finished_at)
         )
@@ -161,13 +200,15 @@ mod tests {
                 "attempts": [{"leased_at": at(from), "ended_at": at(to)}]})
         };
         let runs = json!([{"execution_id": "open"}, run("b", "dead_lettered", 20, 28), run("a", "succeeded", 1, 3)]);
-        let plot =
-            RunChart::of(&serde_json::from_str::<Vec<Execution>>(&runs.to_string()).unwrap());
+        let plot = RunChart::of(
+            &serde_json::from_str::<Vec<Execution>>(&runs.to_string()).unwrap(),
+            &[],
+        );
         let html = plot.to_string();
         let bars: Vec<_> = html.split("<a ").skip(1).collect();
         assert_eq!(bars.len(), 2, "{html}");
         assert!(bars[0].contains("succeeded, 2.0 s") && bars[0].contains("height=\"30\""));
         assert!(bars[1].contains("height=\"120\"") && bars[1].contains('✕'));
-        assert_eq!(plot.totals()[0].1, "1 of 2");
+        assert_eq!(plot.durations()[1].1, "8.0 s");
     }
 }

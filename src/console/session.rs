@@ -100,7 +100,11 @@ fn draw(
 ) -> Result<Reply, PageError> {
     let f = &Layout::bare(visitor, "Sign in");
     render(&SignInPage {
-        sso: visitor.api().login_issuer().map(UserSignIn::console_url),
+        sso: visitor
+            .api()
+            .login_issuer()
+            .as_deref()
+            .map(UserSignIn::console_url),
         f,
         to,
         problem,

@@ -7,6 +7,7 @@ use crate::formatting::encoded;
 /// Maps API route ids to the equivalent `punctual` subcommands.
 const COMMANDS: &[(&str, &str)] = &[
     ("getOverview", "status"),
+    ("listProblems", "problem list"),
     ("getCluster", "cluster status"),
     ("listAudit", "audit list"),
     ("listSchedules", "schedule list"),

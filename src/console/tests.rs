@@ -128,12 +128,29 @@ fn every_action_matches_an_openapi_endpoint_and_its_fields() {
                 assert!(!next.is_null(), "{at}");
                 schema = resolve(&next);
             }
-            if field.place == "/each" {
-                // OpenAPI declares this field as a plain string, so that values can be added.
-                assert!(schema["description"].to_string().contains("`host`"), "{at}");
+            if let ("/each" | "/type", FieldKind::Choice(words)) = (field.place, field.kind) {
+                // OpenAPI declares these fields as plain strings, so that values can be added.
+                let text = schema["description"].to_string();
+                assert!(
+                    words.iter().all(|word| text.contains(&format!("`{word}`"))),
+                    "{at}"
+                );
             } else if let FieldKind::Choice(words) = field.kind {
                 assert_eq!(schema["enum"], serde_json::json!(words), "{at}");
             }
         }
     }
+}
+
+#[test]
+fn a_linear_chart_draws_failures_as_their_true_share() {
+    let chart = crate::bar_chart::MinuteBarChart {
+        names: ["finished", "failed"],
+        class: "bad",
+        unit: formatting::grouped,
+        is_logarithmic: false,
+        minutes: vec![[50, 10]],
+    };
+    let html = chart.to_string();
+    assert!(html.contains("v-60h") && html.contains("v-12h"), "{html}");
 }

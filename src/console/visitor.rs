@@ -215,6 +215,19 @@ impl RequestContext {
         self.api.may(self.credential, call)
     }
 
+    /// Whether the visitor, who may read, is limited to some tenants or queues.
+    pub(crate) fn is_scoped(&self) -> bool {
+        !self.may("getCluster")
+    }
+
+    /// Like [`Self::may`], for an object that may belong to a tenant.
+    pub(crate) fn may_in(&self, call: &str, tenant: Option<&str>) -> bool {
+        match tenant {
+            Some(_) => self.api.may_use(self.credential, call, tenant),
+            None => self.may(call),
+        }
+    }
+
     /// Looks up the API route with this id, and fills in its path parameters from `named`.
     pub(crate) fn endpoint(
         &self,

@@ -40,6 +40,12 @@ pub(crate) fn option(id: &str) -> String {
         id,
         &[
             ("none", "None"),
+            ("slack", "Slack"),
+            ("discord", "Discord"),
+            ("teams", "Teams"),
+            ("pagerduty", "PagerDuty"),
+            ("email", "Email"),
+            ("webhook", "Webhook"),
             ("latest", "Only the latest"),
             ("all", "All"),
             ("request", "Ask the worker to stop"),

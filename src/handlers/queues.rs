@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{deleted_reply, pauses, precondition, written_reply};
 use punctual_api::cursor::{ListQuery, page_of};
-use punctual_api::reads::{backlog_for, queue_no, sees_tenant};
+use punctual_api::reads::{backlog_for, queue_no, sees_jobs};
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
@@ -258,7 +258,7 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let reader = api.replica.read();
         let now = now.max(reader.now());
         let no = queue_no(&reader, &queue)?;
-        let is_visible = |tenant| sees_tenant(&reader, &rights, tenant);
+        let is_visible = |tenant| sees_jobs(&reader, &rights, no, tenant);
         let oldest = reader.oldest_ready_among(no, is_visible)?;
         let tenants = reader
             .tenant_counts(no)

@@ -134,6 +134,7 @@ fn actions() -> Vec<Route> {
         Code::ScheduleNotFound,
         Code::ScheduleCompleted,
         Code::Overlap,
+        Code::ManagedByManifest,
         Code::RevisionMismatch,
         Code::Contended,
     ];
@@ -297,6 +298,7 @@ fn times() -> Vec<Route> {
         )
         .reads()
         .lists()
+        .param("skipped", "boolean", "List only the skipped occurrences.")
         .page_response::<v1::OccurrenceRecord>("A page; open executions come first.")
         .errors(PAGE),
         Route::new(

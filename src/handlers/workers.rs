@@ -1,13 +1,15 @@
 //! Handles the endpoints that list, drain and sign off workers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use punctual_api::Api;
-use punctual_api::access::Permission;
 use punctual_api::access::token_scope::workers_of;
+use punctual_api::access::{CallerPermissions, Permission, covers};
 use punctual_api::actions::WriteContext;
 use punctual_api::cursor::{ListQuery, page_of};
 use punctual_api::leases::EVERY_QUEUE;
+use punctual_api::reads::sees_jobs;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
 use punctual_api::routes::{Route, handler};
@@ -31,6 +33,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .needs(Permission::Read)
             .scoped()
             .lists()
+            .param("shared", "boolean", "For a token that is limited to some tenants or queues: list instead the workers that also serve others. Only the token's own queues and jobs are shown, without labels or kinds.")
             .page_response::<wire::Worker>("A page.")
             .errors(&[Code::InvalidCursor]),
         Route::new(
@@ -87,9 +90,77 @@ fn worker(call: &Call) -> Result<WorkerId, Error> {
         .map_err(|why| Error::parameter("path:worker", format!("the name {why}")))
 }
 
+/// The workers that do not belong to the caller, but serve a queue in which it has schedules or unfinished jobs.
+/// Everything that could describe other tenants' work is removed.
+fn shared_workers(api: &Api, rights: &CallerPermissions) -> Vec<KnownWorker> {
+    if rights.is_unscoped() {
+        return Vec::new();
+    }
+    let mut found = api.leader.find_workers(None, |_| true);
+    let own = workers_of(api, rights, None).into_iter();
+    let own: BTreeSet<_> = own.map(|seen| (seen.worker, seen.owner)).collect();
+    found.retain(|seen| !own.contains(&(seen.worker.clone(), seen.owner.clone())));
+    let (mut used, memory) = (Vec::new(), api.replica.memory());
+    for (queue, no) in &memory.queue_numbers {
+        let lines = memory.tenant_counts(*no).filter(|(tenant, counts)| {
+            (counts.schedules > 0 || counts.open() > 0) && sees_jobs(&memory, rights, *no, *tenant)
+        });
+        let tenants: BTreeSet<_> = lines.map(|(tenant, _)| tenant).collect();
+        if !tenants.is_empty() {
+            used.push((queue.clone(), tenants));
+        }
+    }
+    for seen in &mut found {
+        let scope = seen.owner.as_ref().and_then(|it| it.tenants.as_deref());
+        let keys = memory
+            .leases_by_worker
+            .get(&seen.worker)
+            .into_iter()
+            .flatten();
+        let held = keys
+            .filter_map(|key| memory.leases.get(key))
+            .filter(|lease| {
+                let tenant = memory.tenants.get(&lease.tenant);
+                sees_jobs(&memory, rights, lease.queue, lease.tenant)
+                    && tenant.is_some_and(|row| includes(scope, row.id.as_str()))
+            });
+        seen.leased = u32::try_from(held.count()).unwrap_or(u32::MAX);
+    }
+    drop(memory);
+    found.retain_mut(|seen| {
+        // A node's built-in worker polls every queue, but only for its own kinds of job.
+        let takes_all = seen.has_claimed
+            && seen.queues.is_empty()
+            && (seen.owner.is_some() || seen.filter.kinds.is_none());
+        let scope = seen.owner.as_ref().and_then(|it| it.queues.as_deref());
+        let served = used.iter().filter(|(queue, tenants)| {
+            (seen.queues.contains(queue) || (takes_all && includes(scope, queue.as_str())))
+                && seen
+                    .filter
+                    .tenants
+                    .as_ref()
+                    .is_none_or(|all| !all.is_disjoint(tenants))
+        });
+        seen.queues = served.map(|(queue, _)| queue.clone()).collect();
+        seen.has_claimed = !seen.queues.is_empty();
+        seen.filter.kinds = None;
+        seen.filter.labels.clear();
+        seen.has_claimed || seen.leased > 0
+    });
+    found
+}
+
+/// Whether a token's list of tenants or queues includes `name`.
+fn includes(scope: Option<&[String]>, name: &str) -> bool {
+    scope.is_none_or(|all| all.iter().any(|wanted| covers(wanted, name)))
+}
+
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let seen = workers_of(&api, &call.rights, None);
+    let seen = match call.flag("shared")? || query.filter("shared") == Some("true") {
+        true => shared_workers(&api, &call.rights),
+        false => workers_of(&api, &call.rights, None),
+    };
     // Workers of different tenants may have the same id. Number the duplicates, because pagination needs a unique sort
     // key.
     let namesakes = seen.chunk_by(|a, b| a.worker == b.worker);

@@ -8,6 +8,7 @@ import { chromium } from 'playwright-core';
 import { chainsAndBatches } from './batches.mjs';
 import { dailyWork } from './daily.mjs';
 import { startIncident } from './incident.mjs';
+import { onCall } from './on-call.mjs';
 import { plansAndDrift } from './plans.mjs';
 import { tenants } from './tenants.mjs';
 
@@ -207,6 +208,7 @@ foreign.close();
 console.log('a form from another port is refused');
 
 async function edit(page, label, text) {
+  await page.getByText('Advanced').click();
   await page.getByLabel(label, { exact: true }).fill(text);
   await press(page, 'Preview');
 }
@@ -247,20 +249,23 @@ assert.equal(await viewer.evaluate(async url => (await fetch(url, { method: 'POS
 console.log('a viewer gets no buttons and no payloads, also not from a page that was just drawn for somebody else');
 await Promise.all([context.close(), viewer.context().close()]);
 
+// The manual shows the overview before the later tests fill it with problems.
+if (pictures) await looksRight({ front: '/' }, { light: views.light, phone: views.phone });
 Object.assign(pages, await plansAndDrift({ base, headers, api, punctual, visitor, says, press }));
 Object.assign(pages, await tenants({ punctual, visitor, says, press, pictures }));
 
 const token = punctual('token', 'create', 'on-call', '--role', 'operator', '--role', 'producer', '--for-tenant', 'billing', '--payloads');
 await dailyWork({ base, visitor, says, press, token });
-const batchPages = await chainsAndBatches({ base, headers, punctual, visitor, says, press, token });
+const teamPages = await chainsAndBatches({ base, headers, punctual, visitor, says, press, token });
+Object.assign(teamPages, await onCall({ base, api, punctual, visitor, says, press, token }));
 const incident = await startIncident({ api, punctual, nodes, node, visitor, says, press, token });
 pages.running = incident.path;
 
 await looksRight(pages, views);
-await looksRight(batchPages, { dark: views.dark, phone: views.phone });
+await looksRight(teamPages, { dark: views.dark, phone: views.phone });
 await looksRight({
   overview: '/', schedules: '/schedules', schedule: '/t/billing/schedules/invoice-customer-42', executions: '/executions', running: incident.path,
-  'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit', ...batchPages,
+  'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit', ...teamPages,
 }, { team: views.light }, token);
 console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %, were looked at`);
 

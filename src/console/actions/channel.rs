@@ -1,8 +1,76 @@
 //! Defines the console's actions on notification channels.
 
-use super::{Action, REASON, RedirectTarget, action};
+use super::schedule::text;
+use super::{Action, FieldKind, FormField, MUTE_FOR, REASON, RedirectTarget, action, field};
+
+const TYPES: &[&str] = &[
+    "slack",
+    "discord",
+    "teams",
+    "pagerduty",
+    "ntfy",
+    "email",
+    "webhook",
+];
+
+const CHANNEL: &[FormField] = &[
+    text("/channel", "Name", "For example ops."),
+    field("/type", "Type", "", FieldKind::Choice(TYPES)),
+    text(
+        "/url",
+        "URL",
+        "The webhook, ntfy topic or mail server (smtps://HOST). PagerDuty needs none. ${NAME} inserts a secret.",
+    ),
+    text(
+        "/key",
+        "Key",
+        "PagerDuty's integration key, or an access token for ntfy.",
+    ),
+    text("/from", "From", "").starts("Only for email"),
+    field(
+        "/to",
+        "To",
+        "Addresses separated by commas.",
+        FieldKind::List,
+    ),
+    text("/username", "User name", ""),
+    text("/password", "Password", "${NAME} inserts a secret."),
+    field(
+        "/log_lines",
+        "Log lines",
+        "How many of the job's last lines a message includes. 10 if empty.",
+        FieldKind::Number,
+    )
+    .advanced("Messages"),
+    field(
+        "/headers",
+        "Headers",
+        "One name: value per line.",
+        FieldKind::Pairs(": "),
+    )
+    .starts("Only for webhooks"),
+    field(
+        "/body",
+        "Body",
+        "A JSON template, with placeholders such as {{title}} and {{text}}.",
+        FieldKind::Json,
+    ),
+    text("/sign", "Signing secret", "The name of a stored secret."),
+    REASON,
+];
 
 pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        then: RedirectTarget::List("channels"),
+        ..action(
+            "putChannel",
+            "New channel",
+            "The channel was created. Test it, then name it in a schedule's notifications.",
+            CHANNEL,
+        )
+    },
+    action("muteChannel", "Mute", "Muted.", &[MUTE_FOR, REASON]),
+    action("unmuteChannel", "Unmute", "Unmuted.", &[REASON]),
     Action {
         then: RedirectTarget::TestResult,
         ..action(

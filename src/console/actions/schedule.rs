@@ -5,7 +5,11 @@ use super::{ATTEMPTS, FieldKind, FormField, LABELS, PAYLOAD, PRIORITY, QUEUE, RE
 /// The fields for editing a schedule: all except the name, which cannot be changed.
 pub(super) const SCHEDULE: &[FormField] = NEW_SCHEDULE.split_at(1).1;
 
-const fn text(place: &'static str, label: &'static str, hint: &'static str) -> FormField {
+pub(super) const fn text(
+    place: &'static str,
+    label: &'static str,
+    hint: &'static str,
+) -> FormField {
     field(place, label, hint, FieldKind::Text)
 }
 
@@ -15,20 +19,50 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "Name",
         "For example billing.close. Generated if empty.",
     ),
-    text("/description", "Description", ""),
-    LABELS,
     text(
         "/rule/cron",
         "Cron expression",
         "For example 30 9 * * MON-FRI.",
+    ),
+    text(
+        "/rule/every",
+        "Interval",
+        "For example 15m, instead of a cron expression.",
+    ),
+    text(
+        "/rule/time_zone",
+        "Time zone",
+        "For example Europe/Berlin. UTC if empty.",
+    ),
+    QUEUE,
+    PAYLOAD,
+    field(
+        "/notify/channels",
+        "Notification channels",
+        "Names separated by commas.",
+        FieldKind::List,
     )
-    .starts("When to run: fill in one rule"),
-    text("/rule/every", "Interval", "For example 15m."),
+    .starts("Notifications"),
+    field(
+        "/notify/on",
+        "Other events",
+        "For example not_succeeded_within:26h, running_longer_than:1h. With no events at all, channels get \"failed\" and \"recovered\".",
+        FieldKind::Events,
+    ),
+    text(
+        "/kind",
+        "Kind",
+        "The job type, which selects the handler in the worker. Defaults to the schedule's name.",
+    )
+    .advanced("About the job"),
+    field("/description", "Description", "", FieldKind::Lines),
+    LABELS,
     text(
         "/rule/at",
         "One time only",
         "A timestamp, or a local time such as 2027-03-01T09:00:00.",
-    ),
+    )
+    .starts("Other rules, instead of a cron expression or interval"),
     text(
         "/rule/after_end",
         "Delay after the previous run",
@@ -39,11 +73,6 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "Recurrence rule (RFC 5545)",
         "For example FREQ=MONTHLY;BYDAY=-1FR.",
         FieldKind::Lines,
-    ),
-    text(
-        "/rule/time_zone",
-        "Time zone",
-        "For example Europe/Berlin. UTC if empty.",
     ),
     field(
         "/after_schedules",
@@ -69,13 +98,6 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "If true, \"failed\" and \"ended\" count all schedules upstream, and a skipped parent does not prevent the run.",
         FieldKind::Boolean,
     ),
-    QUEUE.starts("Job for a worker"),
-    text(
-        "/kind",
-        "Kind",
-        "The job type, which selects the handler in the worker. Defaults to the schedule's name.",
-    ),
-    PAYLOAD,
     field(
         "/requires",
         "Required worker labels",
@@ -149,10 +171,10 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "For example 5m. No limit if empty.",
     ),
     field(
-        "/notify/channels",
-        "Notification channels",
-        "Names separated by commas. They are notified when a run fails or recovers.",
-        FieldKind::List,
+        "/notify/after_failures",
+        "Notify after failures",
+        "Notify only after this many failures in a row. 1 if empty.",
+        FieldKind::Number,
     ),
     text(
         "/notify/http/url",
@@ -184,5 +206,5 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "Concurrency key",
         "Limits how many executions with this key run at the same time.",
     ),
-    REASON.starts("Audit log"),
+    REASON,
 ];

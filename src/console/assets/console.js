@@ -20,6 +20,26 @@ function ages() {
 }
 setInterval(ages, 1000);
 
+// The server writes times in UTC. The button in the header switches them to the browser's time zone.
+const zone = document.getElementById('zone') ?? {};
+function showTimes(root) {
+  const isLocal = localStorage.zone === 'local';
+  zone.textContent = isLocal ? 'Local' : 'UTC';
+  for (const it of root.querySelectorAll('time[datetime]')) {
+    const at = new Date(it.dateTime);
+    const text = new Date(at - (isLocal ? at.getTimezoneOffset() * 60000 : 0)).toJSON();
+    if (text) it.textContent = it.textContent.includes(' ') ? text.slice(0, 16).replace('T', ' ') : text.slice(11, 19);
+  }
+}
+zone.disabled = false;
+zone.onclick = () => {
+  localStorage.zone = zone.textContent === 'UTC' ? 'local' : '';
+  showTimes(document);
+};
+addEventListener('storage', () => showTimes(document));
+showTimes(document);
+document.querySelector('input[name="/rule/time_zone"]')?.list.append(...Intl.supportedValuesOf('timeZone').map(name => new Option('', name)));
+
 // News: the same address once more; parts that are in use stay as they are until the next time.
 const isInUse = part => part.contains(document.activeElement) || part.querySelector('tr:hover, li:hover, details[open]:hover, input:checked')
   || (!getSelection().isCollapsed && part.contains(getSelection().anchorNode));
@@ -29,6 +49,7 @@ async function news() {
     const answer = await fetch(location.href, { redirect: 'error' });
     if (!answer.ok) throw answer.status;
     const next = new DOMParser().parseFromString(await answer.text(), 'text/html');
+    showTimes(next);
     for (const part of document.querySelectorAll('[data-live]')) {
       const other = next.getElementById(part.id);
       if (!other || isInUse(part) || other.innerHTML === part.innerHTML) continue;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use punctual_api::reply::Reply;
+use punctual_base::ids::ChannelId;
 use punctual_wire::{FieldError, Json, Problem};
 
 use super::{ActionContext, BEFORE, FormValues, KEY, REVISION, plain};
@@ -23,9 +24,23 @@ struct FormRequest {
     errors: Vec<FieldError>,
 }
 
+fn invalid(place: &str, detail: String) -> FieldError {
+    FieldError {
+        pointer: place.to_owned(),
+        code: "invalid".to_owned(),
+        detail,
+    }
+}
+
 impl ActionContext<'_> {
     pub(super) async fn send(&self, sent: &FormValues, is_trial: bool) -> Result<Reply, Problem> {
-        let request = self.request(sent, &[]);
+        let mut request = self.request(sent, &[]);
+        let is_channel = self.action.call == "putChannel";
+        if is_channel
+            && let Err(why) = ChannelId::new(sent.get("/channel").unwrap_or_default().trim())
+        {
+            request.errors.push(invalid("/channel", why.to_string()));
+        }
         let mut problem = match request.errors.is_empty() {
             true => match self.call(request, sent, is_trial).await {
                 Ok(reply) => return Ok(reply),
@@ -36,6 +51,10 @@ impl ActionContext<'_> {
                 ..Problem::default()
             },
         };
+        if is_channel && problem.status == 412 {
+            let detail = "a channel with this name exists; choose another name";
+            (problem.status, problem.errors) = (409, vec![invalid("/channel", detail.to_owned())]);
+        }
         if self.action.then == RedirectTarget::Schedule {
             self.find_more_errors(sent, &mut problem.errors).await;
         }
@@ -68,7 +87,7 @@ impl ActionContext<'_> {
         let (mut body, mut request) = (self.preset_body(), FormRequest::default());
         let mut removed = Vec::new();
         for field in self.action.fields {
-            let text = plain(sent.get(field.place).unwrap_or_default());
+            let text = sent.text(field).unwrap_or_default();
             let before = match self.target.method {
                 "PUT" => Some(field.text_of(&self.begin)),
                 _ => sent.get(&format!("{BEFORE}{}", field.place)).map(plain),
@@ -90,11 +109,7 @@ impl ActionContext<'_> {
                 _ if !field.place.starts_with('/') => request.query.push((field.place, text)),
                 Ok(value) if value.is_null() => removed.push(self.cleared(field.place, sent)),
                 Ok(value) => body.set(field.place, value),
-                Err(detail) => request.errors.push(FieldError {
-                    pointer: field.place.to_owned(),
-                    code: "invalid".to_owned(),
-                    detail,
-                }),
+                Err(detail) => request.errors.push(invalid(field.place, detail)),
             }
         }
         if removed.contains(&"/after_schedules") {
@@ -179,6 +194,9 @@ impl ActionContext<'_> {
             query.push(("payload", "replace".to_owned()));
         }
         let mut headers = Vec::new();
+        if self.action.call == "putChannel" {
+            headers.push(("if-none-match", "*".to_owned()));
+        }
         let revision = sent.get(REVISION).filter(|revision| !revision.is_empty());
         if let Some(revision) = revision.filter(|_| self.target.is_conditional) {
             headers.push(("if-match", format!("\"{revision}\"")));

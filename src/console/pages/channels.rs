@@ -7,6 +7,7 @@ use punctual_wire::{Channel, ChannelStatus};
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, render};
 use crate::layout::{Button, Layout};
+use crate::navigation::Link;
 use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
@@ -14,6 +15,8 @@ use crate::visitor::{PageError, RequestContext};
 struct ChannelListPage<'a> {
     f: &'a Layout,
     list: PagedList<TenantRows<ChannelRow>>,
+    create: Button,
+    new: Vec<Link>,
 }
 
 struct ChannelRow {
@@ -24,6 +27,7 @@ struct ChannelRow {
     state: &'static str,
     status: ChannelStatus,
     test: Button,
+    mute: Button,
     delete: Button,
 }
 
@@ -42,6 +46,10 @@ fn row(visitor: &RequestContext, tenant: &str, channel: Channel) -> ChannelRow {
             (None, None) => "unused",
         },
         test: visitor.button("testChannel", &named),
+        mute: match status.muted_until {
+            Some(_) => visitor.button("unmuteChannel", &named),
+            None => visitor.button("muteChannel", &named),
+        },
         delete: visitor.button("deleteChannel", &named),
         status,
         name,
@@ -59,9 +67,15 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
         tenant: part.tenant,
         more: part.more,
     };
+    // Disable refreshing: refreshed pages are cached across users, but the buttons depend on the user.
+    let f = &Layout::new(visitor, "Channels", "Channels").await.every(0);
     render(&ChannelListPage {
-        // Disable refreshing: refreshed pages are cached across users, but the buttons depend on the user.
-        f: &Layout::new(visitor, "Channels", "Channels").await.every(0),
+        f,
+        create: match tenant {
+            "" => Button::none(),
+            _ => visitor.button("putChannel", &[("tenant", tenant)]),
+        },
+        new: cross_tenant::in_each_tenant(visitor, f, "putChannel"),
         list: list.map(rows),
     })
 }

@@ -52,7 +52,13 @@ pub(super) fn in_each_tenant(visitor: &RequestContext, f: &Layout, call: &str) -
         title: tenant.clone(),
         is_current: false,
     };
-    f.tenants.names.iter().map(link).collect()
+    let is_allowed = |tenant: &&String| visitor.may_in(call, Some(tenant));
+    f.tenants
+        .names
+        .iter()
+        .filter(is_allowed)
+        .map(link)
+        .collect()
 }
 
 fn next_page(visitor: &RequestContext, cursor: &str) -> String {

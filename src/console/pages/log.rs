@@ -95,7 +95,7 @@ impl LogFragment {
     }
 }
 
-fn api_path(tenant: &str, id: &str) -> String {
+pub(super) fn api_path(tenant: &str, id: &str) -> String {
     of_tenant(tenant, &format!("executions/{}/logs", encoded(id)))
 }
 

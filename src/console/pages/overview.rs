@@ -2,14 +2,13 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_base::width;
 use punctual_wire::v1::Token;
 use punctual_wire::{
-    Activity, Cluster, Concern, ConcernObject, Instant, Overview, TenantUsage, Upcoming,
-    UpcomingOccurrences,
+    Activity, Cluster, Instant, Overview, TenantUsage, Upcoming, UpcomingOccurrences,
 };
 
 use super::executions::OPEN;
+use super::problems::ProblemList;
 use super::{of_tenant, render};
 use crate::bar_chart::MinuteBarChart;
 use crate::formatting::{encoded, grouped, measured};
@@ -21,8 +20,9 @@ use crate::visitor::{PageError, RequestContext};
 #[template(path = "overview.html")]
 struct OverviewPage<'a> {
     f: &'a Layout,
-    /// `None` if no leader responded.
+    /// `None` if no leader responded, or if the token does not see the whole cluster.
     overview: Option<Overview>,
+    problems: Option<ProblemList>,
     upcoming: Vec<Upcoming>,
     /// The selected tenant. Empty if none is selected, or if the user can access only one.
     scope: &'a str,
@@ -41,14 +41,15 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     let mut query = vec![("count", "10")];
     query.extend((!scope.is_empty()).then_some(("tenant", scope)));
     let upcoming: UpcomingOccurrences = visitor.get("/v1/upcoming", &query).await?;
-    let mut overview: Option<Overview> = visitor.try_get("/v1/overview", &[]).await;
-    if let Some(overview) = overview.as_mut().filter(|_| !scope.is_empty()) {
-        let is_own = |it: &Concern| it.tenant.as_deref().is_none_or(|owner| owner == scope);
-        overview.concerns.retain(is_own);
-    }
-    // Request the cluster's totals only if the token may read them, because a denial would go to the audit log. Only
-    // such tokens get the overview's field `hour`.
-    let sees_cluster = overview.as_ref().is_none_or(|it| it.hour.is_some());
+    let problems = ProblemList::read(visitor, scope, &[("limit", "20")])
+        .await
+        .ok();
+    // Request the cluster's totals only if the token may read them, because a denial would go to the audit log.
+    let sees_cluster = !visitor.is_scoped();
+    let overview = match sees_cluster && !visitor.has_no_leader() {
+        true => visitor.try_get("/v1/overview", &[]).await,
+        false => None,
+    };
     let counts = match tenant.as_str() {
         "" if sees_cluster => {
             let cluster: Option<Cluster> = visitor.try_get("/v1/cluster", &[]).await;
@@ -75,6 +76,7 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     render(&OverviewPage {
         f: &Layout::new(visitor, "Overview", "Overview").await.every(5),
         overview,
+        problems,
         upcoming: upcoming.occurrences,
         scope,
         tiles,
@@ -102,9 +104,7 @@ async fn usage(visitor: &RequestContext, tenants: &[String]) -> Option<[u64; 3]>
 
 impl OverviewPage<'_> {
     fn heading(&self) -> String {
-        match self.overview.as_ref().map(|it| {
-            width::to_u64(it.concerns.len()) + if self.scope.is_empty() { it.more } else { 0 }
-        }) {
+        match self.problems.as_ref().map(ProblemList::count) {
             None => "The cluster needs attention".to_owned(),
             Some(0) => "Nothing needs attention".to_owned(),
             Some(1) => "1 problem needs attention".to_owned(),
@@ -126,38 +126,12 @@ impl OverviewPage<'_> {
         !self.tiles.is_empty() && self.tiles.iter().all(|(.., count)| *count == 0)
     }
 
-    /// Returns the URL and label of the link to the page on which a problem can be handled.
-    fn way(&self, concern: &Concern) -> (String, &'static str) {
-        let (tenant, id) = (
-            encoded(concern.tenant.as_deref().unwrap_or_default()),
-            encoded(&concern.id),
-        );
-        match concern.object {
-            ConcernObject::Cluster if concern.condition == "channel" => {
-                (format!("/t/{tenant}/channels"), "Open")
-            }
-            ConcernObject::Cluster if concern.condition == "blocked" => {
-                (format!("/t/{tenant}/batches/{id}"), "Open")
-            }
-            ConcernObject::Cluster if concern.condition == "host" => {
-                ("/workers".to_owned(), "Open")
-            }
-            ConcernObject::Cluster => ("/cluster".to_owned(), "Open"),
-            ConcernObject::DeadLetters => (format!("/t/{tenant}/dead-letters/{id}"), "Review"),
-            ConcernObject::Schedule => (format!("/t/{tenant}/schedules/{id}"), "Open"),
-            ConcernObject::Queue => (format!("/queues/{id}"), "See why"),
-            ConcernObject::Operation => (format!("/operations/{id}"), "Open"),
-            ConcernObject::Resources => (format!("/drift?sync={id}"), "Open"),
-            ConcernObject::Provider => (format!("/drift?provider={id}"), "Open"),
-            ConcernObject::Plans => ("/plans".to_owned(), "Open"),
-        }
-    }
-
     fn load(&self, minutes: &[Activity]) -> MinuteBarChart {
         MinuteBarChart {
             names: ["finished", "failed"],
             class: "bad",
             unit: grouped,
+            is_logarithmic: false,
             minutes: minutes
                 .iter()
                 .map(|m| [m.succeeded + m.failed, m.failed])
@@ -170,6 +144,7 @@ impl OverviewPage<'_> {
             names: ["99th percentile", "median"],
             class: "run",
             unit: measured,
+            is_logarithmic: true,
             minutes: minutes
                 .iter()
                 .map(|m| [m.lateness_p99_ms, m.lateness_p50_ms])

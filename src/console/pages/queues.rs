@@ -3,7 +3,9 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::v1::QueueStats;
-use punctual_wire::{Explanation, Queue, QueueStatus, Tenant, TenantStatus, TenantUsage, Worker};
+use punctual_wire::{
+    Explanation, Page, Queue, QueueStatus, Tenant, TenantStatus, TenantUsage, Worker,
+};
 
 use super::{PagedList, list, render};
 use crate::formatting::encoded;
@@ -38,6 +40,7 @@ struct QueuePage<'a> {
     queue: Queue,
     status: QueueStatus,
     stats: QueueStats,
+    is_scoped: bool,
     explained: Option<Explanation>,
     actions: Vec<Button>,
 }
@@ -51,6 +54,7 @@ pub(super) async fn one(visitor: &RequestContext, name: &str) -> Result<Reply, P
         None => "pauseQueue",
     };
     render(&QueuePage {
+        is_scoped: visitor.is_scoped(),
         f: &Layout::new(visitor, "Queues", name).await.every(5),
         stats: visitor.get(&format!("{path}/stats"), &[]).await?,
         explained: visitor.try_get(&format!("{path}:explain"), &[]).await,
@@ -116,6 +120,8 @@ pub(super) async fn tenants(visitor: &RequestContext) -> Result<Reply, PageError
 struct WorkerListPage<'a> {
     f: &'a Layout,
     list: PagedList<(Worker, Vec<Button>)>,
+    /// Workers that also serve other tenants or queues. `None` if the token sees all workers anyway.
+    shared: Option<Page<Worker>>,
 }
 
 pub(super) async fn workers(visitor: &RequestContext) -> Result<Reply, PageError> {
@@ -125,7 +131,19 @@ pub(super) async fn workers(visitor: &RequestContext) -> Result<Reply, PageError
         let buttons = ["drainWorker", "signOffWorker"].map(|call| visitor.button(call, &named));
         (worker, buttons.into())
     };
+    let shared = match visitor.is_scoped() {
+        true => Some(
+            visitor
+                .get(
+                    "/v1/workers",
+                    &[("shared", "true"), ("page_size", super::ROWS)],
+                )
+                .await?,
+        ),
+        false => None,
+    };
     render(&WorkerListPage {
+        shared,
         f: &Layout::new(visitor, "Workers", "Workers").await.every(5),
         list: found.map(row),
     })

@@ -5,18 +5,18 @@ use bytes::Bytes;
 use punctual_api::reply::Reply;
 use punctual_wire::v1::{Execution, Generation, OccurrenceRecord, Schedule, ScheduleStatus};
 use punctual_wire::{
-    ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult, ScheduleDay,
-    ScheduleDays, ScheduleState,
+    ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult, ScheduleState,
 };
 
 use super::chain::{ChainDiagram, rule_in_short};
 use super::cross_tenant::{self, TenantRows};
 use super::hosts::HostRunGrid;
+use super::outcomes::Outcomes;
+use super::problems::{HealthLookup, ProblemList, ProblemRow, ScheduleHealth};
 use super::{PagedList, of_tenant, render};
-use crate::formatting::{StatusBadge, encoded, measured};
+use crate::formatting::{StatusBadge, encoded};
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
-use crate::run_chart::{self, RunChart};
 use crate::visitor::{PageError, RequestContext, read};
 use crate::words;
 
@@ -42,6 +42,18 @@ impl ScheduleRow {
             .iter()
             .filter(|it| it.state == ExecutionState::Succeeded);
         format!("{} of {} succeeded", well.count(), recent.len())
+    }
+
+    /// Replaces the badge, so that it is green only if the schedule is known to have no problem.
+    fn show(&mut self, health: &ScheduleHealth) {
+        match (health, self.status.state) {
+            (_, ScheduleState::Paused) => {}
+            (ScheduleHealth::Problem(cause), _) => self.mark = StatusBadge::named(cause),
+            (ScheduleHealth::Unknown, ScheduleState::Active) => {
+                self.mark = StatusBadge::named("not_checked")
+            }
+            _ => {}
+        }
     }
 
     fn of(mut schedule: Schedule) -> Self {
@@ -107,17 +119,25 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
         actions.push(visitor.button("createSchedule", &[("tenant", tenant)]));
         actions.extend(bulk_buttons(visitor, tenant, &query));
     }
+    let mut list = found.map(|part: TenantRows<Schedule>| TenantRows {
+        tenant: part.tenant,
+        items: part.items.into_iter().map(ScheduleRow::of).collect(),
+        more: part.more,
+    });
+    let mut health = HealthLookup::new(visitor, tenant).await;
+    for part in &mut list.items {
+        for row in &mut part.items {
+            let found = health.of(visitor, &part.tenant, &row.schedule).await;
+            row.show(&found);
+        }
+    }
     let f = &Layout::new(visitor, "Schedules", "Schedules")
         .await
         .for_list();
     render(&ScheduleListPage {
         f,
         new: cross_tenant::in_each_tenant(visitor, f, "createSchedule"),
-        list: found.map(|part: TenantRows<Schedule>| TenantRows {
-            tenant: part.tenant,
-            items: part.items.into_iter().map(ScheduleRow::of).collect(),
-            more: part.more,
-        }),
+        list,
         invalid,
         filters: filters
             .filter(|(name, _, value)| *name != "prefix" || !value.is_empty())
@@ -158,37 +178,6 @@ fn bulk_buttons(visitor: &RequestContext, tenant: &str, query: &[(&str, &str)]) 
     .into()
 }
 
-/// Returns a badge for the day's worst outcome, and a text summary of the day.
-fn day_shown(day: &ScheduleDay) -> (StatusBadge, String) {
-    const LATE_MS: u64 = 60_000;
-    let ScheduleDay {
-        date,
-        succeeded,
-        failed,
-        cancelled,
-        worst_lateness_ms,
-    } = day;
-    let word = match (failed, succeeded, cancelled) {
-        (0, 0, 0) => {
-            return (
-                StatusBadge::named("skipped"),
-                format!("{date}: nothing finished"),
-            );
-        }
-        (1.., ..) => "dead_lettered",
-        (0, 0, _) => "cancelled",
-        _ if *worst_lateness_ms >= LATE_MS => "late",
-        _ => "succeeded",
-    };
-    let late = measured(*worst_lateness_ms);
-    (
-        StatusBadge::named(word),
-        format!(
-            "{date}: {succeeded} succeeded, {failed} failed, {cancelled} cancelled; longest start delay {late}"
-        ),
-    )
-}
-
 /// An upcoming run of a schedule.
 struct UpcomingRun {
     at: punctual_wire::Instant,
@@ -210,8 +199,10 @@ struct SchedulePage<'a> {
     has_parents: bool,
     chain: Option<ChainDiagram>,
     grid: Option<HostRunGrid>,
-    days: Vec<ScheduleDay>,
-    plot: RunChart,
+    outcomes: Outcomes,
+    problems: Vec<ProblemRow>,
+    /// The latest error of the execution that shows the problem.
+    error: Option<Json>,
     settings: Vec<(&'static str, String)>,
     payload: Option<Json>,
     actions: Vec<Button>,
@@ -246,7 +237,13 @@ pub(super) async fn one(
         Some(_) => HostRunGrid::read(visitor, tenant, name).await,
         None => None,
     };
-    let row = ScheduleRow::of(schedule);
+    let outcomes = Outcomes::read(visitor, &path, &schedule).await?;
+    let mut row = ScheduleRow::of(schedule);
+    let problems = problems_of(visitor, tenant, &mut row).await;
+    let mute = match row.status.muted_until {
+        Some(_) => "unmuteSchedule",
+        None => "muteSchedule",
+    };
     let named = [("tenant", tenant), ("schedule", name)];
     let hold = match row.status.state {
         ScheduleState::Paused => "resumeSchedule",
@@ -255,6 +252,7 @@ pub(super) async fn one(
     let actions = [
         "triggerSchedule",
         hold,
+        mute,
         "patchSchedule",
         "backfillSchedule",
         "deleteSchedule",
@@ -266,14 +264,9 @@ pub(super) async fn one(
         history: visitor
             .get(&format!("{path}/occurrences"), &[("page_size", HISTORY)])
             .await?,
-        days: visitor
-            .get::<ScheduleDays>(&format!("{path}/days"), &[])
-            .await?
-            .days,
-        plot: match &grid {
-            Some(grid) => RunChart::of_batches(&grid.runs),
-            None => recent_runs(visitor, tenant, name).await,
-        },
+        error: latest_error(visitor, tenant, &problems).await,
+        problems,
+        outcomes,
         chain: ChainDiagram::read(visitor, tenant, name).await,
         grid,
         has_parents,
@@ -287,15 +280,33 @@ pub(super) async fn one(
     })
 }
 
-async fn recent_runs(visitor: &RequestContext, tenant: &str, name: &str) -> RunChart {
-    let (path, count) = (of_tenant(tenant, "executions"), run_chart::RUNS.to_string());
-    let query = [
-        ("schedule", name),
-        ("state", "succeeded,dead_lettered,expired,cancelled"),
-        ("page_size", &count),
-    ];
-    let page: Option<Page<Execution>> = visitor.try_get(&path, &query).await;
-    RunChart::of(&page.unwrap_or_default().items)
+/// Reads a schedule's problems, and updates its badge.
+async fn problems_of(
+    visitor: &RequestContext,
+    tenant: &str,
+    row: &mut ScheduleRow,
+) -> Vec<ProblemRow> {
+    let query = [("schedule", row.name.as_str()), ("acknowledged", "true")];
+    let Ok(found) = ProblemList::read(visitor, tenant, &query).await else {
+        row.show(&ScheduleHealth::Unknown);
+        return Vec::new();
+    };
+    if let Some(first) = found.rows.first() {
+        row.show(&ScheduleHealth::Problem(first.problem.cause.clone()));
+    }
+    found.rows
+}
+
+async fn latest_error(
+    visitor: &RequestContext,
+    tenant: &str,
+    problems: &[ProblemRow],
+) -> Option<Json> {
+    let id = problems.first()?.problem.execution_id.as_ref()?;
+    let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
+    let execution: Execution = visitor.try_get(&path, &[]).await?;
+    let mut errors = execution.attempts.into_iter().map(|attempt| attempt.error);
+    errors.rfind(|error| !error.is_null())
 }
 
 /// Returns a description of the rule, the upcoming clock changes and the upcoming runs.
@@ -389,7 +400,13 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         schedule.notify.as_ref().map(|notify| {
             let events = notify.events().unwrap_or_default().join(", ");
             let channels = notify.channels().map(|name| format!(" · channel {name}"));
-            ("notifications", events + &channels.collect::<String>())
+            let after = notify
+                .after_failures()
+                .map(|count| format!(" · after {count} failures"));
+            (
+                "notifications",
+                events + &channels.chain(after).collect::<String>(),
+            )
         }),
         shown("timeouts", Json::from_value(&schedule.timeouts)),
         shown(

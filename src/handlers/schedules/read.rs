@@ -102,11 +102,10 @@ pub(super) async fn list_upcoming(api: Arc<Api>, call: Call) -> Result<Reply, Er
     let count = width::to_usize(count.unwrap_or(u64::from(defaults::OCCURRENCES)));
     let found = api.long_read(move |api| {
         let reader = api.replica.read();
-        let reached = call.rights.tenants_of(&reader);
         let only = call.param("tenant")?;
         let is_reached = |no| {
             let name = reader.tenants.get(&no).map(|row| row.id.as_str());
-            reached.as_ref().is_none_or(|tenants| tenants.contains(&no))
+            name.is_some_and(|name| call.rights.any(|it| it.allows_tenant(name)))
                 && (only.is_none() || only == name)
         };
         let entries = reader.upcoming(reader.now(), count, is_reached)?;
@@ -122,7 +121,9 @@ pub(super) async fn list_upcoming(api: Arc<Api>, call: Call) -> Result<Reply, Er
             let Some(((row, status), owner)) = row.flatten().zip(owner) else {
                 continue;
             };
-            if !call.rights.allows_work_in(&reader, row.queue) {
+            if !call.rights.any(|it| {
+                it.allows_tenant(owner.id.as_str()) && it.allows_work_in(&reader, row.queue)
+            }) {
                 continue;
             }
             let tenant = owner.id.clone();
@@ -219,6 +220,7 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let (name, id) = (call.tenant()?, call.schedule()?);
+    let only_skips = call.flag("skipped")? || query.filter("skipped") == Some("true");
     let page = api.long_read(move |api| {
         let (row, status) = schedule_rows(&api.replica.read(), &name, &id)?;
         let now = api.leader.now();
@@ -228,7 +230,7 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
         let listing = ListReader::of(&api.replica);
         let position = query.position.as_deref().and_then(|p| p.split_first());
         let (is_open, place) = match position {
-            None => (true, None),
+            None => (!only_skips, None),
             Some((part, place)) => (*part == OPEN, (!place.is_empty()).then_some(place)),
         };
         let mut items = Vec::new();
@@ -247,8 +249,13 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
         }
         let size = PageLimits::of(query.page_size - items.len());
         let start = place.filter(|_| !is_open);
-        let found =
-            listing.occurrence_history((tenant, &id), row.incarnation, &lapsed, start, size)?;
+        let found = listing.filtered_history(
+            (tenant, &id),
+            row.incarnation,
+            &lapsed,
+            (start, size),
+            only_skips,
+        )?;
         items.extend(found.items.iter().map(occurrence_row_out));
         let next = found.next.map(|next| [&[ENDED], next.as_slice()].concat());
         Ok(wire::Page {

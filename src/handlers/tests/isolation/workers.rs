@@ -195,3 +195,44 @@ async fn slow_http_jobs_of_one_tenant_leave_slots_for_others() {
     submit("b-1", 1).await;
     assert_eq!(tenants(&claim(2).await), ["b-1"]);
 }
+
+#[tokio::test]
+async fn a_tenant_sees_only_its_own_part_of_shared_workers_and_queues() {
+    let (node, root) = guarded().await;
+    let a = tenant_token(&node, &root, "a-1").await;
+    let b = tenant_token(&node, &root, "b-1").await;
+    let get =
+        async |token: &str, path: &str| ask(&node, token, "GET", path, "").await.must(200).body;
+    claim(&node, &a, "mine").await;
+    claim(&node, &b, "theirs").await;
+    submit(&node, &root, "a-1").await;
+    submit(&node, &root, "b-1").await;
+    let body = json!({"worker_id": "shared", "queues": ["q", "default"], "max": 2, "kinds": ["k"], "labels": {"for": "b-1"}});
+    let claimed = post(&node, &root, "/v1/leases:claim", body).await;
+    assert_eq!(tenants(&claimed.must(200).body).len(), 2);
+    submit(&node, &root, "b-1").await;
+
+    let listed = get(&a, "/v1/workers?shared=true").await;
+    let listed = listed["items"].as_array().unwrap();
+    assert_eq!(each(listed, "worker_id"), ["shared"]);
+    assert_eq!(listed[0]["leased"], 1);
+    assert_eq!(listed[0]["queues"], json!(["q"]));
+    assert!(listed[0]["kinds"].is_null() && !listed[0].to_string().contains("b-1"));
+    for (token, ready, leased) in [(&a, 0, 1), (&b, 1, 1), (&root, 1, 2)] {
+        let stats = get(token, "/v1/queues/q/stats").await;
+        let backlog = &stats["backlog"];
+        assert!(
+            backlog["ready"] == ready && backlog["leased"] == leased,
+            "{stats}"
+        );
+        assert_eq!(stats["oldest_due_at"].is_null(), ready == 0);
+        assert_eq!(
+            &get(token, "/v1/queues/q").await["status"]["backlog"],
+            backlog
+        );
+        assert_eq!(
+            &get(token, "/v1/queues").await["items"][1]["status"]["backlog"],
+            backlog
+        );
+    }
+}

@@ -1,0 +1,203 @@
+//! Reads the problems that need attention, for their own page, the overview and the schedule pages.
+
+use askama::Template;
+use bytes::Bytes;
+use punctual_api::reply::Reply;
+use punctual_base::width;
+use punctual_wire::ConcernObject;
+use punctual_wire::v1::{OpenProblem, OpenProblems, Schedule};
+
+use super::render;
+use crate::formatting::encoded;
+use crate::layout::{Button, Layout};
+use crate::visitor::{PageError, RequestContext, read};
+
+const PATH: &str = "/v1/problems";
+/// The query for as many problems as the API lists, including the acknowledged ones.
+const ALL: [(&str, &str); 2] = [("acknowledged", "true"), ("limit", "1000")];
+/// Maximum number of schedules on a list page whose problem is requested separately.
+const LOOKUPS_MAX: usize = 100;
+
+pub(super) struct ProblemRow {
+    pub(super) problem: OpenProblem,
+    /// The URL and label of the page on which the problem can be handled.
+    pub(super) link: Option<(String, &'static str)>,
+    /// The names and URLs of some schedules that share the problem.
+    pub(super) schedules: Vec<(String, String)>,
+    pub(super) acknowledge: Button,
+}
+
+impl ProblemRow {
+    fn of(visitor: &RequestContext, problem: OpenProblem) -> Self {
+        let schedule = |name: &String| match &problem.tenant {
+            Some(tenant) => format!("/t/{}/schedules/{}", encoded(tenant), encoded(name)),
+            None => format!("/schedules?prefix={}", encoded(name)),
+        };
+        let others = problem
+            .schedules
+            .iter()
+            .filter(|_| !is_of_one_schedule(&problem) && problem.cause != "removed");
+        let named = [("problem", problem.id.as_str()), ("name", &problem.name)];
+        Self {
+            link: link(visitor, &problem),
+            schedules: others.map(|name| (name.clone(), schedule(name))).collect(),
+            acknowledge: match problem.can_acknowledge && problem.acknowledged_by.is_none() {
+                true => visitor.button("acknowledgeProblem", &named),
+                false => Button::none(),
+            },
+            problem,
+        }
+    }
+}
+
+fn is_of_one_schedule(problem: &OpenProblem) -> bool {
+    problem.object == ConcernObject::Schedule && !problem.name.is_empty()
+}
+
+fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'static str)> {
+    let tenant = encoded(problem.tenant.as_deref().unwrap_or_default());
+    let name = encoded(&problem.name);
+    let address = match (problem.object, problem.cause.as_str()) {
+        (ConcernObject::DeadLetters, _) => {
+            return Some((format!("/t/{tenant}/dead-letters/{name}"), "Review"));
+        }
+        (ConcernObject::Queue, _) => return Some((format!("/queues/{name}"), "See why")),
+        (ConcernObject::Cluster, "channel") => format!("/t/{tenant}/channels"),
+        (ConcernObject::Cluster, "blocked") => format!("/t/{tenant}/batches/{name}"),
+        (ConcernObject::Cluster, "host") => "/workers".to_owned(),
+        (ConcernObject::Schedule, "removed") => format!("/t/{tenant}/executions"),
+        (ConcernObject::Schedule, _) if !name.is_empty() => format!("/t/{tenant}/schedules/{name}"),
+        (ConcernObject::Cluster | ConcernObject::Schedule, _) if !tenant.is_empty() => {
+            format!("/tenants?tenant={tenant}")
+        }
+        (ConcernObject::Schedule, _) => "/schedules".to_owned(),
+        (ConcernObject::Cluster, _) if visitor.is_scoped() => return None,
+        (ConcernObject::Cluster, _) => "/cluster".to_owned(),
+        (ConcernObject::Operation, _) => format!("/operations/{name}"),
+        _ if !visitor.may("listDrift") => return None,
+        (ConcernObject::Resources, _) => format!("/drift?sync={name}"),
+        (ConcernObject::Provider, _) => format!("/drift?provider={name}"),
+        (ConcernObject::Plans, _) => "/plans".to_owned(),
+    };
+    Some((address, "Open"))
+}
+
+pub(super) struct ProblemList {
+    pub(super) rows: Vec<ProblemRow>,
+    pub(super) more: u64,
+}
+
+impl ProblemList {
+    /// Reads the problems of one tenant or, if `tenant` is empty, all problems.
+    pub(super) async fn read(
+        visitor: &RequestContext,
+        tenant: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Self, PageError> {
+        if visitor.has_no_leader() {
+            return Err(PageError::new(
+                503,
+                "No leader",
+                "Only the leader can list problems.",
+            ));
+        }
+        let mut query = query.to_vec();
+        query.extend((!tenant.is_empty()).then_some(("tenant", tenant)));
+        let found: OpenProblems = visitor.get(PATH, &query).await?;
+        let rows = found
+            .items
+            .into_iter()
+            .map(|it| ProblemRow::of(visitor, it));
+        Ok(Self {
+            rows: rows.collect(),
+            more: found.more,
+        })
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        width::to_u64(self.rows.len()) + self.more
+    }
+}
+
+/// Whether a schedule has a problem, acknowledged or not.
+pub(super) enum ScheduleHealth {
+    Healthy,
+    /// The problem's cause.
+    Problem(String),
+    Unknown,
+}
+
+/// Finds the problems of the schedules on a list page, usually with one request.
+pub(super) struct HealthLookup {
+    listed: Option<ProblemList>,
+    lookups: usize,
+}
+
+impl HealthLookup {
+    pub(super) async fn new(visitor: &RequestContext, tenant: &str) -> Self {
+        Self {
+            listed: ProblemList::read(visitor, tenant, &ALL).await.ok(),
+            lookups: 0,
+        }
+    }
+
+    pub(super) async fn of(
+        &mut self,
+        visitor: &RequestContext,
+        tenant: &str,
+        schedule: &Schedule,
+    ) -> ScheduleHealth {
+        let Some((listed, name)) = self.listed.as_ref().zip(schedule.schedule_id.as_ref()) else {
+            return ScheduleHealth::Unknown;
+        };
+        let mut is_unsure = listed.more > 0;
+        for ProblemRow { problem, .. } in &listed.rows {
+            let is_named = problem.schedules.contains(name)
+                || (is_of_one_schedule(problem) && problem.name == *name);
+            // A shared problem names only its first ten schedules.
+            let may_be_unnamed = problem.schedules.len() >= 10
+                && (problem.object != ConcernObject::Queue
+                    || schedule.queue.as_ref() == Some(&problem.name));
+            match problem.tenant.as_deref() {
+                Some(owner) if owner != tenant => {}
+                Some(_) if is_named => return ScheduleHealth::Problem(problem.cause.clone()),
+                _ => is_unsure |= is_named || may_be_unnamed || problem.cause == "too_many",
+            }
+        }
+        if !is_unsure {
+            return ScheduleHealth::Healthy;
+        } else if self.lookups >= LOOKUPS_MAX {
+            return ScheduleHealth::Unknown;
+        }
+        self.lookups += 1;
+        let query = [
+            ("acknowledged", "true"),
+            ("tenant", tenant),
+            ("schedule", name),
+        ];
+        let reply = visitor.call("GET", PATH, &query, &[], Bytes::new()).await;
+        let Ok(found) = read::<OpenProblems>(&reply) else {
+            self.lookups = LOOKUPS_MAX;
+            return ScheduleHealth::Unknown;
+        };
+        let first = found.items.into_iter().next();
+        first.map_or(ScheduleHealth::Healthy, |it| {
+            ScheduleHealth::Problem(it.cause)
+        })
+    }
+}
+
+#[derive(Template)]
+#[template(path = "problems.html")]
+struct ProblemsPage<'a> {
+    f: &'a Layout,
+    problems: ProblemList,
+}
+
+pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
+    let tenant = visitor.param("tenant").unwrap_or_default();
+    render(&ProblemsPage {
+        problems: ProblemList::read(visitor, tenant, &ALL).await?,
+        f: &Layout::new(visitor, "Overview", "Problems").await.every(0),
+    })
+}

@@ -1,0 +1,102 @@
+//! Tests that a schedule's page tells the truth about skipped and deleted runs.
+
+use serde_json::{Value, json};
+
+use super::{Browser, started};
+
+fn call(browser: &Browser, method: &str, path: &str, body: &Value) -> Value {
+    let body = if body.is_null() {
+        String::new()
+    } else {
+        body.to_string()
+    };
+    let page = browser
+        .ask(method, &format!("/v1/{path}"), "", &body)
+        .expect("a response");
+    assert!(page.status < 300, "{path}: {}", page.body);
+    serde_json::from_str(&page.body).unwrap_or_default()
+}
+
+#[test]
+fn deleted_and_skipped_runs_still_count() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev", "--clock", "manual"]);
+    let api = |method, path: &str, body| call(&browser, method, path, &body);
+    let next_day = || api("POST", "dev/clock:advance", json!({"by": "1d"}));
+    let path = "tenants/default/schedules/nightly";
+    api(
+        "PUT",
+        path,
+        json!({"rule": {"every": "24h"}, "queue": "q", "overlap": {"policy": "skip"}}),
+    );
+    next_day();
+    let claim = api(
+        "POST",
+        "queues/q/leases:claim",
+        json!({"worker_id": "w", "wait_ms": 30_000}),
+    );
+    let lease = &claim["leases"][0];
+    let id = lease["execution_id"].as_str().expect("a run");
+    let item = json!({"execution_id": id, "attempt": 1, "fencing_token": lease["fencing_token"]});
+    api(
+        "POST",
+        "leases:complete",
+        json!({"worker_id": "w", "leases": [item]}),
+    );
+    api(
+        "DELETE",
+        &format!("tenants/default/executions/{id}"),
+        Value::Null,
+    );
+    // No worker takes the next run, so the two after it are skipped.
+    for _ in 0..3 {
+        next_day();
+    }
+    let address = "/t/default/schedules/nightly";
+    browser.shows(
+        address,
+        &[
+            "1 of 3 since",
+            "succeeded, no duration",
+            "this list has gaps",
+        ],
+        &["</b> active"],
+    );
+    let page = browser.get(address).body;
+    assert_eq!(
+        page.matches("<li class=\"late\" title").count(),
+        2,
+        "{page}"
+    );
+    assert_eq!(page.matches("<a class=\"late\">").count(), 2, "{page}");
+    let skips = api(
+        "GET",
+        &format!("{path}/occurrences?skipped=true"),
+        Value::Null,
+    );
+    let skips = skips["items"].as_array().expect("records");
+    assert!(skips.iter().all(|it| it["kind"] == "skipped"), "{skips:?}");
+}
+
+#[test]
+fn schedules_that_a_shared_problem_does_not_name_are_not_green() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev", "--clock", "manual"]);
+    let api = |method, path: &str, body| call(&browser, method, path, &body);
+    let next_day = || api("POST", "dev/clock:advance", json!({"by": "1d"}));
+    let path = "tenants/default/schedules/nightly";
+    for number in 0..12 {
+        api(
+            "PUT",
+            &format!("{path}-{number}"),
+            json!({"rule": {"every": "24h"}, "queue": "q"}),
+        );
+    }
+    next_day();
+    next_day();
+    browser.shows(
+        "/schedules",
+        &["nightly-11"],
+        &["</b> active", "not checked"],
+    );
+}
