@@ -203,3 +203,10 @@ groups:
         annotations:
           summary: A plan has waited for approval for a day
           description: Find the plan with `punctual plans list`, then approve or reject it.
+      - alert: PunctualNeedsAttention
+        expr: max by (tenant, cause) (punctual_problems{tenant!=""}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} has a problem with the cause {{ $labels.cause }}"
+          description: "`punctual status` shows the problem and its next step."

@@ -32,6 +32,8 @@ class Snapshot(NamedTuple):
     batches: list[Json]
     # Whether the whole tenant is paused.
     is_paused: bool = False
+    # What `punctual status` lists. Earlier releases have no such list.
+    problems: list[Json] | None = None
 
 
 @dataclass(eq=False)

@@ -9,6 +9,7 @@ import chains
 import followers
 import limits
 import outcomes
+import problems
 from history import ENDED, Snapshot, Violation, describe
 from node import PATIENCE, Json, Node, NodeError
 from times import HOUR, MINUTE, SECOND, before_clock_change
@@ -114,6 +115,9 @@ class Trial:
         for module in (outcomes, limits, chains, followers):
             for violation in module.broken(history):
                 raise BrokenPromiseError(violation)
+        if self.latest.problems is not None:
+            for violation in problems.broken(history, self.latest.problems):
+                raise BrokenPromiseError(violation)
         owed = [*outcomes.owed(history), *chains.owed(history), *followers.owed(history)]
         self.owed_since = {violation: self.owed_since.get(violation, history.now) for violation in owed}
 
@@ -124,6 +128,8 @@ class Trial:
             node.catch_up()
             schedules = node.items(f"{tenant}/schedules")
             first_index = node.applied_index
+            has_problems = node.supports("listProblems")
+            listed = node.ok("GET", f"/v1/problems?tenant={self.user.name}")["items"] if has_problems else None
             occurrences = {}
             for schedule in schedules:
                 # Occurrences are expensive to list, and a schedule's status changes with them.
@@ -136,7 +142,7 @@ class Trial:
             is_consistent = node.applied_index == first_index
             is_paused = "tenant" in self.user.paused and node.ok("GET", tenant)["status"]["paused"] is not None
             if is_consistent:
-                self.latest = Snapshot(node.now, schedules, occurrences, executions, batches, is_paused)
+                self.latest = Snapshot(node.now, schedules, occurrences, executions, batches, is_paused, listed)
                 return self.latest
             node.writes += 1
         raise NodeError("the node keeps writing although its clock stands still")

@@ -256,7 +256,7 @@ fn failing_for_breaker(
 }
 
 /// Names the object that a condition applies to, such as "queue mail".
-fn object_name(
+pub(crate) fn object_name(
     memory: &MemoryState,
     condition: GrantCondition,
     subject: GrantSubject<'_>,

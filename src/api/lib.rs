@@ -32,6 +32,7 @@ pub mod members;
 pub mod metrics;
 pub mod offload;
 pub mod pages;
+pub mod problems;
 pub mod quorum;
 pub mod reads;
 pub mod reply;
@@ -124,7 +125,7 @@ pub struct Api {
     threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn WebPages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
-    pub sso: OnceLock<Sso>,
+    pub sso: parking_lot::RwLock<Sso>,
     /// Each request that changes the membership holds a clone, so the reference count shows whether any is in progress.
     member_changes: Arc<()>,
     pub expects_backups: AtomicBool,
@@ -160,7 +161,7 @@ impl Api {
             threads: Arc::new(Semaphore::new(offload::THREADS)),
             pages: OnceLock::new(),
             http_worker: OnceLock::new(),
-            sso: OnceLock::new(),
+            sso: parking_lot::RwLock::default(),
             member_changes: Arc::default(),
             expects_backups: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -183,15 +184,15 @@ impl Api {
         self.expects_backups.store(true, Ordering::Relaxed);
     }
 
-    /// Turns single sign-on on. Later calls have no effect.
+    /// Sets or replaces the issuers for single sign-on.
     pub fn enable_sso(&self, issuers: Sso) {
-        let _set_once = self.sso.set(issuers);
+        *self.sso.write() = issuers;
     }
 
     /// The single sign-on provider for human users, if one is configured.
     #[must_use]
-    pub fn login_issuer(&self) -> Option<&UserSignIn> {
-        self.sso.get()?.people.as_ref()
+    pub fn login_issuer(&self) -> Option<Arc<UserSignIn>> {
+        self.sso.read().people.clone()
     }
 
     /// The registered web pages, if they handle `path`.
@@ -203,11 +204,7 @@ impl Api {
     /// forbidden actions.
     #[must_use]
     pub fn may(&self, credential: Credential, call: &str) -> bool {
-        let rights = self.rights_by(credential);
-        let route = self.routes.iter().find(|route| route.id == call);
-        rights
-            .zip(route)
-            .is_some_and(|(rights, route)| rights.may(route.right()))
+        self.may_use(credential, call, None)
     }
 
     /// A cache key that is equal for all callers with the same permissions. Returns `None` if the credential is not

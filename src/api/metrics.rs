@@ -17,7 +17,6 @@ use crate::routes::Routes;
 use punctual_base::time::Millis;
 use punctual_leader::metric::{Kind, MetricSample, Value};
 use punctual_validate::problem::Code;
-use punctual_wire::v1::ControlSummary;
 
 /// Upper bounds of the latency buckets, in seconds.
 const BOUNDS: [f64; 10] = [0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2.5, 20.0];
@@ -26,8 +25,10 @@ const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 /// The route label for requests that match no route.
 const NO_ROUTE: &str = "none";
 
-/// The cached summary of the resources that manifests manage, and its expiry time on the monotonic clock.
-type CachedControlSummary = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
+/// The cached summary of the resources that manifests manage. The crate `control` defines its type.
+type CachedControlSummary = parking_lot::Mutex<Option<Arc<dyn std::any::Any + Send + Sync>>>;
+/// The numbers of problems by tenant and cause, and the monotonic time until which they are reused.
+type CachedProblemCounts = parking_lot::Mutex<(std::collections::BTreeMap<[String; 2], u64>, u64)>;
 
 punctual_leader::metrics! {
     /// Metrics that every node exports.
@@ -72,6 +73,9 @@ punctual_leader::metrics! {
             "Channels that cannot deliver. `punctual status` shows their errors.";
         DeadLettersDropped: Counter "dead_letters_dropped_total" Count ["queue"]
             "Dead letters that the queue's limit removed. Every node reports the cluster's total.";
+        Problems: Gauge "problems" Count ["tenant" "cause"]
+            "Problems that nobody has acknowledged, as the leader sees them. `tenant` is empty for those of the cluster."
+            => "Alert above 0. `punctual status` shows each problem and its next step.";
         BackupFailing: Gauge "backup_failing" Count []
             "1 if the latest scheduled backup failed."
             => "If the value stays 1, backups keep failing. The leader retries every 5 minutes, and `punctual status` shows the error.";
@@ -141,6 +145,7 @@ pub struct Metrics {
     /// The number of failed (index 0) and successful (index 1) attempts to send a notification.
     notifications: [AtomicU64; 2],
     pub control_summary: CachedControlSummary,
+    pub problems: CachedProblemCounts,
 }
 
 impl Metrics {
@@ -156,6 +161,7 @@ impl Metrics {
             by_route: answers.collect(),
             notifications: Default::default(),
             control_summary: CachedControlSummary::default(),
+            problems: CachedProblemCounts::default(),
             rejections: std::array::from_fn(|_| AtomicU64::new(0)),
         }
     }

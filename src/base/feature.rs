@@ -115,3 +115,7 @@ pub const DELAYED_NOTIFICATIONS: Feature = Feature(4);
 pub const NOTIFICATIONS_DURING_PAUSE: Feature = Feature(4);
 /// The error in a notification has no escape sequences or progress bars.
 pub const PLAIN_NOTIFICATION_ERRORS: Feature = Feature(4);
+/// Work that did not succeed is recorded and indexed until it is fixed or acknowledged.
+pub const PROBLEM_INDEX: Feature = Feature(4);
+/// A single sign-on session can hold the permissions of several groups.
+pub const COMBINED_GROUPS: Feature = Feature(4);

@@ -114,6 +114,8 @@ bounds! {
     DEAD_LETTER_GROUP_ROWS: 0 ..= 20_000 "items", "Stored rows that the server reads to count dead letter groups for one response.";
     READY_CLASSES: 0 ..= 10_000 "items", "Distinct combinations of job kind, `requires` and `prefers` that the leader caches for each tenant and queue. Ready executions with other combinations are read from disk.";
     STATS_TENANTS: 0 ..= 1_000 "items", "Tenants in the statistics of a queue.";
+    PROBLEMS_LISTED: 1 ..= 1_000 "items", "Problems in one response.";
+    PROBLEMS_EXAMINED: 0 ..= 10_000 "items", "Schedules or jobs of each sort that are examined for one tenant's problems.";
     EXPLAIN_TENANTS: 0 ..= 20 "items", "Tenants examined when explaining a queue.";
     EXPLAIN_READY: 0 ..= 1_000 "items", "Ready executions examined when explaining a queue.";
     EXPLAIN_KEYS: 0 ..= 10 "items", "Concurrency keys per tenant that `explain` checks for waiting executions.";
@@ -132,6 +134,8 @@ bounds! {
     NOT_SUCCEEDED_MS: 60_000 ..= 34_560_000_000 "ms", "Duration of `not_succeeded_within`.";
     NOTICE_EVERY_MS: 0 ..= 2_592_000_000 "ms", "`notify.at_most_every`.";
     RUNNING_LONGER_MS: 1_000 ..= 34_560_000_000 "ms", "Duration of `running_longer_than`.";
+    NOTIFY_AFTER_FAILURES: 1 ..= 1_000 "items", "`notify.after_failures`.";
+    MUTE_MS: 1_000 ..= 2_592_000_000 "ms", "Duration of a mute.";
     NOTIFY_CHANNELS: 0 ..= 5 "items", "`notify.channels`.";
     CHANNELS: 0 ..= 1_000 "items", "Channels in the cluster.";
     CHANNEL_BYTES: 0 ..= 16_384 "bytes", "Definition of a channel, as JSON text.";
@@ -327,7 +331,8 @@ fields! {
         catch_up_window: CATCH_UP_WINDOW_MS,
         catch_up_max: CATCH_UP_MAX,
     }
-    Notify { channels: NOTIFY_CHANNELS, queue: NAME_CHARACTERS, kind: NAME_CHARACTERS, at_most_every: NOTICE_EVERY_MS, }
+    Mute { duration: MUTE_MS, }
+    Notify { after_failures: NOTIFY_AFTER_FAILURES, channels: NOTIFY_CHANNELS, queue: NAME_CHARACTERS, kind: NAME_CHARACTERS, at_most_every: NOTICE_EVERY_MS, }
     OnCompleted { keep_for: KEEP_FOR_MS, }
     OverlapPolicy { max_open: MAX_OPEN, buffer: OVERLAP_BUFFER, }
     PolicyRules {

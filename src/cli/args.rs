@@ -239,6 +239,9 @@ async fn only_tenant(token: &Token, client: &Client) -> Option<String> {
 pub(super) enum CliCommand {
     /// Show problems that need attention and a summary of the last hour.
     Status,
+    /// List and acknowledge problems.
+    #[command(subcommand)]
+    Problem(super::problem::ProblemCommand),
     /// Run a server node.
     Serve(Box<super::serve::ServeArgs>),
     /// Measure a cluster's throughput and latency.
@@ -345,6 +348,7 @@ impl CliCommand {
         matches!(
             self,
             Self::Status
+                | Self::Problem(_)
                 | Self::Bench(_)
                 | Self::Schedule(_)
                 | Self::Execution(_)

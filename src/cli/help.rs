@@ -15,7 +15,7 @@ pub(super) const GLOBAL: &str =
 const GROUPS: &[(&str, &str)] = &[
     (
         "Everyday",
-        "status schedule execution batch worker queue channel preview",
+        "status problem schedule execution batch worker queue channel preview",
     ),
     ("Schedules", "import calendar host forecast tzdata"),
     (

@@ -63,6 +63,7 @@ mod orphans;
 mod output;
 mod paging;
 mod preview;
+mod problem;
 mod progress;
 mod provider;
 mod queue;
@@ -249,6 +250,7 @@ async fn run_with_client(
         CliCommand::Throttle(verb) => throttle::run(verb, &client, output).await,
         CliCommand::Brake(verb) => circuit_breaker::run(verb, &client, output).await,
         CliCommand::Tenant(verb) => tenant::run(verb, &client, output).await,
+        CliCommand::Problem(verb) => problem::run(verb, &client, output).await,
         CliCommand::Status => status::run(&client, output).await,
         CliCommand::Bench(bench) => bench::run(&bench, &client, output).await,
         CliCommand::Token(verb) => token::run(verb, &client, output).await,

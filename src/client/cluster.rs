@@ -7,6 +7,7 @@ use futures::{StreamExt as _, stream};
 use super::request::RequestOutcome;
 use super::transport::Body;
 use super::{Answer, Call, Client, Error, Method, segment};
+use punctual_wire::v1::OpenProblems;
 use punctual_wire::{
     AddMember, Cluster, LeaderClock, Member, Overview, TransferLeadership, Transferred,
 };
@@ -56,6 +57,34 @@ impl Client {
     /// As [`Client::call`].
     pub async fn overview(&self) -> Result<Answer<Overview>, Error> {
         self.call(Call::new(Method::Get, "/v1/overview")).await
+    }
+
+    /// Lists up to `limit` problems of all the token's tenants, most severe first.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn list_problems(
+        &self,
+        limit: u32,
+        with_acknowledged: bool,
+    ) -> Result<Answer<OpenProblems>, Error> {
+        let call = Call::new(Method::Get, "/v1/problems").query("limit", Some(limit));
+        self.call(call.query("acknowledged", Some(with_acknowledged)))
+            .await
+    }
+
+    /// Hides a problem until another run fails or its cause changes.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `problem_not_found`.
+    pub async fn acknowledge_problem(
+        &self,
+        id: &str,
+        reason: Option<&str>,
+    ) -> Result<Answer<serde_json::Value>, Error> {
+        let path = format!("/v1/problems/{}:acknowledge", segment(id));
+        self.call(Call::new(Method::Post, path).query("reason", reason))
+            .await
     }
 
     /// Adds an empty node that was started with `join`. Returns once the node is a voter.

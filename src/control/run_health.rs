@@ -1,11 +1,12 @@
 //! Checks that managed jobs really run, using the run history of their provider or of Punctual itself.
 //!
-//! Invariant: only runs since the job's last change count, so failures from before a fix are ignored.
+//! Invariant: at a provider, only runs since the job's last change count.
 
 use std::collections::BTreeMap;
 
 use super::native_resources;
 use super::step_reports::truncate_text;
+use punctual_api::problems::Diagnosis;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_calendar::CompiledRule;
@@ -23,9 +24,6 @@ use punctual_wire::health_state::{FAILING, NOT_RUNNING, PAUSED};
 
 /// How late a run at a provider may start before it counts as missed. This includes clock skew.
 const PROVIDER_GRACE: Millis = Millis::minutes(2);
-/// How long a run of one of Punctual's own schedules may wait for a worker before the schedule is reported as
-/// `not_running`.
-const NATIVE_GRACE: Millis = Millis::minutes(5);
 /// How far back to look for a missed run, unless three scan periods are longer. Providers may have deleted the records
 /// of older runs.
 const LOOKBACK: Millis = Millis::hours(1);
@@ -198,49 +196,33 @@ pub(super) fn in_this_scheduler(
     let Some((schedule, status)) = native_resources::schedule(reader, &spec.name)? else {
         return Ok(None);
     };
-    let tenant = spec.name.tenant().unwrap_or_default();
-    let finding = |health, problem, verb: &str| {
-        let id = &schedule.id;
-        let fix = format!("run `punctual schedule {verb} {id} --tenant {tenant}`");
-        Ok(Some(RunHealthProblem {
-            health,
-            problem,
-            fix,
-        }))
-    };
-    if let ScheduleState::Paused(pause) = &status.state {
-        return match pause.by == PAUSED_BY_ITSELF {
-            true => finding(
-                FAILING,
-                "the schedule paused itself after repeated failures".to_owned(),
-                "get",
-            ),
-            false => finding(PAUSED, format!("{} paused it", pause.by), "resume"),
-        };
-    }
-    if let Some(oldest) = status.open.first()
-        && let Some(found) = reader.execution(schedule.tenant, oldest)?
-        && found.state() == ExecutionState::Ready
-        && let run = found.execution()
-        && now.since(run.due_at.max(run.state_since)) >= NATIVE_GRACE
+    let diagnosis = Diagnosis { reader, now };
+    if let ScheduleState::Paused(pause) = &status.state
+        && pause.by != PAUSED_BY_ITSELF
     {
-        let problem = format!("no worker has taken the run due at {}", run.due_at.shown());
-        return finding(NOT_RUNNING, problem, "explain");
+        let tenant = spec.name.tenant().unwrap_or_default();
+        return Ok(Some(RunHealthProblem {
+            health: PAUSED,
+            problem: format!("{} paused it", pause.by),
+            fix: match spec.desired.paused {
+                true => "remove `disabled` from its manifest, and apply it".to_owned(),
+                false => format!(
+                    "run `punctual schedule resume {} --tenant {tenant}`",
+                    schedule.id
+                ),
+            },
+        }));
     }
-    let mut finished = status.recent.iter().rev();
-    let last = finished.find(|run| run.state != ExecutionState::Cancelled);
-    let Some(last) = last.filter(|run| run.finished_at >= schedule.updated_at) else {
-        return Ok(None);
-    };
-    let at = last.finished_at.shown();
-    match last.state {
-        ExecutionState::DeadLettered => {
-            finding(FAILING, format!("the latest run failed at {at}"), "get")
-        }
-        ExecutionState::Expired => {
-            let problem = format!("the latest run expired at {at} without starting");
-            finding(NOT_RUNNING, problem, "explain")
-        }
-        _ => Ok(None),
-    }
+    let found = diagnosis.schedule(&schedule, &status)?;
+    Ok(found
+        .filter(|it| !it.is_minor(now))
+        .map(|it| RunHealthProblem {
+            health: match it.cause {
+                "failed" | "retrying" | "paused_itself" => FAILING,
+                "paused" => PAUSED,
+                _ => NOT_RUNNING,
+            },
+            problem: it.sentence("the schedule", false),
+            fix: it.next_step,
+        }))
 }

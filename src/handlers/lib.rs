@@ -36,10 +36,12 @@ mod logs;
 pub mod manifest_schema;
 mod metrics;
 mod moved_times;
+mod mutes;
 pub mod openapi;
 mod operations;
 mod overview;
 mod pauses;
+mod problems;
 mod queues;
 mod schedules;
 mod sso;
@@ -56,6 +58,8 @@ mod workers;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+
+pub use problems::watch_problems;
 
 use serde::Serialize;
 
@@ -86,6 +90,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Permission::Operate, calendars::routes()));
     rows.extend(needing(Permission::Operate, channels::routes()));
     rows.extend(needing(Permission::Operate, subscriptions::routes()));
+    rows.extend(needing(Permission::Operate, mutes::routes()));
     rows.extend(tzdata::routes());
     rows.push(forecast::route());
     rows.extend(needing(Permission::Operate, queues::routes()));
@@ -103,6 +108,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(tokens::routes());
     rows.extend(sso::routes());
     rows.push(overview::route());
+    rows.extend(problems::routes());
     rows.extend(cluster::routes());
     rows.extend(backup::routes());
     rows.push(backup_status::route());

@@ -56,6 +56,7 @@ pub(crate) fn metrics_text(api: &Api, has_leader: bool) -> Result<String, Error>
     queue_metrics(api, &mut all)?;
     schedule_metrics(api, &mut all)?;
     control_metrics(api, &mut all)?;
+    crate::problems::problem_metrics(api, &mut all)?;
     all.extend(aliases::of(&all));
     text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
 }

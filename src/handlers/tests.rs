@@ -43,6 +43,7 @@ mod overlaps;
 mod overview;
 mod plan_policies;
 mod plans;
+mod problems;
 mod providers;
 mod queue_permissions;
 mod reported_bugs;

@@ -177,6 +177,8 @@ pub struct Execution {
     pub delivery_id: Option<Box<str>>,
     /// Links to batches and schedule chains.
     pub links: Option<Box<Links>>,
+    /// Whether the problem index lists the execution, because it was retried or postponed.
+    pub is_watched: bool,
 }
 
 impl Execution {

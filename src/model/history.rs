@@ -149,4 +149,6 @@ pub struct DeadGroup {
     pub groups: u32,
     /// The dead letters' queue; 0 in the row that collects dead letters without an error group of their own.
     pub queue: QueueNo,
+    /// Whether the latest dead letter was also recorded as a problem, which needs feature level 4.
+    pub is_tracked: bool,
 }

@@ -36,6 +36,7 @@ pub mod log;
 pub mod notification;
 pub mod operation;
 pub mod policy;
+pub mod problem;
 pub mod provider;
 pub mod queue;
 pub mod retention;

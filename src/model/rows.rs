@@ -86,6 +86,8 @@ stored! {
     253, 1: crate::chain::Followers;
     254, 1: crate::chain::Join;
     255, 1: crate::host::Host;
+    270, 1: crate::problem::FailedJobs;
+    271, 1: crate::problem::Acknowledgement;
     530, 1: crate::history::DeadGroup;
 }
 

@@ -16,6 +16,7 @@ use crate::notification::{Alarm, NoticeEvent, Notify, Told};
 use crate::policy::{
     MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, Preference, RetryPolicy, Timeouts,
 };
+use crate::problem::ScheduleEvidence;
 use punctual_base::http_job;
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo};
 use punctual_base::rule::RuleSpec;
@@ -226,6 +227,12 @@ pub struct ScheduleStatus {
     pub parent_skips: u64,
     /// For a chained schedule, the latest scheduled time that was run or skipped. Earlier times can still be pending.
     pub decided_until: Option<Timestamp>,
+    /// Roughly the longest time that recent successful runs took, in whole minutes.
+    pub usual_minutes: u64,
+    /// What has gone wrong since the latest success.
+    pub evidence: Option<Box<ScheduleEvidence>>,
+    /// The end of the latest mute, on the cluster's replicated clock. It may have passed.
+    pub muted_until: Option<Timestamp>,
 }
 
 /// Outcome counts for a schedule's executions that were due on one day. They outlast the occurrence history, which
@@ -336,6 +343,9 @@ impl ScheduleStatus {
             basis: Revision::new(0, 0),
             parent_skips: 0,
             decided_until: None,
+            usual_minutes: 0,
+            evidence: None,
+            muted_until: None,
         }
     }
 }

@@ -25,6 +25,7 @@ use punctual_model::command::{
     admin::*, control::*, executions::*, leases::*, operations::*, provider::*, schedules::*,
 };
 use punctual_model::log::{DeleteLogs, PutLogLimit};
+use punctual_model::problem::{AcknowledgeProblem, ReviewProblems};
 use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, View, WriteBatch, keys};

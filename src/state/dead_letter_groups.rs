@@ -55,6 +55,7 @@ pub(super) fn add_to_group(
     }
     let mut row = row.unwrap_or_else(|| alike.into_row());
     add(&mut row, done);
+    row.is_tracked |= done.finished_at == context.now && context.has(feature::PROBLEM_INDEX);
     done.error_group = Some(group);
     write(context, place, tenant, group, &row)
 }

@@ -212,6 +212,7 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         dependents: Vec::new(),
         spared: 0,
         delivery_id: None,
+        is_watched: false,
         links: None,
     };
     if execution.template.is_http_job() && context.has(feature::DELIVERY_IDS) {
@@ -311,6 +312,7 @@ impl Apply for DeleteExecution {
         if self.dead_only && state != ExecutionState::DeadLettered {
             return Err(Refusal::NotDeadLettered { state }.into());
         }
+        crate::problems::failed_jobs::resolve(context, &done)?;
         erase_final(context, &done, (class, bucket))?;
         let target = context.execution_name(tenant, &self.id);
         let action = match self.dead_only {

@@ -18,7 +18,7 @@ use crate::label_index;
 use crate::notifications::{self, alarm};
 use crate::{
     batches, chains, dead_letter_groups, dependencies, history, operations, parked_executions,
-    schedules,
+    problems, schedules,
 };
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -104,6 +104,7 @@ pub(super) fn move_to_history(
 ) -> Result<ArchivedExecution, Fault> {
     let was_offered = execution.state == ExecutionState::Ready && !execution.parked;
     remove_from_indexes(context, &mut execution)?;
+    problems::unwatch(context, &mut execution);
     let open = &mut context.usage_mut(execution.tenant).open;
     crate::context::adjust_count(open, -1)?;
     operations::update_tally(context, execution.operation, |tally| {
@@ -332,6 +333,7 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
     let done = &ended.done;
     let execution = &done.execution;
     let Some((id, mut status)) = owning_schedule(context, execution)? else {
+        problems::failed_jobs::add(context, done)?;
         return notifications::on_execution_end(context, done, None);
     };
     let tenant = execution.tenant;
@@ -342,7 +344,8 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
     if execution.state == ExecutionState::Succeeded {
         alarm::restart(context, tenant, id, &mut status);
     }
-    notifications::on_execution_end(context, done, Some(&mut status.told))?;
+    problems::note_end(context, &mut status, done);
+    notifications::on_execution_end(context, done, Some(&mut status))?;
     overlap::start_next(context, tenant, &mut status)?;
     let failed = execution.state == ExecutionState::DeadLettered;
     let may_be_over = status.next.is_none() && status.open.is_empty();

@@ -29,6 +29,7 @@ pub mod grant_conditions;
 pub mod history;
 pub mod logs;
 pub mod memory;
+pub mod problems;
 pub mod quotas;
 pub mod read_guard;
 pub mod reader;
@@ -72,3 +73,5 @@ mod worker_reports;
 mod write_budget;
 
 pub use firing::overlap;
+
+pub use notifications::wants_problems;

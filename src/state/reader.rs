@@ -4,6 +4,7 @@
 
 mod batches_and_chains;
 pub mod lists;
+mod problems;
 mod upcoming;
 
 pub use batches_and_chains::ParentResult;
@@ -255,9 +256,21 @@ impl<'a> StateReader<'a> {
     /// # Errors
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn oldest_ready(&self, queue: QueueNo) -> Result<Option<Timestamp>, Fault> {
+        self.oldest_ready_among(queue, |_| true)
+    }
+
+    /// Like [`Self::oldest_ready`], for some tenants only.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn oldest_ready_among(
+        &self,
+        queue: QueueNo,
+        is_wanted: impl Fn(TenantNo) -> bool,
+    ) -> Result<Option<Timestamp>, Fault> {
         let waiting = self
             .tenant_counts(queue)
-            .filter(|(_, counts)| counts.ready > 0);
+            .filter(|(tenant, counts)| counts.ready > 0 && is_wanted(*tenant));
         let lines = waiting.flat_map(|(tenant, _)| {
             let line = keys::ready_prefix(queue, tenant);
             (0..=9_u8).map(move |rank| [line.as_slice(), &[rank]].concat())

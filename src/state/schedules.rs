@@ -140,6 +140,7 @@ pub(super) fn apply_plan(
     if active && is_over(schedule, status) {
         status.state = ScheduleState::Completed { at: context.now };
     }
+    crate::problems::note_plan(context, schedule, status);
     arm(context, schedule, status);
 }
 
@@ -234,6 +235,7 @@ pub(super) fn complete_if_over(
 ) {
     if is_over(schedule, status) && status.state == ScheduleState::Active {
         status.state = ScheduleState::Completed { at: context.now };
+        crate::problems::note_plan(context, schedule, status);
         arm(context, schedule, status);
     }
 }

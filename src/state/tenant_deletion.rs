@@ -346,6 +346,7 @@ fn remove_tenant(context: &mut Context<'_>, no: TenantNo, name: &TenantId) -> Re
         .retain(|(tenant, _)| *tenant != no);
     crate::calendars::remove_all(context, no);
     crate::channels::remove_all(context, no);
+    crate::problems::remove_tenant(context, no)?;
     context.remove_tenant(no);
     context.effects.push(Effect::ReviewAdmission);
     let mut key = keys::deleted_tenants(audit::class(), audit::class().bucket(context.now));

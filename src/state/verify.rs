@@ -18,6 +18,7 @@ mod executions;
 mod index;
 mod labels;
 mod logs;
+mod problems;
 mod records;
 mod schedules;
 

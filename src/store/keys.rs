@@ -11,7 +11,9 @@ pub mod control;
 mod groups;
 mod labels;
 mod logs;
+mod problems;
 
+pub use self::problems::{PROBLEM, ProblemRow, problem};
 pub use {audit_and_feed::*, calendars::*, groups::*, labels::*, logs::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};

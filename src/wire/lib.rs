@@ -73,6 +73,7 @@ mod plan_policy;
 mod policy;
 mod preview;
 mod problem;
+mod problems;
 mod provider;
 mod queue;
 mod scalar;
@@ -116,7 +117,7 @@ pub use lease::{
     WorkerError,
 };
 pub use logs::{AppendLogs, AppendLogsResult, LogEntry, LogItem, LogItemResult, LogLimit, LogPage};
-pub use notify::Notify;
+pub use notify::{Mute, MuteStatus, Notify, Unmute};
 #[doc(hidden)]
 pub use object::{Fields, Object};
 pub use operation::{

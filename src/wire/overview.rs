@@ -15,9 +15,9 @@ pub enum ConcernObject {
     /// batch, or a host name that several machines use.
     #[default]
     Cluster,
-    /// A group of dead letters that has grown in the last day.
+    /// A group of dead letters that nobody has dealt with.
     DeadLetters,
-    /// A schedule that paused itself, or whose `not_succeeded_within` alarm was raised.
+    /// One or more schedules whose due work has not succeeded.
     Schedule,
     /// A queue whose ready work does not start.
     Queue,
@@ -42,7 +42,7 @@ pub struct Concern {
     /// Name of the group, schedule, queue, operation, provider, channel, batch or host; empty for the cluster itself.
     pub id: String,
     /// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
-    /// `awaiting_approval`, or a sync state.
+    /// `awaiting_approval`, a sync state, or another cause of a problem.
     pub condition: String,
     /// Number of affected executions, resources or plans. 0 if it is not known.
     pub count: u64,

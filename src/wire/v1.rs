@@ -14,9 +14,10 @@ pub use crate::lease::{
 pub use crate::operation::{Backfill, Operation};
 pub use crate::plan::Plan;
 pub use crate::plan_policy::{PolicyRules, PolicyScope, PolicySpec, PolicyVersion, TestPolicy};
+pub use crate::problems::{OpenProblem, OpenProblems};
 pub use crate::provider::{ProviderJob, ScanReport, StepReport};
 pub use crate::queue::QueueStats;
 pub use crate::schedule::{
     Generation, OccurrenceRecord, ResumeResult, Schedule, ScheduleBatch, ScheduleStatus,
 };
-pub use crate::token::{CreateToken, NewToken, Token};
+pub use crate::token::{CreateToken, NewToken, Token, TokenGrant};

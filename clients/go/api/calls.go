@@ -706,6 +706,9 @@ type ChannelStatus struct {
 	// When deliveries started to fail. `null` if the latest attempt did not fail.
 	FailingSince *time.Time `json:"failing_since"`
 
+	// When the mute ends. Present only while the channel is muted.
+	MutedUntil *time.Time `json:"muted_until,omitempty"`
+
 	// Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists.
 	Warnings []Warning `json:"warnings"`
 }
@@ -942,7 +945,7 @@ type CompleteLeases struct {
 // Concern: A problem that needs attention.
 type Concern struct {
 	// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
-	// `awaiting_approval`, or a sync state.
+	// `awaiting_approval`, a sync state, or another cause of a problem.
 	Condition string `json:"condition"`
 
 	// Number of affected executions, resources or plans. 0 if it is not known.
@@ -2180,7 +2183,7 @@ type Manifest struct {
 	// Free text by which policies can select the resource, such as `prod`.
 	Class *string `json:"class,omitempty"`
 
-	// For an external job: keep the job at the provider, but disabled.
+	// For a schedule: keep it, but paused, or disabled at its provider.
 	Disabled *bool `json:"disabled,omitempty"`
 
 	// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was
@@ -2330,6 +2333,21 @@ type Mutation struct {
 	Version int64 `json:"version"`
 }
 
+// Mute: A request to hold back the notifications of a schedule or channel.
+type Mute struct {
+	// From 1s to 30d.
+	Duration *Span `json:"duration,omitempty"`
+
+	// A reason for the audit log, at most 1 KiB.
+	Reason *string `json:"reason,omitempty"`
+}
+
+// MuteStatus: Whether a schedule or channel is muted.
+type MuteStatus struct {
+	// When the mute ends. `null` if there is none.
+	MutedUntil *time.Time `json:"muted_until"`
+}
+
 // NewToken: A token with its secret. The secret is shown only once.
 type NewToken struct {
 	// The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later.
@@ -2370,6 +2388,11 @@ type NextOccurrences struct {
 // Notify: Which events send a notification, and where. Each notification is a separate execution with the event as
 // its payload.
 type Notify struct {
+	// Sends `failed` and `dead_lettered` only once this many runs of a schedule have failed in a row, and
+	// `attempt_failed` only after this many attempts or runs. Expired runs and permanently failed one-off jobs are
+	// always reported. Default: 1.
+	AfterFailures *int64 `json:"after_failures,omitempty"`
+
 	// From 0s to 30d.
 	AtMostEvery *Span `json:"at_most_every,omitempty"`
 
@@ -2383,11 +2406,12 @@ type Notify struct {
 	Kind *string `json:"kind,omitempty"`
 
 	// Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`,
-	// `running_longer_than:1h` (with any duration) and `recovered` (the first success after a notification about a
-	// problem). Schedules also have `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have
-	// `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`; for a circuit
-	// breaker, it is both of its events. With only `http`, the default is `failed`, or `brake_engaged` for a circuit
-	// breaker.
+	// `running_longer_than:1h` (with any duration), `attempt_failed` and `recovered` (the first success after a
+	// notification about a problem). Schedules also have `problem` (anything that needs attention). Both `problem` and
+	// `attempt_failed` imply `recovered`. The other events of schedules are `skipped`, `paused_itself` and
+	// `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and `brake_released`. With `channels`, the
+	// default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
+	// default is `failed`, or `brake_engaged` for a circuit breaker.
 	On []string `json:"on,omitempty"`
 
 	// The queue for the notifications.
@@ -2486,6 +2510,57 @@ type OpenCounts struct {
 
 	// Executions that are due later.
 	Waiting int64 `json:"waiting"`
+}
+
+// OpenProblem: A problem that has not been fixed.
+type OpenProblem struct {
+	// Who acknowledged it. An acknowledged problem is left out of the overview.
+	AcknowledgedBy *string `json:"acknowledged_by"`
+
+	// Whether this token may acknowledge it.
+	CanAcknowledge bool `json:"can_acknowledge"`
+
+	// The cause in one word, such as `failed`, `retrying`, `hung`, `no_worker`, `quota` or `paused`. More may be added.
+	Cause string `json:"cause"`
+
+	// The number of affected schedules, executions, resources or plans. 0 if it is not known.
+	Count int64 `json:"count"`
+
+	// What is wrong, with the latest error if the token may read it.
+	Detail string `json:"detail"`
+
+	// The execution that shows the problem, if there is one.
+	ExecutionID *string `json:"execution_id"`
+
+	// Identifies the problem in a request to acknowledge it.
+	ID string `json:"id"`
+
+	// The name of the schedule, queue or other object; empty for the cluster or a whole tenant.
+	Name string `json:"name"`
+
+	// What to do about it.
+	NextStep string `json:"next_step"`
+
+	// The kind of thing that `name` names.
+	Object ConcernObject `json:"object"`
+
+	// Up to ten of the affected schedules.
+	Schedules []string `json:"schedules"`
+
+	// When it began, if that is known.
+	Since *time.Time `json:"since"`
+
+	// The object's tenant; `null` if it has none.
+	Tenant *string `json:"tenant"`
+}
+
+// OpenProblems: Response body of `/v1/problems`.
+type OpenProblems struct {
+	// The problems, most severe first.
+	Items []OpenProblem `json:"items"`
+
+	// The number of further problems that are not listed.
+	More int64 `json:"more"`
 }
 
 // Operation: A bulk operation, with its progress.
@@ -2958,6 +3033,9 @@ type PolicyRules struct {
 
 	// Glob patterns. The manifest's provider must match one of them.
 	AllowedProviders []string `json:"allowed_providers,omitempty"`
+
+	// Schedules in scope cannot be paused directly, and a plan that disables or removes one needs approval.
+	ApprovePauses *bool `json:"approve_pauses,omitempty"`
 
 	// Who has to approve.
 	Approvers *Approvers `json:"approvers,omitempty"`
@@ -4452,6 +4530,9 @@ type ScheduleStatus struct {
 	// The outcome of the most recently finished execution.
 	Last *LastOutcome `json:"last"`
 
+	// When the mute ends. Present only while the schedule's notifications are muted.
+	MutedUntil *time.Time `json:"muted_until,omitempty"`
+
 	// The next occurrence; `null`: none is planned.
 	Next *NextOccurrence `json:"next"`
 
@@ -4921,6 +5002,9 @@ type Token struct {
 	// When the token expires. `null` if it does not.
 	ExpiresAt *time.Time `json:"expires_at"`
 
+	// For a person whose groups add up: the permissions of each group. The other fields then show only a part of them.
+	Grants []TokenGrant `json:"grants,omitempty"`
+
 	// When the token was last used, to the hour. `null` if it was never used.
 	LastUsedAt *time.Time `json:"last_used_at"`
 
@@ -4944,6 +5028,27 @@ type Token struct {
 
 	// The token's name, which identifies its holder in the audit log.
 	Token string `json:"token"`
+}
+
+// TokenGrant: The permissions that one group gives to a single sign-on session.
+type TokenGrant struct {
+	// The collections in which a group with `tenants` can use plans and drift.
+	Collections []string `json:"collections"`
+
+	// Whether the group can read payloads, results, progress and errors there.
+	Payloads bool `json:"payloads"`
+
+	// The external providers that it can use in those collections.
+	Providers []string `json:"providers"`
+
+	// The queues in which the roles apply; `null` means all.
+	Queues []string `json:"queues"`
+
+	// The group's roles.
+	Roles []Role `json:"roles"`
+
+	// The tenants in which the roles apply; `null` means all.
+	Tenants []string `json:"tenants"`
 }
 
 // Totals: Counts of a schedule's outcomes since it was created.
@@ -5025,6 +5130,12 @@ type Unique struct {
 
 	// What to do if an open execution already has this key.
 	OnConflict *OnConflict `json:"on_conflict,omitempty"`
+}
+
+// Unmute: A request to end a mute early.
+type Unmute struct {
+	// A reason for the audit log, at most 1 KiB.
+	Reason *string `json:"reason,omitempty"`
 }
 
 // Upcoming: The next occurrence of a schedule.
@@ -5915,6 +6026,38 @@ func (c Calls) TestPolicy(ctx context.Context, body TestPolicy, options *TestPol
 	return fetch[TestedPlans](ctx, c, "POST", "/v1/policies:test", body, options)
 }
 
+// ListProblemsOptions has the optional parameters of [Calls.ListProblems].
+type ListProblemsOptions struct {
+	Tenant string `query:"tenant"`
+
+	Schedule string `query:"schedule"`
+
+	Acknowledged bool `query:"acknowledged"`
+
+	Limit int64 `query:"limit"`
+}
+
+// ListProblems sends GET /v1/problems. Lists the problems that need attention, each with its cause and the next
+// step.
+func (c Calls) ListProblems(ctx context.Context, options *ListProblemsOptions) (*OpenProblems, error) {
+	return fetch[OpenProblems](ctx, c, "GET", "/v1/problems", nil, options)
+}
+
+// AcknowledgeProblemOptions has the optional parameters of [Calls.AcknowledgeProblem].
+type AcknowledgeProblemOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// AcknowledgeProblem sends POST /v1/problems/{problem}:acknowledge. Acknowledges a problem. It is hidden until
+// another run fails or the cause changes.
+func (c Calls) AcknowledgeProblem(ctx context.Context, problemID string, options *AcknowledgeProblemOptions) error {
+	return send(ctx, c, "POST", at("/v1/problems/%s:acknowledge", problemID), nil, options, nil)
+}
+
 // ListProvidersOptions has the optional parameters of [Calls.ListProviders].
 type ListProvidersOptions struct {
 	Consistency string `query:"consistency"`
@@ -6154,7 +6297,7 @@ type QueueStatsOptions struct {
 }
 
 // QueueStats sends GET /v1/queues/{queue}/stats. Shows a queue's depth by state and tenant, and its oldest due
-// time.
+// time. They cover only the token's tenants.
 func (c Calls) QueueStats(ctx context.Context, queueID string, options *QueueStatsOptions) (*QueueStats, error) {
 	return fetch[QueueStats](ctx, c, "GET", at("/v1/queues/%s/stats", queueID), nil, options)
 }
@@ -6720,6 +6863,21 @@ func (c Calls) PutChannel(ctx context.Context, tenantID string, channelID string
 	return fetch[Channel](ctx, c, "PUT", at("/v1/tenants/%s/channels/%s", tenantID, channelID), body, options)
 }
 
+// MuteChannelOptions has the optional parameters of [Calls.MuteChannel].
+type MuteChannelOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// MuteChannel sends POST /v1/tenants/{tenant}/channels/{channel}:mute. Holds back a channel's notifications for a
+// time.
+func (c Calls) MuteChannel(ctx context.Context, tenantID string, channelID string, body Mute, options *MuteChannelOptions) (*MuteStatus, error) {
+	return fetch[MuteStatus](ctx, c, "POST", at("/v1/tenants/%s/channels/%s:mute", tenantID, channelID), body, options)
+}
+
 // TestChannelOptions has the optional parameters of [Calls.TestChannel].
 type TestChannelOptions struct {
 	DryRun bool `query:"dry_run"`
@@ -6733,6 +6891,21 @@ type TestChannelOptions struct {
 // result. A dry run sends nothing.
 func (c Calls) TestChannel(ctx context.Context, tenantID string, channelID string, options *TestChannelOptions) (*ChannelTest, error) {
 	return fetch[ChannelTest](ctx, c, "POST", at("/v1/tenants/%s/channels/%s:test", tenantID, channelID), nil, options)
+}
+
+// UnmuteChannelOptions has the optional parameters of [Calls.UnmuteChannel].
+type UnmuteChannelOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// UnmuteChannel sends POST /v1/tenants/{tenant}/channels/{channel}:unmute. Ends a channel's mute, and sends the
+// messages that still apply.
+func (c Calls) UnmuteChannel(ctx context.Context, tenantID string, channelID string, body *Unmute, options *UnmuteChannelOptions) (*MuteStatus, error) {
+	return fetch[MuteStatus](ctx, c, "POST", at("/v1/tenants/%s/channels/%s:unmute", tenantID, channelID), body, options)
 }
 
 // ListDeadLettersOptions has the optional parameters of [Calls.ListDeadLetters].
@@ -7453,6 +7626,8 @@ type ListOccurrencesOptions struct {
 	PageSize int64 `query:"page_size"`
 
 	Cursor string `query:"cursor"`
+
+	Skipped bool `query:"skipped"`
 }
 
 // ListOccurrences sends GET /v1/tenants/{tenant}/schedules/{schedule}/occurrences. Lists a schedule's history: the
@@ -7485,6 +7660,21 @@ type ExplainScheduleOptions struct{}
 // what will block its next occurrence, and what its open executions are waiting for.
 func (c Calls) ExplainSchedule(ctx context.Context, tenantID string, scheduleID string, options *ExplainScheduleOptions) (*Explanation, error) {
 	return fetch[Explanation](ctx, c, "GET", at("/v1/tenants/%s/schedules/%s:explain", tenantID, scheduleID), nil, options)
+}
+
+// MuteScheduleOptions has the optional parameters of [Calls.MuteSchedule].
+type MuteScheduleOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// MuteSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:mute. Holds back a schedule's notifications for
+// a time. The schedule keeps running.
+func (c Calls) MuteSchedule(ctx context.Context, tenantID string, scheduleID string, body Mute, options *MuteScheduleOptions) (*MuteStatus, error) {
+	return fetch[MuteStatus](ctx, c, "POST", at("/v1/tenants/%s/schedules/%s:mute", tenantID, scheduleID), body, options)
 }
 
 // PauseScheduleOptions has the optional parameters of [Calls.PauseSchedule].
@@ -7533,6 +7723,21 @@ type TriggerScheduleOptions struct {
 // its regular occurrences.
 func (c Calls) TriggerSchedule(ctx context.Context, tenantID string, scheduleID string, body *TriggerSchedule, options *TriggerScheduleOptions) (*TriggerResult, error) {
 	return fetch[TriggerResult](ctx, c, "POST", at("/v1/tenants/%s/schedules/%s:trigger", tenantID, scheduleID), body, options)
+}
+
+// UnmuteScheduleOptions has the optional parameters of [Calls.UnmuteSchedule].
+type UnmuteScheduleOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// UnmuteSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:unmute. Ends a schedule's mute, and sends its
+// channels the messages that still apply.
+func (c Calls) UnmuteSchedule(ctx context.Context, tenantID string, scheduleID string, body *Unmute, options *UnmuteScheduleOptions) (*MuteStatus, error) {
+	return fetch[MuteStatus](ctx, c, "POST", at("/v1/tenants/%s/schedules/%s:unmute", tenantID, scheduleID), body, options)
 }
 
 // PutSchedulesOptions has the optional parameters of [Calls.PutSchedules].
@@ -7763,6 +7968,8 @@ type ListWorkersOptions struct {
 	PageSize int64 `query:"page_size"`
 
 	Cursor string `query:"cursor"`
+
+	Shared bool `query:"shared"`
 }
 
 // ListWorkers sends GET /v1/workers. Lists the workers seen since the current leader was elected, by id.

@@ -561,6 +561,8 @@ export interface ChannelStatus {
   error: string | null;
   /** When deliveries started to fail. `null` if the latest attempt did not fail. */
   failing_since: Instant | null;
+  /** When the mute ends. Present only while the channel is muted. */
+  muted_until?: Instant | null;
   /** Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists. */
   warnings: Warning[];
 }
@@ -758,7 +760,7 @@ export interface CompleteLeases {
 export interface Concern {
   /**
    * In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
-   * `awaiting_approval`, or a sync state.
+   * `awaiting_approval`, a sync state, or another cause of a problem.
    */
   condition: string;
   /** Number of affected executions, resources or plans. 0 if it is not known. */
@@ -1760,7 +1762,7 @@ export type LostReason =
 export interface Manifest {
   /** Free text by which policies can select the resource, such as `prod`. */
   class?: string | null;
-  /** For an external job: keep the job at the provider, but disabled. */
+  /** For a schedule: keep it, but paused, or disabled at its provider. */
   disabled?: boolean | null;
   /**
    * For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was
@@ -1876,6 +1878,20 @@ export interface Mutation {
   version: number;
 }
 
+/** A request to hold back the notifications of a schedule or channel. */
+export interface Mute {
+  /** From 1s to 30d. */
+  duration?: Span | null;
+  /** A reason for the audit log, at most 1 KiB. */
+  reason?: string | null;
+}
+
+/** Whether a schedule or channel is muted. */
+export interface MuteStatus {
+  /** When the mute ends. `null` if there is none. */
+  muted_until: Instant | null;
+}
+
 /** A token with its secret. The secret is shown only once. */
 export interface NewToken {
   /** The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later. */
@@ -1911,6 +1927,12 @@ export interface NextOccurrences {
 
 /** Which events send a notification, and where. Each notification is a separate execution with the event as its payload. */
 export interface Notify {
+  /**
+   * Sends `failed` and `dead_lettered` only once this many runs of a schedule have failed in a row, and
+   * `attempt_failed` only after this many attempts or runs. Expired runs and permanently failed one-off jobs are always
+   * reported. Default: 1.
+   */
+  after_failures?: number | null;
   /** From 0s to 30d. */
   at_most_every?: Span | null;
   /** Names of the channels to notify. They belong to the job's tenant. */
@@ -1921,10 +1943,12 @@ export interface Notify {
   kind?: string | null;
   /**
    * Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`, `running_longer_than:1h`
-   * (with any duration) and `recovered` (the first success after a notification about a problem). Schedules also have
-   * `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and
-   * `brake_released`. With `channels`, the default is `failed` and `recovered`; for a circuit breaker, it is both of
-   * its events. With only `http`, the default is `failed`, or `brake_engaged` for a circuit breaker.
+   * (with any duration), `attempt_failed` and `recovered` (the first success after a notification about a problem).
+   * Schedules also have `problem` (anything that needs attention). Both `problem` and `attempt_failed` imply
+   * `recovered`. The other events of schedules are `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit
+   * breakers have `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`; for a
+   * circuit breaker, it is both of its events. With only `http`, the default is `failed`, or `brake_engaged` for a
+   * circuit breaker.
    */
   on?: string[] | null;
   /** The queue for the notifications. */
@@ -1997,6 +2021,44 @@ export interface OpenCounts {
   total: number;
   /** Executions that are due later. */
   waiting: number;
+}
+
+/** A problem that has not been fixed. */
+export interface OpenProblem {
+  /** Who acknowledged it. An acknowledged problem is left out of the overview. */
+  acknowledged_by: string | null;
+  /** Whether this token may acknowledge it. */
+  can_acknowledge: boolean;
+  /** The cause in one word, such as `failed`, `retrying`, `hung`, `no_worker`, `quota` or `paused`. More may be added. */
+  cause: string;
+  /** The number of affected schedules, executions, resources or plans. 0 if it is not known. */
+  count: number;
+  /** What is wrong, with the latest error if the token may read it. */
+  detail: string;
+  /** The execution that shows the problem, if there is one. */
+  execution_id: string | null;
+  /** Identifies the problem in a request to acknowledge it. */
+  id: string;
+  /** The name of the schedule, queue or other object; empty for the cluster or a whole tenant. */
+  name: string;
+  /** What to do about it. */
+  next_step: string;
+  /** The kind of thing that `name` names. */
+  object: ConcernObject;
+  /** Up to ten of the affected schedules. */
+  schedules: string[];
+  /** When it began, if that is known. */
+  since: Instant | null;
+  /** The object's tenant; `null` if it has none. */
+  tenant: string | null;
+}
+
+/** Response body of `/v1/problems`. */
+export interface OpenProblems {
+  /** The problems, most severe first. */
+  items: OpenProblem[];
+  /** The number of further problems that are not listed. */
+  more: number;
 }
 
 /** A bulk operation, with its progress. */
@@ -2366,6 +2428,8 @@ export interface PolicyRules {
   allowed_names?: string[] | null;
   /** Glob patterns. The manifest's provider must match one of them. */
   allowed_providers?: string[] | null;
+  /** Schedules in scope cannot be paused directly, and a plan that disables or removes one needs approval. */
+  approve_pauses?: boolean | null;
   /** Who has to approve. */
   approvers?: Approvers | null;
   /** Glob patterns that the job's command, SQL or URL must not match. */
@@ -3514,6 +3578,8 @@ export interface ScheduleStatus {
   failures_in_row: number;
   /** The outcome of the most recently finished execution. */
   last: LastOutcome | null;
+  /** When the mute ends. Present only while the schedule's notifications are muted. */
+  muted_until?: Instant | null;
   /** The next occurrence; `null`: none is planned. */
   next: NextOccurrence | null;
   /** Open executions by state. */
@@ -3894,6 +3960,8 @@ export interface Token {
   created_at: Instant | null;
   /** When the token expires. `null` if it does not. */
   expires_at: Instant | null;
+  /** For a person whose groups add up: the permissions of each group. The other fields then show only a part of them. */
+  grants?: TokenGrant[] | null;
   /** When the token was last used, to the hour. `null` if it was never used. */
   last_used_at: Instant | null;
   /** The token that this one was derived from. This token ends when its parent does. */
@@ -3910,6 +3978,22 @@ export interface Token {
   tenants: string[] | null;
   /** The token's name, which identifies its holder in the audit log. */
   token: string;
+}
+
+/** The permissions that one group gives to a single sign-on session. */
+export interface TokenGrant {
+  /** The collections in which a group with `tenants` can use plans and drift. */
+  collections: string[];
+  /** Whether the group can read payloads, results, progress and errors there. */
+  payloads: boolean;
+  /** The external providers that it can use in those collections. */
+  providers: string[];
+  /** The queues in which the roles apply; `null` means all. */
+  queues: string[] | null;
+  /** The group's roles. */
+  roles: Role[];
+  /** The tenants in which the roles apply; `null` means all. */
+  tenants: string[] | null;
 }
 
 /** Counts of a schedule's outcomes since it was created. */
@@ -3978,6 +4062,12 @@ export interface Unique {
   key: string;
   /** What to do if an open execution already has this key. */
   on_conflict?: OnConflict | null;
+}
+
+/** A request to end a mute early. */
+export interface Unmute {
+  /** A reason for the audit log, at most 1 KiB. */
+  reason?: string | null;
 }
 
 /** The next occurrence of a schedule. */
@@ -4686,6 +4776,35 @@ export abstract class Calls {
     return this.call("POST", "/v1/policies:test", { body, query: options });
   }
 
+  /** Lists the problems that need attention, each with its cause and the next step. */
+  listProblems(
+    options: {
+      tenant?: string | null;
+      schedule?: string | null;
+      acknowledged?: boolean | null;
+      limit?: number | null;
+    } = {},
+  ): Promise<OpenProblems> {
+    return this.call("GET", "/v1/problems", { query: options });
+  }
+
+  /** Acknowledges a problem. It is hidden until another run fails or the cause changes. */
+  acknowledgeProblem(
+    problem: string,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<null> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/problems/${part(problem)}:acknowledge`,
+      { query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
   /** Lists providers. */
   listProviders(
     options: {
@@ -4898,7 +5017,7 @@ export abstract class Calls {
     return this.call("POST", `/v1/queues/${part(queue)}/scans:request`, { query: options });
   }
 
-  /** Shows a queue's depth by state and tenant, and its oldest due time. */
+  /** Shows a queue's depth by state and tenant, and its oldest due time. They cover only the token's tenants. */
   queueStats(
     queue: string,
     options: {
@@ -5437,6 +5556,25 @@ export abstract class Calls {
     );
   }
 
+  /** Holds back a channel's notifications for a time. */
+  muteChannel(
+    tenant: string,
+    channel: string,
+    body: Mute,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<MuteStatus> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/channels/${part(channel)}:mute`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
   /** Sends a test message and waits for the result. A dry run sends nothing. */
   testChannel(
     tenant: string,
@@ -5452,6 +5590,25 @@ export abstract class Calls {
       "POST",
       `/v1/tenants/${part(tenant)}/channels/${part(channel)}:test`,
       { query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Ends a channel's mute, and sends the messages that still apply. */
+  unmuteChannel(
+    tenant: string,
+    channel: string,
+    body?: Unmute,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<MuteStatus> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/channels/${part(channel)}:unmute`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
 
@@ -6154,6 +6311,7 @@ export abstract class Calls {
       min_index?: number | null;
       page_size?: number | null;
       cursor?: string | null;
+      skipped?: boolean | null;
     } = {},
   ): Promise<Page<OccurrenceRecord>> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}/occurrences`, { query: options });
@@ -6185,6 +6343,25 @@ export abstract class Calls {
    */
   explainSchedule(tenant: string, schedule: string): Promise<Explanation> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}:explain`);
+  }
+
+  /** Holds back a schedule's notifications for a time. The schedule keeps running. */
+  muteSchedule(
+    tenant: string,
+    schedule: string,
+    body: Mute,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<MuteStatus> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}:mute`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
   }
 
   /** Pauses a schedule until it is resumed. */
@@ -6242,6 +6419,25 @@ export abstract class Calls {
     return this.call(
       "POST",
       `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}:trigger`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Ends a schedule's mute, and sends its channels the messages that still apply. */
+  unmuteSchedule(
+    tenant: string,
+    schedule: string,
+    body?: Unmute,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<MuteStatus> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}:unmute`,
       { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
@@ -6450,7 +6646,13 @@ export abstract class Calls {
   }
 
   /** Lists the workers seen since the current leader was elected, by id. */
-  listWorkers(options: { page_size?: number | null; cursor?: string | null } = {}): Promise<Page<Worker>> {
+  listWorkers(
+    options: {
+      page_size?: number | null;
+      cursor?: string | null;
+      shared?: boolean | null;
+    } = {},
+  ): Promise<Page<Worker>> {
     return this.call("GET", "/v1/workers", { query: options });
   }
 

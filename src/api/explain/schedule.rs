@@ -4,6 +4,7 @@ use super::chains_and_hosts::chain_notes;
 use super::{BLOCKERS_SHOWN, Explainer, failing, failing_for_pause, failing_until, passing};
 use crate::Api;
 use crate::access::CallerPermissions;
+use crate::problems::Diagnosis;
 use crate::reads::schedule_rows;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
@@ -173,15 +174,18 @@ pub fn explain_schedule(
             waiting.push(sight.waiting(tenant, &found)?);
         }
     }
+    let diagnosis = Diagnosis {
+        reader: &sight.reader,
+        now: sight.now,
+    };
+    let problem = diagnosis.schedule(&schedule, &status)?;
     sight.notes.extend(last_skip(&status));
     sight.notes.extend(chain_notes);
-    Ok(wire::Explanation {
-        waiting,
-        ..sight.finish(
-            state,
-            since,
-            conditions,
-            "its next occurrence is firing now",
-        )
-    })
+    let otherwise = "its next occurrence is firing now";
+    let mut explanation = sight.finish(state, since, conditions, otherwise);
+    explanation.waiting = waiting;
+    // A problem does not block the next occurrence, so it is never what the schedule waits for.
+    let problem = problem.map(|it| failing("latest_run", it.sentence("it", false)));
+    explanation.gates.extend(problem);
+    Ok(explanation)
 }

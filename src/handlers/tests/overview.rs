@@ -54,16 +54,18 @@ async fn concerns_come_worst_first_and_go_when_they_are_dealt_with() {
     nodes.submit("waits").await;
     nodes.cluster.pass(12_100).await;
     let all = [
-        "s failed: Smtp: 550 'ann' refused (latest of 2 dead letters in q)",
-        "s paused itself after 2 failures in a row",
-        "1 ready in queue q, waiting up to 12 s; none is running",
+        "s paused itself after 2 failures in a row: Smtp: 550 'ann' refused",
+        "1 job waited 12 s so far for a worker of queue q",
     ];
     assert_eq!(concerns(&nodes).await, all);
     nodes
         .good(&format!("POST {SCHEDULE}:resume"), &json!({}))
         .await;
     nodes.claim(0, "w", 1, 1_000).await;
-    assert_eq!(concerns(&nodes).await, all[..1]);
+    assert_eq!(
+        concerns(&nodes).await,
+        ["s failed 2 times in a row: Smtp: 550 'ann' refused"]
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,6 +19,7 @@ use crate::command::{
     admin::*, control::*, executions::*, leases::*, operations::*, provider::*, schedules::*,
 };
 use crate::log::{DeleteLogs, PutLogLimit};
+use crate::problem::{AcknowledgeProblem, ReviewProblems};
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::record::{self, Format};
@@ -243,6 +244,7 @@ macro_rules! commands {
             18, 1: Admin(AdminCommand::PutBrake(PutBrake));
             180, 1: Admin(AdminCommand::PutChannel(PutChannel));
             181, 1: Admin(AdminCommand::PutSubscription(PutSubscription));
+            252, 1: Admin(AdminCommand::SetMute(SetMute));
             20, 1: Schedule(ScheduleCommand::Put(PutSchedule));
             21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule));
             22, 1: Schedule(ScheduleCommand::Pause(PauseSchedule));
@@ -264,6 +266,8 @@ macro_rules! commands {
             47, 1: Execution(ExecutionCommand::SteerBatch(SteerBatch));
             250, 1: Admin(AdminCommand::NoteHosts(NoteHosts));
             251, 1: Admin(AdminCommand::RetireHost(RetireHost));
+            270, 1: Admin(AdminCommand::AcknowledgeProblem(AcknowledgeProblem));
+            271, 1: Admin(AdminCommand::ReviewProblems(ReviewProblems));
             60, 1: Lease(LeaseCommand::Grant(GrantLeases));
             61, 1: Lease(LeaseCommand::Report(ReportLeases));
             62, 1: Lease(LeaseCommand::Expire(ExpireLeases));

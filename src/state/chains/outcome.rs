@@ -70,6 +70,7 @@ fn count_skip(
 ) -> Result<(), Fault> {
     status.parent_skips = status.parent_skips.saturating_add(record.count);
     note_decided(context, status, Some(record.to));
+    crate::problems::note_parent_skip(context, schedule, status, &record)?;
     context.feed_schedule("skipped", schedule, Some(record.reason_name()));
     context
         .effects

@@ -89,6 +89,7 @@ pub(crate) fn replay(
         schedules::add_open_execution(context, &schedule, &mut status, execution.clone());
         schedules::store_status(context, &schedule, &status)?;
     }
+    crate::problems::failed_jobs::resolve(context, &done)?;
     done.replayed_as = Some(execution.clone());
     let key = keys::final_execution(class, bucket, done.execution.tenant, &done.execution.id);
     context.put(Family::History, key, &done)?;
@@ -96,7 +97,7 @@ pub(crate) fn replay(
 }
 
 /// Loads the schedule that created the dead letter, if it still exists.
-fn schedule_of(
+pub(crate) fn schedule_of(
     context: &Context<'_>,
     dead: &Execution,
 ) -> Result<Option<(Schedule, ScheduleStatus)>, Fault> {

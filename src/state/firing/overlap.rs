@@ -24,6 +24,8 @@ use punctual_store::{Family, keys};
 
 /// Maximum number of running executions that one occurrence cancels. Later occurrences cancel the rest.
 const STOPPED_AT_ONCE: usize = 100;
+/// The author recorded for a cancellation by the overlap policy.
+pub(crate) const CANCELLED_BY_POLICY: &str = "schedule";
 
 /// Returns the schedule's unfinished executions, oldest first, except those that wait for an earlier run to end.
 pub fn running(status: &ScheduleStatus) -> impl Iterator<Item = &ExecutionId> {
@@ -134,6 +136,7 @@ fn displace(
     } else {
         finishing::record_occurrence(context, &ended)?;
         finishing::count_outcome(context, status, &ended.done);
+        crate::problems::note_end(context, status, &ended.done);
     }
     finishing::announce(context, &ended)
 }
@@ -150,7 +153,7 @@ fn never_ran(execution: &Execution) -> Option<punctual_base::time::Timestamp> {
 fn request(context: &Context<'_>) -> CancelRequest {
     CancelRequest {
         at: context.now,
-        by: "schedule".to_owned(),
+        by: CANCELLED_BY_POLICY.to_owned(),
         reason: Some("a newer occurrence takes its place".to_owned()),
     }
 }

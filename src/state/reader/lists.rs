@@ -258,14 +258,32 @@ impl ListReader {
     /// [`Fault::Storage`] or [`Fault::Corrupt`].
     pub fn occurrence_history(
         &self,
-        (tenant, schedule): (TenantNo, &ScheduleId),
+        schedule: (TenantNo, &ScheduleId),
         incarnation: u64,
         lapsed: &[SkipRecord],
         before: Option<&[u8]>,
         size: PageLimits,
     ) -> Result<ListPage<LedgerRow>, Fault> {
+        self.filtered_history(schedule, incarnation, lapsed, (before, size), false)
+    }
+
+    /// Like [`Self::occurrence_history`]. With `only_skips`, it leaves out executions, and reads only the buckets that
+    /// can hold skip records.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn filtered_history(
+        &self,
+        (tenant, schedule): (TenantNo, &ScheduleId),
+        incarnation: u64,
+        lapsed: &[SkipRecord],
+        (before, size): (Option<&[u8]>, PageLimits),
+        only_skips: bool,
+    ) -> Result<ListPage<LedgerRow>, Fault> {
         let mut buckets =
             self.buckets(|class, bucket| keys::occurrence_prefix(class, bucket, tenant, schedule));
+        let of_skips = RetentionClass::for_span(crate::history::KEEP_OTHER);
+        buckets.retain(|bucket| !only_skips || bucket.place.0 == of_skips);
         let class = RetentionClass::for_span(Millis::ZERO);
         let mut unwritten = BucketCursor::new(
             (class, 0),
@@ -292,7 +310,9 @@ impl ListReader {
         rows.sort_unstable_by(|a, b| b.cmp(a));
         buckets.push(unwritten);
         self.merged(buckets, before, size, |_, _, bytes| {
-            Ok(Some((bytes.len(), value::decode(bytes)?)))
+            let row: LedgerRow = value::decode(bytes)?;
+            let is_wanted = !only_skips || matches!(row, LedgerRow::Skipped { .. });
+            Ok(is_wanted.then_some((bytes.len(), row)))
         })
     }
 

@@ -11,6 +11,7 @@ use crate::memory::MemoryState;
 use crate::notifications::alarm;
 use crate::preconditions;
 use crate::prefetch::PrefetchKeys;
+use crate::problems;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::TenantNo;
@@ -51,12 +52,19 @@ impl Apply for DeleteSchedule {
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
-        let Some((mut schedule, status)) = load(context, tenant, &self.id)? else {
+        let Some((mut schedule, mut status)) = load(context, tenant, &self.id)? else {
             return Err(Refusal::ScheduleNotFound.into());
         };
         preconditions::expect(self.expect, Some(schedule.revision))?;
         if schedule.incarnation == context.log_index {
             return Err(Refusal::Superseded.into());
+        }
+        if status
+            .evidence
+            .as_ref()
+            .is_some_and(|it| it.announced.is_some())
+        {
+            crate::notifications::notify_problem(context, &schedule, &mut status, None)?;
         }
         let mut open = status.open.clone();
         open.retain(|id| !status.buffered.contains(id));
@@ -111,6 +119,7 @@ impl Apply for RemoveSchedule {
             store_status(context, &schedule, &status)?;
             return Ok(Outcome::Done);
         }
+        problems::failed_jobs::inherit(context, &schedule, &status)?;
         erase(context, &schedule, status)?;
         context.feed_schedule("removed", &schedule, None);
         Ok(Outcome::Done)
@@ -136,6 +145,7 @@ fn erase(
     let (tenant, id) = (schedule.tenant, &schedule.id);
     calendars::adjust_use_counts(context, tenant, &schedule.spec.rule, -1)?;
     followers::remove(context, schedule)?;
+    problems::remove_schedule(context, schedule, &status);
     alarm::remove(context, tenant, id, &mut status);
     context.delete(Family::Live, keys::schedule(tenant, id));
     context.delete(Family::Live, keys::status(tenant, id));

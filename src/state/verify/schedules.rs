@@ -85,6 +85,13 @@ impl StateVerifier<'_> {
             None => self.problem(name, "the schedule has no status row"),
             Some(status) => {
                 self.next_event(schedule, &status)?;
+                if status.evidence.as_ref().is_some_and(|it| it.is_indexed) {
+                    self.require_problem_entry(&keys::problem(
+                        tenant,
+                        keys::ProblemRow::Schedule,
+                        id.as_str(),
+                    ))?;
+                }
                 for execution in &status.open {
                     self.check_open_execution(schedule, execution)?;
                 }

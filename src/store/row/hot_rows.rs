@@ -27,7 +27,7 @@ impl HotRow for Execution {
         #[rustfmt::skip]
         let Self {
             id, occurrence, template: job, unique_key, traceparent, progress, cancel, replay_of, attempts, awaited, dependents,
-            delivery_id, links,
+            delivery_id, links, is_watched: _,
             tenant: _, chosen_id: _, cause: _, queue: _, payload: _, fingerprint: _, created_at: _, due_at: _, state: _,
             state_since: _, next_attempt_at: _, due_key: _, line_at: _, parked: _, attempts_started: _, lease_losses: _,
             lease_losses_in_row: _, releases: _, started_at: _, revision: _, buffered: _, operation: _, spared: _, due_offset: _,
@@ -100,9 +100,9 @@ impl HotRow for ScheduleStatus {
             state, open, recent, skipped, last_skip, buffered, told, days, ran,
             cursor: _, next: _, due_key: _, created_count: _, failures_in_row: _, succeeded: _, dead_lettered: _, cancelled: _,
             expired: _, catching_up: _, alarm: _, succeeded_at: _, offset: _, basis: _, parent_skips: _,
-            decided_until: _,
+            decided_until: _, usual_minutes: _, evidence, muted_until: _,
         } = self;
-        let is_plain = *state == ScheduleState::Active && last_skip.is_none();
+        let is_plain = *state == ScheduleState::Active && last_skip.is_none() && evidence.is_none();
         let names = texts(recent.iter().map(|it| Some(execution_name(it))));
         let lists = size_of_val(&**recent) + size_of_val(&**ran);
         let maps = nodes(skipped) + nodes(told) + nodes(days);

@@ -64,10 +64,13 @@ from .calls import (
     LogLimit,
     LogPage,
     Member,
+    Mute,
+    MuteStatus,
     NewToken,
     NextOccurrences,
     Notify,
     OccurrenceRecordPage,
+    OpenProblems,
     Operation,
     OperationPage,
     OperationRecordPage,
@@ -137,6 +140,7 @@ from .calls import (
     TriggerResult,
     TriggerSchedule,
     Tzdata,
+    Unmute,
     UpcomingOccurrences,
     Worker,
     WorkerPage,
@@ -889,6 +893,37 @@ class AsyncCalls:
             query={"consistency": consistency, "min_index": min_index},
         )
 
+    async def list_problems(
+        self,
+        *,
+        tenant: str | None = None,
+        schedule: str | None = None,
+        acknowledged: bool | None = None,
+        limit: int | None = None,
+    ) -> OpenProblems:
+        """Lists the problems that need attention, each with its cause and the next step."""
+        return await self.call(
+            "GET",
+            "/v1/problems",
+            query={"tenant": tenant, "schedule": schedule, "acknowledged": acknowledged, "limit": limit},
+        )
+
+    async def acknowledge_problem(
+        self,
+        problem: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Acknowledges a problem. It is hidden until another run fails or the cause changes."""
+        return await self.call(
+            "POST",
+            f"/v1/problems/{_part(problem)}:acknowledge",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     async def list_providers(
         self,
         *,
@@ -1126,7 +1161,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> QueueStats:
-        """Shows a queue's depth by state and tenant, and its oldest due time."""
+        """Shows a queue's depth by state and tenant, and its oldest due time. They cover only the token's tenants."""
         return await self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/stats",
@@ -1716,6 +1751,25 @@ class AsyncCalls:
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 
+    async def mute_channel(
+        self,
+        tenant: str,
+        channel: str,
+        body: Mute,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Holds back a channel's notifications for a time."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:mute",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     async def test_channel(
         self,
         tenant: str,
@@ -1729,6 +1783,25 @@ class AsyncCalls:
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:test",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def unmute_channel(
+        self,
+        tenant: str,
+        channel: str,
+        body: Unmute | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Ends a channel's mute, and sends the messages that still apply."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:unmute",
+            body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
         )
@@ -2562,12 +2635,19 @@ class AsyncCalls:
         min_index: int | None = None,
         page_size: int | None = None,
         cursor: str | None = None,
+        skipped: bool | None = None,
     ) -> OccurrenceRecordPage:
         """Lists a schedule's history: the outcome of each occurrence, newest first."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/occurrences",
-            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "skipped": skipped,
+            },
         )
 
     async def backfill_schedule(
@@ -2595,6 +2675,25 @@ class AsyncCalls:
         waiting for.
         """
         return await self.call("GET", f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:explain")
+
+    async def mute_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: Mute,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Holds back a schedule's notifications for a time. The schedule keeps running."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:mute",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
 
     async def pause_schedule(
         self,
@@ -2650,6 +2749,25 @@ class AsyncCalls:
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:trigger",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def unmute_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: Unmute | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Ends a schedule's mute, and sends its channels the messages that still apply."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:unmute",
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
@@ -2882,9 +3000,15 @@ class AsyncCalls:
             query={"consistency": consistency, "min_index": min_index, "count": count, "tenant": tenant},
         )
 
-    async def list_workers(self, *, page_size: int | None = None, cursor: str | None = None) -> WorkerPage:
+    async def list_workers(
+        self,
+        *,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        shared: bool | None = None,
+    ) -> WorkerPage:
         """Lists the workers seen since the current leader was elected, by id."""
-        return await self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor})
+        return await self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor, "shared": shared})
 
     async def sign_off_worker(self, worker: str, *, dry_run: bool | None = None) -> SignedOff:
         """Signs a worker off: ends its polls and releases its leases without using an attempt."""

@@ -527,6 +527,8 @@ class ChannelStatus(TypedDict):
     """The latest error, while deliveries fail."""
     failing_since: Instant | None
     """When deliveries started to fail. `null` if the latest attempt did not fail."""
+    muted_until: NotRequired[Instant | None]
+    """When the mute ends. Present only while the channel is muted."""
     warnings: list[Warning]
     """Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists."""
 
@@ -728,7 +730,7 @@ class Concern(TypedDict):
 
     condition: str
     """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `blocked`, `host`,
-    `awaiting_approval`, or a sync state.
+    `awaiting_approval`, a sync state, or another cause of a problem.
     """
     count: int
     """Number of affected executions, resources or plans. 0 if it is not known."""
@@ -1853,6 +1855,22 @@ class Mutation(TypedDict):
     """The version of the resource."""
 
 
+class Mute(TypedDict):
+    """A request to hold back the notifications of a schedule or channel."""
+
+    duration: NotRequired[Span | None]
+    """From 1s to 30d."""
+    reason: NotRequired[str | None]
+    """A reason for the audit log, at most 1 KiB."""
+
+
+class MuteStatus(TypedDict):
+    """Whether a schedule or channel is muted."""
+
+    muted_until: Instant | None
+    """When the mute ends. `null` if there is none."""
+
+
 class NewToken(TypedDict):
     """A token with its secret. The secret is shown only once."""
 
@@ -1893,6 +1911,11 @@ class Notify(TypedDict):
     payload.
     """
 
+    after_failures: NotRequired[int | None]
+    """Sends `failed` and `dead_lettered` only once this many runs of a schedule have failed in a row, and
+    `attempt_failed` only after this many attempts or runs. Expired runs and permanently failed one-off jobs are
+    always reported. Default: 1.
+    """
     at_most_every: NotRequired[Span | None]
     """From 0s to 30d."""
     channels: NotRequired[list[str] | None]
@@ -1903,11 +1926,12 @@ class Notify(TypedDict):
     """The kind of the notification executions for your own worker. Default without `channels` and `http`: `notice`."""
     on: NotRequired[list[str] | None]
     """Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`,
-    `running_longer_than:1h` (with any duration) and `recovered` (the first success after a notification about a
-    problem). Schedules also have `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have
-    `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`; for a circuit
-    breaker, it is both of its events. With only `http`, the default is `failed`, or `brake_engaged` for a circuit
-    breaker.
+    `running_longer_than:1h` (with any duration), `attempt_failed` and `recovered` (the first success after a
+    notification about a problem). Schedules also have `problem` (anything that needs attention). Both `problem` and
+    `attempt_failed` imply `recovered`. The other events of schedules are `skipped`, `paused_itself` and
+    `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and `brake_released`. With `channels`, the
+    default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
+    default is `failed`, or `brake_engaged` for a circuit breaker.
     """
     queue: NotRequired[str | None]
     """The queue for the notifications."""
@@ -1980,6 +2004,46 @@ class OpenCounts(TypedDict):
     """All open executions of the schedule."""
     waiting: int
     """Executions that are due later."""
+
+
+class OpenProblem(TypedDict):
+    """A problem that has not been fixed."""
+
+    acknowledged_by: str | None
+    """Who acknowledged it. An acknowledged problem is left out of the overview."""
+    can_acknowledge: bool
+    """Whether this token may acknowledge it."""
+    cause: str
+    """The cause in one word, such as `failed`, `retrying`, `hung`, `no_worker`, `quota` or `paused`. More may be added."""
+    count: int
+    """The number of affected schedules, executions, resources or plans. 0 if it is not known."""
+    detail: str
+    """What is wrong, with the latest error if the token may read it."""
+    execution_id: str | None
+    """The execution that shows the problem, if there is one."""
+    id: str
+    """Identifies the problem in a request to acknowledge it."""
+    name: str
+    """The name of the schedule, queue or other object; empty for the cluster or a whole tenant."""
+    next_step: str
+    """What to do about it."""
+    object: ConcernObject
+    """The kind of thing that `name` names."""
+    schedules: list[str]
+    """Up to ten of the affected schedules."""
+    since: Instant | None
+    """When it began, if that is known."""
+    tenant: str | None
+    """The object's tenant; `null` if it has none."""
+
+
+class OpenProblems(TypedDict):
+    """Response body of `/v1/problems`."""
+
+    items: list[OpenProblem]
+    """The problems, most severe first."""
+    more: int
+    """The number of further problems that are not listed."""
 
 
 # A bulk operation, with its progress.
@@ -2338,6 +2402,8 @@ class PolicyRules(TypedDict):
     """Glob patterns. The manifest's `name` must match one of them."""
     allowed_providers: NotRequired[list[str] | None]
     """Glob patterns. The manifest's provider must match one of them."""
+    approve_pauses: NotRequired[bool | None]
+    """Schedules in scope cannot be paused directly, and a plan that disables or removes one needs approval."""
     approvers: NotRequired[Approvers | None]
     """Who has to approve."""
     denied_commands: NotRequired[list[str] | None]
@@ -3530,6 +3596,8 @@ class ScheduleStatus(TypedDict):
     """Number of executions that failed permanently since the last success."""
     last: LastOutcome | None
     """The outcome of the most recently finished execution."""
+    muted_until: NotRequired[Instant | None]
+    """When the mute ends. Present only while the schedule's notifications are muted."""
     next: NextOccurrence | None
     """The next occurrence; `null`: none is planned."""
     open: OpenCounts
@@ -3929,6 +3997,8 @@ class Token(TypedDict):
     """When it was created."""
     expires_at: Instant | None
     """When the token expires. `null` if it does not."""
+    grants: NotRequired[list[TokenGrant] | None]
+    """For a person whose groups add up: the permissions of each group. The other fields then show only a part of them."""
     last_used_at: Instant | None
     """When the token was last used, to the hour. `null` if it was never used."""
     parent: str | None
@@ -3945,6 +4015,23 @@ class Token(TypedDict):
     """Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all."""
     token: str
     """The token's name, which identifies its holder in the audit log."""
+
+
+class TokenGrant(TypedDict):
+    """The permissions that one group gives to a single sign-on session."""
+
+    collections: list[str]
+    """The collections in which a group with `tenants` can use plans and drift."""
+    payloads: bool
+    """Whether the group can read payloads, results, progress and errors there."""
+    providers: list[str]
+    """The external providers that it can use in those collections."""
+    queues: list[str] | None
+    """The queues in which the roles apply; `null` means all."""
+    roles: list[Role]
+    """The group's roles."""
+    tenants: list[str] | None
+    """The tenants in which the roles apply; `null` means all."""
 
 
 class Totals(TypedDict):
@@ -4020,6 +4107,13 @@ class Unique(TypedDict):
     """Any text of 1 to 256 bytes."""
     on_conflict: NotRequired[OnConflict | None]
     """What to do if an open execution already has this key."""
+
+
+class Unmute(TypedDict):
+    """A request to end a mute early."""
+
+    reason: NotRequired[str | None]
+    """A reason for the audit log, at most 1 KiB."""
 
 
 class Upcoming(TypedDict):
@@ -5028,6 +5122,37 @@ class Calls:
         """Tests a policy against the latest plans, without storing anything."""
         return self.call("POST", "/v1/policies:test", body, query={"consistency": consistency, "min_index": min_index})
 
+    def list_problems(
+        self,
+        *,
+        tenant: str | None = None,
+        schedule: str | None = None,
+        acknowledged: bool | None = None,
+        limit: int | None = None,
+    ) -> OpenProblems:
+        """Lists the problems that need attention, each with its cause and the next step."""
+        return self.call(
+            "GET",
+            "/v1/problems",
+            query={"tenant": tenant, "schedule": schedule, "acknowledged": acknowledged, "limit": limit},
+        )
+
+    def acknowledge_problem(
+        self,
+        problem: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Acknowledges a problem. It is hidden until another run fails or the cause changes."""
+        return self.call(
+            "POST",
+            f"/v1/problems/{_part(problem)}:acknowledge",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def list_providers(
         self,
         *,
@@ -5265,7 +5390,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> QueueStats:
-        """Shows a queue's depth by state and tenant, and its oldest due time."""
+        """Shows a queue's depth by state and tenant, and its oldest due time. They cover only the token's tenants."""
         return self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/stats",
@@ -5855,6 +5980,25 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 
+    def mute_channel(
+        self,
+        tenant: str,
+        channel: str,
+        body: Mute,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Holds back a channel's notifications for a time."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:mute",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def test_channel(
         self,
         tenant: str,
@@ -5868,6 +6012,25 @@ class Calls:
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:test",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def unmute_channel(
+        self,
+        tenant: str,
+        channel: str,
+        body: Unmute | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Ends a channel's mute, and sends the messages that still apply."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:unmute",
+            body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
         )
@@ -6701,12 +6864,19 @@ class Calls:
         min_index: int | None = None,
         page_size: int | None = None,
         cursor: str | None = None,
+        skipped: bool | None = None,
     ) -> OccurrenceRecordPage:
         """Lists a schedule's history: the outcome of each occurrence, newest first."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/occurrences",
-            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "skipped": skipped,
+            },
         )
 
     def backfill_schedule(
@@ -6734,6 +6904,25 @@ class Calls:
         waiting for.
         """
         return self.call("GET", f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:explain")
+
+    def mute_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: Mute,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Holds back a schedule's notifications for a time. The schedule keeps running."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:mute",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
 
     def pause_schedule(
         self,
@@ -6789,6 +6978,25 @@ class Calls:
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:trigger",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def unmute_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: Unmute | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> MuteStatus:
+        """Ends a schedule's mute, and sends its channels the messages that still apply."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:unmute",
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
@@ -7015,9 +7223,15 @@ class Calls:
             query={"consistency": consistency, "min_index": min_index, "count": count, "tenant": tenant},
         )
 
-    def list_workers(self, *, page_size: int | None = None, cursor: str | None = None) -> WorkerPage:
+    def list_workers(
+        self,
+        *,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        shared: bool | None = None,
+    ) -> WorkerPage:
         """Lists the workers seen since the current leader was elected, by id."""
-        return self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor})
+        return self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor, "shared": shared})
 
     def sign_off_worker(self, worker: str, *, dry_run: bool | None = None) -> SignedOff:
         """Signs a worker off: ends its polls and releases its leases without using an attempt."""

@@ -239,6 +239,7 @@ fn a_missing_parent_notifies_and_a_parents_own_skip_does_not() {
         before: Vec::new(),
         after: Vec::new(),
         running_longer_than: None,
+        after_failures: None,
         channels: [].into(),
     });
     world.put_seen(put);

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::{SHOWN, concern};
+use super::concern;
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::access::token_scope::workers_of;
@@ -14,6 +14,8 @@ use punctual_model::host;
 use punctual_validate::convert::batch::blocked;
 use punctual_wire::{Concern, ConcernObject};
 
+/// Maximum number of blocked batches listed for a tenant.
+const BATCHES_MAX: usize = 200;
 /// A worker counts as live for this long after its last request.
 const LIVE_FOR: Millis = Millis::minutes(2);
 /// The leader updates the time of a worker's last request at most this often.
@@ -33,13 +35,15 @@ pub(super) fn blocked_batches(
         let busy = state.usage.iter().filter(|(_, usage)| usage.batches > 0);
         let named = busy.filter_map(|(no, _)| Some((*no, state.tenants.get(no)?.id.clone())));
         named
-            .filter(|(_, name)| rights.allows_tenant(name.as_str()))
+            .filter(|(_, name)| rights.any(|it| it.allows_tenant(name.as_str())))
             .collect()
     };
     let mut all = Vec::new();
     for (no, tenant) in tenants {
-        let is_visible = |queue: &str| rights.allows_queue(queue);
-        for batch in api.replica.read().blocked_batches(no, 10 * SHOWN)? {
+        let is_visible = |queue: &str| {
+            rights.any(|it| it.allows_tenant(tenant.as_str()) && it.allows_queue(queue))
+        };
+        for batch in api.replica.read().blocked_batches(no, BATCHES_MAX)? {
             let Some(why) = blocked(&batch).filter(|_| is_visible(batch.queue.as_str())) else {
                 continue;
             };

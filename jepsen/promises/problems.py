@@ -1,0 +1,61 @@
+"""Promise 6: due work that has not succeeded for a day is listed as a problem, and repaired work is not."""
+
+from history import ENDED, FAILED, History, Schedule, Violation, Violations, describe, skip_reason
+from node import Json
+from times import DAY, millis
+
+SHOWN = "6: work that has not succeeded is shown"
+QUIET = "6: repaired work is not shown"
+
+
+def broken(history: History, problems: list[Json]) -> Violations:
+    named = {name: problem for problem in problems for name in problem["schedules"]}
+    for name, schedule in history.schedules.items():
+        jobs = [e for e in history.executions.values() if history.schedule_of(e) is schedule]
+        if name not in named:
+            yield from (Violation(SHOWN, f"{name}: {work}") for work in _neglected(history, schedule, jobs))
+        elif _is_repaired(history, schedule, jobs):
+            yield Violation(QUIET, named[name]["detail"])
+    for problem in problems:
+        if problem["object"] == "queue" and all(e["state"] in ENDED for e in history.listed):
+            yield Violation(QUIET, problem["detail"])
+
+
+def _time(run: Json) -> int:
+    return millis(run["nominal_at"] or run["created_at"])
+
+
+def _neglected(history: History, schedule: Schedule, jobs: list[Json]) -> list[str]:
+    runs = [job for job in jobs if not job.get("host")]
+    succeeded = max((_time(run) for run in runs if run["state"] == "succeeded"), default=0)
+    old = range(succeeded + 1, history.now - DAY)
+    unfinished = [job for job in jobs if job["state"] not in ENDED]
+    if unfinished:
+        # A run that has just started, or has just become ready, may still succeed.
+        is_stuck = all(_last_change(job) < history.now - DAY for job in jobs)
+        return [describe(job) for job in unfinished if is_stuck and job["state"] in ("ready", "leased")]
+    failed = [describe(run) for run in runs if run["state"] in FAILED and _time(run) in old]
+    latest = max(schedule.outcomes, default=0)
+    reason = skip_reason(schedule.outcomes[latest]) if latest in old else None
+    return failed + ([f"a skip for {reason}"] if reason in ("quota", "misfire", "parent_failed") else [])
+
+
+def _last_change(job: Json) -> int:
+    times = [job["created_at"], job["due_at"], job["state_since"], *(attempt["leased_at"] for attempt in job["attempts"])]
+    return max(millis(time) for time in times if time)
+
+
+def _is_repaired(history: History, schedule: Schedule, jobs: list[Json]) -> bool:
+    """Whether the latest time has succeeded, nothing has gone wrong since, and the parents can run."""
+    runs = [job for job in jobs if not job.get("host")]
+    parents = [history.schedules.get(name) for name in schedule.parents]
+    is_open = any(e["schedule_id"] == schedule.name and e["state"] not in ENDED for e in history.listed)
+    if not runs or is_open or not all(parent and not parent.is_paused for parent in parents):
+        return False
+    latest = max(runs, key=_time)
+    ends = [history.ended.get(run["execution_id"], history.tick) for run in runs if run["state"] != "succeeded"]
+    return (
+        latest["state"] == "succeeded"
+        and _time(latest) >= max(schedule.times, default=0)
+        and history.ended[latest["execution_id"]] > max(ends, default=0)
+    )

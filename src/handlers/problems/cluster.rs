@@ -1,0 +1,98 @@
+//! Finds the problems of the cluster itself and of bulk operations.
+
+use super::{Finder, concern};
+use crate::backup_status::backup_status;
+use crate::{cluster, operations};
+use punctual_api::disk::DiskSpace;
+use punctual_base::time::Millis;
+use punctual_base::time::duration::rough;
+use punctual_model::policy::PauseInfo;
+use punctual_wire::{Concern, ConcernObject as About};
+
+/// Firing is reported from this delay on.
+const FIRING_LATE: Millis = Millis::secs(10);
+/// A node is reported as behind if it lacks at least this many log entries.
+const BEHIND: u64 = 10_000;
+
+fn paused(pause: &PauseInfo) -> String {
+    match &pause.reason {
+        Some(reason) => format!("paused by {}: {reason}", pause.by),
+        None => format!("paused by {}", pause.by),
+    }
+}
+
+impl Finder<'_> {
+    pub(super) fn cluster(&self) -> Vec<Concern> {
+        let mut all = Vec::new();
+        let mut add = |condition, detail| all.push(concern(About::Cluster, "", condition, detail));
+        let pause = self.api.replica.memory().cluster.paused.clone();
+        let late = self.api.leader.oldest_due().map(|at| self.now.since(at));
+        if let Some(pause) = pause {
+            add("paused", format!("Everything is {}", paused(&pause)));
+        } else if let Some(late) = late.filter(|late| *late >= FIRING_LATE) {
+            add("late", format!("Schedules are firing {} late", rough(late)));
+        }
+        if !self.api.leader.clock().accepted {
+            add(
+                "clock",
+                "No other node confirms the leader's wall clock, so the cluster is not following it".to_owned(),
+            );
+        }
+        if let Some(error) = backup_status(self.api).error {
+            add("backup", format!("The scheduled backup failed {error}"));
+        }
+        let status = self.api.consensus.status();
+        let reserve = self.api.config.disk_reserve;
+        if let Some(free) = (self.api.free_bytes)()
+            && let Some(warning) = DiskSpace::of(free, reserve).warning(free, reserve)
+        {
+            add(
+                "disk",
+                format!("The disk of the leader, node {}, {warning}", status.id),
+            );
+        }
+        for member in cluster::members(self.api, &status)
+            .iter()
+            .filter(|m| m.node != status.id)
+        {
+            let lacks = status
+                .last_log
+                .unwrap_or(0)
+                .saturating_sub(member.replicated_index.unwrap_or(0));
+            if member.clock_ahead_ms.is_none() {
+                add(
+                    "away",
+                    format!("Node {} is not responding to the leader", member.node),
+                );
+            } else if lacks >= BEHIND {
+                add(
+                    "behind",
+                    format!("Node {} is {lacks} log entries behind", member.node),
+                );
+            }
+        }
+        all
+    }
+
+    pub(super) fn operations(&self) -> Vec<Concern> {
+        let memory = self.api.replica.memory();
+        let one = |row: &punctual_model::operation::Operation| {
+            let punctual_model::operation::OperationState::Paused(pause) = &row.state else {
+                return None;
+            };
+            let shown = operations::shown(&memory, self.rights, row)?;
+            let detail = format!(
+                "Operation {} ({}) is {}",
+                row.id,
+                shown.action.as_str(),
+                paused(pause)
+            );
+            Some(Concern {
+                tenant: Some(shown.tenant),
+                count: shown.left,
+                ..concern(About::Operation, &row.id.to_string(), "paused", detail)
+            })
+        };
+        memory.operations.values().filter_map(one).collect()
+    }
+}

@@ -1,0 +1,149 @@
+//! Handles the endpoints that list and acknowledge problems.
+
+use std::sync::Arc;
+
+use super::{Finder, merged};
+use punctual_api::Api;
+use punctual_api::access::Permission;
+use punctual_api::actions::{WriteContext, WriteResult};
+use punctual_api::reply::Reply;
+use punctual_api::request::Call;
+use punctual_api::routes::{Route, handler};
+use punctual_base::ids::ScheduleId;
+use punctual_base::limits::PROBLEMS_LISTED;
+use punctual_base::{feature, width};
+use punctual_model::problem::AcknowledgeProblem;
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::v1::OpenProblems;
+
+const DEFAULT_LIMIT: u64 = 100;
+
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("GET", "/v1/problems", "listProblems", handler!(list))
+            .summary(
+                "cluster",
+                "Lists the problems that need attention, each with its cause and the next step.",
+            )
+            .asks_leader()
+            .needs(Permission::Read)
+            .scoped()
+            .param(
+                "tenant",
+                "string",
+                "Leave out the problems of other tenants.",
+            )
+            .param(
+                "schedule",
+                "string",
+                "Only the problem of this schedule. Needs `tenant`.",
+            )
+            .param("acknowledged", "boolean", "Include acknowledged problems.")
+            .param(
+                "limit",
+                "integer",
+                "Maximum number of problems. Default: 100.",
+            )
+            .response::<OpenProblems>(200, "The problems that the token may see.")
+            .errors(&[Code::TenantNotFound]),
+        Route::new(
+            "POST",
+            "/v1/problems/{problem}:acknowledge",
+            "acknowledgeProblem",
+            handler!(acknowledge),
+        )
+        .summary(
+            "cluster",
+            "Acknowledges a problem. It is hidden until another run fails or the cause changes.",
+        )
+        .writes()
+        .needs(Permission::Operate)
+        .scoped()
+        .raw_response(204, "Acknowledged.", "")
+        .errors(&[Code::ProblemNotFound]),
+    ]
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let limit = width::to_usize(
+        call.number("limit", &PROBLEMS_LISTED)?
+            .unwrap_or(DEFAULT_LIMIT),
+    );
+    let with_acknowledged = call.flag("acknowledged")?;
+    // A leader without a majority must not report that all is well.
+    api.consensus.read_barrier().await?;
+    let found = api.long_read(move |api| {
+        let (mut finder, mut tenant) = (Finder::new(api, &call.rights), None);
+        if let Some(name) = call.param("tenant")? {
+            finder.tenants.retain(|_, id| id.as_str() == name);
+            let missing = || {
+                Error::new(
+                    Code::TenantNotFound,
+                    format!("tenant {name:?} does not exist"),
+                )
+            };
+            tenant = Some(*finder.tenants.keys().next().ok_or_else(missing)?);
+        }
+        let Some(name) = call.param("schedule")? else {
+            return finder.all();
+        };
+        let tenant = tenant
+            .ok_or_else(|| Error::parameter("query:tenant", "name the schedule's tenant too"))?;
+        let id = ScheduleId::new(name)
+            .map_err(|why| Error::parameter("query:schedule", why.to_string()))?;
+        finder.schedule(tenant, &id)?;
+        Ok(finder.finish()?)
+    });
+    let all = merged(found.await?)
+        .into_iter()
+        .map(|problem| problem.shown);
+    let mut all = all.filter(|it| with_acknowledged || it.acknowledged_by.is_none());
+    let mut list = OpenProblems::default();
+    list.items = all.by_ref().take(limit).collect();
+    list.more = width::to_u64(all.count());
+    Reply::json(200, &list)
+}
+
+async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let purpose = api.write_context(&call, None)?;
+    let reply = |done: WriteResult| {
+        Reply::empty()
+            .at_index(done.index)
+            .replayed(done.is_replayed)
+    };
+    if let Some(outcome) = api.stored_outcome(purpose.key, "")? {
+        return Ok(reply(WriteResult::of(outcome)?));
+    }
+    let (id, rights) = (call.part("problem"), Arc::clone(&call.rights));
+    let mut parts = api
+        .long_read(move |api| Finder::new(api, &rights).all())
+        .await?;
+    parts.retain(|part| part.shown.id == id);
+    // Below that level, the leader rejects the command and says why.
+    let is_possible = api.replica.memory().cluster.has(feature::PROBLEM_INDEX);
+    if is_possible && parts.iter().any(|part| !part.shown.can_acknowledge) {
+        let detail = "this problem is always listed, or it concerns more than the token may change; fix its cause instead";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
+    let unkeyed = WriteContext::unkeyed(purpose.reason.clone());
+    while let Some(part) = parts.pop() {
+        let command = AcknowledgeProblem {
+            tenant: part.tenant,
+            subject: format!("{}:{}", part.shown.cause, part.shown.name),
+            id: part.shown.id,
+            incident: part.incident,
+            failed_jobs: part.failed_jobs,
+        };
+        // Only the last command has the idempotency key, so that a retry finishes the work.
+        if parts.is_empty() {
+            return Ok(reply(
+                api.submit_or_fail(&call, &purpose, command.into()).await?,
+            ));
+        }
+        api.submit_or_fail(&call, &unkeyed, command.into()).await?;
+    }
+    let detail = format!(
+        "no open problem has the id {id:?}; it may have ended, and `punctual problem list` shows the others"
+    );
+    Err(Error::new(Code::ProblemNotFound, detail))
+}

@@ -1,0 +1,125 @@
+//! Reads the problem index, and finds the executions that have waited for long.
+
+use std::ops::ControlFlow;
+
+use super::StateReader;
+use crate::history::{first_row, first_rows};
+use crate::memory::read;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
+use punctual_base::limits::HOSTS;
+use punctual_base::time::Timestamp;
+use punctual_model::batch::Member;
+use punctual_model::execution::Execution;
+use punctual_store::keys::ProblemRow;
+use punctual_store::value::StoredRow;
+use punctual_store::{Direction, Family, KeyRange, keys};
+
+#[allow(
+    clippy::missing_errors_doc,
+    reason = "all fail alike: the store cannot be read"
+)]
+impl StateReader<'_> {
+    /// The first tenant from `from` on that has rows in the problem index.
+    pub fn next_indexed_tenant(&self, from: TenantNo) -> Result<Option<TenantNo>, Fault> {
+        let range = KeyRange::new(
+            keys::of_tenant(keys::PROBLEM, from),
+            vec![keys::PROBLEM + 1],
+        );
+        let found = first_row(self.store, Family::Live, &range)?;
+        Ok(found.and_then(|(key, _)| {
+            Some(TenantNo(u32::from_be_bytes(
+                key.get(1..5)?.try_into().ok()?,
+            )))
+        }))
+    }
+
+    /// The names of up to `max` rows of the problem index.
+    pub fn problem_names(
+        &self,
+        tenant: TenantNo,
+        kind: ProblemRow,
+        max: usize,
+    ) -> Result<Vec<String>, Fault> {
+        let (prefix, mut names) = (keys::problem(tenant, kind, ""), Vec::new());
+        let range = KeyRange::prefix(&prefix);
+        self.store
+            .scan(Family::Live, &range, Direction::Forward, &mut |key, _| {
+                if names.len() >= max {
+                    return ControlFlow::Break(());
+                }
+                let name = key.get(prefix.len()..).unwrap_or_default();
+                names.push(String::from_utf8_lossy(name).into_owned());
+                ControlFlow::Continue(())
+            })?;
+        Ok(names)
+    }
+
+    pub fn problem_row<T: StoredRow>(
+        &self,
+        tenant: TenantNo,
+        kind: ProblemRow,
+        name: &str,
+    ) -> Result<Option<T>, Fault> {
+        read(self.store, Family::Live, &keys::problem(tenant, kind, name))
+    }
+
+    /// Up to `max` ready executions that were queued no later than `at`.
+    pub fn ready_since(
+        &self,
+        queue: QueueNo,
+        tenant: TenantNo,
+        at: Timestamp,
+        max: usize,
+    ) -> Result<Vec<ExecutionId>, Fault> {
+        self.queued_since(&keys::ready_prefix(queue, tenant), at, max)
+    }
+
+    /// Up to `max` executions that wait for a concurrency key, and were queued no later than `at`.
+    pub fn parked_since(
+        &self,
+        tenant: TenantNo,
+        key: &str,
+        at: Timestamp,
+        max: usize,
+    ) -> Result<Vec<ExecutionId>, Fault> {
+        self.queued_since(&keys::parked_prefix(tenant, key), at, max)
+    }
+
+    /// Makes one seek for each priority in use, because a queue is sorted by time only within a priority.
+    fn queued_since(
+        &self,
+        prefix: &[u8],
+        at: Timestamp,
+        max: usize,
+    ) -> Result<Vec<ExecutionId>, Fault> {
+        let (mut range, mut found) = (KeyRange::prefix(prefix), Vec::new());
+        let mut next_rank = Some(0_u8);
+        while let Some(rank) = next_rank.take() {
+            range.from = [prefix, &[rank]].concat();
+            self.store
+                .scan(Family::Queues, &range, Direction::Forward, &mut |key, _| {
+                    let order = key.get(prefix.len()..).unwrap_or_default();
+                    match keys::decode_queue_order(order) {
+                        _ if found.len() >= max => {}
+                        Some((_, queued, id)) if queued <= at => {
+                            found.push(id);
+                            return ControlFlow::Continue(());
+                        }
+                        _ => next_rank = order.first().and_then(|rank| rank.checked_add(1)),
+                    }
+                    ControlFlow::Break(())
+                })?;
+        }
+        Ok(found)
+    }
+
+    /// The unfinished jobs of a run on every host.
+    pub fn open_host_jobs(&self, run: &Execution) -> Result<Vec<ExecutionId>, Fault> {
+        let range = KeyRange::prefix(&keys::member(run.tenant, &run.id, ""));
+        let members: Vec<Member> =
+            first_rows(self.store, &range, Direction::Forward, 2 * HOSTS.longest())?;
+        let open = members.into_iter().filter(|member| member.end.is_none());
+        Ok(open.filter_map(|member| member.execution).collect())
+    }
+}

@@ -1,0 +1,26 @@
+//! Builds the keys of the problem index, in the `live` column family.
+
+use punctual_base::ids::TenantNo;
+
+/// First key byte for a row of the problem index.
+pub const PROBLEM: u8 = b'Q';
+
+/// The kinds of rows in the problem index. The value is the key byte after the tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum ProblemRow {
+    Acknowledgement = b'a',
+    FailedJobs = b'd',
+    /// An open execution without a schedule.
+    Job = b'e',
+    /// An open execution of a schedule.
+    Run = b'r',
+    Schedule = b's',
+}
+
+/// Key of a row of the problem index. An empty name gives the prefix of all the tenant's rows of that kind.
+#[must_use]
+pub fn problem(tenant: TenantNo, kind: ProblemRow, name: &str) -> Vec<u8> {
+    let prefix = super::of_tenant(PROBLEM, tenant);
+    [prefix.as_slice(), &[kind as u8], name.as_bytes()].concat()
+}

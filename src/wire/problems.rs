@@ -1,0 +1,97 @@
+//! Defines the API types of problems that need attention. Error responses are in `problem.rs`.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{Concern, ConcernObject, Instant};
+
+/// A problem that has not been fixed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OpenProblem {
+    /// Identifies the problem in a request to acknowledge it.
+    pub id: String,
+    /// The kind of thing that `name` names.
+    pub object: ConcernObject,
+    /// The object's tenant; `null` if it has none.
+    pub tenant: Option<String>,
+    /// The name of the schedule, queue or other object; empty for the cluster or a whole tenant.
+    pub name: String,
+    /// The cause in one word, such as `failed`, `retrying`, `hung`, `no_worker`, `quota` or `paused`. More may be added.
+    pub cause: String,
+    /// The number of affected schedules, executions, resources or plans. 0 if it is not known.
+    pub count: u64,
+    /// What is wrong, with the latest error if the token may read it.
+    pub detail: String,
+    /// What to do about it.
+    pub next_step: String,
+    /// When it began, if that is known.
+    pub since: Option<Instant>,
+    /// The execution that shows the problem, if there is one.
+    pub execution_id: Option<String>,
+    /// Up to ten of the affected schedules.
+    pub schedules: Vec<String>,
+    /// Who acknowledged it. An acknowledged problem is left out of the overview.
+    pub acknowledged_by: Option<String>,
+    /// Whether this token may acknowledge it.
+    pub can_acknowledge: bool,
+}
+
+/// Response body of `/v1/problems`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OpenProblems {
+    /// The problems, most severe first.
+    pub items: Vec<OpenProblem>,
+    /// The number of further problems that are not listed.
+    pub more: u64,
+}
+
+impl From<Concern> for OpenProblem {
+    /// The result has no id, and its next step is the command that shows more.
+    fn from(concern: Concern) -> Self {
+        Self {
+            next_step: format!("run `punctual {}`", suggested_command(&concern)),
+            object: concern.object,
+            tenant: concern.tenant,
+            name: concern.id,
+            cause: concern.condition,
+            count: concern.count,
+            detail: concern.detail,
+            ..Self::default()
+        }
+    }
+}
+
+/// Returns the CLI command that shows more about a problem.
+fn suggested_command(concern: &Concern) -> String {
+    let words = match concern.object {
+        ConcernObject::Cluster if concern.condition == "channel" => "channel get",
+        ConcernObject::Cluster if concern.condition == "blocked" => "batch get",
+        ConcernObject::Cluster if concern.condition == "host" => return "worker list".to_owned(),
+        ConcernObject::Cluster => return "cluster status".to_owned(),
+        ConcernObject::DeadLetters => "execution list --group",
+        ConcernObject::Schedule => "schedule get",
+        ConcernObject::Queue => "queue explain",
+        ConcernObject::Operation => "operation get",
+        ConcernObject::Resources => return format!("drift list --sync {}", concern.condition),
+        ConcernObject::Provider => return "provider list".to_owned(),
+        ConcernObject::Plans if concern.condition == "unfinished" => {
+            return format!("plans get {}", concern.id);
+        }
+        ConcernObject::Plans => return "plans list".to_owned(),
+    };
+    let other = concern
+        .tenant
+        .as_deref()
+        .filter(|tenant| *tenant != "default");
+    format!(
+        "{words} {}{}",
+        concern.id,
+        other
+            .map(|tenant| format!(" --tenant {tenant}"))
+            .unwrap_or_default()
+    )
+}
