@@ -142,6 +142,10 @@ fn details(event: &Event, tone: MessageSeverity) -> String {
     if tone == MessageSeverity::Test {
         return "Punctual can deliver notifications to this channel.".to_owned();
     }
+    if let ("problem", Some(cause)) = (event.event.as_str(), &event.reason) {
+        // The problem's description is shown as the error.
+        return format!("Cause: {}.", cause.replace('_', " "));
+    }
     let (Some(id), Some(attempts), Some(_)) = (&event.execution_id, event.attempts, &event.error)
     else {
         let text = event.text.replace("&lt;", "<").replace("&gt;", ">");

@@ -191,7 +191,6 @@ pub(super) fn pagerduty(
         return post(channel, &body);
     }
     let summary = match message.error.as_str() {
-        "" if message.event == "problem" => message.text.clone(),
         "" => message.title.clone(),
         error => format!("{}: {error}", message.title),
     };

@@ -80,25 +80,27 @@ pub(crate) fn on_execution_end(
     notify(context, &occasion, own, status.map(|it| &mut it.told))
 }
 
-/// Whether a schedule has not recovered although `run` succeeded: its announced problem remains, or `run` repaired an older
+/// Whether a schedule has not recovered although `run` succeeded: its announced problem remains, or `run` was for an older
 /// time than the latest of its recent runs, which failed.
 pub(crate) fn still_fails(status: &ScheduleStatus, run: &Execution) -> bool {
     let is_announced = status
         .evidence
         .as_ref()
         .is_some_and(|it| it.announced.is_some());
-    if is_announced || !matches!(run.cause, Cause::Replay | Cause::Backfill) {
-        return is_announced;
-    }
-    let ran = status
-        .recent
-        .iter()
-        .filter(|it| it.state != ExecutionState::Cancelled);
-    let latest = ran.max_by_key(|it| {
-        it.nominal_at
-            .unwrap_or(it.finished_at.shifted(-status.offset))
+    let is_repair = matches!(run.cause, Cause::Replay | Cause::Backfill);
+    let now = run.state_since.shifted(-status.offset);
+    let outcomes = status.recent.iter().filter_map(|it| {
+        let has_failed = it.state != ExecutionState::Succeeded;
+        let at = it
+            .nominal_at
+            .unwrap_or(it.finished_at.shifted(-status.offset));
+        // Only the end of a triggered run is known, so its failure may be older than a regular run that it overlapped.
+        let is_ordered = it.nominal_at.is_some() || is_repair || !has_failed;
+        // A time lies in the future only after the clock was set back.
+        (it.state != ExecutionState::Cancelled && is_ordered && at <= now)
+            .then_some((at, has_failed))
     });
-    latest.is_some_and(|it| it.state != ExecutionState::Succeeded)
+    is_announced || outcomes.max_by_key(|it| it.0).is_some_and(|it| it.1)
 }
 
 /// Sends `attempt_failed` for an execution that will run again, unless its worker only gave it back.
@@ -168,10 +170,21 @@ pub(crate) fn notify_problem(
     status: &mut ScheduleStatus,
     problem: Option<(&str, &str)>,
 ) -> Result<(), Fault> {
+    let execution = match problem {
+        Some(("failed" | "expired" | "cancelled" | "missed_host" | "paused_itself", _)) => status
+            .evidence
+            .as_ref()
+            .and_then(|it| it.miss.as_ref()?.execution.clone()),
+        _ => status.open.first().cloned(),
+    };
     let (event, details) = match problem {
         Some((cause, detail)) => (
             NoticeEvent::Problem,
-            EventDetails::Problem { cause, detail },
+            EventDetails::Problem {
+                cause,
+                detail,
+                execution: execution.as_ref(),
+            },
         ),
         None => (NoticeEvent::Recovered, EventDetails::ProblemEnded),
     };

@@ -456,3 +456,14 @@ fn a_problem_obeys_mutes_and_the_rate_limit_and_recovers_once() {
     wait(&mut world, Millis::hours(1));
     assert_eq!(sent(&world).len(), 3);
 }
+
+#[test]
+fn a_slow_success_is_no_recovery_after_a_later_run_has_failed() {
+    let mut world = scheduled(settings(&["ops"]), 1);
+    let [slow, later] = [1, 2].map(|n| world.tick("s", n));
+    world.dead_letter(&later);
+    world.succeed(&slow);
+    assert_eq!(events(&world), "failed");
+    run_schedule(&mut world, false);
+    assert_eq!(events(&world), "failed recovered");
+}

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use punctual_base::feature;
-use punctual_base::ids::TenantNo;
+use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::terminal::{self, Colours};
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_model::circuit_breaker::BrakeScope;
@@ -79,7 +79,11 @@ pub(crate) enum EventDetails<'a> {
     /// The execution's latest attempt failed, and another will follow.
     Retried(&'a Execution),
     /// A schedule needs attention.
-    Problem { cause: &'a str, detail: &'a str },
+    Problem {
+        cause: &'a str,
+        detail: &'a str,
+        execution: Option<&'a ExecutionId>,
+    },
     /// A schedule no longer needs attention.
     ProblemEnded,
     /// An attempt is still running.
@@ -255,9 +259,14 @@ fn describe_event<'a>(
         }
         EventDetails::Ended { done, .. } => ended(told, done, level),
         EventDetails::Retried(execution) => retried(told, execution, level),
-        EventDetails::Problem { cause, detail } => {
+        EventDetails::Problem {
+            cause,
+            detail,
+            execution,
+        } => {
             told.reason = Some(cause);
-            let detail: String = detail.chars().take(DETAIL_MAX).collect();
+            told.execution_id = execution.map(ExecutionId::as_str);
+            let detail = told.error.insert(detail.chars().take(DETAIL_MAX).collect());
             format!("needs attention: {}", detail.trim_end_matches('.'))
         }
         EventDetails::ProblemEnded => "no longer needs attention".to_owned(),

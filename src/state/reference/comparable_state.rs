@@ -359,6 +359,9 @@ pub(super) fn of_store(view: &dyn View) -> ComparableState {
         }
     }
     read_history(&mut seen, view);
+    for record in seen.stored_outcomes.values_mut() {
+        unwatch(&mut record.outcome);
+    }
     seen
 }
 
