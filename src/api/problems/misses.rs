@@ -39,12 +39,7 @@ impl Diagnosis<'_> {
     pub(super) fn missed(&self, row: &Schedule, status: &ScheduleStatus, miss: &Miss) -> Finding {
         let command = |words: String| self.command(row.tenant, &words);
         let (id, count, at) = (&row.id, miss.count, miss.due_at);
-        let is_kept = |run: &&_| matches!(self.reader.execution(row.tenant, run), Ok(Some(_)));
-        let again = command(match miss.execution.as_ref().filter(is_kept) {
-            Some(run) if miss.cause == MissCause::Failed => format!("execution replay {run}"),
-            Some(run) => format!("execution replay {run} --force"),
-            None => format!("schedule trigger {id}"),
-        });
+        let again = self.rerun_command(row, miss);
         let (cause, what, next_step) = match &miss.cause {
             MissCause::Failed => {
                 let times = (count > 1).then(|| format!(" {count} times in a row"));
@@ -106,6 +101,16 @@ impl Diagnosis<'_> {
             error_group: miss.error_group,
             ..Finding::new(cause, miss.since.shifted(status.offset), what, next_step)
         }
+    }
+
+    fn rerun_command(&self, row: &Schedule, miss: &Miss) -> String {
+        let is_kept = |run: &&_| matches!(self.reader.execution(row.tenant, run), Ok(Some(_)));
+        let words = match miss.execution.as_ref().filter(is_kept) {
+            Some(run) if miss.cause == MissCause::Failed => format!("execution replay {run}"),
+            Some(run) => format!("execution replay {run} --force"),
+            None => format!("schedule trigger {}", row.id),
+        };
+        self.command(row.tenant, &words)
     }
 
     /// Describes skips whose cause lies outside the schedule.
