@@ -113,6 +113,32 @@ impl Diagnosis<'_> {
         self.command(row.tenant, &words)
     }
 
+    /// Returns the cause, reason and next step for a skip with the reason `quota`.
+    fn full_quota(
+        &self,
+        row: &Schedule,
+        name: &str,
+        catch_up: String,
+    ) -> (&'static str, String, String) {
+        match quotas::check_new_execution(self.reader, row.tenant, Some(row.queue), None) {
+            Ok(()) => (
+                "quota",
+                "a quota was full, or the queue was closed to the tenant".to_owned(),
+                catch_up,
+            ),
+            Err(Refusal::QuotaExceeded { quota, .. }) => (
+                "quota",
+                format!("the quota {} is full", quota.as_str()),
+                "raise the quota, or finish or cancel open executions".to_owned(),
+            ),
+            Err(_) => (
+                "not_allowed",
+                format!("tenant {name} may not use the queue"),
+                "add the tenant to the queue's allowed_tenants".to_owned(),
+            ),
+        }
+    }
+
     /// Describes skips whose cause lies outside the schedule.
     fn skipped(&self, row: &Schedule, status: &ScheduleStatus, miss: &Miss) -> Finding {
         let tenant = self.reader.tenants.get(&row.tenant);
@@ -148,25 +174,7 @@ impl Diagnosis<'_> {
                 format!("tenant {name} or the cluster was paused"),
                 catch_up,
             ),
-            MissCause::Quota => {
-                match quotas::check_new_execution(self.reader, row.tenant, Some(row.queue), None) {
-                    Ok(()) => (
-                        "quota",
-                        "a quota was full, or the queue was closed to the tenant".to_owned(),
-                        catch_up,
-                    ),
-                    Err(Refusal::QuotaExceeded { quota, .. }) => (
-                        "quota",
-                        format!("the quota {} is full", quota.as_str()),
-                        "raise the quota, or finish or cancel open executions".to_owned(),
-                    ),
-                    Err(_) => (
-                        "not_allowed",
-                        format!("tenant {name} may not use the queue"),
-                        "add the tenant to the queue's allowed_tenants".to_owned(),
-                    ),
-                }
-            }
+            MissCause::Quota => self.full_quota(row, name, catch_up),
             _ => (
                 "misfire",
                 "the time was missed and the misfire policy dropped it".to_owned(),
