@@ -45,6 +45,7 @@ class Schedule:
     versions: list[tuple[int, Json]]
     is_paused: bool = False
     last_paused: int = 0
+    last_skipped: int = 0
     # Each time that has passed, with the parent from which it is inherited, if any.
     times: dict[int, "Schedule | None"] = field(default_factory=dict)
     # The tick at which each time passed.
@@ -162,6 +163,7 @@ class History:
                 before = schedule.outcomes.get(time)
                 if record["kind"] == "skipped" and (not before or skip_reason(before) != skip_reason(record)):
                     schedule.newly_skipped.append(time)
+                    schedule.last_skipped = self.tick
                 schedule.outcomes[time] = record
         schedule.records = records
 

@@ -57,5 +57,5 @@ def _is_repaired(history: History, schedule: Schedule, jobs: list[Json]) -> bool
     return (
         latest["state"] == "succeeded"
         and _time(latest) >= max(schedule.times, default=0)
-        and history.ended[latest["execution_id"]] > max(ends, default=0)
+        and history.ended[latest["execution_id"]] > max([schedule.last_skipped, *ends])
     )

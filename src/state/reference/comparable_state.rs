@@ -429,8 +429,10 @@ fn named(key: &[u8]) -> (u32, String) {
 
 /// Clears the mark of the problem index in granted executions, as [`read_live`] does in stored ones.
 pub(super) fn unwatch(outcome: &mut Outcome) {
-    let Outcome::Granted(results) = outcome else {
-        return;
+    let results = match outcome {
+        Outcome::Granted(results) => results,
+        Outcome::Replayed(first) => return unwatch(first),
+        _ => return,
     };
     for result in results {
         if let GrantResult::Granted(granted) = result {

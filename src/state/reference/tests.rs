@@ -52,7 +52,9 @@ impl SystemUnderTest {
         let answer = answer
             .downcast::<CommandBatchResult>()
             .expect("a batch's answer");
-        answer.outcomes.clone()
+        let mut outcomes: Vec<Outcome> = answer.outcomes.clone();
+        outcomes.iter_mut().for_each(comparable_state::unwatch);
+        outcomes
     }
 }
 
@@ -95,8 +97,7 @@ fn step(
     real: &SystemUnderTest,
 ) -> Result<Coverage, TestCaseError> {
     let expected = model.apply(index, batch);
-    let mut outcomes = real.apply(committed(index, batch));
-    outcomes.iter_mut().for_each(comparable_state::unwatch);
+    let outcomes = real.apply(committed(index, batch));
     for ((command, expected), outcome) in batch.commands.iter().zip(&expected).zip(&outcomes) {
         prop_assert_eq!(expected, outcome, "entry {}: {:?}", index, command);
     }
