@@ -45,12 +45,19 @@ def _last_change(job: Json) -> int:
     return max(millis(time) for time in times if time)
 
 
+def _is_idle(history: History, schedule: Schedule) -> bool:
+    """Whether neither it nor anything upstream has an open run, and nothing upstream is missing or has stopped."""
+    if any(e["schedule_id"] == schedule.name and e["state"] not in ENDED for e in history.listed):
+        return False
+    parents = [history.schedules.get(name) for name in schedule.parents]
+    has_times = bool(schedule.outcomes) or not parents
+    return has_times and all(parent and not parent.is_paused and _is_idle(history, parent) for parent in parents)
+
+
 def _is_repaired(history: History, schedule: Schedule, jobs: list[Json]) -> bool:
     """Whether the latest time has succeeded, nothing has gone wrong since, and the parents can run."""
     runs = [job for job in jobs if not job.get("host")]
-    parents = [history.schedules.get(name) for name in schedule.parents]
-    is_open = any(e["schedule_id"] == schedule.name and e["state"] not in ENDED for e in history.listed)
-    if not runs or is_open or not all(parent and not parent.is_paused for parent in parents):
+    if not runs or not _is_idle(history, schedule):
         return False
     latest = max(runs, key=_time)
     ends = [history.ended.get(run["execution_id"], history.tick) for run in runs if run["state"] != "succeeded"]

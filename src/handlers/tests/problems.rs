@@ -449,7 +449,7 @@ async fn a_calendar_that_has_run_out_is_a_problem() {
         let site = Site::with(rarely()).await;
         site.send("PUT calendars/c", json!({"exclude_dates": ["2020-01-01"]}))
             .await;
-        site.put("s", json!({"rule": {"cron": "0 2 1 * *", "time_zone": "UTC", "calendars": ["c"], "roll": roll}, "keep_for": "90d"})).await;
+        site.put("s", json!({"rule": {"cron": "0 2 1 * *", "time_zone": "UTC", "calendars": ["c"], "roll": roll}, "on_completed": {"keep_for": "90d"}})).await;
         site.send(
             "PUT calendars/c",
             json!({"exclude_rules": ["* * *"], "include_dates": ["2020-01-01"]}),
