@@ -127,6 +127,8 @@ class Package:
         for field, inner in schema["properties"].items():
             is_optional = field not in schema.get("required", [])
             kind = self.type_of(inner, name + exported(field), is_optional)
+            if (name, field) == ("HTTPCall", "secrets"):
+                kind = f"*{kind}"  # `omitempty` would drop the empty list, which forbids all secrets.
             fields.append((field, kind, f'json:"{field}{",omitempty" if is_optional else ""}"', said(inner)))
         self.lines += struct(name, about, fields)
 

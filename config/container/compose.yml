@@ -53,6 +53,8 @@ configs:
       listen = "172.30.70.11:7070"
       peer_listen = "172.30.70.11:7170"
       admin_token_file = "/run/secrets/admin-token"
+      [http_calls]
+      require_secret_list = true
       [[peers]]
       id = 1
       peer_addr = "172.30.70.11:7170"
@@ -72,6 +74,8 @@ configs:
       listen = "172.30.70.12:7070"
       peer_listen = "172.30.70.12:7170"
       admin_token_file = "/run/secrets/admin-token"
+      [http_calls]
+      require_secret_list = true
       [[peers]]
       id = 1
       peer_addr = "172.30.70.11:7170"
@@ -91,6 +95,8 @@ configs:
       listen = "172.30.70.13:7070"
       peer_listen = "172.30.70.13:7170"
       admin_token_file = "/run/secrets/admin-token"
+      [http_calls]
+      require_secret_list = true
       [[peers]]
       id = 1
       peer_addr = "172.30.70.11:7170"

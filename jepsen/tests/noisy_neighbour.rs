@@ -6,6 +6,9 @@
     reason = "tests fail by panicking and print measurements"
 )]
 
+mod fixture;
+mod pools;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -8,11 +8,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use crate::Api;
-use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, TenantId};
+use punctual_base::{feature, http_job};
 use punctual_model::notification::Notify;
 use punctual_model::schedule::JobTemplate;
 use punctual_validate::convert::{http_call, notify};
+use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning, v1};
 
 /// Maximum number of items in one batch request or set of manifests whose HTTP requests are checked. Each check may
@@ -91,6 +92,19 @@ fn enabled_worker(api: &Api) -> Option<&dyn HttpWorker> {
 /// Whether the node's HTTP worker runs; `None`: the node is not meant to have one.
 pub fn http_worker_runs(api: &Api) -> Option<bool> {
     Some(enabled_worker(api)?.is_running())
+}
+
+/// Rejects `http.secrets` while an older node could become the leader, because its next edit would drop the list.
+pub(crate) fn check_feature_level(api: &Api, template: &JobTemplate) -> Result<(), Error> {
+    let notify = template.notify.iter().map(|notify| &notify.requires);
+    let has_list = notify.chain([&template.requires]).any(|labels| {
+        labels.contains_key(http_job::SECRET_LIST_LABEL.0) && http_job::has_label(labels)
+    });
+    if has_list && !api.replica.memory().cluster.has(feature::SECRET_LISTS) {
+        let detail = "http.secrets needs release 0.3.0 on every node; finish the upgrade";
+        return Err(Error::new(Code::UpgradeUnfinished, detail));
+    }
+    Ok(())
 }
 
 /// Warnings about the HTTP job and the notifications of a schedule.

@@ -115,6 +115,14 @@ pub const DELAYED_NOTIFICATIONS: Feature = Feature(4);
 pub const NOTIFICATIONS_DURING_PAUSE: Feature = Feature(4);
 /// The error in a notification has no escape sequences or progress bars.
 pub const PLAIN_NOTIFICATION_ERRORS: Feature = Feature(4);
+/// An HTTP job can list the secrets that it uses.
+pub const SECRET_LISTS: Feature = Feature(4);
+/// Each tenant has a share of the managed resources, and of the plans, bulk operations and deleted resources that are kept.
+pub const CONTROL_SHARES: Feature = Feature(4);
+/// A tenant's `open_executions_max` also limits its open batches, and a batch records the queues of its members.
+pub const BATCH_ISOLATION: Feature = Feature(4);
+/// A run on every host lists its hosts in several steps.
+pub const PAGED_HOST_LISTS: Feature = Feature(4);
 /// Work that did not succeed is recorded and indexed until it is fixed or acknowledged.
 pub const PROBLEM_INDEX: Feature = Feature(4);
 /// A single sign-on session can hold the permissions of several groups.

@@ -10,6 +10,8 @@ use crate::time::Millis;
 pub const KIND: &str = "http-call";
 /// The label that HTTP jobs require and HTTP workers advertise.
 pub const LABEL: (&str, &str) = ("runs", "http-calls");
+/// The label that a job with `http.secrets` also requires. It keeps the job from 0.2.0 workers, which ignore that field.
+pub const SECRET_LIST_LABEL: (&str, &str) = ("http-secrets", "listed");
 /// The longest `Retry-After` that is honoured, unless the job's `max_backoff` is longer.
 pub const RETRY_AFTER_MAX: Millis = Millis::days(1);
 

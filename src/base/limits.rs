@@ -85,6 +85,7 @@ bounds! {
     NON_RETRYABLE: 0 ..= 64 "items", "Error types in `retry.non_retryable`.";
     ERROR_TYPE_BYTES: 1 ..= 128 "bytes", "Length of the `type` of an error that a worker reports.";
     TIMEOUT_MS: 1 ..= 34_560_000_000 "ms", "Timeouts of an execution and of an HTTP job.";
+    HTTP_SECRETS: 0 ..= 32 "items", "Secrets that one HTTP job uses.";
     DELAY_MS: 0 ..= 315_360_000_000 "ms", "`delay` of a submission.";
     MISFIRE_THRESHOLD_MS: 3_000 ..= 31_536_000_000 "ms", "How late a run can be before it counts as missed (`misfire.threshold`). The minimum leaves time for a failover.";
     CATCH_UP_MAX: 1 ..= 10_000 "items", "`misfire.catch_up_max`.";
@@ -163,7 +164,7 @@ bounds! {
     TENANTS_MAX: 0 ..= 10_000 "items", "Tenants of the cluster.";
     QUEUES_MAX: 0 ..= 10_000 "items", "Queues of the cluster.";
     WORKERS: 0 ..= 50_000 "items", "Size of the list of workers. A worker with many queues, kinds or labels takes one extra entry per KiB of these. When the list is full, the tenant with the most workers loses its oldest entry.";
-    TENANT_SHARE: 0 ..= 90 "percent", "Share of the free capacity that one tenant may use. The share applies to queues, derived tokens, concurrency keys, throttles, circuit breakers, channels, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
+    TENANT_SHARE: 0 ..= 90 "percent", "Share of the free capacity that one tenant may use. The share applies to queues, derived tokens, concurrency keys, throttles, circuit breakers, channels, parent schedules, managed resources, connections, requests in progress, waiting requests, feed consumers and the slots for HTTP jobs, in total and for each host.";
     TENANT_THREADS: 1 ..= 4 "items", "How many expensive requests of one tenant or token a node processes at once. These include previews, schedule writes, lists, forecasts, plans and large bodies.";
     TENANT_DRY_RUNS: 1 ..= 8 "items", "Dry runs of one tenant or token that a node runs at a time.";
     TENANT_BUFFER_BYTES: 0 ..= 134_217_728 "bytes", "Memory of a node for the large request bodies and list pages of one tenant.";
@@ -186,13 +187,13 @@ bounds! {
     SPEC_BYTES: 0 ..= 65_536 "bytes", "`spec` of a manifest, as JSON text.";
     PLAN_BYTES: 0 ..= 33_554_432 "bytes", "Total size of one plan's changes, including the definitions before and after.";
     CHILD_PLAN_CHANGES: 0 ..= 1_000 "items", "Number of changes above which a plan is stored in several parts.";
-    PLANS: 0 ..= 500 "items", "Plans that are kept; the oldest is removed first.";
+    PLANS: 0 ..= 500 "items", "Plans that are kept. The tenant with the most loses its oldest first.";
     PLAN_LIFE_MS: 60_000 ..= 604_800_000 "ms", "Duration of an approval, or of a policy's time window for changes. The maximum is also how long a plan stays valid.";
     PRUNE_HOLD_MS: 60_000 ..= 2_592_000_000 "ms", "How long a plan waits before it deletes a resource whose manifest was removed.";
     RESOURCES: 0 ..= 100_000 "items", "Managed resources of the cluster.";
     RESOURCE_VERSIONS: 0 ..= 20 "items", "Versions that are kept of a managed resource.";
     RESOURCE_OPERATIONS: 0 ..= 20 "items", "Past operations that are kept in the history of an external job.";
-    DELETED_RESOURCES: 0 ..= 10_000 "items", "Deleted resources whose versions are kept; the oldest is removed first.";
+    DELETED_RESOURCES: 0 ..= 10_000 "items", "Deleted resources whose versions are kept. The tenant with the most loses its oldest first.";
     DELETED_RESOURCE_BYTES: 0 ..= 131_072 "bytes", "Total size of the versions that are kept for one deleted resource; the oldest are removed first.";
     WAVE_CHANGES: 1 ..= 20_000 "items", "Changes to external jobs in one wave (stage) of a plan's rollout.";
     PINS: 0 ..= 10 "items", "Rolled-back versions of one resource that are remembered, so that a later plan does not reapply them by accident.";
@@ -232,7 +233,7 @@ bounds! {
     PARENTS_WITHIN_MS: 1 ..= 604_800_000 "ms", "How far the run of a parent may lie from its child's scheduled time (`parents_within`).";
     CHAIN_REACH: 0 ..= 200 "items", "Schedules that a backfill of a chain runs, and that `include_upstream` looks at.";
     CHAIN_SHOWN: 0 ..= 200 "items", "Schedules shown in one chain.";
-    OPEN_BATCHES: 0 ..= 100_000 "items", "Batches of one tenant that have not ended.";
+    OPEN_BATCHES: 0 ..= 100_000 "items", "Batches of one tenant that have not ended. A lower `open_executions_max` applies instead.";
     BATCH_MEMBERS: 0 ..= 100_000_000 "items", "Members of one batch.";
     BATCH_EXPIRY_MS: 1_000 ..= 2_592_000_000 "ms", "Time within which a batch must be sealed.";
     BATCH_KEEP_MS: 0 ..= 1_209_600_000 "ms", "How long a batch is kept after it has ended.";
@@ -322,7 +323,7 @@ fields! {
     FailItem { retry_in_ms: BACKOFF_MS, }
     FailLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
     Feed { retention: RETENTION_MS, }
-    HttpCall { timeout: TIMEOUT_MS, }
+    HttpCall { timeout: TIMEOUT_MS, secrets: HTTP_SECRETS, }
     KeyLimits { max_leased: KEY_LEASED, }
     LogItem { offset: LIMIT_VALUE, }
     LogLimit { max_bytes: LOG_BYTES, }

@@ -369,5 +369,5 @@ pub fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> Vec<Warn
         sign: channel.sign,
         ..HttpCall::default()
     };
-    handler.check(tenant, &call)
+    delivery.check(&call)
 }

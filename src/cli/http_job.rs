@@ -30,6 +30,12 @@ pub(super) struct HttpArgs {
     /// Request header. In 'authorization: Bearer ${api_key}', ${api_key} names a secret. Repeatable.
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header, conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     headers: Vec<(String, String)>,
+    /// Fill in only this secret; any other ${NAME} stays text. Repeatable.
+    #[arg(long = "secret", value_name = "NAME", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
+    secrets: Vec<String>,
+    /// Fill in no secrets; every ${NAME} stays text.
+    #[arg(long, conflicts_with_all = ["secrets", "payload", "payload_file"], help_heading = HEADING)]
+    no_secrets: bool,
     /// Sign the request (Standard Webhooks) with the secret of this name. A value that starts with whsec_ is decoded as Base64;
     /// any other is used as raw bytes.
     #[arg(long, value_name = "SECRET", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
@@ -80,7 +86,7 @@ impl HttpArgs {
             (.., [method, url]) => (Some(method.as_str()), Some(url)),
             _ => (None, None),
         };
-        HttpCall {
+        let call = HttpCall {
             url: url.cloned(),
             method: method.map(str::to_ascii_uppercase),
             headers: (!self.headers.is_empty()).then(|| combined(&self.headers)),
@@ -88,6 +94,10 @@ impl HttpArgs {
             timeout: self.answer_within,
             sign: self.sign.clone(),
             ..HttpCall::default()
+        };
+        match self.no_secrets || !self.secrets.is_empty() {
+            true => call.with_secrets(self.secrets.iter().map(String::as_str)),
+            false => call,
         }
     }
 }

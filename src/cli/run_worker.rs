@@ -88,6 +88,9 @@ pub(super) struct RunWorkerArgs {
     /// Directory of secrets for HTTP jobs. Each file is one secret, named after the file.
     #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "DIR")]
     secrets: Option<PathBuf>,
+    /// Fill a secret into a URL or body only if the job lists it with --secret. Recommended.
+    #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"])]
+    require_secret_list: bool,
     /// Send HTTP jobs through this forward proxy, such as "$HTTPS_PROXY". The target's address is still checked.
     #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "URL")]
     proxy: Option<String>,
@@ -206,7 +209,8 @@ impl RunWorkerArgs {
             secrets: self.secrets.clone(),
             // Trust the system's CAs too, so that `--ca-file` does not break requests to public hosts.
             authorities: connection.authorities()?.map(Authorities::and_system),
-        })?;
+        })?
+        .require_secret_list(self.require_secret_list);
         if let Some(proxy) = &self.proxy {
             // Parse the proxy URL here rather than in clap, whose error message would print the URL's password.
             let proxy = proxy

@@ -445,6 +445,12 @@ pub(crate) async fn create_plan(
     source: PlanSource,
 ) -> Result<v1::Plan, Error> {
     let (source, purpose) = (Arc::new(source), WriteContext::unkeyed(call.reason(None)?));
+    // Tenants take turns: each has at most one plan that waits for the next lock.
+    let planner = match &call.rights.share {
+        Some(tenants) => format!("planning for {tenants}"),
+        None => format!("planning by {}", principal_name(call)),
+    };
+    let _own_turn = api.locks.hold(planner).await;
     // Create one plan at a time, because each holds its changes and a copy of the state in memory.
     let _turn = api.locks.hold("planning".to_owned()).await;
     for _ in 0..ROUNDS {

@@ -141,9 +141,16 @@ async fn submit_action(
     reason: Option<String>,
 ) -> Result<Reply, Error> {
     let purpose = api.write_context(call, reason)?;
+    let batch = batch_in_path(api, call)?;
+    let is_allowed = |queue: &String| call.rights.allows_queue(queue);
+    if action != BatchAction::Seal && !batch.other_queues.iter().all(is_allowed) {
+        let detail = "the batch has members in a queue that this token cannot access; use a token for all its queues, or \
+                      cancel or replay single executions";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
     let command = SteerBatch {
         tenant: call.tenant()?,
-        id: batch_in_path(api, call)?.id,
+        id: batch.id,
         action,
     };
     let done = match api.submit(call, &purpose, command.into()).await? {

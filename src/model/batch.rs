@@ -29,6 +29,8 @@ pub const EXPIRES_AFTER: Millis = Millis::days(1);
 pub const KEEP: Millis = Millis(limits::BATCH_KEEP_MS.max);
 /// Maximum number of a batch's jobs that one command processes, for example when cancelling the batch.
 pub const STEP_MEMBERS: usize = 200;
+/// Maximum length of [`JobBatch::other_queues`].
+const OTHER_QUEUES_MAX: usize = 32;
 
 /// An execution's links to batches and schedule chains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -251,9 +253,27 @@ pub struct JobBatch {
     /// Extends the batch's retention beyond [`KEEP`] to this time on the cluster's replicated clock, because a replay
     /// needs to know which hosts succeeded.
     pub kept_until: Option<Timestamp>,
+    /// The members' queues other than `queue`. A trailing `*` stands for all queues with that prefix.
+    pub other_queues: Vec<String>,
 }
 
 impl JobBatch {
+    /// Records the queue of a new member. Too many queues are replaced by their common prefix.
+    pub fn note_queue(&mut self, queue: &QueueId) {
+        let (all, mut name) = (&mut self.other_queues, queue.to_string());
+        if *queue == self.queue || all.contains(&name) {
+            return;
+        }
+        if all.len() >= OTHER_QUEUES_MAX {
+            while !all.iter().all(|other| other.starts_with(&name)) {
+                name.pop();
+            }
+            name.push('*');
+            all.clear();
+        }
+        all.push(name);
+    }
+
     /// When the batch may be removed, on the cluster's replicated clock; `None` until it has ended.
     #[must_use]
     pub fn removal_at(&self) -> Option<Timestamp> {

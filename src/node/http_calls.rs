@@ -123,6 +123,9 @@ impl HttpJobRunner {
     async fn call(self: Arc<Self>, work: Work, load: watch::Sender<Load>) -> Outcome {
         load.send_modify(|load| load.running += 1);
         let (_running, handler) = (RunningJob(load), self.handler());
+        if let Some(api) = self.sender.api.upgrade() {
+            handler.set_several_tenants(api.replica.memory().tenants.len() > 1);
+        }
         match work.lease().kind == channel::KIND {
             true => Box::pin(self.sender.deliver(&handler, &work)).await,
             false if work.lease().cause == punctual_wire::Cause::Notification => {
@@ -252,7 +255,8 @@ impl BuiltInHttpWorker {
 }
 
 fn handler_of(config: &ServeConfig) -> Result<Arc<HttpHandler>, Error> {
-    let mut handler = HttpHandler::new(places(config))?;
+    let mut handler = HttpHandler::new(places(config))?
+        .require_secret_list(config.http_calls.require_secret_list);
     if let Some(proxy) = &config.http_calls.proxy {
         handler = handler.with_proxy(proxy, config.http_calls.no_proxy.clone())?;
     }

@@ -221,6 +221,10 @@ pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Re
         end: None,
     };
     put_member(context, &mut batch, former.as_ref(), &member)?;
+    let queue = context.state.queue_name(execution.queue);
+    if let Some(queue) = queue.filter(|_| context.has(feature::BATCH_ISOLATION)) {
+        batch.note_queue(queue);
+    }
     reopen(context, &mut batch);
     store(context, batch)
 }
@@ -286,6 +290,14 @@ impl Apply for CreateBatch {
         let tenant = context.tenant(&self.tenant)?;
         let open = context.state.usage.get(&tenant).map_or(0, |u| u.batches);
         quotas::within(Quota::Batches, OPEN_BATCHES.max, open)?;
+        let quota = context
+            .state
+            .tenants
+            .get(&tenant)
+            .and_then(|row| row.spec.open_executions_max);
+        if let Some(limit) = quota.filter(|_| context.has(feature::BATCH_ISOLATION)) {
+            quotas::within(Quota::Batches, limit, open)?;
+        }
         context.check_queue_access(&self.queue, tenant)?;
         for follow_up in &self.follow_ups {
             context.check_queue_access(&follow_up.queue, tenant)?;
@@ -318,6 +330,7 @@ impl Apply for CreateBatch {
             labels: self.labels.clone(),
             blocked_since: None,
             kept_until: None,
+            other_queues: Vec::new(),
         };
         context.usage_mut(tenant).batches += 1;
         store(context, batch)?;

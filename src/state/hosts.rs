@@ -21,8 +21,7 @@ use punctual_model::host::{self, Host, HostWorker, NoteHosts, RetireHost};
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
 fn stored(view: &dyn View, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault> {
-    let all = KeyRange::prefix(&keys::host(tenant, ""));
-    first_rows(view, &all, Direction::Forward, HOSTS.longest())
+    page(view, tenant, None, HOSTS.longest())
 }
 
 /// Lists one tenant's hosts by name or, if `tenant` is `None`, the hosts shared by all tenants.
@@ -36,6 +35,23 @@ pub(crate) fn known(
 ) -> Result<Vec<Host>, Fault> {
     let hosts = stored(view, tenant)?.into_iter();
     Ok(hosts.filter_map(|host| host.known_at(now)).collect())
+}
+
+/// Reads up to `max` stored hosts whose names come after `after`, including hosts that are no longer known.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`].
+pub(crate) fn page(
+    view: &dyn View,
+    tenant: Option<TenantNo>,
+    after: Option<&str>,
+    max: usize,
+) -> Result<Vec<Host>, Fault> {
+    let mut range = KeyRange::prefix(&keys::host(tenant, ""));
+    if let Some(name) = after {
+        range.from = keys::host(tenant, &format!("{name}\0"));
+    }
+    first_rows(view, &range, Direction::Forward, max)
 }
 
 impl Apply for NoteHosts {

@@ -91,16 +91,21 @@ fn check_operation_quota(all: &Operations, tenant: TenantNo) -> Result<(), Refus
 }
 
 /// Deletes operations that ended at least [`KEEP`] ago. If there are more than `most` operations, also deletes the
-/// oldest ended ones.
+/// oldest ended ones of the tenant that has the most.
 pub(super) fn forget_old(context: &mut Context<'_>, most: usize) {
     let excess = context.state.operations.len().saturating_sub(most);
     let is_old = |at: Timestamp| at.plus(KEEP) <= context.now;
-    let ended = context.state.operations.values();
-    let ended = ended.filter_map(|row| Some((row.id, row.ended_at()?)));
-    let gone = ended
-        .enumerate()
-        .filter(|(place, (_, at))| *place < excess || is_old(*at));
-    let gone: Vec<OperationId> = gone.map(|(_, (id, _))| id).collect();
+    let (all, has_shares) = (
+        context.state.operations.values(),
+        context.has(feature::CONTROL_SHARES),
+    );
+    let ended = all.clone().filter(|row| row.ended_at().is_some());
+    let owned = ended.map(|row| (has_shares.then_some(row.tenant), row.id));
+    let mut gone = std::collections::BTreeSet::from_iter(crate::quotas::to_evict(owned, excess));
+    gone.extend(
+        all.filter(|row| row.ended_at().is_some_and(is_old))
+            .map(|row| row.id),
+    );
     for id in gone {
         context.remove_operation(id);
     }

@@ -3,6 +3,9 @@
 //!
 //! Invariant: the checks read only the in-memory state.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use crate::grant_conditions::{GrantCondition, GrantSubject};
 use crate::memory::MemoryState;
 use punctual_base::feature;
@@ -91,6 +94,23 @@ pub(super) fn within_share_of<'a, T: PartialEq + ?Sized + 'a>(
         false => (own, others + 1),
     });
     within_share(quota, limit, own, others)
+}
+
+/// Chooses `excess` items to delete from `kept`, which yields each item with its owner, oldest first. The owner with the
+/// most items loses its oldest first.
+pub(super) fn to_evict<O: Ord, T>(
+    kept: impl DoubleEndedIterator<Item = (O, T)>,
+    excess: usize,
+) -> Vec<T> {
+    let (mut counts, mut ranked) = (BTreeMap::<O, usize>::new(), Vec::new());
+    for (age, (owner, item)) in kept.rev().enumerate() {
+        let count = counts.entry(owner).or_default();
+        *count += 1;
+        ranked.push((Reverse((*count, age)), item));
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.truncate(excess);
+    ranked.into_iter().map(|(_, item)| item).collect()
 }
 
 /// Whether the tenant may give one more concurrency key a limit or a pause.

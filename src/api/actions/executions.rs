@@ -59,6 +59,7 @@ pub fn submission(
     };
     let command = convert::execution::submission(&mut issues, at, body, tenant, now, metadata);
     let mut command = issues.finish_with(command)?;
+    crate::http_jobs::check_feature_level(api, &command.template)?;
     command.due_offset = due_offset;
     if let Some(unique) = &mut command.unique {
         unique.keep_latest = keep_latest && unique.on_conflict == OnConflict::BufferOne;

@@ -114,8 +114,10 @@ fn notify_call(schedule: &v1::Schedule) -> Option<&wire::HttpCall> {
 /// URL were changed.
 fn sent(call: Option<&wire::HttpCall>) -> wire::HttpCall {
     let call = call.cloned().unwrap_or_default();
+    let headers = call.request_headers();
+    let headers = headers.map(|(name, value)| (name.clone(), value.clone()));
     wire::HttpCall {
-        headers: call.headers.filter(|headers| !headers.is_empty()),
+        headers: Some(headers.collect()),
         body: call.body,
         sign: call.sign,
         ..wire::HttpCall::default()

@@ -168,6 +168,7 @@ pub(super) fn plan_over(
         ScheduleBody::Patched(_) if !call.rights.sees_payloads() => without_payload_text(error),
         _ => error,
     })?;
+    crate::http_jobs::check_feature_level(api, &definition.spec.template)?;
     let basis = calendars.basis(no, &definition.spec.rule);
     check_references(
         api,

@@ -147,6 +147,12 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "JSON. A string in double quotes is sent as plain text.",
         FieldKind::Json,
     ),
+    field(
+        "/http/secrets",
+        "Secrets to fill in",
+        "A JSON list such as [\"api_key\"], or [] for none. Any other ${NAME} stays text.",
+        FieldKind::Json,
+    ),
     text(
         "/http/sign",
         "Signing secret",

@@ -137,14 +137,15 @@ fn add_warnings(schemas: &mut Map<String, Value>) {
         "type": "array",
         "items": {"$ref": format!("{PREFIX}Warning")},
         "readOnly": true,
-        "description": "Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the \
-            response to a write, and only if there are any.",
+        "description": "Reasons why an HTTP job or notification in the request cannot be delivered as written, or why \
+            something was left out for lack of memory. Only in the response to a write, and only if there are any.",
     });
     for name in [
         "Batch",
         "Brake",
         "Execution",
         "Plan",
+        "ReportResults",
         "ScheduleBatchResult",
         "SubmitBatchResult",
     ] {

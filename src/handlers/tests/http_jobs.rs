@@ -285,3 +285,29 @@ async fn without_any_http_worker_saving_warns() {
     let submitted = node.ask("POST", EXECUTIONS, &body).await.body;
     assert_eq!(submitted.get("warnings"), None);
 }
+
+#[tokio::test]
+async fn a_list_of_secrets_survives_edits_and_keeps_the_job_from_older_workers() {
+    let node = TestNode::leading();
+    let http = json!({"url": "https://example.com/", "secrets": []});
+    let body = json!({"rule": {"every": "1h"}, "http": http, "notify": {"http": http}});
+    node.ask("PUT", PING, &body.to_string()).await.must(201);
+    let edit = r#"{"http":{"headers":null}}"#;
+    let shown = node.ask("PATCH", PING, edit).await.must(200).body;
+    assert_eq!([&shown["http"], &shown["notify"]["http"]], [&http; 2]);
+    assert_eq!(shown["requires"], json!({}));
+    let fired = node
+        .ask("POST", &format!("{PING}:trigger"), "{}")
+        .await
+        .must(201)
+        .body;
+    let path = format!("{EXECUTIONS}/{}", fired["execution_id"].as_str().unwrap());
+    let job = node.ask("GET", &path, "").await.must(200).body;
+    assert_eq!(job["requires"]["http-secrets"], "listed");
+    for wrong in [
+        r#"{"http":{"secrets":["../key"]}}"#,
+        r#"{"http":{"headers":{":secrets":"[]"}}}"#,
+    ] {
+        node.ask("PATCH", PING, wrong).await.must(422);
+    }
+}

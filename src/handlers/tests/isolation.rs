@@ -1,5 +1,6 @@
 //! Tests that one tenant's token cannot affect another tenant's workers, tokens, secrets or share of the node.
 
+mod batches;
 mod hidden_payloads;
 mod load;
 mod tokens;

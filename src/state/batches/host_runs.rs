@@ -35,6 +35,8 @@ const NAMED_MAX: usize = 10;
 /// Maximum number of members read for one run. It covers the tenant's hosts and the shared hosts, doubled to allow for
 /// hosts that have since been forgotten.
 const MEMBERS_MAX: usize = 4 * HOSTS.longest();
+/// Maximum number of the tenant's hosts, and of the shared hosts, that one step reads.
+const STEP_HOSTS: usize = 50;
 /// Maximum number of other runs, such as earlier replays, that are searched for hosts that already succeeded.
 const REPLAYS_FOLLOWED: usize = 10;
 
@@ -72,6 +74,7 @@ pub(crate) fn begin(context: &mut Context<'_>, run: &mut Execution) -> Result<()
         labels: Labels::new(),
         blocked_since: None,
         kept_until: None,
+        other_queues: Vec::new(),
     };
     store(context, batch)
 }
@@ -87,25 +90,43 @@ fn run_of(context: &Context<'_>, batch: &JobBatch) -> Result<Execution, Fault> {
         .ok_or_else(|| Fault::invariant(format!("batch {} has no open run", batch.id)))
 }
 
-/// Adds a batch member for each known host that has a worker for the job. The caller writes the batch.
+/// Adds a batch member for each known host that has a worker for the job. With many hosts, this takes several steps,
+/// so that other commands are applied in between. The caller writes the batch.
 pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<(), Fault> {
     let run = run_of(context, batch)?;
     let queue = context.state.queue_name(run.queue).unwrap_or(&batch.queue);
-    let mut names = BTreeSet::new();
+    let after = batch.task.take().and_then(|(_, after)| after);
+    let max = match context.has(feature::PAGED_HOST_LISTS) {
+        true => STEP_HOSTS,
+        false => usize::MAX,
+    };
+    let (mut names, mut page_ends) = (BTreeSet::new(), BTreeSet::new());
     for scope in [None, Some(batch.tenant)] {
-        let known = hosts::known(&context.txn, scope, context.now)?.into_iter();
+        let page = hosts::page(&context.txn, scope, after.as_deref(), max)?;
+        page_ends.extend(page.get(max - 1).map(|host| host.name.clone()));
+        let known = page
+            .into_iter()
+            .filter_map(|host| host.known_at(context.now));
         names.extend(
             known
                 .filter(|host| host.takes(queue, &run.template))
                 .map(|host| host.name),
         );
     }
-    let mut succeeded = succeeded_before(context, &run)?;
+    // The first step copies all earlier successes, so that a run that is cancelled halfway forgets none.
+    let mut succeeded = match after {
+        None => succeeded_before(context, &run)?,
+        Some(_) => BTreeMap::new(),
+    };
     if context.has(feature::HOST_RUN_GUARANTEES) {
         // Keep the successes of hosts that are unknown now, because they may be back for the next replay.
         names.extend(succeeded.keys().cloned());
     }
     for name in names {
+        let key = keys::member(batch.tenant, &batch.id, &name);
+        if after.is_some() && context.txn.get(Family::Live, &key)?.is_some() {
+            continue;
+        }
         let member = succeeded.remove(&name).unwrap_or(Member {
             name,
             execution: None,
@@ -113,7 +134,10 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         });
         put_member(context, batch, None, &member)?;
     }
-    batch.task = Some((BatchTask::StartHosts, None));
+    batch.task = Some(match page_ends.pop_first() {
+        None => (BatchTask::StartHosts, None),
+        last => (BatchTask::ListHosts, last),
+    });
     Ok(())
 }
 

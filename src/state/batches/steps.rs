@@ -75,6 +75,9 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     expire(context, &mut batch);
     if batch.has_task(BatchTask::ListHosts) {
         host_runs::list(context, &mut batch)?;
+        if batch.has_task(BatchTask::ListHosts) {
+            return store(context, batch).map(|()| true);
+        }
     }
     if let Some((task, after)) = batch.task.clone() {
         batch = continue_task(context, batch, task, after)?;

@@ -1,6 +1,6 @@
 //! Archives the versions of deleted resources, so that their history can still be read.
 //!
-//! Invariant: each archive has one deletion entry, and only the newest [`limits::DELETED_RESOURCES`] archives are kept.
+//! Invariant: each archive has one deletion entry, and at most [`limits::DELETED_RESOURCES`] archives are kept.
 
 use super::ResourceRegistry;
 use crate::context::Context;
@@ -10,6 +10,9 @@ use punctual_base::limits;
 use punctual_model::control::{ControlState, ResourceName, ResourceSpec};
 use punctual_store::keys::control as keys;
 use punctual_store::{Family, KeyRange, value};
+
+/// Number of archives that are evicted together, because choosing them reads every deletion entry.
+const EVICTED_AT_ONCE: u64 = 100;
 
 impl ResourceRegistry<'_> {
     /// Up to `max` versions of deleted resources that had this name, newest first.
@@ -30,6 +33,13 @@ pub(super) fn archive(
     }
     let (number, mut bytes) = (state.deleted_count, 0);
     state.deleted_count += 1;
+    let has_shares = context.has(feature::CONTROL_SHARES);
+    if has_shares
+        && number >= limits::DELETED_RESOURCES.max
+        && number.is_multiple_of(EVICTED_AT_ONCE)
+    {
+        evict(context)?;
+    }
     let earlier = ResourceRegistry(&context.txn).history(row)?;
     for version in [row].into_iter().chain(&earlier) {
         bytes += version.desired.spec.len();
@@ -47,7 +57,30 @@ pub(super) fn archive(
         .put(Family::Live, keys::deletion(number, &row.name), Vec::new());
     number
         .checked_sub(limits::DELETED_RESOURCES.max)
+        .filter(|_| !has_shares)
         .map_or(Ok(()), |oldest| remove(context, oldest))
+}
+
+/// Makes space for the next [`EVICTED_AT_ONCE`] archives, at the expense of the tenants that have the most.
+fn evict(context: &mut Context<'_>) -> Result<(), Fault> {
+    let all = KeyRange::new(keys::deletions(0), keys::deletions(u64::MAX));
+    let kept = ResourceRegistry(&context.txn).scan(&all, usize::MAX, |key, _| {
+        let number = key
+            .get(..keys::DELETION_PREFIX_LEN)
+            .and_then(<[u8]>::last_chunk);
+        let found = keys::name_in(key, keys::DELETION_PREFIX_LEN).zip(number);
+        let (name, number) = found.ok_or_else(|| Fault::corrupt("the key of a deletion"))?;
+        Ok((
+            name.tenant().map(str::to_owned),
+            u64::from_be_bytes(*number),
+        ))
+    })?;
+    let most = punctual_base::width::to_usize(limits::DELETED_RESOURCES.max - EVICTED_AT_ONCE);
+    let excess = kept.len().saturating_sub(most);
+    for number in crate::quotas::to_evict(kept.into_iter(), excess) {
+        remove(context, number)?;
+    }
+    Ok(())
 }
 
 fn remove(context: &mut Context<'_>, number: u64) -> Result<(), Fault> {

@@ -1,5 +1,8 @@
 //! Stores change plans, with their approvals, rejections and policy evaluations.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use super::{ResourceRegistry, signed};
 use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
@@ -50,7 +53,18 @@ fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
     }
 }
 
-/// Deletes the oldest plan if the plan limit is reached. Approved, started and rejected plans are deleted last.
+/// Whose share a plan uses: that of the tenants of its author's token, or else the author's own.
+fn owner<'a>(state: &'a MemoryState, plan: &'a ChangePlan) -> (Option<&'a [String]>, &'a str) {
+    let token = state.tokens.get(plan.author.by.as_str());
+    match token.and_then(|token| token.spec.tenants.as_deref()) {
+        _ if !state.cluster.has(feature::CONTROL_SHARES) => (None, ""),
+        None => (None, &plan.author.by),
+        tenants => (tenants, ""),
+    }
+}
+
+/// If the plan limit is reached, deletes the oldest plan of the owner with the most plans. Approved, started and rejected
+/// plans are deleted last, but an owner with more than half of all plans cannot displace those of others.
 /// Rejected plans never expire, so only the newest of them, up to half of the limit, get this protection.
 fn evict_if_full(context: &mut Context<'_>) -> Result<(), Fault> {
     let (plans, now) = (ResourceRegistry(&context.txn).plans()?, context.now);
@@ -64,9 +78,22 @@ fn evict_if_full(context: &mut Context<'_>) -> Result<(), Fault> {
                 && (plan.applied > 0 || !plan.approvals.is_empty())
         }
     };
-    if plans.len() >= limits::PLANS.longest()
-        && let Some(oldest) = plans.iter().min_by_key(is_wanted)
-    {
+    if plans.len() < limits::PLANS.longest() {
+        return Ok(());
+    }
+    let mut counts = BTreeMap::<_, u64>::new();
+    for plan in &plans {
+        *counts.entry(owner(context.state, plan)).or_default() += 1;
+    }
+    let oldest = plans.iter().min_by_key(|plan| {
+        let count = counts
+            .get(&owner(context.state, plan))
+            .copied()
+            .unwrap_or(0);
+        let is_safe = is_wanted(plan) && count <= limits::PLANS.max / 2;
+        (is_safe, Reverse(count), is_wanted(plan))
+    });
+    if let Some(oldest) = oldest {
         forget(context, oldest);
     }
     Ok(())

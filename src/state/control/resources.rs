@@ -56,8 +56,13 @@ impl Apply for StepPlan {
         if let Some(name) = registry.first_stale(context.state, &changes)? {
             return Err(ControlRefusal::BaseMoved(name).into());
         }
+        let mut shares = quota::ResourceShares::default();
         for (change, item) in changes.iter().zip(&self.items) {
-            match apply_change(context, &mut state, &plan, change, item)? {
+            let applied = match shares.take(context, state.resource_count, change)? {
+                Ok(()) => apply_change(context, &mut state, &plan, change, item)?,
+                Err(refusal) => Err(refusal),
+            };
+            match applied {
                 Ok(true) => plan.applied += 1,
                 Err(refusal) if plan.applied == self.seen => return Err(refusal.into()),
                 Ok(false) | Err(_) => break,

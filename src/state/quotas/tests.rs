@@ -195,3 +195,9 @@ fn a_tenant_leaves_tokens_for_others() {
     };
     assert_eq!(accepted(world, &[("a", 3), ("b", 3)], mint), [1, 3]);
 }
+
+#[test]
+fn the_owner_with_the_most_items_loses_its_oldest() {
+    let kept = ["b", "b", "a", "a", "a", "a", "c"].into_iter().zip(0..7);
+    assert_eq!(super::to_evict(kept, 4), [2, 3, 0, 4]);
+}

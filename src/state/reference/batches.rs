@@ -12,7 +12,7 @@ use punctual_model::batch::{
 };
 use punctual_model::command::Actor;
 use punctual_model::command::executions::{CancelMode, ReplayExecution};
-use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::due::{DueEntry, DueKey, DueKind};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
 
@@ -53,6 +53,7 @@ impl ModelBatch {
             labels: command.labels.clone(),
             blocked_since: None,
             kept_until: None,
+            other_queues: Vec::new(),
         };
         Self {
             row,
@@ -108,9 +109,19 @@ impl Model {
 
     // ---- commands ---------------------------------------------------------------------------------------------
 
-    /// Creates a batch. The limits on batches and members are not modelled, because generated tests never reach them.
+    /// Creates a batch. The fixed limits on batches and members are not modelled, because generated tests never reach them.
     pub(super) fn create_batch(&mut self, command: &CreateBatch) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
+        let own = self.batches.iter().filter(|(name, _)| name.0 == tenant);
+        let current = own.filter(|(_, it)| it.row.ended_at.is_none()).count() as u64;
+        let max = self.tenants[&tenant].spec.open_executions_max;
+        if let Some(limit) = max.filter(|max| self.cluster.raised_to >= 4 && current >= *max) {
+            return Err(Refusal::QuotaExceeded {
+                quota: Quota::Batches,
+                limit,
+                current,
+            });
+        }
         let queues = command.follow_ups.iter().map(|follow_up| &follow_up.queue);
         for queue in [&command.queue].into_iter().chain(queues) {
             self.may_put_into(&command.tenant, queue)?;
@@ -240,7 +251,11 @@ impl Model {
                 execution: Some(new.id.clone()),
                 end: None,
             };
+            let queue = (self.cluster.raised_to >= 4).then(|| self.queues[&new.queue.0].id.clone());
             self.change(&name, |group| {
+                if let Some(queue) = &queue {
+                    group.row.note_queue(queue);
+                }
                 group.members.insert(member.name.clone(), entered);
                 group.row.ended_at = None;
             });

@@ -188,6 +188,13 @@ fn check_request(issues: &mut ValidationErrors, kind: ChannelType, body: &wire::
         ..HttpCall::default()
     };
     http_call::check(issues, &FieldPath::Root, &call);
+    if call.secrets().is_some() {
+        issues.add(
+            &FieldPath::Root.key("headers"),
+            "invalid",
+            "has a name that is not a valid header name",
+        );
+    }
     let uri = url.and_then(|url| url.parse::<Uri>().ok());
     if kind == ChannelType::Ntfy && uri.is_some_and(|uri| uri.path().len() <= 1) {
         let detail = "must end with the topic, as in https://ntfy.example.com/alerts";

@@ -12,7 +12,7 @@ use crate::convert::schedule::JobTemplateInput;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::http_job;
 use punctual_model::schedule::JobTemplate;
-use punctual_wire::http_call::{KIND, LABEL, is_own_header};
+use punctual_wire::http_call::{KIND, LABEL, is_own_header, is_secret_name};
 use punctual_wire::{HttpCall, HttpPayload, Json, View, limits};
 
 /// Replaces `http` with the equivalent kind, payload and required label. A request that sets those directly gets the
@@ -58,10 +58,16 @@ pub fn expand(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &mut JobT
         None => return,
     };
     wire.kind = Some(KIND);
-    wire.payload = Json::from_value(&HttpPayload { http: call }).ok();
-    let (name, value) = LABEL;
     let requires = wire.requires.get_or_insert_default();
-    requires.insert(name.to_owned(), value.to_owned());
+    requires.extend(worker_labels(&call));
+    wire.payload = Json::from_value(&HttpPayload { http: call }).ok();
+}
+
+/// The labels that a worker needs to send this request.
+pub(super) fn worker_labels(call: &HttpCall) -> impl Iterator<Item = (String, String)> {
+    let listed = call.secrets().map(|_| http_job::SECRET_LIST_LABEL);
+    let labels = [LABEL].into_iter().chain(listed);
+    labels.map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
 /// Whether the kind and payload describe an HTTP job without using `http`: the job requires the HTTP label, or its
@@ -111,7 +117,7 @@ pub fn check(issues: &mut ValidationErrors, at: &FieldPath<'_>, call: &HttpCall)
         );
     }
     let headers = at.key("headers");
-    for (name, value) in call.headers.iter().flatten() {
+    for (name, value) in call.request_headers() {
         let place = headers.key(name);
         if HeaderName::from_bytes(name.as_bytes()).is_err() {
             issues.add(&place, "invalid", "is not a valid header name");
@@ -129,6 +135,12 @@ pub fn check(issues: &mut ValidationErrors, at: &FieldPath<'_>, call: &HttpCall)
                 "must not contain line breaks or control characters",
             );
         }
+    }
+    let (place, secrets) = (at.key("secrets"), call.secrets().unwrap_or_default());
+    issues.length(&place, secrets.len(), &limits::HTTP_SECRETS);
+    if let Some(index) = secrets.iter().position(|name| !is_secret_name(name)) {
+        let detail = "is not the name of a secret; use only letters, digits, '_' and '-'";
+        issues.add(&place.index(index), "invalid", detail);
     }
     if let Some(timeout) = call.timeout {
         issues.span(&at.key("timeout"), timeout, &limits::TIMEOUT_MS);

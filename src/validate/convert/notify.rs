@@ -12,7 +12,7 @@ use punctual_base::ids::{ChannelId, Kind, QueueId};
 use punctual_base::time::{Millis, duration};
 use punctual_model::channel;
 use punctual_model::notification::{NoticeEvent, Notify, is_problem};
-use punctual_wire::http_call::{KIND, LABEL};
+use punctual_wire::http_call::KIND;
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Json, Span, limits};
 
 /// The events that take a duration, each with its text prefix and the limit on the duration.
@@ -141,8 +141,7 @@ pub fn notify_spec(
             let detail = "cannot be set, because a notification's body is the event; remove it";
             issues.add(&place.key("body"), "invalid", detail);
         }
-        let (name, value) = LABEL;
-        notify.requires.insert(name.to_owned(), value.to_owned());
+        notify.requires.extend(http_call::worker_labels(&call));
         (notify.before, notify.after) = split_at_body(call)?;
     }
     Some(notify)

@@ -21,7 +21,6 @@ use punctual_model::host;
 use punctual_model::schedule::{
     JobTemplate, RecentOutcome, Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipRecord,
 };
-use punctual_wire::http_call::LABEL;
 use punctual_wire::limits;
 use punctual_wire::{self as wire, Json, v1};
 
@@ -280,8 +279,8 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Sched
     let template = &spec.template;
     let http = http_call::request_out(template);
     let mut requires = template.requires.clone();
-    if http.is_some() {
-        requires.remove(LABEL.0);
+    for (name, _) in http.iter().flat_map(http_call::worker_labels) {
+        requires.remove(&name);
     }
     let told = template.notify.as_ref();
     let told = told.map(|notify| notify::notify_out(notify, is_basic));

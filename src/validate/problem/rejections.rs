@@ -214,6 +214,21 @@ fn calendar_in_use(schedules: u64) -> Error {
     Error::new(Code::CalendarInUse, detail)
 }
 
+/// The cluster's limit, for a quota of which each tenant has a share.
+fn shared_limit(quota: Quota) -> Option<u64> {
+    Some(match quota {
+        Quota::Queues => limits::QUEUES_MAX.max,
+        Quota::FollowedSchedules => limits::FOLLOWED_SCHEDULES.max,
+        Quota::Resources => limits::RESOURCES.max,
+        Quota::Keys => limits::KEYS.max,
+        Quota::Throttles => limits::THROTTLES.max,
+        Quota::Brakes => limits::BRAKES.max,
+        Quota::Channels => limits::CHANNELS.max,
+        Quota::Tokens => limits::TOKENS_MAX.max,
+        _ => return None,
+    })
+}
+
 fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
     let (code, scope) = match quota {
         Quota::OpenExecutions | Quota::Operations | Quota::Batches => {
@@ -240,16 +255,6 @@ fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
         | Quota::Brakes => (Code::QuotaReached, "cluster"),
     };
     let name = quota.as_str();
-    let of_cluster = match quota {
-        Quota::Queues => limits::QUEUES_MAX.max,
-        Quota::FollowedSchedules => limits::FOLLOWED_SCHEDULES.max,
-        Quota::Keys => limits::KEYS.max,
-        Quota::Throttles => limits::THROTTLES.max,
-        Quota::Brakes => limits::BRAKES.max,
-        Quota::Channels => limits::CHANNELS.max,
-        Quota::Tokens => limits::TOKENS_MAX.max,
-        _ => limit,
-    };
     let (scope, detail) = match quota {
         Quota::Tokens if limit == limits::TOKENS_MINTED.max => (
             scope,
@@ -262,7 +267,11 @@ fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
             "the indexes of labels that you removed earlier are still being deleted; try again when that has finished"
                 .to_owned(),
         ),
-        _ if limit < of_cluster => (
+        Quota::Batches if limit < limits::OPEN_BATCHES.max => (
+            scope,
+            format!("the tenant has {current} open batches, and its open_executions_max is {limit}; seal or cancel some"),
+        ),
+        _ if shared_limit(quota).is_some_and(|all| limit < all) => (
             "tenant",
             format!(
                 "the tenant's share of the cluster's {name} is {limit}, and {current} are in use (tenant_share in /v1/limits); \

@@ -9,14 +9,20 @@ use super::placeholders::SecretExpander;
 use super::request::url_of;
 use punctual_wire::{HttpCall, Warning};
 
-/// The warning for a `${NAME}` in the request body that matches no secret. It is also stored with the job's attempt.
-pub(super) const UNFILLED: &str = "body: contains a ${NAME} placeholder for which no secret exists; the placeholder is sent unchanged";
-
 impl HttpHandler {
     /// Warnings about a tenant's request that this worker would reject, or could not complete. Each `detail` starts with the
     /// name of a field.
     #[must_use]
     pub fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning> {
+        self.check_with(tenant, call, self.expander(tenant, call))
+    }
+
+    pub(super) fn check_with(
+        &self,
+        tenant: &str,
+        call: &HttpCall,
+        mut filler: SecretExpander<'_>,
+    ) -> Vec<Warning> {
         let mut warnings = Vec::new();
         let mut warn = |code: &str, detail: String| {
             let code = code.to_owned();
@@ -30,14 +36,13 @@ impl HttpHandler {
                 "url: the request cannot be sent, because the host or port is invalid".into(),
             ),
         }
-        let mut filler = SecretExpander::new(&self.secrets, tenant);
-        let url = filler.url(call.url.as_deref().unwrap_or_default()).err();
-        let mut texts = call.headers.iter().flatten();
+        let mut texts = call.request_headers();
         let header = texts.find_map(|(_, text)| filler.header(text).err());
         let sign = call
             .sign
             .as_deref()
             .and_then(|name| filler.value(name).err());
+        let url = filler.url(call.url.as_deref().unwrap_or_default()).err();
         for (field, why) in [("url", url), ("headers", header), ("sign", sign)] {
             if let Some(why) = why {
                 warn(
@@ -46,10 +51,11 @@ impl HttpHandler {
                 );
             }
         }
-        match call.body.as_ref().map(|body| filler.body(body, "")) {
-            Some(Err(why)) => warn("undeliverable", format!("body: cannot be delivered: {why}")),
-            _ if filler.has_unfilled => warn("secret_missing", UNFILLED.to_owned()),
-            _ => {}
+        if let Some(Err(why)) = call.body.as_ref().map(|body| filler.body(body, "")) {
+            warn("undeliverable", format!("body: cannot be delivered: {why}"));
+        }
+        for detail in filler.warnings() {
+            warn("secret_missing", detail);
         }
         warnings
     }

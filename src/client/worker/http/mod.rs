@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::{Handler, Outcome, Stop, Work};
 use crate::transport::root_cause;
 use crate::{Authorities, Error, tls};
-use punctual_wire::http_call::{KIND, LABEL};
+use punctual_wire::http_call::{KIND, LABEL, SECRET_LIST_LABEL};
 use punctual_wire::{HttpCall, HttpPayload, Lease};
 
 mod address_policy;
@@ -44,7 +44,7 @@ use address_policy::{AddressPolicy, FilteringResolver, matches_host, strip_brack
 use host_limits::HostLimiter;
 #[doc(hidden)]
 pub use notification_delivery::Delivery;
-use placeholders::SecretExpander;
+use placeholders::{Allowed, SecretExpander};
 pub use proxy::Proxy;
 use response::TargetResponse;
 use secrets::Secrets;
@@ -75,8 +75,9 @@ pub struct Settings {
 /// Configures a worker to claim only HTTP jobs.
 pub fn claim_calls(settings: &mut super::Settings) {
     settings.kinds = Some(vec![KIND.to_owned()]);
-    let (name, value) = LABEL;
-    settings.labels.insert(name.to_owned(), value.to_owned());
+    for (name, value) in [LABEL, SECRET_LIST_LABEL] {
+        settings.labels.insert(name.to_owned(), value.to_owned());
+    }
 }
 
 /// The handler for HTTP jobs. It sends one request for each lease.
@@ -87,6 +88,7 @@ pub struct HttpHandler {
     tls: rustls::ClientConfig,
     address_policy: AddressPolicy,
     secrets: Secrets,
+    requires_secret_list: bool,
     hosts: HostLimiter,
 }
 
@@ -99,6 +101,8 @@ impl HttpHandler {
         let authorities = settings.authorities.as_ref();
         // A machine without CA certificates can still send plain HTTP requests.
         let tls = tls::config(authorities, true).or_else(|_| tls::config(authorities, false))?;
+        // Without a list of allowed hosts, only one tenant can send requests.
+        let hosts = HostLimiter::new(settings.per_host, !settings.allowed.is_empty());
         let places = AddressPolicy {
             allowed: settings.allowed,
             is_public_only: settings.public_only,
@@ -109,7 +113,8 @@ impl HttpHandler {
             tls,
             address_policy: places,
             secrets: Secrets(settings.secrets),
-            hosts: HostLimiter::new(settings.per_host),
+            requires_secret_list: false,
+            hosts,
         })
     }
 
@@ -128,9 +133,33 @@ impl HttpHandler {
         Ok(self)
     }
 
+    /// Whether a secret is filled into a URL or body only if the job lists it in `http.secrets`. Default: `false`.
+    #[must_use]
+    pub fn require_secret_list(mut self, is_required: bool) -> Self {
+        self.requires_secret_list = is_required;
+        self
+    }
+
+    /// Tells the handler whether the cluster has several tenants. A sole tenant may use all of a host's slots.
+    #[doc(hidden)]
+    pub fn set_several_tenants(&self, has_several: bool) {
+        self.hosts
+            .set_shared(has_several && !self.address_policy.allowed.is_empty());
+    }
+
+    fn expander<'a>(&'a self, tenant: &'a str, call: &HttpCall) -> SecretExpander<'a> {
+        let mut filler = SecretExpander::new(&self.secrets, tenant);
+        filler.allowed = match call.secrets() {
+            Some(names) => Allowed::Listed(names),
+            None if self.requires_secret_list => Allowed::InHeaders,
+            None => Allowed::Any,
+        };
+        filler
+    }
+
     async fn call(&self, work: &Work, call: &HttpCall) -> Result<Outcome, Outcome> {
         let lease = work.lease();
-        let mut filler = SecretExpander::new(&self.secrets, &lease.tenant);
+        let mut filler = self.expander(&lease.tenant, call);
         self.call_as(work, lease, call, &mut filler).await
     }
 
@@ -146,7 +175,7 @@ impl HttpHandler {
         allowed.map_err(|why| Outcome::fail_for_good("Forbidden", why))?;
         let request = request::build(lease, call, filler)?;
         let host = url.host_str().unwrap_or_default();
-        let share = unless_stopped(work, self.hosts.acquire(host)).await?;
+        let share = unless_stopped(work, self.hosts.acquire(host, &lease.tenant)).await?;
         let _share = share.ok_or_else(|| Outcome::Release {
             delay: BUSY_HOST_DELAY,
             reason: format!("requeued, because too many earlier requests to {host} are still waiting for a response"),

@@ -5,13 +5,12 @@
 use std::net::SocketAddr;
 
 use reqwest::Url;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::address_policy::strip_brackets;
 use super::placeholders::SecretExpander;
 use super::{BUSY_HOST_DELAY, HttpHandler};
 use crate::worker::{Outcome, Work};
-use punctual_wire::{Cause, HttpCall};
+use punctual_wire::{Cause, HttpCall, Warning};
 
 /// The delivery of one message for a tenant. It remembers the secrets that it uses, so that they can be redacted.
 #[doc(hidden)]
@@ -63,6 +62,12 @@ impl Delivery<'_> {
         sent.await.unwrap_or_else(|early| early)
     }
 
+    /// Like [`HttpHandler::check`], for a request that [`Delivery::send`] would send.
+    #[must_use]
+    pub fn check(self, call: &HttpCall) -> Vec<Warning> {
+        self.handler.check_with(self.tenant, call, self.filler)
+    }
+
     /// Checks a host without resolving its name.
     ///
     /// # Errors
@@ -84,7 +89,7 @@ impl Delivery<'_> {
         &self,
         host: &str,
         port: u16,
-    ) -> Result<(Vec<SocketAddr>, OwnedSemaphorePermit), Outcome> {
+    ) -> Result<(Vec<SocketAddr>, impl Send + use<>), Outcome> {
         let forbidden = |why: String| Outcome::fail_for_good("Forbidden", why);
         self.check_host(host).map_err(forbidden)?;
         let found = tokio::net::lookup_host((strip_brackets(host), port)).await;
@@ -104,7 +109,7 @@ impl Delivery<'_> {
         if open.is_empty() {
             return Err(forbidden(closed));
         }
-        let slot = self.handler.hosts.acquire(host).await;
+        let slot = self.handler.hosts.acquire(host, self.tenant).await;
         let slot = slot.ok_or_else(|| Outcome::Release {
             delay: BUSY_HOST_DELAY,
             reason: format!("{host} has too many open connections"),

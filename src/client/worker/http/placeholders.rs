@@ -2,27 +2,35 @@
 //!
 //! Invariant: every substituted value is registered with the [`Redactor`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::redact::Redactor;
-use super::secrets::{Secrets, is_name};
+use super::secrets::Secrets;
 use crate::segment;
-use punctual_wire::Json;
+use punctual_wire::http_call::is_secret_name;
+use punctual_wire::{Json, limits};
 
 /// Maximum number of different secrets that one request may look up.
-const NAMES_MAX: usize = 32;
+const NAMES_MAX: usize = limits::HTTP_SECRETS.longest();
 /// Maximum size in bytes of a URL, header or body after secrets are substituted.
 const FILLED_MAX: usize = 1 << 20;
 
-/// How to treat a `${…}` placeholder that matches no secret.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OnMissingSecret {
-    /// The placeholder is an error.
-    Fails,
-    /// The placeholder is an error if it contains a valid secret name. Otherwise it stays as text.
-    FailsIfName,
-    /// The placeholder stays as text, because bodies often contain scripts and templates.
-    Stays,
+/// The part of a request that contains a placeholder.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Url,
+    Header,
+    Body,
+}
+
+/// The secrets that a request may use.
+pub(super) enum Allowed {
+    Any,
+    /// Any secret, and a name without a secret is an error. Channels use this.
+    Required,
+    /// The job has no list, and the worker requires one.
+    InHeaders,
+    Listed(Vec<String>),
 }
 
 /// Substitutes secrets into one request.
@@ -31,8 +39,9 @@ pub(super) struct SecretExpander<'a> {
     tenant: &'a str,
     values: BTreeMap<String, Result<String, String>>,
     pub(super) redactor: Redactor,
-    /// The body holds a `${NAME}` for which there is no secret.
-    pub(super) has_unfilled: bool,
+    pub(super) allowed: Allowed,
+    /// The parts with a `${NAME}` that stayed text, although it may have been meant as a secret.
+    unfilled: BTreeSet<Part>,
 }
 
 impl<'a> SecretExpander<'a> {
@@ -42,7 +51,8 @@ impl<'a> SecretExpander<'a> {
             tenant,
             values: BTreeMap::new(),
             redactor: Redactor::default(),
-            has_unfilled: false,
+            allowed: Allowed::Required,
+            unfilled: BTreeSet::new(),
         }
     }
 
@@ -63,7 +73,7 @@ impl<'a> SecretExpander<'a> {
     }
 
     pub(super) fn header(&mut self, text: &str) -> Result<String, String> {
-        self.fill(text, OnMissingSecret::Fails, str::to_owned)
+        self.fill(text, Part::Header, str::to_owned)
     }
 
     pub(super) fn text(
@@ -71,7 +81,7 @@ impl<'a> SecretExpander<'a> {
         text: &str,
         encode: impl Fn(&str) -> String,
     ) -> Result<String, String> {
-        self.fill(text, OnMissingSecret::FailsIfName, encode)
+        self.fill(text, Part::Body, encode)
     }
 
     /// Substitutes secrets into a URL. A secret in the path may span several segments, as in Slack's webhook URLs.
@@ -79,8 +89,8 @@ impl<'a> SecretExpander<'a> {
         let in_path = |value: &str| segment(value).replace("%2F", "/").replace("%3A", ":");
         let url = url.split('#').next().unwrap_or(url);
         let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));
-        let path = self.fill(path, OnMissingSecret::FailsIfName, in_path)?;
-        Ok(path + &self.fill(query, OnMissingSecret::FailsIfName, segment)?)
+        let path = self.fill(path, Part::Url, in_path)?;
+        Ok(path + &self.fill(query, Part::Url, segment)?)
     }
 
     /// Substitutes secrets into the body's raw JSON text, so a dollar sign written as `\u0024` starts no placeholder.
@@ -94,29 +104,66 @@ impl<'a> SecretExpander<'a> {
             t if t.contains("xml") => escape_json(&escape_xml(value)),
             _ => escape_json(value),
         };
-        let filled = self.fill(body.text(), OnMissingSecret::Stays, encode)?;
+        let filled = self.fill(body.text(), Part::Body, encode)?;
         Json::from_text(filled).map_err(|_| "the body is not JSON after filling in secrets".into())
+    }
+
+    /// Warnings about the placeholders that stayed text. Each starts with the name of a field.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let why = match self.allowed {
+            Allowed::Any => "for which no secret exists",
+            _ => "that the field secrets (--secret NAME) does not list",
+        };
+        self.unfilled.iter().map(move |part| {
+            let field = match part {
+                Part::Url => "url",
+                Part::Header => "headers",
+                Part::Body => "body",
+            };
+            format!(
+                "{field}: contains a ${{NAME}} placeholder {why}; the placeholder is sent unchanged"
+            )
+        })
+    }
+
+    /// The secret that replaces `${name}`; `None` if the placeholder stays text.
+    fn replacement(&mut self, name: &str, part: Part) -> Result<Option<String>, String> {
+        match (&self.allowed, part) {
+            (Allowed::Listed(names), _) if names.iter().any(|it| it == name) => {
+                return self.value(name).map(Some);
+            }
+            (Allowed::Any | Allowed::Required | Allowed::InHeaders, Part::Header) => {
+                return self.value(name).map(Some);
+            }
+            _ if !is_secret_name(name) => return Ok(None),
+            (Allowed::Listed(_), Part::Url | Part::Body) => return Ok(None),
+            (Allowed::Required, _) => return self.value(name).map(Some),
+            (Allowed::Any, _) => match (self.value(name), part) {
+                (Err(_), Part::Body) => {}
+                (Err(_), Part::Url) if !self.secrets.has_file(self.tenant, name) => {}
+                (value, _) => return value.map(Some),
+            },
+            _ => {}
+        }
+        self.unfilled.insert(part);
+        Ok(None)
     }
 
     fn fill(
         &mut self,
         text: &str,
-        missing: OnMissingSecret,
+        part: Part,
         encode: impl Fn(&str) -> String,
     ) -> Result<String, String> {
         let mut pieces = text.split("${");
         let mut filled = pieces.next().unwrap_or_default().to_owned();
         for piece in pieces {
-            let named = piece.split_once('}');
-            let named =
-                named.filter(|(name, _)| missing == OnMissingSecret::Fails || is_name(name));
-            match named.map(|(name, rest)| (self.value(name), rest)) {
-                Some((Ok(value), rest)) => filled.extend([encode(&value).as_str(), rest]),
-                Some((Err(why), _)) if missing != OnMissingSecret::Stays => return Err(why),
-                unfilled => {
-                    self.has_unfilled |= unfilled.is_some();
-                    filled.extend(["${", piece]);
-                }
+            if let Some((name, rest)) = piece.split_once('}')
+                && let Some(value) = self.replacement(name, part)?
+            {
+                filled.extend([encode(&value).as_str(), rest]);
+            } else {
+                filled.extend(["${", piece]);
             }
             if filled.len() > FILLED_MAX {
                 return Err("the request is larger than 1 MiB with its secrets filled in".into());

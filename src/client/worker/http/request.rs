@@ -41,16 +41,16 @@ pub(super) fn build(
     call: &HttpCall,
     filler: &mut SecretExpander<'_>,
 ) -> Result<Request, Outcome> {
+    let given = given_headers(call, filler)?;
+    if let Some(name) = &call.sign {
+        // Look up the signing secret first, because placeholders in the URL and body could use up the limit on
+        // secrets per request.
+        filler.value(name).map_err(no_secret)?;
+    }
     let url = filler.url(call.url.as_deref().unwrap_or_default());
     let url = Url::parse(&url.map_err(no_secret)?);
     let url = url.map_err(|why| invalid_payload(format!("http.url: {why}")))?;
     let mut request = Request::new(method_of(call)?, url);
-    let given = given_headers(call, filler)?;
-    if let Some(name) = &call.sign {
-        // Look up the signing secret first, because the body's placeholders could use up the limit on secrets per
-        // request.
-        filler.value(name).map_err(no_secret)?;
-    }
     let (body, media_type) = body_of(lease, call, &given, filler)?;
     let mut headers = context(lease);
     if let Some(media_type) = media_type {
@@ -100,7 +100,7 @@ fn method_of(call: &HttpCall) -> Result<Method, Outcome> {
 /// Builds the headers that the job's payload specifies, with secrets substituted.
 fn given_headers(call: &HttpCall, filler: &mut SecretExpander<'_>) -> Result<HeaderMap, Outcome> {
     let mut headers = HeaderMap::new();
-    for (name, text) in call.headers.iter().flatten() {
+    for (name, text) in call.request_headers() {
         if is_own_header(name) {
             return Err(invalid_payload(format!(
                 "http.headers: {name} is a reserved header, which a job cannot set"

@@ -8,7 +8,6 @@ use std::time::Duration;
 use reqwest::StatusCode;
 use serde_json::json;
 
-use super::check::UNFILLED;
 use super::placeholders::SecretExpander;
 use crate::transport::{Response, response_head};
 use crate::worker::{Outcome, millis};
@@ -74,8 +73,9 @@ impl TargetResponse {
             "output": body.get(..body.floor_char_boundary(STORED_BYTES_MAX)),
             "output_truncated": !self.is_complete || body.len().max(self.kept.body.len()) > STORED_BYTES_MAX,
         });
-        if let Some(details) = details.as_object_mut().filter(|_| filler.has_unfilled) {
-            details.insert("warning".into(), format!("http.{UNFILLED}").into());
+        let warnings = Vec::from_iter(filler.warnings().map(|text| format!("http.{text}")));
+        if let Some(details) = details.as_object_mut().filter(|_| !warnings.is_empty()) {
+            details.insert("warning".into(), warnings.join(". ").into());
         }
         let is_expected = match &call.expect {
             Some(expected) if !expected.is_empty() => expected.contains(&number),

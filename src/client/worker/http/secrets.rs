@@ -9,6 +9,8 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
+use punctual_wire::http_call::is_secret_name;
+
 /// Prefix of the environment variables that hold secrets.
 const VARIABLE: &str = "PUNCTUAL_SECRET_";
 
@@ -17,16 +19,24 @@ const VARIABLE: &str = "PUNCTUAL_SECRET_";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Secrets(pub(super) Option<PathBuf>);
 
-/// Whether a text can be the name of a secret.
-pub(super) fn is_name(text: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
-    !text.is_empty() && text.chars().all(is_allowed)
+fn file_of(tenant: &str, name: &str) -> String {
+    match tenant {
+        "default" => name.to_owned(),
+        _ => format!("{tenant}/{name}"),
+    }
 }
 
 impl Secrets {
+    /// Whether the tenant has a file for this secret, even one that cannot be read.
+    pub(super) fn has_file(&self, tenant: &str, name: &str) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|dir| dir.join(file_of(tenant, name)).exists())
+    }
+
     /// Reads the current value of a tenant's secret, without surrounding whitespace.
     pub(super) fn value(&self, tenant: &str, name: &str) -> Result<String, String> {
-        if !is_name(name) {
+        if !is_secret_name(name) {
             return Err(
                 "the name of a secret may contain only letters, digits, '_' and '-'".into(),
             );
@@ -35,10 +45,7 @@ impl Secrets {
         if let Some(value) = variable(name).filter(|_| is_default) {
             return Ok(punctual_wire::text::trim(&value).to_owned());
         }
-        let file = match is_default {
-            true => name.to_owned(),
-            false => format!("{tenant}/{name}"),
-        };
+        let file = file_of(tenant, name);
         let Some(dir) = &self.0 else {
             return Err(format!(
                 "secret {name} was not found; put it in the file {file} in the secrets directory (http_calls.secrets on the nodes, or --secrets DIR on a worker)"

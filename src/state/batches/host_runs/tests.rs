@@ -8,9 +8,10 @@ use punctual_base::limits::HOSTS;
 use punctual_base::time::Millis;
 use punctual_model::batch::{BatchAction, BatchState};
 use punctual_model::command::Expect;
-use punctual_model::command::executions::CancelMode;
+use punctual_model::command::executions::{CancelMode, ProcessDue};
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::dependency::RunIf;
+use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::ExecutionState;
 use punctual_model::host::{
     EachHost, FORGET_AFTER, HostWorker, NoteHosts, RetireHost, START_WITHIN,
@@ -260,4 +261,29 @@ fn new_hosts_beyond_the_limit_take_the_place_of_forgotten_ones() {
             .len(),
         2
     );
+}
+
+#[test]
+fn many_hosts_are_listed_in_several_steps_and_each_once() {
+    let mut world = fleet(EachHost {
+        max_parallel: Some(1),
+        max_failures: None,
+    });
+    for (tenant, step) in [(None, 2), (Some(TENANT), 3)] {
+        let names = (0..240).step_by(step).map(|n| format!("h{n:03}"));
+        let workers = names.map(|name| a_host(&name)).collect();
+        world.one(NoteHosts { tenant, workers }.into());
+    }
+    let run = world.tick("s", 1);
+    let entry = DueEntry {
+        key: world.batch(&run).due_key.expect("a timer"),
+        tenant: TENANT,
+        kind: DueKind::Batch,
+        id: run.to_string(),
+    };
+    world.one(ProcessDue { items: vec![entry] }.into());
+    assert!((50..=100).contains(&world.batch(&run).counts.total()));
+    world.settle();
+    assert_eq!(world.batch(&run).counts.total(), 163);
+    assert_eq!(running(&world), ["a"]);
 }

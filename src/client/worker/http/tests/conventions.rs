@@ -169,6 +169,45 @@ async fn secrets_are_encoded_for_the_body() {
 }
 
 #[tokio::test]
+async fn only_allowed_secrets_are_filled_in() {
+    // The numbers count the filled placeholders, and the warnings.
+    for (is_required, list, filled, warned) in [
+        (false, "null", 3, 0),
+        (true, "null", 1, 2),
+        (true, r#"["key"]"#, 3, 0),
+        (false, "[]", 0, 1),
+        (false, r#"["other"]"#, 0, 1),
+    ] {
+        let mut with = HandlerWithSecret::new();
+        with.0.requires_secret_list = is_required;
+        let call = r#"{"url": "URL/?k=${key}", "headers": {"a": "${key}"}, "body": "${key}", "sign": "key", "secrets": LIST}"#;
+        let call = call.replace("LIST", list);
+        let (outcome, sent) = with.send(&call, Cause::Submitted, ok()).await;
+        let counts = ["TAIL", "${key}"].map(|text| sent.matches(text).count());
+        assert_eq!(counts, [filled, 3 - filled], "{sent}");
+        assert_eq!(result_of(outcome)["warning"].is_string(), warned > 0);
+        let saved = serde_json::from_str(&call.replace("URL", "https://a.example")).unwrap();
+        assert_eq!(with.0.check("default", &saved).len(), warned, "{call}");
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_name_is_text_unless_the_job_lists_it() {
+    let (with, call) = (HandlerWithSecret::new(), r#"{"url": "URL/?t=${name}"}"#);
+    let (outcome, sent) = with.send(call, Cause::Submitted, ok()).await;
+    assert!(sent.starts_with("GET /?t=${name} "), "{sent}");
+    assert!(
+        result_of(outcome)["warning"]
+            .to_string()
+            .contains("http.url")
+    );
+    let (url, _serving) = serve_once(ok()).await;
+    let listed = json!({"http": {"url": url, "body": "${name}", "secrets": ["name"]}});
+    let (error, retryable, _) = failed(with.0.run(work("default", &listed.to_string())).await);
+    assert_eq!((error.kind.as_deref(), retryable), (Some("Secret"), true));
+}
+
+#[tokio::test]
 async fn an_error_text_in_a_notification_reads_no_secret() {
     let call = r#"{"url": "URL", "body": {"event": "failed", "left_out": 0, "text": "${key}"}}"#;
     for cause in [Cause::Notification, Cause::Replay] {

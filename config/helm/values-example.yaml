@@ -1,0 +1,9 @@
+# Recommended values for a new installation: helm install ... --values values-example.yaml
+config:
+  http_calls:
+    # Text that an HTTP job relays in its URL or body cannot name a secret.
+    require_secret_list: true
+
+# The same for a dedicated HTTP worker, if you enable it.
+worker:
+  args: [--http, --require-secret-list]
