@@ -15,6 +15,7 @@ use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 
 use super::message::{Reply, Request};
 use super::node::{RaftNode, SharedRaftState};
+use super::openraft_guards;
 use super::replace::{exchange, with_same_node_id};
 use super::runtime::NodeRuntime;
 use super::transport::{ConnectionKind, PeerError};
@@ -76,7 +77,11 @@ impl<R: NodeRuntime> SharedRaftState<R> {
         change: ChangeMembers<u64, NodeAddress>,
         keep_as_learner: bool,
     ) -> Result<(), MembershipError> {
-        match self.raft.change_membership(change, keep_as_learner).await {
+        let same_term = openraft_guards::after_first_commit(self).await?;
+        let changing = self
+            .raft
+            .change_membership_if(change, keep_as_learner, same_term);
+        match changing.await {
             Ok(changed) => {
                 self.wait_for_membership(&changed.log_id).await;
                 Ok(())
@@ -291,18 +296,12 @@ pub(super) async fn remove<R: NodeRuntime>(
     Ok(())
 }
 
-/// The other voter whose log is most up to date.
-fn successor(status: &ConsensusStatus) -> Option<u64> {
-    let others = status
-        .members
-        .voters
-        .keys()
-        .filter(|id| **id != status.id)
-        .copied();
-    others.max_by_key(|id| {
-        let held = status.replicated.get(id).copied().flatten();
-        (held, std::cmp::Reverse(*id))
-    })
+/// The other voters, starting with the one whose log is most up to date.
+fn successors(status: &ConsensusStatus) -> Vec<u64> {
+    let voters = status.members.voters.keys().copied();
+    let mut others: Vec<u64> = voters.filter(|id| *id != status.id).collect();
+    others.sort_by_key(|id| std::cmp::Reverse(status.replicated.get(id).copied().flatten()));
+    others
 }
 
 async fn transfer<R: NodeRuntime>(shared: &SharedRaftState<R>, to: Option<u64>) -> bool {
@@ -310,12 +309,11 @@ async fn transfer<R: NodeRuntime>(shared: &SharedRaftState<R>, to: Option<u64>) 
     if !status.is_leader() {
         return true;
     }
-    let Some(to) = to.or_else(|| successor(&status)) else {
+    let mut targets = successors(&status);
+    targets.retain(|id| to.is_none_or(|to| to == *id));
+    let Some(to) = openraft_guards::first_responding(shared, targets).await else {
         return false;
     };
-    if to == shared.id || !status.members.voters.contains_key(&to) {
-        return false;
-    }
     if shared.raft.trigger().transfer_leader(to).await.is_err() {
         return false;
     }

@@ -43,6 +43,7 @@ mod message;
 pub mod net;
 mod network;
 mod node;
+mod openraft_guards;
 mod peer_polling;
 #[cfg(test)]
 #[allow(unreachable_pub, reason = "it is public where it lies")]
@@ -291,7 +292,7 @@ pub trait Consensus: Send + Sync + 'static {
     fn remove(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>>;
 
     /// Hands leadership to the voter `to`, or to the most advanced one. Resolves when another node leads, or with
-    /// `false` after two election time-outs.
+    /// `false` if no target responds or two election time-outs pass.
     fn transfer_leader(&self, to: Option<u64>) -> BoxFuture<'static, bool>;
 
     /// Builds a snapshot now, and purges the log as far as the settings allow.

@@ -27,6 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::NodeAddress;
 use super::lost_entries::unreadable;
 use super::message::{Reply, Request};
+use super::openraft_guards;
 use super::reachability::ReachabilityTracker;
 use super::runtime::NodeRuntime;
 use super::settings::RaftSettings;
@@ -176,14 +177,11 @@ impl<R: NodeRuntime> PeerClient<R> {
         }
     }
 
-    /// Fails if this node has saved a term later than `term`. This works around a race: openraft checks that it still
-    /// leads and only then reads the commit index for an append. If this node lost and regained leadership in between,
-    /// the append pairs the old term with a newer commit index, and a follower could apply an entry that was
-    /// overwritten. The later term is saved before that index exists, so this check catches it.
+    /// Fails if this node has saved a term later than `term`.
     fn check_term(&self, term: u64) -> Result<(), RpcFailure<R>> {
         let error = |why: String| RPCError::Network(NetworkError::from_string(why));
         let status = self.log.status().map_err(|f| error(f.to_string()))?;
-        match status.vote.is_some_and(|saved| saved.term > term) {
+        match openraft_guards::is_term_over(status.vote, term) {
             true => Err(error(format!(
                 "Raft term {term} has ended, because a new election has started"
             ))),
@@ -209,7 +207,10 @@ impl<R: NodeRuntime> PeerClient<R> {
                 granted,
                 last,
             } => Ok(VoteResponse {
-                vote: from_vote(&vote),
+                vote: from_vote(&match pre {
+                    true => openraft_guards::pre_vote_response(vote),
+                    false => vote,
+                }),
                 vote_granted: granted,
                 last_log_id: last.map(|p| from_position(&p)),
             }),
@@ -320,6 +321,12 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
             commit: rpc.leader_commit.as_ref().map(to_position),
             records: rpc.entries.into_iter().map(to_record).collect(),
         };
+        if openraft_guards::has_gap(&request) {
+            // openraft pauses before it retries after this kind of error.
+            return Err(failure(&PeerError::Unreachable(
+                openraft_guards::GAP.into(),
+            )));
+        }
         let within = match self.kind {
             ConnectionKind::Control => self.settings.heartbeat_deadline(),
             _ => self.settings.append_deadline(),
@@ -350,6 +357,7 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
         S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
     {
         let input = skip_empty_appends(input, |rpc| rpc.entries.is_empty());
+        // Pipelining could make reads stale: see `openraft_guards`.
         stream_append_sequential(self, Box::pin(input), option)
     }
 
@@ -440,11 +448,13 @@ pub(super) fn failed(fault: &Fault) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::from_record;
+    use openraft_rt_tokio::TokioRuntime;
     use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog};
-    use punctual_store::log::{LogVote, LogWrite};
+    use punctual_store::log::{LogBody, LogRecord, LogVote, LogWrite, Position};
     use tokio::time::{Instant, sleep_until};
 
-    /// A follower that accepts every append.
+    /// A follower that accepts every append after a second.
     struct AcceptingFollower;
 
     impl PeerTransport for AcceptingFollower {
@@ -456,20 +466,26 @@ mod tests {
             _: Bytes,
             _: Duration,
         ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
-            Box::pin(async { Ok(Reply::Appended(None).encode()) })
+            Box::pin(async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok(Reply::Appended(None).encode())
+            })
         }
     }
 
-    #[tokio::test]
-    async fn append_of_an_earlier_term_is_not_sent() {
-        let vote = |term| LogVote {
+    fn vote(term: u64) -> LogVote {
+        LogVote {
             term,
             leader: 1,
             committed: true,
-        };
+        }
+    }
+
+    /// The client of a leader in term 5.
+    fn client() -> PeerClient<TokioRuntime> {
         let log = Arc::new(MemLog::open(&MemDisk::new(), Arc::new(InstantSyncDevice)));
         log.submit(LogWrite::Vote(vote(5)), Box::new(drop)).unwrap();
-        let network = NetworkFactory::<openraft_rt_tokio::TokioRuntime>::new(
+        let network = NetworkFactory::new(
             Arc::new(AcceptingFollower),
             log,
             RaftSettings::default(),
@@ -479,17 +495,42 @@ mod tests {
             peer: "follower:1".into(),
             api: String::new(),
         };
-        let mut client = network.client(2, &address, ConnectionKind::Log);
-        for (term, is_sent) in [(5, true), (3, false)] {
-            let append = AppendEntriesRequest {
-                vote: from_vote(&vote(term)),
-                prev_log_id: None,
-                leader_commit: None,
-                entries: Vec::new(),
-            };
-            let sent = client.append_entries(append, RPCOption::new(Duration::from_secs(1)));
-            assert_eq!(sent.await.is_ok(), is_sent, "term {term}");
+        network.client(2, &address, ConnectionKind::Log)
+    }
+
+    /// An append of entry `index` to an empty log.
+    fn append(term: u64, index: u64) -> AppendEntriesRequest<TypeConfig<TokioRuntime>> {
+        let position = Position {
+            term,
+            leader: 1,
+            index,
+        };
+        let body = LogBody::Blank;
+        AppendEntriesRequest {
+            vote: from_vote(&vote(term)),
+            prev_log_id: None,
+            leader_commit: None,
+            entries: vec![from_record(LogRecord { position, body }).unwrap()],
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_append_of_an_earlier_term_or_with_a_gap_is_not_sent() {
+        let mut client = client();
+        for (term, index, is_sent) in [(5, 0, true), (3, 0, false), (5, 1, false)] {
+            let sent =
+                client.append_entries(append(term, index), RPCOption::new(Duration::from_secs(2)));
+            assert_eq!(sent.await.is_ok(), is_sent, "term {term}, entry {index}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn appends_are_sent_one_at_a_time() {
+        let (mut client, began) = (client(), Instant::now());
+        let appends = futures::stream::iter([append(5, 0), append(5, 0), append(5, 0)]);
+        let sent = client.stream_append(appends, RPCOption::new(Duration::from_secs(2)));
+        let times = sent.await.unwrap().map(|_| began.elapsed().as_secs());
+        assert_eq!(times.collect::<Vec<_>>().await, [1, 2, 3]);
     }
 
     #[tokio::test(start_paused = true)]

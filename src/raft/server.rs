@@ -24,6 +24,7 @@ use super::lost_entries;
 use super::message::{Reply, Request};
 use super::network::failed;
 use super::node::SharedRaftState;
+use super::openraft_guards;
 use super::replace::{self, Progress};
 use super::runtime::NodeRuntime;
 use super::snapshot_receiver::SnapshotReceiver;
@@ -93,6 +94,9 @@ fn rejection_reason<R: NodeRuntime>(
 ) -> Option<&'static str> {
     if !request.is_in_range() && !planted("term_overflows") {
         return Some("the request has an impossibly high term or log index");
+    }
+    if openraft_guards::has_gap(request) {
+        return Some(openraft_guards::GAP);
     }
     let leap = request.term()?.saturating_sub(shared.vote().term);
     if leap <= LEAP_MAX {

@@ -17,18 +17,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::message::Reply;
 use super::network::failed;
 use super::node::SharedRaftState;
+use super::openraft_guards;
 use super::runtime::NodeRuntime;
 use super::state_machine::SnapshotContents;
-use super::types::{
-    RaftSnapshotMeta, StoredMembers, decode_members, from_position, from_vote, to_vote,
-};
+use super::types::{RaftSnapshotMeta, StoredMembers, decode_members, from_position};
 use punctual_base::fault::Fault;
 use punctual_base::rt::TaskHandle;
 use punctual_store::StagingArea;
 use punctual_store::log::{LogVote, Position};
 
 /// If the state machine makes no progress for this long, a snapshot is installed without waiting for it.
-const STALL: Duration = Duration::from_secs(1);
+pub(super) const STALL: Duration = Duration::from_secs(1);
 
 struct IncomingSnapshot {
     session: u64,
@@ -46,6 +45,8 @@ struct IncomingSnapshot {
 pub(super) struct SnapshotReceiver<R: NodeRuntime> {
     shared: Arc<SharedRaftState<R>>,
     current: Mutex<Option<IncomingSnapshot>>,
+    /// Held while a complete snapshot waits or is installed. A new transfer would invalidate its staging area.
+    installing: tokio::sync::Mutex<()>,
 }
 
 fn meta_of(
@@ -88,6 +89,7 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
         Self {
             shared,
             current: Mutex::new(None),
+            installing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -103,6 +105,9 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
         if vote < known {
             return Reply::Installed(known);
         }
+        let Ok(_not_installing) = self.installing.try_lock() else {
+            return Reply::Failed("another snapshot is being installed".into());
+        };
         let busy = self.current.lock().as_ref().is_some_and(|t| {
             t.vote > vote || (t.vote == vote && t.touched.elapsed() < self.half_idle())
         });
@@ -163,6 +168,7 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
     }
 
     pub(super) async fn end(&self, session: u64) -> Reply {
+        let _installing = self.installing.lock().await;
         let taken = {
             let mut current = self.current.lock();
             match current.take() {
@@ -185,17 +191,9 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
             meta,
             snapshot: SnapshotContents::Received(staging),
         };
-        let installed = self
-            .shared
-            .raft
-            .install_full_snapshot(from_vote(&vote), snapshot)
-            .await;
-        match installed {
-            Ok(response) => {
-                self.shared.count_install();
-                Reply::Installed(to_vote(&response.vote))
-            }
-            Err(error) => Reply::Failed(error.to_string()),
+        match openraft_guards::install_snapshot(&self.shared, vote, snapshot).await {
+            Ok(vote) => Reply::Installed(vote),
+            Err(fault) => failed(&fault),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Tests the safeguards against known weaknesses of openraft.
 
+mod guards;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,27 +27,38 @@ use punctual_store::log::{
     LogBody, LogRecord, LogStore, LogVote, LogWrite, Position, SyncCallback,
 };
 
+/// Gives a node's response to a request, or `None` for silence.
+type FakePeers = fn(u64, Request) -> Option<Reply>;
+
 /// A transport whose requests all time out, unless a fake response is set. It records each request's deadline.
 #[derive(Default)]
 struct UnresponsiveTransport {
     fake_response: Mutex<Option<Bytes>>,
+    /// Node `n` responds after `5 * n` milliseconds.
+    fake_peers: Mutex<Option<FakePeers>>,
     deadlines: Mutex<Vec<Duration>>,
 }
 
 impl PeerTransport for UnresponsiveTransport {
     fn call(
         &self,
-        _to: u64,
+        to: u64,
         _address: &NodeAddress,
         _kind: ConnectionKind,
-        _request: Bytes,
+        request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         self.deadlines.lock().push(deadline);
         if let Some(lie) = self.fake_response.lock().clone() {
             return Box::pin(std::future::ready(Ok(lie)));
         }
+        let peers = *self.fake_peers.lock();
+        let reply = peers.and_then(|peers| peers(to, Request::decode(&request).ok()?));
         Box::pin(async move {
+            if let Some(reply) = reply {
+                tokio::time::sleep(Duration::from_millis(5 * to)).await;
+                return Ok(reply.encode());
+            }
             tokio::time::sleep(deadline).await;
             Err(PeerError::Lost("silence".into()))
         })
