@@ -405,7 +405,7 @@ async fn stop(cluster: &mut Cluster, i: usize) {
 }
 
 /// Exit code and output of `store verify --peer`.
-fn compared(own: &Path, peer: &Path) -> (i32, String) {
+pub(crate) fn compared(own: &Path, peer: &Path) -> (i32, String) {
     let (own, peer) = (own.to_string_lossy(), peer.to_string_lossy());
     let ran = Cluster::run(&["store", "verify", "--data-dir", &own, "--peer", &peer]);
     let (code, out, errors) = ran.expect("it runs");

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 /// Settings for a log so small that a few megabytes of writes purge the entries that a stopped node needs.
-const SMALL_LOG: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"10s\"\nlog_tail_bytes = \"1MiB\"\n\
+pub(crate) const SMALL_LOG: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"10s\"\nlog_tail_bytes = \"1MiB\"\n\
                          [store]\ncache_bytes = \"16MiB\"\nwrite_buffer_bytes = \"8MiB\"\n";
 
 /// Creates varied data in `queue`: idle schedules, and executions that are finished, running, waiting, or blocked by a
@@ -53,7 +53,7 @@ async fn some_state(api: &Api, queue: &str) {
 }
 
 /// Submits large jobs that add about `mib` MiB to the Raft log.
-async fn fill(api: &Api, name: &str, mib: usize) {
+pub(crate) async fn fill(api: &Api, name: &str, mib: usize) {
     let payload = "x".repeat(120 * 1024);
     for i in 0..mib * 9 {
         let body = json!({
@@ -65,7 +65,7 @@ async fn fill(api: &Api, name: &str, mib: usize) {
 }
 
 /// Requests snapshots until `node` has purged its log beyond `index`.
-async fn purged_beyond(api: &Api, node: usize, index: u64) -> u64 {
+pub(crate) async fn purged_beyond(api: &Api, node: usize, index: u64) -> u64 {
     let purged = || async {
         let taken = api
             .at(node, Method::POST, "/v1/cluster:snapshot", None)

@@ -36,10 +36,10 @@ fn ordinary_seeds_pass_with_enough_writes_and_faults() {
     }
 }
 
-/// Counts the seeds in `0..count` that violate an invariant when run with `overrides`.
-fn count_failing_seeds(count: u64, overrides: &Overrides) -> u64 {
-    let fails = |seed: &u64| !run(*seed, overrides).violations.is_empty();
-    u64::try_from((0..count).filter(fails).count()).unwrap_or(0)
+/// Whether a seed in `0..count` violates an invariant. Any change to the code alters what each seed does, so tests allow
+/// far more seeds than a planted bug usually needs.
+fn any_seed_fails(count: u64, overrides: &Overrides) -> bool {
+    (0..count).any(|seed| !run(seed, overrides).violations.is_empty())
 }
 
 #[test]
@@ -53,8 +53,8 @@ fn leader_that_resumes_its_term_is_caught() {
         leader_restore: false,
         ..planted.clone()
     };
-    assert!(count_failing_seeds(10, &planted) > 0);
-    assert_eq!(count_failing_seeds(10, &sound), 0);
+    assert!(any_seed_fails(200, &planted));
+    assert!(!any_seed_fails(10, &sound));
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn acknowledgement_before_the_sync_is_caught() {
         acknowledge_early: true,
         ..Overrides::default()
     };
-    assert!(count_failing_seeds(10, &planted) > 0);
+    assert!(any_seed_fails(200, &planted));
 }
 
 #[test]
@@ -75,7 +75,23 @@ fn short_seeds_catch_a_leader_that_resumes_its_term() {
         only_fast_returns: true,
         ..Overrides::default()
     };
-    assert!(count_failing_seeds(10, &planted) > 0);
+    assert!(any_seed_fails(200, &planted));
+}
+
+#[test]
+fn read_ahead_and_bulk_loads_run_under_faults() {
+    let short = Overrides {
+        short: true,
+        ..Overrides::default()
+    };
+    let mut covering = (0..50).filter(|seed| {
+        let report = run_seed(Seed(*seed), &short, &|seed, options| {
+            WorkloadKind::Scheduler.make(seed, options)
+        });
+        assert_eq!(report.violations, [""; 0], "seed {seed}");
+        report.counters.get("rows_read_ahead") > 0 && report.counters.get("bulk_loads") > 0
+    });
+    assert!(covering.nth(4).is_some(), "fewer than five seeds do both");
 }
 
 fn assert_survives(fault: FaultScenario) {

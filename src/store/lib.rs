@@ -178,6 +178,22 @@ pub struct WriteBatch {
 }
 
 impl WriteBatch {
+    /// Fails if a key that was written with [`Txn::insert`] already `exists`.
+    fn check_new_keys(
+        &self,
+        exists: impl Fn(Family, &[u8]) -> Result<bool, Fault>,
+    ) -> Result<(), Fault> {
+        for (family, key, _) in self.new_keys.iter().filter_map(|at| self.ops.get(*at)) {
+            if exists(*family, key)? {
+                let key = key.escape_ascii();
+                return Err(Fault::invariant(format!(
+                    "the inserted key {key} already exists in {family:?}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Sets `key` to `value`.
     pub fn put(&mut self, family: Family, key: Vec<u8>, value: Vec<u8>) {
         self.ops.push((family, key.into(), Some(value.into())));

@@ -215,14 +215,7 @@ impl StateStore for MemStore {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
         let mut disk = self.alive()?;
         disk.check_fail_point(FailPoint::Write)?;
-        for (family, key, _) in batch.new_keys.iter().filter_map(|at| batch.ops.get(*at)) {
-            if disk.visible.rows(*family).contains_key(&**key) {
-                let key = key.escape_ascii();
-                return Err(Fault::invariant(format!(
-                    "the inserted key {key} already exists in {family:?}"
-                )));
-            }
-        }
+        batch.check_new_keys(|family, key| Ok(disk.visible.rows(family).contains_key(key)))?;
         let ops = image::share(batch)?;
         disk.visible.apply(&ops);
         disk.pending.push(UnflushedWrite::Batch(ops));

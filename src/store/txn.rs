@@ -177,7 +177,7 @@ impl<'a> Txn<'a> {
 
     /// [`Txn::put`] for a key that does not exist, so that [`WriteBackStore`](crate::WriteBack) can skip its later delete.
     ///
-    /// The caller must be sure: if the key does exist, that delete is lost. Only [`MemStore`](crate::MemStore) checks it.
+    /// The caller must be sure: if the key does exist, that delete is lost. Only test builds check it.
     pub fn insert(&mut self, family: Family, key: Vec<u8>, value: impl Into<Row>) {
         self.set(family, key.into(), Some(value.into()), true);
     }

@@ -11,6 +11,7 @@
 mod buffer;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 
@@ -19,9 +20,10 @@ use crate::{
     View, WriteBatch, overlay,
 };
 use buffer::RowBuffer;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 
-/// The smallest batch that may bypass the buffer.
+/// The smallest batch that may bypass the buffer, by default.
 const BULK_ROWS: usize = 256;
 /// Maximum number of keys that read-ahead fetches from the store at once.
 const READ_AHEAD_KEYS: usize = 64;
@@ -55,6 +57,9 @@ pub struct WriteBackStore<S> {
     memory: RwLock<CachedRows>,
     limit: usize,
     ahead_limit: usize,
+    bulk_rows: usize,
+    bulk_loads: AtomicU64,
+    rows_read_ahead: AtomicU64,
 }
 
 impl<S: StateStore> WriteBackStore<S> {
@@ -65,6 +70,9 @@ impl<S: StateStore> WriteBackStore<S> {
             memory: RwLock::default(),
             limit,
             ahead_limit: limit,
+            bulk_rows: BULK_ROWS,
+            bulk_loads: AtomicU64::new(0),
+            rows_read_ahead: AtomicU64::new(0),
         }
     }
 
@@ -75,6 +83,22 @@ impl<S: StateStore> WriteBackStore<S> {
         self
     }
 
+    /// Sets the smallest batch that may bypass the buffer. The simulation lowers it.
+    #[must_use]
+    pub fn with_bulk_rows(mut self, rows: usize) -> Self {
+        self.bulk_rows = rows;
+        self
+    }
+
+    /// Counts the batches that bypassed the buffer and the rows that were read ahead, since the last call.
+    pub fn take_counts(&self) -> [(&'static str, u64); 2] {
+        [
+            ("bulk_loads", &self.bulk_loads),
+            ("rows_read_ahead", &self.rows_read_ahead),
+        ]
+        .map(|(name, count)| (name, count.swap(0, Ordering::Relaxed)))
+    }
+
     fn drain(&self) -> Result<(), Fault> {
         // Reads go on meanwhile. They get the same rows whether or not the store has the batch yet.
         let memory = self.memory.upgradable_read();
@@ -82,7 +106,9 @@ impl<S: StateStore> WriteBackStore<S> {
             self.store.write(memory.buffer.to_batch())?;
             let mut memory = RwLockUpgradableReadGuard::upgrade(memory);
             let written = std::mem::take(&mut memory.buffer);
-            memory.ahead.subtract(&written);
+            if !planted("read_ahead_survives_drain") {
+                memory.ahead.subtract(&written);
+            }
             memory.version += 1;
             // Readers need not wait while the rows are freed.
             drop(memory);
@@ -99,13 +125,15 @@ impl<S: StateStore> WriteBackStore<S> {
         rows: Vec<Option<Row>>,
     ) -> bool {
         let mut memory = self.memory.write();
+        let is_current = memory.version == version || planted("outdated_read_ahead_kept");
         for (key, row) in keys.iter().zip(rows) {
             if memory.ahead.bytes >= self.ahead_limit {
                 return false;
             }
-            if let Some(row) = row.filter(|_| memory.version == version) {
+            if let Some(row) = row.filter(|_| is_current) {
                 memory.ahead.keep(family, InlineKey::new(key), row);
                 memory.ahead_flushes = READ_AHEAD_FLUSHES;
+                self.rows_read_ahead.fetch_add(1, Ordering::Relaxed);
             }
         }
         true
@@ -113,9 +141,9 @@ impl<S: StateStore> WriteBackStore<S> {
 }
 
 /// Whether `batch` only adds many long-lived rows, such as schedules. The buffer would save nothing for them.
-fn is_bulk_load(batch: &WriteBatch) -> bool {
+fn is_bulk_load(batch: &WriteBatch, rows_min: usize) -> bool {
     let mut rows = batch.ops.iter().map(|(_, _, row)| row.as_ref());
-    rows.len() >= BULK_ROWS && rows.all(|row| row.is_some_and(|row| !row.is_decoded()))
+    rows.len() >= rows_min && rows.all(|row| row.is_some_and(|row| !row.is_decoded()))
 }
 
 impl<S: StateStore> View for WriteBackStore<S> {
@@ -157,10 +185,17 @@ impl<S: StateStore> View for WriteBackStore<S> {
 
 impl<S: StateStore> StateStore for WriteBackStore<S> {
     fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
-        if is_bulk_load(&batch) {
-            self.drain()?;
+        // This costs a read for each insert, so only test builds do it.
+        if cfg!(any(test, feature = "testing")) {
+            batch.check_new_keys(|family, key| Ok(self.row(family, key)?.is_some()))?;
+        }
+        if is_bulk_load(&batch, self.bulk_rows) {
+            if !planted("bulk_load_without_drain") {
+                self.drain()?;
+            }
             let memory = self.memory.upgradable_read();
-            if memory.ahead.bytes == 0 {
+            if memory.ahead.bytes == 0 || planted("read_ahead_hides_bulk_load") {
+                self.bulk_loads.fetch_add(1, Ordering::Relaxed);
                 self.store.write(batch)?;
                 RwLockUpgradableReadGuard::upgrade(memory).version += 1;
                 return Ok(());
@@ -207,7 +242,9 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
     }
 
     fn checkpoint(&self) -> Result<Arc<dyn Checkpoint>, Fault> {
-        self.drain()?;
+        if !planted("checkpoint_without_drain") {
+            self.drain()?;
+        }
         self.store.checkpoint()
     }
 

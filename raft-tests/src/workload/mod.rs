@@ -35,11 +35,11 @@ impl WorkloadKind {
 
     /// A fresh workload for one run.
     #[must_use]
-    pub fn make(self, _seed: Seed, _options: &Options) -> Arc<dyn Workload> {
+    pub fn make(self, seed: Seed, _options: &Options) -> Arc<dyn Workload> {
         match self {
             Self::Chronicle => Arc::new(hash_chain::HashChainWorkload::default()),
-            Self::Scheduler => Arc::new(scheduler::SchedulerWorkload::default()),
-            Self::Groups => Arc::new(scheduler::SchedulerWorkload::with_groups()),
+            Self::Scheduler => Arc::new(scheduler::SchedulerWorkload::new(seed)),
+            Self::Groups => Arc::new(scheduler::SchedulerWorkload::with_groups(seed)),
         }
     }
 
@@ -65,6 +65,8 @@ impl WorkloadKind {
                 "ends_told",
                 "fault_one_way",
                 "digests",
+                "bulk_loads",
+                "rows_read_ahead",
                 "fired",
                 "granted",
                 "lease_expiries",

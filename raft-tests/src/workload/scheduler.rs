@@ -47,6 +47,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::sim::seed::Seed;
 use crate::sim::{NodeContext, Workload, World};
 use clients::ClientExpectations;
 use entry_checker::EntryChecker;
@@ -82,6 +83,8 @@ pub struct SchedulerWorkload {
     shared: Arc<WorkloadState>,
     /// Whether the clients use chains, batches and runs on every host.
     has_groups: bool,
+    /// Chooses the stores' buffers and thresholds.
+    seed: u64,
 }
 
 impl Workload for SchedulerWorkload {
@@ -90,9 +93,13 @@ impl Workload for SchedulerWorkload {
         let store = Arc::clone(self.shared.stores.lock().entry(id).or_default());
         // Only some nodes buffer their writes, so comparing the nodes' checksums tests buffered against unbuffered
         // stores. The unbuffered ones also check that each inserted key is new.
-        let mut replica = match id % 2 {
-            0 => Replica::open(Arc::new(WriteBackStore::new(store, 16 << 10)))?,
-            _ => Replica::open(store)?,
+        let buffered = (id % 3 != self.seed % 3).then(|| {
+            let bulk_rows = 1 << Seed(self.seed).stream("bulk rows", id).random_range(0..4);
+            Arc::new(WriteBackStore::new(Arc::clone(&store), 16 << 10).with_bulk_rows(bulk_rows))
+        });
+        let mut replica = match &buffered {
+            Some(buffered) => Replica::open(Arc::clone(buffered) as _)?,
+            None => Replica::open(store)?,
         };
         replica.digests = Digests::every(Millis::secs(1), Millis::secs(4));
         let replica = Arc::new(replica);
@@ -104,6 +111,7 @@ impl Workload for SchedulerWorkload {
         Ok(Arc::new(CheckedReplica {
             node: id,
             replica,
+            buffered,
             shared: Arc::clone(&self.shared),
             world: node.world.clone(),
             since_flush: AtomicU64::new(0),
@@ -157,7 +165,12 @@ impl Workload for SchedulerWorkload {
             let (Some(raft), Some(replica)) = (node.raft(), replica) else {
                 return std::future::pending().await;
             };
-            let settings = LeaderSettings::new(node.scope.node);
+            // The workloads have few timers, and set them only a moment ahead.
+            let settings = LeaderSettings {
+                burst_lead: Millis(400),
+                burst_timers_min: 1,
+                ..LeaderSettings::new(node.scope.node)
+            };
             let consensus: Arc<dyn Consensus> = Arc::new(raft);
             let peers = MeasuredPeerClocks::new(
                 Arc::clone(&consensus),
@@ -243,12 +256,20 @@ impl Workload for SchedulerWorkload {
 }
 
 impl SchedulerWorkload {
+    #[must_use]
+    pub fn new(seed: Seed) -> Self {
+        Self {
+            seed: seed.0,
+            ..Self::default()
+        }
+    }
+
     /// Creates the workload that tests chained schedules, batches and runs on every host.
     #[must_use]
-    pub fn with_groups() -> Self {
+    pub fn with_groups(seed: Seed) -> Self {
         Self {
             has_groups: true,
-            ..Self::default()
+            ..Self::new(seed)
         }
     }
 
@@ -368,6 +389,7 @@ fn check_after_end(replica: &Replica) -> Option<String> {
 struct CheckedReplica {
     node: u64,
     replica: Arc<Replica>,
+    buffered: Option<Arc<WriteBackStore<MemStore>>>,
     shared: Arc<WorkloadState>,
     world: World,
     since_flush: AtomicU64,
@@ -425,6 +447,9 @@ impl ReplicatedStateMachine for CheckedReplica {
             }
             answers.push(answer);
             self.compare_digests()?;
+        }
+        for (name, count) in self.buffered.iter().flat_map(|store| store.take_counts()) {
+            self.world.counters().add(name, count);
         }
         if self.since_flush.fetch_add(1, Ordering::Relaxed) + 1 >= FLUSH_EVERY {
             self.flush()?;

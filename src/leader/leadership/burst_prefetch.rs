@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::LeaderSettings;
 use crate::due_index::DueIndex;
 use crate::inbox::Message;
 use crate::leadership::term::TermContext;
@@ -13,12 +14,6 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_store::{Family, keys};
 
-/// How long before their due time rows are prefetched.
-const LEAD: Millis = Millis::secs(20);
-const WINDOW: Millis = Millis::secs(5);
-/// Rows are prefetched only if at least this many timers are due within one `WINDOW`. Fewer are read quickly enough
-/// when they fire.
-const TIMERS_MIN: usize = 1_000;
 /// Maximum number of timers to prefetch for. The rows of more would not fit in the store's read-ahead cache.
 const TIMERS_MAX: usize = 100_000;
 
@@ -29,9 +24,9 @@ pub(super) struct BurstPrefetcher {
 }
 
 impl BurstPrefetcher {
-    /// Starts prefetching rows for the next `WINDOW` of timers, once those are due within `LEAD`.
+    /// Starts prefetching rows for the next window of timers, once those are due within [`LeaderSettings::burst_lead`].
     pub(super) fn read_next(&mut self, term: &TermContext, due: &DueIndex) {
-        let Some(timers) = self.begin_read(term.now, due) else {
+        let Some(timers) = self.begin_read(term.now, due, &term.shared.settings) else {
             return;
         };
         let store = Arc::clone(term.shared.replica.store());
@@ -41,17 +36,22 @@ impl BurstPrefetcher {
         });
     }
 
-    fn begin_read(&mut self, now: Timestamp, due: &DueIndex) -> Option<Vec<Arc<DueEntry>>> {
-        let horizon = now.plus(LEAD);
+    fn begin_read(
+        &mut self,
+        now: Timestamp,
+        due: &DueIndex,
+        settings: &LeaderSettings,
+    ) -> Option<Vec<Arc<DueEntry>>> {
+        let horizon = now.plus(settings.burst_lead);
         if self.is_reading || self.read_until > horizon {
             return None;
         }
         // Skip timers that are already due, because firing reads their rows anyway.
         let from = self.read_until.max(now.plus(Millis(1)));
-        self.read_until = horizon.plus(WINDOW);
+        self.read_until = horizon.plus(Millis(settings.burst_lead.0 / 4));
         let timers = due.between(from, self.read_until).take(TIMERS_MAX);
         let timers: Vec<_> = timers.cloned().collect();
-        self.is_reading = timers.len() >= TIMERS_MIN;
+        self.is_reading = timers.len() >= settings.burst_timers_min;
         self.is_reading.then_some(timers)
     }
 
@@ -105,7 +105,11 @@ mod tests {
         }
         let mut bursts = BurstPrefetcher::default();
         let reads = (0..200).filter_map(|second| {
-            let timers = bursts.begin_read(START.plus(Millis::secs(second)), &due)?;
+            let timers = bursts.begin_read(
+                START.plus(Millis::secs(second)),
+                &due,
+                &LeaderSettings::new(1),
+            )?;
             bursts.finish_read();
             Some((second, keys_of(&timers).len()))
         });

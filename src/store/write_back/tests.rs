@@ -76,6 +76,28 @@ fn mem_store_rejects_an_insert_of_an_existing_key() {
     assert!(matches!(insert(), Err(Fault::Invariant(_))));
 }
 
+#[test]
+fn test_builds_reject_an_insert_of_a_buffered_or_stored_key() {
+    let store = buffered(4_096);
+    let insert = || change(&store, |txn| txn.insert(Family::Live, vec![1], vec![]));
+    insert().unwrap();
+    assert!(matches!(insert(), Err(Fault::Invariant(_))));
+    store.flush().unwrap();
+    assert!(matches!(insert(), Err(Fault::Invariant(_))));
+    change(&store, |txn| txn.delete(Family::Live, vec![1])).unwrap();
+    insert().unwrap();
+}
+
+#[test]
+fn a_row_that_changes_after_it_was_read_ahead_stays_changed() {
+    let store = buffered(4_096);
+    bulk_load(&store, 1);
+    store.read_ahead(Family::Live, vec![b"a".into()]).unwrap();
+    store.write(puts(Family::Live, &[(b"a", &[2])])).unwrap();
+    store.flush().unwrap();
+    assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![2]));
+}
+
 fn status(number: u8) -> Arc<ScheduleStatus> {
     Arc::new(ScheduleStatus::new(Timestamp::from_millis(number.into())))
 }

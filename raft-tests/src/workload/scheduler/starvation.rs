@@ -50,7 +50,8 @@ impl StarvationChecker {
             from: ReadBoundary::Start,
             rows: 100,
         };
-        let ready = page::read(view.as_ref(), *no, TenantNo::DEFAULT, &wanted).unwrap_or_default();
+        let ready = page::read(view.as_ref(), *no, TenantNo::DEFAULT, &wanted, usize::MAX)
+            .unwrap_or_default();
         let now = world.trace().now_ms();
         let bound = PASSED_OVER_MAX[usize::from(world.options().reads_late)];
         let mut seen = self.0.lock();
