@@ -1,5 +1,6 @@
 # For a tag vVERSION: builds and tests the release on x86-64 and arm64, attaches it to a draft release, and publishes it to
-# each registry whose secret is set. `scripts/check-release --workflow` runs these commands locally, except the "Set up" steps.
+# each registry whose secret is set. `scripts/check-release --workflow` runs these commands locally, except the "Set up" steps
+# and the tests that scripts/check-binary starts.
 name: release
 
 on:
@@ -24,7 +25,7 @@ jobs:
       image: rust:1-bookworm
       # The tests of the packages create mount and network namespaces.
       options: --privileged --init
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with:
@@ -40,6 +41,7 @@ jobs:
           rustup toolchain install stable --no-self-update
       - run: scripts/release --out target/files
       - run: scripts/check-release target/files
+      - run: scripts/check-binary target/files
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: build-${{ matrix.runner }}

@@ -36,6 +36,10 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Runner:
     folder = tmp_path_factory.mktemp("workflow")
     runner = Runner(folder, origin=folder / "origin", tag=f"v{VERSION}")
     manual.commit_checkout(runner.origin)
+    # A stand-in for the test suite, which would be compiled from nothing here. It keeps the binary that it is given.
+    (runner.origin / "scripts/test").write_text(f'#!/bin/sh\n[ "$*" = --binary ] && cp "$PUNCTUAL_BIN" "{folder}/tested"\n')
+    settings = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
+    output("git", "-C", runner.origin, *settings, "commit", "--all", "--message", "stand-in")
     output("git", "-C", runner.origin, "tag", "--no-sign", runner.tag)
     install_gh(folder)
     runner.run("build", {"matrix.runner": "here"}, **BINARIES)
@@ -84,6 +88,11 @@ def test_the_draft_has_the_files_of_both_platforms_and_their_checksums(runner: R
     assert {Path(one).name for one in arguments if Path(one).is_file()} == {*built, "SHA256SUMS", "changes.md"}
     assert "](docs/" not in release("changes.md").read_text()
     assert output("dpkg-deb", "--field", release("*.deb"), "Homepage").strip() == REPOSITORY
+
+
+def test_the_black_box_tests_get_the_shipped_binary(runner: Runner, release: Finder) -> None:
+    output("tar", "--strip-components", "1", "-xf", release("*-linux.tar.gz"))
+    output("cmp", "punctual", runner.folder / "tested")
 
 
 @pytest.mark.parametrize("target", TARGETS)
