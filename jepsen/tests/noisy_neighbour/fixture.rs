@@ -57,13 +57,16 @@ impl Tenant {
 
     /// Plans the schedules `s{number}-0` and so on. Returns the plan's path.
     pub(super) async fn plan(&self, number: usize, schedules: usize) -> String {
-        let name = self.name;
-        let manifest = |n| json!({"kind": "Schedule", "name": format!("{name}/s{number}-{n}"), "spec": {"rule": {"every": "30d"}}});
-        let manifests: Value = (0..schedules).map(manifest).collect();
-        let body = json!({"collection": format!("{name}{number}"), "manifests": manifests});
+        let body = plan_request(self.name, number, schedules);
         let plan = self.ok("POST /v1/plans", body).await;
         format!("/v1/plans/{}", text(&plan["plan_hash"]))
     }
+}
+
+pub(super) fn plan_request(name: &str, number: usize, schedules: usize) -> Value {
+    let manifest = |n| json!({"kind": "Schedule", "name": format!("{name}/s{number}-{n}"), "spec": {"rule": {"every": "30d"}}});
+    let manifests: Value = (0..schedules).map(manifest).collect();
+    json!({"collection": format!("{name}{number}"), "manifests": manifests})
 }
 
 pub(super) fn text(value: &Value) -> String {

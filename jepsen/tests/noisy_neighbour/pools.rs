@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::fixture::{Neighbours, Tenant, text};
+use super::fixture::{Neighbours, Tenant, plan_request, text};
 use super::{NOISY, batch, must};
 
 /// Runs `work` for each number below `count`, `at_once` at a time.
@@ -50,17 +50,18 @@ async fn hold(both: &Neighbours, count: usize, request: &str, rest: &str) -> Vec
         &both.noisy.token,
     );
     let mut held = Vec::new();
-    for n in 0..count {
+    for _ in 0..count {
+        held.push(TcpStream::connect(&host).await.expect("a connection"));
+    }
+    for (n, connection) in held.iter_mut().enumerate() {
         let rest = rest.replace("NNNN", &format!("{n:04}"));
         let sent = format!(
             "{request} HTTP/1.1\r\nhost: {host}\r\nauthorization: Bearer {token}\r\n{rest}"
         );
-        let mut connection = TcpStream::connect(&host).await.expect("a connection");
         connection
             .write_all(sent.as_bytes())
             .await
             .expect("a request");
-        held.push(connection);
     }
     let rejections = held.iter_mut().map(|connection| {
         Box::pin(async move {
@@ -144,9 +145,12 @@ async fn key_limits() {
 async fn managed_resources_and_parents() {
     let both = Neighbours::start("").await;
     let apply = async |tenant: &Tenant, number, schedules| {
-        let request = format!("POST {}:apply", tenant.plan(number, schedules).await);
+        let plan = tenant.plan(number, schedules).await;
+        let body = json!({"plan_hash": plan.rsplit('/').next()});
         loop {
-            let response = tenant.send(&request, json!({})).await;
+            let response = tenant
+                .send(&format!("POST {plan}:apply"), body.clone())
+                .await;
             if response.body["status"] != "applying" {
                 return response;
             }
@@ -191,7 +195,7 @@ async fn plans_operations_and_workers() {
     let operation = async |tenant: &Tenant| {
         let body = json!({"tenant": tenant.name, "action": "cancel", "filter": {"kind": "none"}});
         let made = tenant.ok("POST /v1/operations", body).await;
-        let path = format!("/v1/operations/{}", text(&made["operation_id"]));
+        let path = format!("/v1/operations/{}", text(&made["operation"]));
         let _may_have_ended = tenant.send(&format!("POST {path}:abort"), json!({})).await;
         path
     };
@@ -287,11 +291,11 @@ async fn http_slots() {
 #[tokio::test]
 async fn open_requests() {
     let claim = r#"{"worker_id": "wNNNN", "kinds": ["none"], "wait_ms": 60000}"#;
-    let claim = format!("content-length: {}\r\n\r\n{claim}", claim.len());
-    let (claims, upload) = (
-        "POST /v1/queues/default/leases:claim",
-        format!("POST {NOISY}/executions"),
-    );
+    // Plans stay in progress, because they wait for each other.
+    let plan = plan_request("noisy", 0, 200).to_string();
+    let [claim, plan] =
+        [claim, &plan].map(|body| format!("content-length: {}\r\n\r\n{body}", body.len()));
+    let claims = "POST /v1/queues/default/leases:claim";
     let log = format!("GET {NOISY}/executions/job/logs:stream");
     for (pool, bound, count, request, rest) in [
         ("connections", "connections_max = 200", 185, claims, &*claim),
@@ -302,13 +306,7 @@ async fn open_requests() {
             claims,
             &claim,
         ),
-        (
-            "requests in progress",
-            "",
-            930,
-            &upload,
-            "content-length: 9\r\n\r\n{",
-        ),
+        ("requests in progress", "", 990, "POST /v1/plans", &plan),
         ("feed consumers", "", 256, "GET /v1/events", "\r\n"),
         ("log readers", "", 256, &log, "\r\n"),
     ] {
