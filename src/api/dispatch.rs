@@ -213,11 +213,15 @@ impl Api {
     async fn run(
         self: &Arc<Self>,
         route: &Route,
-        call: Call,
+        mut call: Call,
         origin: RequestOrigin,
     ) -> Result<Reply, Error> {
         let fresh = ReadFreshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
+        let _memory = match self.leader.budget() {
+            Some(budget) => self.take_memory(budget, route, &mut call, waits).await?,
+            None => [None, None],
+        };
         // Large branches are boxed: every request's future is as large as the largest branch, and is copied several
         // times.
         match route.access {

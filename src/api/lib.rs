@@ -29,6 +29,7 @@ pub mod leases;
 pub mod locks;
 pub mod logs;
 pub mod members;
+pub mod memory;
 pub mod metrics;
 pub mod offload;
 pub mod pages;

@@ -49,6 +49,12 @@ punctual_leader::metrics! {
         FreeBytes: Gauge "data_dir_free_bytes" Bytes []
             "Free space on the disk of the data directory."
             => "Alert if less than 10% of the disk or 5 GiB is free. Below `disk_reserve` the leader rejects new work, and a node with a full disk waits for space.";
+        MemoryUsed: Gauge "memory_used_bytes" Bytes ["part"]
+            "Estimated use of each part of the memory budget. It is 0 without a memory limit."
+            => "Raise `memory_limit` if `leases`, `waiting` or `definitions` stays above 80% of its budget.";
+        MemoryBudget: Gauge "memory_budget_bytes" Bytes ["part"]
+            "Size of each part of the memory budget. It is 0 without a memory limit."
+            => "Compare it with the part's use.";
         MemberReachable: Gauge "raft_member_reachable" Count ["node"]
             "1 if a member has responded to this node in the last 10 s."
             => "If it stays 0, start or replace the member.";

@@ -14,6 +14,8 @@ const PREFIX: &str = "PUNCTUAL_";
 /// must also override `peer_secret_file`.
 const PEER_SECRET: &str = "peer_secret";
 const MIB: u64 = 1 << 20;
+/// The smallest memory limit that a node can keep under any load.
+const MEMORY_MIN: u64 = 256 * MIB;
 /// Memory allowed for each API connection. A waiting worker with ten leases takes about 50 KiB.
 const CONNECTION_BYTES: u64 = 64 << 10;
 
@@ -129,7 +131,8 @@ impl Environment {
         config: &mut ServeConfig,
         is_set: impl Fn(&str) -> bool,
     ) -> KeySources {
-        let Some(limit) = config.memory_limit.or(self.memory_limit) else {
+        config.memory_budget = config.memory_limit.or(self.memory_limit);
+        let Some(limit) = config.memory_budget else {
             return KeySources::new();
         };
         let mut sources = KeySources::new();
@@ -159,6 +162,23 @@ impl Environment {
         }
         sources
     }
+}
+
+/// Warns of a memory limit that the node may exceed. It is no error, because release 0.2.0 accepts these settings.
+pub(super) fn memory_warning(config: &ServeConfig) -> Option<String> {
+    let limit = config.memory_budget?;
+    let store = config.store.cache_bytes + config.store.write_buffer_bytes;
+    let fix = if limit < MEMORY_MIN {
+        format!("raise it to the minimum of {} MiB", MEMORY_MIN / MIB)
+    } else if store > limit / 3 {
+        "lower store.cache_bytes and store.write_buffer_bytes to a third of it together".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!(
+        "under load, the node may exceed its memory limit of {} MiB; {fix}",
+        limit / MIB
+    ))
 }
 
 /// Sets a key from a variable's value. It accepts TOML syntax, unquoted strings and comma-separated lists.

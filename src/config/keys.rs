@@ -195,17 +195,17 @@ const TOP: &[Key] = &[
     },
     Key {
         example: "\"2GiB\"",
-        range: "128MiB to 1TiB",
+        range: "256MiB to 1TiB, or from 128MiB with a warning",
         since: "0.2.0",
         set: |c, v| bytes(v, 128 << 20, 1 << 40).map(|n| c.memory_limit = Some(n)),
         get: |c| c.memory_limit.and_then(size_of),
         ..key(
             "memory_limit",
             &[
-                "The memory that the node sizes itself for. It is not a hard limit. `store.cache_bytes`",
+                "The node's memory budget. When it is used up, requests wait or get 429. `store.cache_bytes`",
                 "defaults to a quarter of it. The defaults of `store.write_buffer_bytes`,",
                 "`bounds.connections_max` and `bounds.waiting_claims_max` shrink to fit. Default: the",
-                "cgroup's limit. Without one, the store is sized for 512MiB.",
+                "cgroup's limit. Without one, there is no budget, and the store is sized for 512MiB.",
             ],
         )
     },

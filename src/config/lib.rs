@@ -66,6 +66,8 @@ pub struct ServeConfig {
     /// Memory in bytes from which the default cache and buffer sizes are derived. If `None`, the container's limit is
     /// used.
     pub memory_limit: Option<u64>,
+    /// The limit in effect: `memory_limit`, or else the container's limit.
+    pub memory_budget: Option<u64>,
     /// Where the API listens.
     pub listen: SocketAddr,
     /// URL under which clients and the other nodes reach this node's API; derived from `listen` when absent.
@@ -247,6 +249,8 @@ pub struct HttpCallsConfig {
     pub private_networks: bool,
     /// The directory of the secret files that HTTP jobs can reference.
     pub secrets: Option<PathBuf>,
+    /// Whether a URL or body gets only the secrets that its job lists in `http.secrets`.
+    pub require_secret_list: bool,
     /// The forward proxy for requests.
     pub proxy: Option<punctual_client::worker::http::Proxy>,
     /// Hosts that bypass the proxy.
@@ -262,6 +266,7 @@ impl Default for HttpCallsConfig {
             allow: Vec::new(),
             private_networks: false,
             secrets: None,
+            require_secret_list: false,
             proxy: None,
             no_proxy: Vec::new(),
         }
@@ -284,6 +289,7 @@ impl Default for ServeConfig {
             data_dir: PathBuf::from("./punctual-data"),
             disk_reserve: None,
             memory_limit: None,
+            memory_budget: None,
             listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DEFAULT_PORT),
             api_url: None,
             console_url: None,

@@ -99,6 +99,9 @@ impl Loaded {
         };
         loaded.refuse(problems)?;
         loaded.warn_of_overrides(&in_file);
+        loaded
+            .warnings
+            .extend(super::environment::memory_warning(&loaded.config));
         Ok(loaded)
     }
 

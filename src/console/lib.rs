@@ -137,7 +137,8 @@ async fn render_cached(visitor: &RequestContext, recent: &PageCache) -> Result<R
     let began = tokio::time::Instant::now();
     let reply = Box::pin(pages::route_page(visitor)).await?;
     if let Some(key) = key.filter(|_| reply.status == 200) {
-        recent.keep(key, began, &reply.body);
+        let budget = visitor.api().leader.budget();
+        recent.keep(budget, &visitor.share(), key, began, &reply.body);
     }
     Ok(reply)
 }

@@ -7,27 +7,43 @@
 //!    seen.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use punctual_api::memory::{MemoryBudget, MemoryPermit, MemoryPool, Part};
+
 const KEPT: Duration = Duration::from_millis(4_900);
-/// Maximum number of cached pages. Together with `BYTES_MAX`, this limits the cache to 16 MiB.
-const PAGES_MAX: usize = 256;
+/// Size of the cache on a node without a memory limit.
+const CACHE_BYTES: usize = 16 << 20;
+/// A page counts as at least this size, which limits the number of pages.
+const BYTES_MIN: usize = 8 << 10;
 const BYTES_MAX: usize = 64 << 10;
 
 /// Minimum time between two automatic page refreshes, across all browsers.
 const TURN: Duration = Duration::from_millis(100);
 const TURN_WAIT_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct PageCache {
     /// Cached pages by permissions and URL, each with the time at which its reads began.
-    pages: Mutex<BTreeMap<String, (Instant, Bytes)>>,
+    pages: Mutex<BTreeMap<String, (Instant, Bytes, MemoryPermit)>>,
+    default_pool: Arc<MemoryPool>,
     /// The time of the last refresh scheduled so far. The next browser's refresh is scheduled after it.
     turn: Mutex<Option<Instant>>,
+}
+
+impl Default for PageCache {
+    fn default() -> Self {
+        Self {
+            pages: Mutex::default(),
+            default_pool: MemoryPool::new(CACHE_BYTES),
+            turn: Mutex::default(),
+        }
+    }
 }
 
 impl PageCache {
@@ -42,15 +58,49 @@ impl PageCache {
 
     pub(crate) fn get(&self, key: &str) -> Option<Bytes> {
         let pages = self.pages.lock();
-        let (began, page) = pages.get(key)?;
+        let (began, page, _) = pages.get(key)?;
         (began.elapsed() < KEPT).then(|| page.clone())
     }
 
-    pub(crate) fn keep(&self, key: String, began: Instant, page: &Bytes) {
+    /// Caches a page, if it fits in the `share` of the visitor's tenant.
+    pub(crate) fn keep(
+        &self,
+        budget: Option<&MemoryBudget>,
+        share: &Option<Arc<str>>,
+        key: String,
+        began: Instant,
+        page: &[u8],
+    ) {
+        let pool = budget.map_or(&self.default_pool, |budget| budget.pool(Part::Pages));
         let mut pages = self.pages.lock();
-        pages.retain(|_, (began, _)| began.elapsed() < KEPT);
-        if pages.len() < PAGES_MAX && key.len() + page.len() <= BYTES_MAX {
-            pages.insert(key, (began, page.clone()));
+        pages.retain(|_, (began, ..)| began.elapsed() < KEPT);
+        let bytes = (key.len() + page.len()).max(BYTES_MIN);
+        if bytes <= BYTES_MAX
+            && let Some(permit) = pool.try_take(share, bytes)
+        {
+            pages.insert(key, (began, Bytes::copy_from_slice(page), permit));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn one_tenant_cannot_fill_the_cache() {
+        let (cache, page) = (PageCache::default(), vec![0; 60_000]);
+        for tenant in ["a", "b"] {
+            for n in 0..300 {
+                cache.keep(
+                    None,
+                    &Some(tenant.into()),
+                    format!("{tenant}{n}"),
+                    Instant::now(),
+                    &page,
+                );
+            }
+        }
+        assert!(cache.get("a299").is_none() && cache.get("b0").is_some());
     }
 }

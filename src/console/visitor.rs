@@ -93,6 +93,11 @@ impl RequestContext {
         }
     }
 
+    /// The name of the visitor's share of the node's capacity.
+    pub(crate) fn share(&self) -> Option<Arc<str>> {
+        self.api.share_of(self.credential)
+    }
+
     /// Gives direct access to the API for signing in, before the visitor has a credential.
     pub(crate) fn api(&self) -> &Api {
         &self.api

@@ -1,6 +1,7 @@
 //! Handles the endpoints with which workers claim, renew and end leases, and operators revoke them.
 
 mod claim_response;
+mod progress;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use punctual_api::access::Permission;
 use punctual_api::actions::{self, WriteContext};
 use punctual_api::logs::write::{self, JobOutput, last_logs};
+use punctual_api::memory;
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::Reply;
 use punctual_api::request::Call;
@@ -15,7 +17,8 @@ use punctual_api::routes::{Handler, Route, handler};
 use punctual_api::{Api, leases as lease};
 use punctual_base::feature;
 use punctual_base::ids::{QueueId, TenantId, WorkerId};
-use punctual_leader::Claim;
+use punctual_base::time::Millis;
+use punctual_leader::{Claim, ClaimOutcome};
 use punctual_model::cluster_errors::Unavailable;
 use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
 use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
@@ -161,6 +164,9 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
     check_level(&api, &claim)?;
+    if call.request.prefers(memory::NO_WAIT) {
+        claim.wait = Millis::ZERO;
+    }
     claim.owner = call.rights.owner();
     claim.tenants = call.rights.tenants_of(&api.replica.memory());
     let (label, value) = wire::http_call::LABEL;
@@ -201,16 +207,42 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     };
     claimed.reports.drain(..chunks.min(claimed.reports.len()));
     claimed.reports = fill_denied(&heard, claimed.reports);
+    respond_to_claim(&api, &call, claimed, items).await
+}
+
+async fn respond_to_claim(
+    api: &Arc<Api>,
+    call: &Call,
+    claimed: ClaimOutcome,
+    items: Vec<LeaseRef>,
+) -> Result<Reply, Error> {
     let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
-    let is_large =
-        bytes > LARGE_PAYLOADS || claim_response::parent_count(&claimed.leases) > INLINE_PARENTS;
+    let parents = claim_response::parent_count(&claimed.leases);
+    let _for_parents = match api.leader.budget().filter(|_| parents > INLINE_PARENTS) {
+        Some(budget) => {
+            let most =
+                (parents * limits::RESULT_BYTES.longest()).min(limits::CLAIM_BYTES.longest());
+            let taking = budget
+                .pool(memory::Part::Requests)
+                .take(&call.rights.share, 2 * most);
+            // The leases are running out, so after a short wait the response is built anyway.
+            Box::pin(tokio::time::timeout(REPORT_PERMIT_TIME, taking))
+                .await
+                .ok()
+        }
+        None => None,
+    };
     let reply = move |api: &Api| {
         let answer = lease::claimed_out(&claimed, &items, &api.replica.memory());
-        claim_response::reply(api, answer, &claimed.leases)
+        let mut reply = claim_response::reply(api, answer, &claimed.leases)?;
+        if let Some(permit) = claimed.memory {
+            reply.body = memory::holding(reply.body, permit);
+        }
+        Ok(reply)
     };
-    match is_large {
+    match bytes > LARGE_PAYLOADS || parents > INLINE_PARENTS {
         true => api.long_read(reply).await,
-        false => reply(&api),
+        false => reply(api),
     }
 }
 
@@ -334,6 +366,7 @@ async fn submit_reports(
             .await?
         }
     };
+    let (warning, _pending) = progress::drop_excess(&api, &mut items);
     let chunks = put_logs_first(&api, call, &worker, logs, &mut items).await;
     let worker = (worker, call.rights.owner());
     let _paced = api.shares.reports.pace(call, items.len()).await?;
@@ -354,7 +387,9 @@ async fn submit_reports(
         drain,
         server_time: Some(api.leader.now().into()),
     };
-    Ok(Reply::json(200, &answer)?.at_index(index))
+    Ok(Reply::json(200, &answer)?
+        .with_warnings(warning.as_slice())
+        .at_index(index))
 }
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

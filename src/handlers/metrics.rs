@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::backup_status::backup_status;
 use punctual_api::Api;
+use punctual_api::memory::Part;
 use punctual_api::metrics::{NodeMetric, text_of};
 use punctual_api::reads::backlog;
 use punctual_base::fault::Fault;
@@ -52,6 +53,7 @@ pub(crate) fn metrics_text(api: &Api, has_leader: bool) -> Result<String, Error>
     all.extend(api.leader.metrics());
     raft_metrics(api, has_leader, &mut all);
     clock_metrics(api, &mut all);
+    memory_metrics(api, &mut all);
     total_metrics(api, &mut all);
     queue_metrics(api, &mut all)?;
     schedule_metrics(api, &mut all)?;
@@ -96,6 +98,15 @@ fn raft_metrics(api: &Api, has_leader: bool, all: &mut Vec<MetricSample>) {
     for (node, held) in &status.replicated {
         let lag = Value::Whole(last.saturating_sub(index(*held)));
         all.push(NodeMetric::MemberLag.sample(&[&node.to_string()], lag));
+    }
+}
+
+fn memory_metrics(api: &Api, all: &mut Vec<MetricSample>) {
+    for (part, name) in Part::ALL {
+        let pool = api.leader.budget().map(|budget| budget.pool(part));
+        let (used, size) = pool.map_or((0, 0), |pool| (pool.used(), pool.size()));
+        all.push(NodeMetric::MemoryUsed.sample(&[name], Value::Whole(width::to_u64(used))));
+        all.push(NodeMetric::MemoryBudget.sample(&[name], Value::Whole(width::to_u64(size))));
     }
 }
 

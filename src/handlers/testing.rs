@@ -163,7 +163,15 @@ impl TestNode {
 
     /// Creates a leader node with the given authentication mode.
     pub fn with_login(login: AuthMode) -> Self {
-        let cluster = FakeCluster::with_manual_clock(START);
+        Self::over(FakeCluster::with_manual_clock(START), login)
+    }
+
+    /// Creates a leader node with a memory limit of 256 MiB. Its clock follows Tokio's.
+    pub fn with_memory_limit() -> Self {
+        Self::over(FakeCluster::with_memory_limit(), AuthMode::Off)
+    }
+
+    fn over(cluster: FakeCluster, login: AuthMode) -> Self {
         cluster.elect(0);
         let consensus = Arc::new(FakeConsensus::default());
         *consensus.status.lock() = leader_status();

@@ -6,6 +6,8 @@
 //! 2. A request or response counts against the memory limit from its first buffered byte until its last byte is freed.
 //! 3. HTTP/2 streams are closed individually. Their connection is closed only when the node is handling none of them.
 
+mod budget;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -67,6 +69,7 @@ pub(super) struct Connection {
     /// Wakes the task that reads the connection, because hyper does not poll it again when a request ends.
     reader: AtomicWaker,
     cut: Notify,
+    memory: Mutex<budget::ConnectionMemory>,
     buffers: Arc<BufferUsage>,
 }
 
@@ -124,6 +127,7 @@ impl Connections {
             response: Mutex::default(),
             reader: AtomicWaker::new(),
             cut: Notify::new(),
+            memory: Mutex::default(),
             buffers: Arc::clone(&self.buffers),
         });
         let mut open = self.open.lock();
@@ -197,6 +201,7 @@ impl Connection {
         drop(turn);
         if !std::mem::take(&mut *self.response.lock()).is_empty() {
             // Release the memory now, because a stream whose client does not read is never polled again.
+            self.memory.lock().body = None;
             self.set_buffered(0);
         }
         held
@@ -237,6 +242,7 @@ impl Connection {
         if !self.state.lock().is_sending {
             return;
         }
+        self.memory.lock().body = None;
         self.set_buffered(0);
         self.change(|turn| {
             turn.is_sending = false;

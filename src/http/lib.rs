@@ -51,6 +51,7 @@ use crate::tls::Tls;
 use connections::{ActiveRequest, Connection, Connections, RequestMode};
 use punctual_api::Api;
 use punctual_api::dispatch::RequestOrigin;
+use punctual_api::memory::Part;
 use punctual_api::reply::{JSON, Reply, StreamedBody};
 use punctual_api::tenant_shares::{CapacityPool, PerCallerLimit, PoolPermit};
 use punctual_base::rt;
@@ -67,7 +68,7 @@ const HEAD_BYTES: u32 = 64 * 1024;
 /// Extra request slots for health checks and lease reports, used when the normal slots are full.
 const RESERVED: usize = 256;
 /// Memory reserved for a list request, which holds its page both as rows and as JSON.
-const LIST_BYTES: usize = 3 * limits::PAGE_BYTES.longest();
+const LIST_BYTES: usize = punctual_api::memory::PAGE_MEMORY;
 
 /// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 22;
@@ -181,11 +182,21 @@ pub async fn serve(
         tls,
         api,
     });
+    let _enforcing = enforce_budget(&shared);
     let places = Arc::new(Semaphore::new(config.connections_max));
     let graceful = GracefulShutdown::new();
     let mut stop = std::pin::pin!(stop);
     loop {
         let next = async {
+            let pool = shared
+                .api
+                .leader
+                .budget()
+                .map(|it| it.pool(Part::Connections));
+            if pool.is_some_and(|pool| pool.used() > pool.size() / 2 * 3) {
+                // Accept connections no faster than idle ones are closed.
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
             let stream = accept(&listener).await;
             (stream, take_slot(&shared.connections, &places).await)
         };
@@ -207,6 +218,20 @@ pub async fn serve(
             "some requests did not finish before the shutdown timeout; closing their connections"
         );
     }
+}
+
+fn enforce_budget(shared: &Arc<ServerState>) -> rt::AbortOnDrop {
+    let state = Arc::clone(shared);
+    let task = async move {
+        if let Some(budget) = state.api.leader.budget() {
+            state.connections.enforce(budget).await;
+        }
+    };
+    shared
+        .api
+        .runtime
+        .spawn("http memory", Box::pin(task))
+        .into()
 }
 
 async fn accept(listener: &TcpListener) -> TcpStream {
@@ -255,6 +280,9 @@ fn connection(
         tracing::debug!(%error, "TCP_NODELAY");
     }
     let opened = shared.connections.open();
+    if let Some(budget) = shared.api.leader.budget() {
+        opened.charge(budget, shared.tls.is_some());
+    }
     let watcher = graceful.watcher();
     async move {
         let _until_the_end = place;
@@ -349,6 +377,14 @@ async fn respond(
     let exchange = ActiveRequest::new(connection, Arc::clone(&shared.connections));
     let mut reply = reply(&shared, &exchange, request).await;
     exchange.set_buffered(reply.body.len());
+    let pool = shared
+        .api
+        .leader
+        .budget()
+        .map(|it| it.pool(Part::Connections));
+    if pool.is_some_and(|pool| pool.used() > pool.size()) && reply.header("connection").is_none() {
+        reply = reply.with("connection", "close");
+    }
     let body = match reply.stream.take() {
         Some(pieces) => streamed_body(&pieces, exchange),
         None => Body::from(std::mem::take(&mut reply.body)),
@@ -359,7 +395,12 @@ async fn respond(
 async fn reply(shared: &ServerState, exchange: &ActiveRequest, request: Request) -> Reply {
     let (head, body) = request.into_parts();
     let id = request_reader::request_id(&shared.api, &head);
-    match handle_request(shared, exchange, &head, body, &id).await {
+    let handled = handle_request(shared, exchange, &head, body, &id).await;
+    let charged = handled.and_then(|reply| match shared.api.leader.budget() {
+        Some(budget) => exchange.charge_response(budget, &reply).map(|()| reply),
+        None => Ok(reply),
+    });
+    match charged {
         Ok(reply) => reply,
         Err(error) => {
             shared.api.metrics.count_rejection(error.code);
@@ -400,13 +441,16 @@ async fn handle_request(
     let credential = request_reader::check(&shared.api, head, route)?;
     let manner = request_reader::classify(&shared.api, head, route);
     let share = shared.api.share_of(credential);
+    let budget = shared.api.leader.budget().map(|budget| (budget, &share));
     let share = share.as_ref();
     let bytes = match manner.lists {
         true => LIST_BYTES,
         false => request_reader::length(&body),
     };
-    let _buffer = shared.buffer(share, bytes).await?;
-    let body = request_reader::body(exchange, &mut body, shared.config.body).await?;
+    let _buffer = shared
+        .buffer(share.filter(|_| budget.is_none() || manner.lists), bytes)
+        .await?;
+    let body = request_reader::body(exchange, &mut body, shared.config.body, budget).await?;
     let request = request_reader::request(head, credential, body, id, began)?;
     exchange.work(match manner.waits {
         true => RequestMode::LongPoll,
@@ -421,7 +465,9 @@ async fn handle_request(
         if let Some(index) = manner.min_index {
             shared.api.wait_for_index(index).await?;
         }
-        exchange.reserve_buffer(LIST_BYTES).await?;
+        if budget.is_none() {
+            exchange.reserve_buffer(LIST_BYTES).await?;
+        }
     }
     if let Some(pages) = shared.api.pages_at(&request.path) {
         let visit = request_reader::page_request(request, head);

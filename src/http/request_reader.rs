@@ -2,6 +2,7 @@
 //! limits.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::connections::ActiveRequest;
 use punctual_api::access::Credential;
+use punctual_api::memory::MemoryBudget;
 use punctual_api::pages::PageRequest;
 use punctual_api::reply::Reply;
 use punctual_api::request::{HEADERS, Request};
@@ -223,7 +225,7 @@ pub(super) fn length(body: &Body) -> usize {
     declared.map_or(PACE, punctual_base::width::to_usize)
 }
 
-/// Reads the body. `patience` is the timeout for each megabyte.
+/// Reads the body. `patience` is the timeout for each megabyte. `budget` comes with the caller's share.
 ///
 /// # Errors
 /// `request_timeout`, `body_too_large`, `malformed_request`, `too_many_requests`.
@@ -231,9 +233,16 @@ pub(super) async fn body(
     exchange: &ActiveRequest,
     body: &mut Body,
     patience: Duration,
+    budget: Option<(&MemoryBudget, &Option<Arc<str>>)>,
 ) -> Result<Bytes, Error> {
     // Copy the frames into one buffer, because each small frame would keep a whole read buffer alive.
     let mut all = BytesMut::new();
+    let declared = axum::body::HttpBody::size_hint(body).exact();
+    let mut reserved = declared.map_or(SMALL_BODY, punctual_base::width::to_usize);
+    if let Some((budget, share)) = budget {
+        exchange.reserve_body(budget, share, reserved).await?;
+        all.reserve(reserved);
+    }
     let mut fresh = 0;
     let mut until = Instant::now() + patience;
     loop {
@@ -255,6 +264,10 @@ pub(super) async fn body(
         let length = all.len() + data.len();
         if length > limits::BODY_BYTES.longest() {
             return Err(too_large(limits::BODY_BYTES.max.saturating_add(1)));
+        }
+        if let Some((budget, share)) = budget.filter(|_| length > reserved) {
+            reserved = limits::BODY_BYTES.longest();
+            exchange.reserve_body(budget, share, reserved).await?;
         }
         match length > SMALL_BODY {
             true => exchange.reserve_buffer(length).await?,

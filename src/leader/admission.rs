@@ -12,6 +12,7 @@
 mod blocked_jobs;
 mod grant_conditions;
 mod grant_outcomes;
+pub(crate) mod memory;
 mod tenant_order;
 mod tenant_slot_limits;
 
@@ -75,7 +76,6 @@ enum WakeTarget {
 pub use tenant_slot_limits::TenantSlotUsage;
 
 /// The filter and remaining limits of a worker's request for jobs, while the leader picks jobs for it.
-#[derive(Debug)]
 pub struct JobPickRequest<'a> {
     /// Selects the jobs that the worker accepts.
     pub filter: &'a ClaimFilter,
@@ -87,6 +87,8 @@ pub struct JobPickRequest<'a> {
     pub first: bool,
     /// Each tenant's share of the worker's slots. With `None`, any tenant may use all slots.
     pub shares: Option<TenantSlotUsage>,
+    /// The memory left for this grant, if the node has a memory limit.
+    pub memory: Option<memory::GrantMemory<'a>>,
 }
 
 #[derive(Debug, Default)]
@@ -104,6 +106,9 @@ pub struct Admission {
     /// Queues that a cluster-wide limit blocks until any lease ends.
     behind_cluster: BTreeSet<QueueNo>,
     under_way: blocked_jobs::GrantsInFlight,
+    bytes_max: Option<usize>,
+    /// How much the caches may have grown since they were last measured.
+    bytes_added: usize,
 }
 
 impl Admission {
@@ -131,6 +136,9 @@ impl Admission {
         mut line: ReadyQueue,
     ) {
         line.age_by(ageing(memory, queue));
+        if let Some(bytes) = self.bytes_max {
+            line.allow(bytes / 4);
+        }
         let lines = self.queues.entry(queue).or_insert_with(|| QueueAdmission {
             priority_first: is_priority_first(memory, queue),
             ..QueueAdmission::default()
@@ -162,11 +170,14 @@ impl Admission {
         }
         let is_notification = item.hint.kind.as_str() == punctual_model::channel::KIND;
         let offer = offer_of(memory, item);
+        let mut added = 0;
         self.with(queue, tenant, |sharer| {
             // A pause may have blocked the whole tenant before it had a channel.
             sharer.blocked &= !is_notification;
+            added = sharer.ready.prepare_for(&offer.value);
             sharer.ready.offer(offer);
         });
+        self.bytes_added += added;
     }
 
     /// Removes a job that is no longer ready.
@@ -272,6 +283,10 @@ impl Admission {
             let bytes = u64::from(value.payload_len);
             if bytes > want.bytes && !want.first {
                 taken = JobPickResult::TooLarge;
+                return;
+            }
+            let left = want.memory.as_mut();
+            if left.is_some_and(|left| !left.admit(memory, tenant, &order.2, bytes)) {
                 return;
             }
             let Some(hint) = sharer.ready.take(&order) else {
@@ -430,7 +445,16 @@ impl Admission {
         if let Some(lines) = self.queues.get_mut(&queue) {
             lines.reading = lines.reading.saturating_sub(1);
         }
-        self.with(queue, tenant, |sharer| sharer.ready.end_page(page));
+        let mut added = 0;
+        self.with(queue, tenant, |sharer| {
+            added = page
+                .items
+                .iter()
+                .map(|job| sharer.ready.prepare_for(&job.value))
+                .sum();
+            sharer.ready.end_page(page);
+        });
+        self.bytes_added += added;
     }
 
     /// Whether any leases for the tenant have been proposed and still await their outcome.

@@ -58,6 +58,8 @@ pub struct PendingClaim {
     pub ending: bool,
     /// The worker's total number of slots, if each tenant gets only a share of them.
     pub shared_slots: Option<u64>,
+    /// The memory reserved for the leases that are being granted.
+    pub memory: Option<crate::budget::MemoryPermit>,
     filter_no: u32,
     waiting: bool,
 }
@@ -136,6 +138,7 @@ impl Claims {
             granting: false,
             ending: false,
             shared_slots: None,
+            memory: None,
             filter_no,
             waiting: false,
         };

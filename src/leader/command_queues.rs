@@ -105,6 +105,11 @@ impl<O> CommandQueues<O> {
     }
 
     #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    #[must_use]
     pub fn len(&self) -> usize {
         self.urgent.len() + self.api.len()
     }

@@ -29,13 +29,12 @@ pub const AHEAD: Millis = Millis::minutes(5);
 pub const AHEAD_LOW: Millis = Millis::minutes(4);
 /// Maximum number of timers in memory for one tenant.
 const TENANT_MAX: usize = 50_000;
-/// Number of timers that each tenant may always have in memory.
+/// Number of timers that each tenant may always have in memory. It shrinks with the memory limit.
 const TENANT_MIN: usize = 500;
 /// Target for the total number of timers in memory. Each tenant's limit is derived from it.
 const TOTAL_MAX: usize = 1_000_000;
-/// While memory holds fewer timers than this, a tenant may exceed its share. Loading many simultaneous timers in small
-/// parts is slow, because each read starts at their due time and scans the tombstones of those that have fired.
-const SPARE_BELOW: usize = TOTAL_MAX / 4;
+/// Memory of a timer, with a margin for the cached rules that share its part of the budget.
+const TIMER_BYTES: usize = 320;
 
 /// Maximum number of timer backlogs (a tenant's timers that did not fit in memory) that one call of `begin_refill`
 /// checks.
@@ -64,6 +63,7 @@ pub struct DueIndex {
     /// round-robin.
     spill_turn: (TenantNo, Level),
     tenant_max: usize,
+    total_max: usize,
 }
 
 impl DueIndex {
@@ -80,7 +80,19 @@ impl DueIndex {
             spills: BTreeMap::new(),
             spill_turn: (TenantNo(0), Level::Minute),
             tenant_max: TENANT_MAX,
+            total_max: TOTAL_MAX,
         }
+    }
+
+    /// Limits the timers in memory to about `bytes`.
+    pub(crate) fn within(mut self, bytes: Option<usize>) -> Self {
+        self.total_max = bytes.map_or(TOTAL_MAX, |bytes| (bytes / TIMER_BYTES).min(TOTAL_MAX));
+        self.tenant_max = self.tenant_max.min(self.total_max / 4);
+        self
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.len * TIMER_BYTES
     }
 
     /// Overrides the limit on entries per tenant.
@@ -93,9 +105,12 @@ impl DueIndex {
     /// The current limit on entries in memory for one tenant.
     #[must_use]
     pub fn tenant_max(&self) -> usize {
-        let fair = TOTAL_MAX / self.tenants.len().max(1);
-        let spare = SPARE_BELOW.saturating_sub(self.len);
-        self.tenant_max.min(fair.max(spare).max(TENANT_MIN))
+        let fair = self.total_max / self.tenants.len().max(1);
+        // While memory is mostly free, a tenant may exceed its share. Loading many simultaneous timers in small parts
+        // is slow, because each read starts at their due time and scans the tombstones of those that have fired.
+        let spare = (self.total_max / 4).saturating_sub(self.len);
+        let guaranteed = TENANT_MIN * self.total_max / TOTAL_MAX;
+        self.tenant_max.min(fair.max(spare).max(guaranteed))
     }
 
     /// Number of entries in memory.

@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::budget::{MemoryBudget, MemoryLimit, Part};
 use crate::claims::NewClaim;
 use crate::clock::{ClockLimits, LogTimeClock, PeerClocks, TrustedTimeStore};
 use crate::command_queues::EncodedCommand;
@@ -63,9 +64,21 @@ pub struct LeaderSettings {
     pub claims_max: usize,
     /// Maximum number of log entries in flight.
     pub in_flight_max: usize,
+    /// The node's memory limit, if it has one.
+    pub memory: Option<MemoryLimit>,
+    /// How long before their due time the rows of a burst are prefetched.
+    pub burst_lead: Millis,
+    /// The number of timers, due within a quarter of `burst_lead`, that make a burst. Fewer are read quickly enough
+    /// when they fire.
+    pub burst_timers_min: usize,
 }
 
 impl LeaderSettings {
+    /// The size of a part of the memory budget, if there is one.
+    pub(crate) fn bytes_for(&self, part: Part) -> Option<usize> {
+        self.memory.map(|limit| limit.size(part))
+    }
+
     /// The defaults for a node.
     #[must_use]
     pub const fn new(node: u64) -> Self {
@@ -79,6 +92,9 @@ impl LeaderSettings {
             bytes_max: 64 * 1024 * 1024,
             claims_max: 20_000,
             in_flight_max: 4,
+            memory: None,
+            burst_lead: Millis::secs(20),
+            burst_timers_min: 1_000,
         }
     }
 }
@@ -117,6 +133,9 @@ pub(super) struct SharedLeaderState {
     pub(super) workers: Mutex<WorkerRegistry>,
     pub(super) finals: CompletionWaiters,
     pub(super) is_leading: AtomicBool,
+    pub(super) budget: Option<MemoryBudget>,
+    /// Size of the commands that are not proposed yet, including those whose clients have disconnected.
+    pub(super) queued_bytes: AtomicUsize,
     commands: AtomicUsize,
     bytes: AtomicUsize,
     claims: AtomicUsize,
@@ -124,6 +143,13 @@ pub(super) struct SharedLeaderState {
 }
 
 impl SharedLeaderState {
+    /// Records the use of a part of the memory budget.
+    pub(super) fn note_memory(&self, part: Part, bytes: usize) {
+        if let Some(budget) = &self.budget {
+            budget.pool(part).set_measured(bytes);
+        }
+    }
+
     pub(super) fn not_leader(&self) -> Unavailable {
         Unavailable::NotLeader {
             leader: self.consensus.status().leader,
@@ -179,7 +205,14 @@ impl Leader {
             consensus: parts.consensus,
             replica: parts.replica,
             runtime: parts.runtime,
-            rules: Arc::default(),
+            rules: Arc::new(RuleCache::within(
+                parts
+                    .settings
+                    .bytes_for(Part::Timers)
+                    .map(|bytes| bytes / 4),
+            )),
+            budget: parts.settings.memory.map(MemoryBudget::new),
+            queued_bytes: AtomicUsize::new(0),
             settings: parts.settings,
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
@@ -187,7 +220,9 @@ impl Leader {
             time_store: parts.time_store,
             on_unfit: parts.on_unfit,
             metrics: Arc::new(MetricsRecorder::new(parts.settings.node)),
-            workers: Mutex::new(WorkerRegistry::default()),
+            workers: Mutex::new(WorkerRegistry::within(
+                parts.settings.bytes_for(Part::Workers),
+            )),
             finals: CompletionWaiters::default(),
             is_leading: AtomicBool::new(false),
             commands: AtomicUsize::new(0),
@@ -208,6 +243,12 @@ impl Leader {
             shared,
             _follows: task.into(),
         })
+    }
+
+    /// The node's memory budget, if it has a memory limit. It also applies while the node is a follower.
+    #[must_use]
+    pub fn budget(&self) -> Option<&MemoryBudget> {
+        self.shared.budget.as_ref()
     }
 
     /// Simulates the leader missing updates from the state machine.

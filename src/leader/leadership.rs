@@ -36,6 +36,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Unavailable;
+use crate::budget::Part;
 use crate::handle::SharedLeaderState;
 use crate::inbox::Reply;
 use crate::leadership::bulk_operations::BulkOperations;
@@ -185,9 +186,14 @@ impl Leadership {
         );
         Ok(Self {
             pipeline: ProposalPipeline::new(),
-            scheduler: Scheduler::new(term.now, &memory, tick),
+            scheduler: Scheduler::new(
+                term.now,
+                &memory,
+                tick,
+                shared.settings.bytes_for(Part::Timers),
+            ),
             replanning: Replanner::default(),
-            claims: ClaimServer::new(&memory),
+            claims: ClaimServer::new(&memory, shared.settings.bytes_for(Part::Ready)),
             leases: LeaseExpiry::new(term.now, &memory, tick),
             maintenance: Maintenance::new(term.now),
             operations: BulkOperations::new(),
@@ -214,6 +220,8 @@ impl Leadership {
             self.pipeline.propose(&mut self.term);
             self.notify_caught_up();
             if let Some(ended) = self.term.ended.take() {
+                shared.note_memory(Part::Ready, 0);
+                shared.note_memory(Part::Timers, 0);
                 return ended;
             }
             let wake = self.next_wake();

@@ -19,6 +19,7 @@
 
 pub mod admission;
 mod batch_delay;
+pub mod budget;
 pub mod bulk_steps;
 mod chain_backfill;
 pub mod claims;
@@ -136,6 +137,8 @@ pub struct ClaimOutcome {
     pub now: Timestamp,
     /// When each lease ends unless it is renewed, in the order of `leases`.
     pub deadlines: Vec<Timestamp>,
+    /// The memory reserved for the response, if the node has a memory limit.
+    pub memory: Option<std::sync::Arc<budget::MemoryPermit>>,
 }
 
 /// The response to a worker's reports.

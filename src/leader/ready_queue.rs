@@ -18,6 +18,7 @@
 //! class that runs low is read from its first uncached job. So a class of `n` jobs in a queue of `N` costs at most
 //! `N / n` rows per grant, and none while its jobs fit in memory ([`CACHE_CAPACITY`]).
 
+mod allowance;
 mod filter;
 mod job_classes;
 mod merge;
@@ -142,6 +143,7 @@ pub struct ReadyQueue {
     empty_pages: u32,
     loading: Option<PendingPageRead>,
     limits: overflow::JobClassLimits,
+    allowance: Option<allowance::Allowance>,
     /// How far each filtered search has read the stored queue, beyond `boundary`.
     searched: BTreeMap<overflow::JobClassSearch, ReadBoundary>,
     /// Filtered searches of the stored queue that need to read another page.
@@ -212,7 +214,7 @@ impl ReadyQueue {
     /// Removes the job at `order` so that it can be leased. It must be the first of its group of similar jobs.
     pub fn take(&mut self, order: &QueuePosition) -> Option<LineValue> {
         let class = Arc::clone(self.heads.get(&order::aged(order, self.ageing))?);
-        let low = self.share() / 8;
+        let low = (self.share() / 8).max(1);
         let (value, edge) = self.change(&class, |w| {
             let edge = (w.items.len() <= low).then(|| w.boundary.clone());
             (w.items.remove(order), edge)

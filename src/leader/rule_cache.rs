@@ -17,6 +17,8 @@ use punctual_model::schedule::Schedule;
 
 /// Maximum number of cached rules.
 pub const CACHE_MAX: usize = 20_000;
+/// Memory allowed for each cached rule.
+const RULE_BYTES: usize = 2_048;
 
 type RuleKey = (TenantNo, ScheduleId);
 /// Identifies a compiled rule's inputs: the log index that created the schedule, the version of its definition, and the
@@ -29,6 +31,8 @@ type CachedRule = (RuleVersion, Arc<CompiledRule>);
 struct TwoGenerationCache {
     young: BTreeMap<RuleKey, CachedRule>,
     old: BTreeMap<RuleKey, CachedRule>,
+    /// How many rules fit in the memory budget.
+    affordable: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -38,6 +42,13 @@ pub struct RuleCache {
 }
 
 impl RuleCache {
+    /// Creates a cache that uses at most about `bytes`.
+    pub(crate) fn within(bytes: Option<usize>) -> Self {
+        let rules = Self::default();
+        rules.cache.lock().affordable = bytes.map(|bytes| bytes / RULE_BYTES);
+        rules
+    }
+
     /// Returns a schedule's rule, compiled with the calendar data of revision `basis`.
     ///
     /// # Errors
@@ -70,7 +81,7 @@ impl TwoGenerationCache {
     }
 
     fn insert(&mut self, name: RuleKey, cached: CachedRule) {
-        if self.young.len() >= CACHE_MAX / 2 {
+        if self.young.len() >= self.affordable.unwrap_or(CACHE_MAX).min(CACHE_MAX) / 2 {
             self.old = std::mem::take(&mut self.young);
         }
         self.young.insert(name, cached);

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use crate::budget::MemoryLimit;
 use crate::clock::{ClockAgreement, NoopTrustedTimeStore};
 use crate::{Claim, Leader, LeaderDependencies, LeaderSettings};
 pub use clocks::PausedClock;
@@ -334,17 +335,23 @@ pub struct FakeCluster {
 impl FakeCluster {
     /// Creates a cluster of `nodes` nodes without a leader.
     pub fn new(seed: u64, nodes: usize) -> Self {
-        Self::with(seed, nodes, PausedClock::new())
+        Self::with(seed, nodes, PausedClock::new(), None)
+    }
+
+    /// Creates one unelected node with a memory limit of 256 MiB.
+    pub fn with_memory_limit() -> Self {
+        let limit = MemoryLimit::of_mebibytes(256);
+        Self::with(1, 1, PausedClock::new(), Some(limit))
     }
 
     /// Creates one unelected node whose clock only moves on request, and whose work takes no simulated time.
     pub fn with_manual_clock(start: Timestamp) -> Self {
-        let cluster = Self::with(1, 1, PausedClock::manual(start));
+        let cluster = Self::with(1, 1, PausedClock::manual(start), None);
         cluster.commit_within(0);
         cluster
     }
 
-    fn with(seed: u64, nodes: usize, clock: PausedClock) -> Self {
+    fn with(seed: u64, nodes: usize, clock: PausedClock, memory: Option<MemoryLimit>) -> Self {
         let clock = Arc::new(clock);
         let job_us = if clock.is_manual() { 0 } else { 2_000 };
         let own_clocks: Vec<_> = (0..nodes).map(|_| NodeClock::of(&clock)).collect();
@@ -379,7 +386,10 @@ impl FakeCluster {
                 peers: Arc::<FixedClockAgreement>::clone(&verdict),
                 time_store: Arc::new(NoopTrustedTimeStore),
                 on_unfit: Box::new(|| {}),
-                settings: LeaderSettings::new(id),
+                settings: LeaderSettings {
+                    memory,
+                    ..LeaderSettings::new(id)
+                },
             })
         };
         let leaders = (0..nodes).map(start).collect();

@@ -10,6 +10,7 @@ mod dead_letters;
 mod failover;
 mod fairness;
 mod firing;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -124,6 +124,7 @@ pub struct WorkerRegistry {
     seen: BTreeMap<WorkerKey, WorkerEntry>,
     shares: BTreeMap<Option<Arc<str>>, TenantWorkers>,
     hosts: hosts::HostReports,
+    bytes_max: Option<usize>,
     weight: usize,
 }
 
@@ -132,6 +133,18 @@ fn share_of((_, owner): &WorkerKey) -> Option<Arc<str>> {
 }
 
 impl WorkerRegistry {
+    /// Creates a list that uses at most about `bytes_max`.
+    pub(crate) fn within(bytes_max: Option<usize>) -> Self {
+        Self {
+            bytes_max,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) const fn bytes(&self) -> usize {
+        self.weight * ENTRY_BYTES
+    }
+
     /// Records a request from a worker. Returns whether the worker is draining.
     pub fn record_request(&mut self, key: &WorkerKey, now: Timestamp) -> bool {
         self.update(key, now, None, 0)
@@ -173,10 +186,13 @@ impl WorkerRegistry {
         });
         seen.last_claim = asked.map_or(seen.last_claim, Arc::new);
         seen.last_seen_at = now;
-        self.hosts.note(&seen.last_claim, now);
+        let hosts_max =
+            self.bytes_max.unwrap_or(usize::MAX) / 4 / ENTRY_BYTES / seen.last_claim.weight();
+        self.hosts.note(&seen.last_claim, now, hosts_max);
         seen.polling = seen.polling.saturating_add(polls);
         let (weight, draining) = (seen.last_claim.weight(), seen.draining);
-        while self.weight + weight > WORKERS.longest() && self.evict() {}
+        let affordable = self.bytes_max.unwrap_or(usize::MAX) / ENTRY_BYTES;
+        while self.weight + weight > WORKERS.longest().min(affordable) && self.evict() {}
         let share = self.shares.entry(share_of(key)).or_default();
         share.by_time.insert((now, key.clone()));
         share.weight += weight;
@@ -234,7 +250,7 @@ impl WorkerRegistry {
 
     /// Empties the list.
     pub fn clear(&mut self) {
-        *self = Self::default();
+        *self = Self::within(self.bytes_max);
     }
 
     fn named<'a>(
@@ -315,5 +331,15 @@ mod tests {
         assert_eq!(workers.weight, 10);
         assert!(workers.remove(&claim.worker_key()).is_some());
         assert_eq!((workers.weight, workers.shares.len()), (0, 0));
+    }
+
+    #[test]
+    fn the_memory_limit_survives_a_change_of_leader() {
+        let mut workers = WorkerRegistry::within(Some(10 * ENTRY_BYTES));
+        workers.clear();
+        for n in 0..20 {
+            workers.record_request(&key("a", n), at(0));
+        }
+        assert_eq!(workers.seen.len(), 10);
     }
 }

@@ -30,6 +30,7 @@ mod lifecycle;
 mod log_rate_limit;
 mod logging;
 mod manual_clock;
+mod memory;
 mod read_failures;
 mod reload;
 mod resource_limits;

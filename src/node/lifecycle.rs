@@ -18,7 +18,7 @@ use crate::read_failures::{ReadFailureHandler, stop_if_damaged};
 use crate::resource_limits::recent_free_bytes;
 use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
 use crate::stop::{ShutdownSignals, end_process, raft_hook};
-use crate::{DataDir, NodeError, disk, reload, store_maintenance};
+use crate::{DataDir, NodeError, disk, memory, reload, store_maintenance};
 use punctual_api::access::BootstrapToken;
 use punctual_api::access::first_token::maintain_access;
 use punctual_api::forward::{self, ForwardReceiver};
@@ -29,6 +29,7 @@ use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
 use punctual_base::width;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
+use punctual_leader::budget::Part;
 use punctual_leader::clock::{NoopTrustedTimeStore, TrustedTimeStore};
 use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies};
@@ -62,7 +63,8 @@ pub(super) async fn serve(
     let issuers = issuers(&config)?;
     let signals = ShutdownSignals::listen()?;
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
-    let (replica, unreadable) = open_state(&config, data, open_files)?;
+    let store = memory::store_limits(&config).with_open_files(open_files);
+    let (replica, unreadable) = open_state(&config, data, store.clone())?;
     let clock = clock_of(&config, data, &replica)?;
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), clock));
     let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
@@ -102,9 +104,9 @@ pub(super) async fn serve(
         .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
     let (calls, _reloading_settings) = reloader.start(&config, &api)?;
     let _tasks = start_tasks(&config, &api, first, background);
+    let _memory = memory::watch(&config, &api, store, raft.log);
     announce(&config, raft.node.status().members.voters.is_empty());
-    let told = Arc::clone(&calls);
-    let node = Arc::clone(&raft.node);
+    let (told, node) = (Arc::clone(&calls), Arc::clone(&raft.node));
     let stop = shut_down_on_signal(signals, told, node, Arc::clone(&api), Arc::clone(&rt));
     punctual_http::serve(api, listener, tls.clients, server_config(&config), stop).await;
     calls.ended().await;
@@ -213,21 +215,16 @@ fn listening(
 fn open_state(
     config: &ServeConfig,
     data: &DataDir,
-    open_files: u16,
+    limits: RocksResourceLimits,
 ) -> Result<(Arc<Replica>, Arc<ReadFailureHandler>), NodeError> {
     let size = width::to_usize;
-    let memory = RocksResourceLimits::new(
-        size(config.store.cache_bytes),
-        size(config.store.write_buffer_bytes),
-    )
-    .with_open_files(open_files)
-    .with_file_bytes(disk::file_bytes(data.path()));
-    let store = RocksStore::open(data.path(), &memory)?;
+    let limits = limits.with_file_bytes(disk::file_bytes(data.path()));
+    let store = RocksStore::open(data.path(), &limits)?;
     let unreadable = Arc::new(ReadFailureHandler::default());
     let met = Arc::clone(&unreadable);
     // Keep the write-back buffer small, because the state machine waits while a full buffer is written to RocksDB.
     let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
-    let read_ahead = size(config.store.cache_bytes / 3).min(64 << 20);
+    let read_ahead = memory::read_ahead_bytes(config);
     let store = WriteBackStore::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
     let store = ErrorReportingStore::new(Arc::new(store), Arc::new(move |fault| met.handle(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
@@ -245,10 +242,16 @@ fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore>
 
 /// The Raft node, and the background tasks that must live as long as it does.
 struct RunningRaft {
+    log: std::sync::Weak<RocksLog>,
     node: Arc<TokioNode>,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
     joining: AbortOnDrop,
+}
+
+fn open_log(config: &ServeConfig, data: &DataDir) -> Result<Arc<RocksLog>, Fault> {
+    let bytes = memory::limit(config).map(|limit| limit.size(Part::Raft));
+    RocksLog::open_sized(data.path(), disk::file_bytes(data.path()), bytes).map(Arc::new)
 }
 
 async fn start_raft(
@@ -263,8 +266,8 @@ async fn start_raft(
     if config.accept_data_loss {
         accept_loss(config, data, &replica.applied())?;
     }
-    let log = RocksLog::open_sized(data.path(), disk::file_bytes(data.path()))?;
-    let log: Arc<dyn LogStore> = Arc::new(log);
+    let log = open_log(config, data)?;
+    let (measured, log) = (Arc::downgrade(&log), log as Arc<dyn LogStore>);
     let presence = presence(config, data, replica, tls, rt.as_ref())?;
     let presence = restart_if_replaced(presence, config, Arc::downgrade(&log));
     let transport =
@@ -312,6 +315,7 @@ async fn start_raft(
     };
     let listener = config.peer_listen.map(|at| listen_for_peers(at, parts));
     Ok(RunningRaft {
+        log: measured,
         node,
         _listener: listener.transpose()?,
         _greetings: greetings.into(),

@@ -64,6 +64,7 @@ pub(super) fn leader_settings(config: &ServeConfig) -> LeaderSettings {
     LeaderSettings {
         commands_max: count(config.bounds.queued_commands_max),
         claims_max: count(config.bounds.waiting_claims_max),
+        memory: crate::memory::limit(config),
         clock: ClockLimits {
             skew: config.max_clock_skew.into(),
             leap: config.max_clock_leap.into(),

@@ -61,6 +61,7 @@ struct RocksLogState {
     tail: LogContents,
     /// Bytes of the entries in `tail`.
     tail_bytes: u64,
+    tail_bytes_max: u64,
     /// The first index that is not purged. `tail` starts later if older entries are only on disk.
     first: u64,
     /// Position of the last entry, even if `tail` is empty.
@@ -105,15 +106,30 @@ impl RocksLog {
     /// # Errors
     /// [`Fault::Lost`], with recovery instructions, if the log is damaged or has lost entries; [`Fault::Storage`].
     pub fn open(data_dir: &Path) -> Result<Self, Fault> {
-        Self::open_sized(data_dir, crate::RocksResourceLimits::FILE_BYTES)
+        Self::open_sized(data_dir, crate::RocksResourceLimits::FILE_BYTES, None)
     }
 
     /// [`Self::open`] with a write buffer and table files of at most `file_bytes`.
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn open_sized(data_dir: &Path, file_bytes: usize) -> Result<Self, Fault> {
-        open::open(data_dir, file_bytes)
+    pub fn open_sized(
+        data_dir: &Path,
+        file_bytes: usize,
+        memory_bytes: Option<usize>,
+    ) -> Result<Self, Fault> {
+        open::open(data_dir, file_bytes, memory_bytes)
+    }
+
+    /// The memory of the recent entries and the write buffers.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        let db = &self.shared.db;
+        let buffers = family(db, ENTRIES).ok().and_then(|entries| {
+            db.property_int_value_cf(&entries, "rocksdb.size-all-mem-tables")
+                .ok()?
+        });
+        buffers.unwrap_or(0) + self.shared.state.lock().tail_bytes
     }
 
     /// Implements `--accept-data-loss`: repairs the log so that it continues after `applied`, the state's last entry.
@@ -206,7 +222,7 @@ impl RocksLogState {
 
     /// Drops the oldest synced entries from memory.
     fn shrink(&mut self) {
-        while self.tail_bytes > TAIL_BYTES {
+        while self.tail_bytes > self.tail_bytes_max {
             let Some(oldest) = self.tail.records.front() else {
                 return;
             };

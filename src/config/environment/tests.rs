@@ -179,3 +179,21 @@ fn overriding_the_files_data_directory_or_identity_gets_a_warning() {
         assert_eq!([warnings(file, same), warnings("", other)], ["", ""]);
     }
 }
+
+#[test]
+fn a_memory_limit_that_cannot_be_kept_names_the_minimum() {
+    let warnings = |file: &str| load(file, Environment::default()).map(|it| it.warnings.concat());
+    assert!(
+        warnings("memory_limit = \"64MiB\"")
+            .unwrap_err()
+            .contains("256MiB")
+    );
+    assert!(
+        warnings("memory_limit = \"128MiB\"")
+            .unwrap()
+            .contains("minimum of 256 MiB")
+    );
+    assert_eq!(warnings("memory_limit = \"256MiB\"").unwrap(), "");
+    let crowded = warnings("memory_limit = \"256MiB\"\nstore.cache_bytes = \"200MiB\"");
+    assert!(crowded.unwrap().contains("lower store.cache_bytes"));
+}

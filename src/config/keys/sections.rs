@@ -299,6 +299,20 @@ pub(super) const KEYS: &[Key] = &[
         )
     },
     Key {
+        default: "false",
+        range: "true, false",
+        since: "0.3.0",
+        set: |c, v| boolean(v).map(|b| c.http_calls.require_secret_list = b),
+        get: |c| plain(c.http_calls.require_secret_list),
+        ..key(
+            "http_calls.require_secret_list",
+            &[
+                "Fill a secret into a URL or body only if the job lists it in `http.secrets`, so that your",
+                "users' text cannot name one. Recommended. Set it on every node.",
+            ],
+        )
+    },
+    Key {
         example: "\"http://proxy.internal:3128\"",
         range: "http://[user:password@]host:port, or https://",
         since: "0.2.0",

@@ -13,6 +13,7 @@ use punctual_api::Api;
 use punctual_api::actions::{self, WriteResult};
 use punctual_api::http_jobs::{HttpJobRequests, warnings_about_items};
 use punctual_api::idempotency::keys_of_items;
+use punctual_api::memory::{MemoryPermit, PAGE_MEMORY, Part};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::{Reply, outcome_name};
 use punctual_api::request::Call;
@@ -73,7 +74,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             (0..count).map(|i| purpose.item(i)).collect::<Vec<_>>()
         }
     };
-    let warnings = warnings_about_items(
+    let mut warnings = warnings_about_items(
         &api,
         body.items
             .iter()
@@ -110,10 +111,11 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         replays: body.idempotency_keys.is_some(),
     };
     let respond = move |api: &Api| response(api, &call, &tenant, &results, &shown);
-    let reply = match is_full && count > INLINE_READS_MAX {
+    let (reply, shortened) = match is_full && count > INLINE_READS_MAX {
         true => api.long_read(respond).await?,
         false => respond(&api)?,
     };
+    warnings.extend(shortened);
     let reply = reply.with_warnings(&warnings);
     Ok(match index {
         Some(index) => reply.at_index(index),
@@ -160,7 +162,8 @@ fn response(
     tenant: &TenantId,
     results: &[ItemResult],
     shown: &ItemResultOptions,
-) -> Result<Reply, Error> {
+) -> Result<(Reply, Option<wire::Warning>), Error> {
+    let mut size = ResponseSize::default();
     let read = |done: &WriteResult| shown_after(api, call, tenant, &submitted(done)?.1, done);
     let mut runs = SimilarItemFinder::new(results, &shown.alike);
     let mut accepted = |at: usize, done: &WriteResult| -> Result<v1::SubmitResult, Error> {
@@ -173,8 +176,9 @@ fn response(
             _ => 201,
         };
         item.replayed = (shown.replays && done.is_replayed).then_some(true);
-        if shown.executions {
+        if shown.executions && size.has_space(api, call, results.len()) {
             let (execution, revision) = read(done)?;
+            size.add(api, &execution);
             item.execution = Some(execution);
             item.etag = Some(format!("\"{revision}\""));
             let next = runs.after(at, revision, |done| Some(read(done).ok()?.1));
@@ -194,10 +198,50 @@ fn response(
         body.items.push(item);
     }
     let reply = Reply::json(200, &body)?;
-    Ok(match shown.executions {
-        true => reply.with("preference-applied", "return=representation"),
-        false => reply,
+    let warning = size.is_shortened.then(|| wire::Warning {
+        code: "response_shortened".to_owned(),
+        detail: "the response is too large for this node's memory, so later items have no `execution`; their results \
+                 are valid, and you can read each by its `execution_id`".to_owned(),
+    });
+    Ok(match shown.executions && warning.is_none() {
+        true => (
+            reply.with("preference-applied", "return=representation"),
+            None,
+        ),
+        false => (reply, warning),
     })
+}
+
+/// Limits the executions in a response, on a node with a memory limit.
+#[derive(Default)]
+struct ResponseSize {
+    bytes: usize,
+    /// Memory for a response that is much larger than its request.
+    extra: Option<MemoryPermit>,
+    is_shortened: bool,
+}
+
+impl ResponseSize {
+    fn add(&mut self, api: &Api, execution: &v1::Execution) {
+        if api.leader.budget().is_some() {
+            self.bytes += serde_json::to_vec(execution).map_or(0, |text| text.len());
+        }
+    }
+
+    fn has_space(&mut self, api: &Api, call: &Call, items: usize) -> bool {
+        let Some(budget) = api.leader.budget() else {
+            return true;
+        };
+        let expected = call.request.body.len() + 2_048 * items;
+        if self.bytes > expected && self.extra.is_none() && !self.is_shortened {
+            self.extra = budget
+                .pool(Part::Requests)
+                .try_take(&call.rights.share, PAGE_MEMORY);
+            self.is_shortened = self.extra.is_none();
+        }
+        self.is_shortened |= self.bytes > limits::PAGE_BYTES.longest();
+        !self.is_shortened
+    }
 }
 
 fn rejected(error: &Error) -> v1::SubmitResult {

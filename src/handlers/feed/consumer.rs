@@ -24,6 +24,8 @@ use punctual_wire as wire;
 
 /// Delay before checking for new events, so that a consumer of a busy log reads many entries at once.
 const BATCH_DELAY: Duration = Duration::from_millis(25);
+/// Stored size of a page on a node with a memory limit, where all consumers may read a page at once.
+const LIMITED_PAGE_BYTES: usize = 32 * 1024;
 const ANEW: &str = "to start again, take `next` from GET /v1/events:poll, read the current state from the list endpoints, and \
  follow the feed from that position";
 
@@ -109,10 +111,14 @@ impl FeedConsumer {
                 Error::parameter(pointer, detail)
             })?,
         };
+        let mut size = PageLimits::of(width::to_usize(page_size));
+        if api.leader.budget().is_some() {
+            size.bytes = LIMITED_PAGE_BYTES;
+        }
         let place = api.shares.consumers.take(call.rights.share.as_ref())?;
         Ok(Self {
             filter: Arc::new(EventFilter::of(&call)?),
-            size: PageLimits::of(width::to_usize(page_size)),
+            size,
             position,
             is_at_end: false,
             _place: place,

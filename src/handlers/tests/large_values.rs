@@ -1,5 +1,7 @@
 //! Tests how very large or deeply nested values affect responses that contain many items.
 
+mod memory_limit;
+
 use serde_json::{Value, json};
 
 use crate::testing::TestNode;

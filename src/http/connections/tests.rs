@@ -80,3 +80,22 @@ async fn the_longest_idle_connection_is_closed_unless_it_awaits_a_response() {
     assert!(is_cut(&idle[0]).await);
     assert!(!is_cut(&idle[1]).await && !is_cut(&owed).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_upload_loses_its_memory_to_another_tenant() {
+    let node = punctual_handlers::testing::TestNode::with_memory_limit();
+    let budget = node.api.leader.budget().unwrap();
+    let all = Arc::new(Connections::default());
+    let (stalled, (_next, upload)) = (exchange(&all), exchange(&all));
+    let (a, b, began) = (Some("a".into()), Some("b".into()), Instant::now());
+    stalled.1.reserve_body(budget, &a, 8 << 20).await.unwrap();
+    let closing = async move {
+        stalled.0.until_cut().await;
+        drop(stalled);
+    };
+    tokio::select! {
+        _ = futures::future::join(all.enforce(budget), closing) => unreachable!(),
+        reserved = upload.reserve_body(budget, &b, 8 << 20) => reserved.unwrap(),
+    }
+    assert!(began.elapsed() >= SLOW_AFTER);
+}

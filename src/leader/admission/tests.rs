@@ -102,6 +102,7 @@ impl AdmissionFixture {
     fn pick_at(&mut self, at: Timestamp, max: usize, bytes: u64) -> Vec<ReadyItem> {
         let filter = ClaimFilter::default();
         let mut want = JobPickRequest {
+            memory: None,
             shares: None,
             filter: &filter,
             max,

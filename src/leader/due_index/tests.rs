@@ -270,7 +270,7 @@ fn many_quiet_tenants_do_not_keep_a_burst_out_of_memory() {
     (2..1_002).for_each(|tenant| index.arm(entry(t0(), due_at, tenant, 0)));
     (0..5_000).for_each(|id| index.arm(entry(t0(), due_at, 1, id)));
     assert_eq!((index.len(), index.spill_count()), (6_000, 0));
-    index.len = SPARE_BELOW;
+    index.len = TOTAL_MAX / 4;
     assert_eq!(index.tenant_max(), TOTAL_MAX / 1_001);
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::Unavailable;
-use crate::command_queues::EncodedCommand;
+use crate::budget::Part;
+use crate::command_queues::{BYTES_SOFT, EncodedCommand};
 use crate::handle::SharedLeaderState;
 use punctual_base::time::Millis;
 
@@ -34,7 +35,14 @@ impl CommandPermit {
         // A request of any size is accepted if no other request is pending.
         let is_alone = commands == reservation.commands;
         let settings = &shared.settings;
-        if !is_alone && (commands > settings.commands_max || bytes > settings.bytes_max) {
+        // A request's memory covers its commands, but these stay queued if its client disconnects.
+        let is_over_budget = reservation.bytes > BYTES_SOFT / 8
+            && settings
+                .bytes_for(Part::Requests)
+                .is_some_and(|size| shared.queued_bytes.load(Ordering::Relaxed) > size / 2);
+        if is_over_budget
+            || (!is_alone && (commands > settings.commands_max || bytes > settings.bytes_max))
+        {
             return Err(Unavailable::Overloaded {
                 retry_after: Millis(200),
             });

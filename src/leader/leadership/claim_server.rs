@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::admission::Admission;
+use crate::admission::memory::SmallRowCounts;
 use crate::claims::{Claims, NewClaim, PendingClaim};
 use crate::inbox::LeaseIdentity;
 use crate::leadership::claim_server::parked_jobs::KeysToUnpark;
@@ -62,12 +63,17 @@ pub(super) struct ClaimServer {
     page_jobs: usize,
     /// Rises when the ready queues are reloaded, so that pages which were read before are dropped.
     queue_generation: u64,
+    small_rows: SmallRowCounts,
+    /// Queues with jobs that were not granted for lack of memory, and when to try them again.
+    short_of_memory: Option<(Instant, BTreeSet<QueueNo>)>,
 }
 
 impl ClaimServer {
-    pub(super) fn new(memory: &MemoryState) -> Self {
+    pub(super) fn new(memory: &MemoryState, ready_bytes: Option<usize>) -> Self {
         Self {
-            admission: Admission::rebuild(memory),
+            admission: Admission::rebuild(memory).within(ready_bytes),
+            small_rows: SmallRowCounts::default(),
+            short_of_memory: None,
             free_slots: KeysToUnpark::rebuild(memory),
             claims: Claims::default(),
             deferred: BTreeMap::new(),
@@ -216,6 +222,12 @@ impl ClaimServer {
             }
         }
         self.dirty.extend(self.admission.wake(term.now));
+        if let Some((_, queues)) = self
+            .short_of_memory
+            .take_if(|(at, _)| *at <= Instant::now())
+        {
+            self.dirty.extend(queues);
+        }
         if self.dirty.is_empty() {
             return;
         }
@@ -347,6 +359,7 @@ impl ClaimServer {
         claimed.leases = leases;
         claimed.reports = waiter.reports;
         claimed.replayed = replayed;
+        claimed.memory = waiter.memory.map(Arc::new);
         let unsent = waiter.reply.send(Ok(claimed)).err();
         let followers = self.deferred.remove(&id).unwrap_or_default();
         if let (Some(Ok(claimed)), true) = (unsent, followers.is_empty()) {
@@ -397,7 +410,8 @@ impl ClaimServer {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.claims.next_deadline()
+        let retry = self.short_of_memory.as_ref().map(|(at, _)| *at);
+        self.claims.next_deadline().into_iter().chain(retry).min()
     }
 }
 
@@ -417,5 +431,6 @@ fn no_leases(now: Timestamp, drain: bool, poll_after: Millis) -> ClaimOutcome {
         poll_after,
         now,
         deadlines: Vec::new(),
+        memory: None,
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -40,6 +41,9 @@ impl ProposalPipeline {
     /// Proposes log entries for as long as enough commands are queued and the in-flight limit allows.
     pub(super) fn propose(&mut self, term: &mut TermContext) {
         let waiting = term.commands.len();
+        term.shared
+            .queued_bytes
+            .store(term.commands.bytes(), Ordering::Relaxed);
         if term.commands.batch_delay.should_wait(waiting)
             || self.hold_until.is_some_and(|until| Instant::now() < until)
         {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::Unavailable;
+use crate::budget::Part;
 use crate::command_queues::QueuedCommand;
 use crate::due_index::{DueIndex, DuePage, DueScan};
 use crate::firing::{self, FiringCheck, FiringQueue, PlannedFiring};
@@ -31,9 +32,14 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    pub(super) fn new(now: Timestamp, memory: &MemoryState, tick: Millis) -> Self {
+    pub(super) fn new(
+        now: Timestamp,
+        memory: &MemoryState,
+        tick: Millis,
+        bytes: Option<usize>,
+    ) -> Self {
         Self {
-            due: DueIndex::new(now, memory.cluster.due_from, tick),
+            due: DueIndex::new(now, memory.cluster.due_from, tick).within(bytes),
             scans: Vec::new(),
             reading: false,
             bursts: BurstPrefetcher::default(),
@@ -229,6 +235,7 @@ impl Scheduler {
     pub(super) fn set_timer_gauges(&self, term: &TermContext) {
         let board = &term.shared.metrics;
         *board.oldest_due.lock() = self.due.oldest_occurrence();
+        term.shared.note_memory(Part::Timers, self.due.bytes());
         board.set(LeaderMetric::DueHeld, self.due.len());
         board.set(LeaderMetric::DueSpilled, self.due.spill_count());
         board.set(LeaderMetric::DueBacklog, self.firing.backlog());

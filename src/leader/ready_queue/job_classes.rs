@@ -147,7 +147,11 @@ impl ReadyQueue {
 
     /// Number of jobs that each group of similar jobs may cache.
     pub(super) fn share(&self) -> usize {
-        (CACHE_CAPACITY / self.classes.len().max(1)).max(CLASS_CAPACITY_MIN)
+        let classes = self.classes.len().max(1);
+        let affordable = (self.affordable_jobs() / classes).max(2);
+        (CACHE_CAPACITY / classes)
+            .max(CLASS_CAPACITY_MIN)
+            .min(affordable)
     }
 
     /// Evicts the last cached jobs of `class` if it uses more than twice its share of the cache.

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use crate::ready_queue::{ClaimFilter, JobClass, QueuePosition, ReadBoundary, ReadyQueue};
+use crate::ready_queue::{ClaimFilter, JobClass, QueuePosition, ReadyQueue};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::LineValue;
 
@@ -80,12 +80,7 @@ impl ReadyQueue {
     /// change makes a non-empty queue reload.
     pub fn age_by(&mut self, ageing: Option<Millis>) {
         if ageing != self.ageing && !self.is_idle() {
-            self.invalidate_page();
-            *self = Self {
-                wanted: Some(ReadBoundary::Start),
-                loading: self.loading.take(),
-                ..Self::default()
-            };
+            self.evict();
         }
         self.ageing = ageing;
     }

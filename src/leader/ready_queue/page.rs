@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use crate::ready_queue::allowance::job_bytes;
 use crate::ready_queue::{QueuePosition, ReadBoundary, ReadyJob};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
@@ -16,6 +17,8 @@ use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 const EQUAL_ROWS_MAX: usize = 1_024;
 /// Maximum total number of rows in a page.
 const ITEMS: usize = 8_192;
+/// Number of rows that a page may have, whatever their size.
+const ITEMS_MIN: usize = 4;
 
 /// The part of a stored ready queue to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +45,7 @@ pub struct ReadyPage {
 /// Maps a row's bytes to its decoded value and its count in this page. A backlog usually has few distinct values.
 type ValueCounts = BTreeMap<Vec<u8>, (LineValue, usize)>;
 
-/// Reads a page. Blocks on the disk.
+/// Reads a page that takes about `bytes_max` of memory at most. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -51,6 +54,7 @@ pub fn read(
     queue: QueueNo,
     tenant: TenantNo,
     wanted: &ReadyPageRequest,
+    bytes_max: usize,
 ) -> Result<ReadyPage, Fault> {
     let prefix = keys::ready_prefix(queue, tenant);
     let mut range = KeyRange::prefix(&prefix);
@@ -64,12 +68,16 @@ pub fn read(
     let mut fault = None;
     let (mut last, mut seen) = (Vec::new(), ValueCounts::new());
     let mut is_whole = true;
+    let mut used = 0;
     view.scan(
         Family::Queues,
         &range,
         Direction::Forward,
         &mut |key, bytes| {
-            if page.scanned >= wanted.rows || page.items.len() >= ITEMS {
+            if page.scanned >= wanted.rows
+                || page.items.len() >= ITEMS
+                || (used > bytes_max && page.items.len() >= ITEMS_MIN)
+            {
                 is_whole = false;
                 return ControlFlow::Break(());
             }
@@ -80,8 +88,11 @@ pub fn read(
             }
             last.clear();
             last.extend_from_slice(key.get(prefix.len()..).unwrap_or_default());
-            match add_row(&last, bytes, &mut seen, &mut page) {
-                Ok(()) => ControlFlow::Continue(()),
+            match add_row(&last, bytes, &mut seen, &mut page, bytes_max) {
+                Ok(added) => {
+                    used += added;
+                    ControlFlow::Continue(())
+                }
                 Err(why) => {
                     fault = Some(why);
                     ControlFlow::Break(())
@@ -98,25 +109,28 @@ pub fn read(
     Ok(page)
 }
 
-/// Adds a job to the page, unless the page has enough jobs with identical attributes.
+/// Adds a job to the page, unless the page has enough jobs with identical attributes. Returns the bytes added.
 fn add_row(
     order: &[u8],
     bytes: &[u8],
     seen: &mut ValueCounts,
     page: &mut ReadyPage,
-) -> Result<(), Fault> {
+    bytes_max: usize,
+) -> Result<usize, Fault> {
     if !seen.contains_key(bytes) {
         seen.insert(bytes.to_vec(), (value::decode(bytes)?, 0));
     }
     let Some((value, count)) = seen.get_mut(bytes) else {
-        return Ok(());
+        return Ok(0);
     };
     *count += 1;
-    if *count > EQUAL_ROWS_MAX + 1 {
-        return Ok(());
+    let size = job_bytes(value);
+    let equal_max = (bytes_max / 2 / size).clamp(2, EQUAL_ROWS_MAX);
+    if *count > equal_max + 1 {
+        return Ok(0);
     }
     let order = order_of(order)?;
-    if *count > EQUAL_ROWS_MAX {
+    if *count > equal_max {
         page.skipped_from.insert(order.clone());
     }
     page.items.push(ReadyJob {
@@ -124,7 +138,7 @@ fn add_row(
         value: value.clone(),
         is_limited: false,
     });
-    Ok(())
+    Ok(size)
 }
 
 fn order_of(key: &[u8]) -> Result<QueuePosition, Fault> {

@@ -30,8 +30,8 @@ pub(super) struct HostReports {
 }
 
 impl HostReports {
-    /// Notes a request from a worker whose latest claim was `asked`.
-    pub(super) fn note(&mut self, asked: &Arc<LastClaim>, now: Timestamp) {
+    /// Notes a request from a worker whose latest claim was `asked`, unless its tenant has `waiting_max` to report.
+    pub(super) fn note(&mut self, asked: &Arc<LastClaim>, now: Timestamp, waiting_max: usize) {
         if host::name_in(&asked.filter.labels).is_none() {
             return;
         }
@@ -53,7 +53,7 @@ impl HostReports {
         };
         for scope in scopes {
             let waiting = self.waiting.entry(scope).or_default();
-            match waiting.len() < HOSTS.longest() {
+            match waiting.len() < HOSTS.longest().min(waiting_max) {
                 true => waiting.push(Arc::clone(asked)),
                 // The list is full. The worker's next request tries again.
                 false => _ = self.seen.remove(&hasher.finish()),

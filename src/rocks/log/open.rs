@@ -45,13 +45,20 @@ fn database_options(file_bytes: usize) -> Options {
     options
 }
 
-fn entries_options(file_bytes: usize) -> Options {
+fn entries_options(file_bytes: usize, memory_bytes: Option<usize>) -> Options {
     let mut options = Options::default();
     size_files(&mut options, file_bytes);
     // Recent entries are read from our own in-memory copy, so a larger write buffer would only use memory and slow down
     // restarts.
     options.set_write_buffer_size(file_bytes.min(WRITE_BUFFER_BYTES));
     options.set_max_write_buffer_number(3);
+    if let Some(bytes) = memory_bytes {
+        // The three write buffers and the recent entries get a quarter each. Older entries are read once, in order.
+        options.set_write_buffer_size(file_bytes.min(WRITE_BUFFER_BYTES).min(bytes / 4));
+        let mut tables = rocksdb::BlockBasedOptions::default();
+        tables.disable_cache();
+        options.set_block_based_table_factory(&tables);
+    }
     options.set_compression_type(DBCompressionType::Lz4);
     // Entries are written once, rarely read, and purged as whole files, so delay compaction. But files in level 0
     // cannot be purged, so a small disk must compact sooner.
@@ -70,16 +77,24 @@ fn meta_options() -> Options {
 
 /// Opens or creates the log's database, without loading it or starting threads.
 pub(super) fn database(data_dir: &Path) -> Result<DB, Fault> {
-    sized_database(data_dir, RocksResourceLimits::FILE_BYTES)
+    sized_database(data_dir, RocksResourceLimits::FILE_BYTES, None)
 }
 
-fn sized_database(data_dir: &Path, file_bytes: usize) -> Result<DB, Fault> {
+fn sized_database(
+    data_dir: &Path,
+    file_bytes: usize,
+    memory_bytes: Option<usize>,
+) -> Result<DB, Fault> {
     let made = fs::create_dir_all(data_dir);
     made.map_err(|e| Fault::storage(format!("create {}", data_dir.display()), e))?;
     let path = data_dir.join("log");
     let open = || {
-        DB::open_cf_descriptors(&database_options(file_bytes), &path, families(file_bytes))
-            .map_err(|e| fault("open", e))
+        DB::open_cf_descriptors(
+            &database_options(file_bytes),
+            &path,
+            families(file_bytes, memory_bytes),
+        )
+        .map_err(|e| fault("open", e))
     };
     let opened = open();
     let Some(tail) = torn_tail(&path, &opened)? else {
@@ -90,9 +105,9 @@ fn sized_database(data_dir: &Path, file_bytes: usize) -> Result<DB, Fault> {
     open()
 }
 
-fn families(file_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
+fn families(file_bytes: usize, memory_bytes: Option<usize>) -> [ColumnFamilyDescriptor; 2] {
     [
-        ColumnFamilyDescriptor::new(ENTRIES, entries_options(file_bytes)),
+        ColumnFamilyDescriptor::new(ENTRIES, entries_options(file_bytes, memory_bytes)),
         ColumnFamilyDescriptor::new(META, meta_options()),
     ]
 }
@@ -107,17 +122,28 @@ fn torn_tail(path: &Path, opened: &Result<DB, Fault>) -> Result<Option<TornWrite
     }
 }
 
-pub(super) fn open(data_dir: &Path, file_bytes: usize) -> Result<RocksLog, Fault> {
-    open_intact(data_dir, file_bytes).map_err(|fault| match fault {
+pub(super) fn open(
+    data_dir: &Path,
+    file_bytes: usize,
+    memory_bytes: Option<usize>,
+) -> Result<RocksLog, Fault> {
+    open_intact(data_dir, file_bytes, memory_bytes).map_err(|fault| match fault {
         // Treat any damage as data loss, because other nodes rely on what this log acknowledged.
         Fault::Corrupt(why) => LogDataLoss::new(why).into(),
         other => other,
     })
 }
 
-fn open_intact(data_dir: &Path, file_bytes: usize) -> Result<RocksLog, Fault> {
-    let db = sized_database(data_dir, file_bytes)?;
-    let (state, disk) = load(&db)?;
+fn open_intact(
+    data_dir: &Path,
+    file_bytes: usize,
+    memory_bytes: Option<usize>,
+) -> Result<RocksLog, Fault> {
+    let db = sized_database(data_dir, file_bytes, memory_bytes)?;
+    let (mut state, disk) = load(&db)?;
+    if let Some(bytes) = memory_bytes {
+        state.tail_bytes_max = TAIL_BYTES.min(punctual_base::width::to_u64(bytes / 4));
+    }
     let status = state.status();
     let witness = LogHighWaterMark::open(data_dir)?;
     witness.check(&status)?;
@@ -145,7 +171,7 @@ pub(super) fn read_status(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
         DB::open_cf_descriptors_read_only(
             options,
             &path,
-            families(RocksResourceLimits::FILE_BYTES),
+            families(RocksResourceLimits::FILE_BYTES, None),
             false,
         )
         .map_err(|e| fault("open for reading", e))
@@ -257,6 +283,7 @@ pub(super) fn load(db: &DB) -> Result<(RocksLogState, DiskState), Fault> {
     let mut state = RocksLogState {
         tail,
         tail_bytes: 0,
+        tail_bytes_max: TAIL_BYTES,
         first,
         last,
         synced: last.map(|p| p.index),

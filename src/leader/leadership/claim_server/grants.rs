@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::Instant;
+
+use crate::admission::memory::GrantMemory;
 use crate::admission::{JobPickRequest, TenantSlotUsage};
 use crate::claims::PendingClaim;
 use crate::leadership::claim_server::{ClaimServer, GrantAttempt};
@@ -18,6 +22,8 @@ use punctual_state::memory::MemoryState;
 
 /// Maximum payload bytes in one response, because the HTTP body size is limited too.
 const RESPONSE_BYTES: u64 = 6 * 1024 * 1024;
+/// How soon a grant is tried again after it found no memory.
+const MEMORY_RETRY: Duration = Duration::from_millis(10);
 
 impl ClaimServer {
     /// Picks jobs for a claim and queues the grant command. `changed` names the queue with new work; a claim on all
@@ -47,13 +53,24 @@ impl ClaimServer {
             max,
             bytes: max_bytes.min(RESPONSE_BYTES),
             first: true,
-            shares: waiter
-                .shared_slots
-                .map(|slots| TenantSlotUsage::of(memory, &waiter.claim.worker, slots)),
+            memory: term.shared.budget.as_ref().map(|budget| {
+                let share = waiter.claim.owner.as_ref().and_then(|it| it.share.clone());
+                let store = term.shared.replica.store().as_ref();
+                GrantMemory::new(budget, store, &self.small_rows, share)
+            }),
+            shares: waiter.shared_slots.map(|slots| {
+                let worker = &waiter.claim.worker;
+                let granting = self.granting.get(worker).map_or(0, |n| u64::from(*n));
+                TenantSlotUsage::of(memory, worker, slots).with_grants(&self.admission, granting)
+            }),
         };
         let mut items = Vec::new();
         for queue in queues {
             items.extend(self.admission.pick(memory, term.now, queue, &mut want));
+            if want.memory.as_ref().is_some_and(|it| it.is_short) {
+                let retry = (Instant::now() + MEMORY_RETRY, BTreeSet::new());
+                self.short_of_memory.get_or_insert(retry).1.insert(queue);
+            }
             if want.max == 0 {
                 break;
             }
@@ -64,6 +81,9 @@ impl ClaimServer {
             return want
                 .shares
                 .map_or(GrantAttempt::Nothing, |_| GrantAttempt::NoSlot);
+        }
+        if let Some((used, waiter)) = want.memory.zip(self.claims.get_mut(id)) {
+            waiter.memory = Some(used.into_permit());
         }
         self.claims.leave(id);
         self.turns = self.turns.wrapping_add(1);
@@ -193,6 +213,9 @@ impl ClaimServer {
             match results.next() {
                 Some(GrantResult::Granted(one)) => {
                     self.dirty.extend(self.admission.granted(queue, tenant));
+                    if let Some(budget) = &term.shared.budget {
+                        self.small_rows.note(budget, &one);
+                    }
                     granted.push(*one);
                 }
                 Some(GrantResult::Refused { why, .. }) => {
@@ -220,6 +243,7 @@ impl ClaimServer {
         waiter.granting = false;
         self.free_slots.changed = true;
         if granted.is_empty() {
+            waiter.memory = None;
             self.try_again(term, claim);
             self.rerun_deferred(term, claim);
         } else {

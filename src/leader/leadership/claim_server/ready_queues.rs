@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::admission::Admission;
+use crate::budget::Part;
 use crate::inbox::{Message, TenantQueuePage};
 use crate::leadership::claim_server::ClaimServer;
 use crate::leadership::term::TermContext;
@@ -78,6 +79,8 @@ impl ClaimServer {
 
     /// Starts reading the ready queue pages that waiting claims need.
     pub(crate) fn read_ready_pages(&mut self, term: &TermContext) {
+        // Workers have just been served, so every page has had its chance before it is evicted.
+        self.dirty.extend(self.admission.evict());
         while self.page_jobs < PAGE_JOBS {
             let Some(queue) = self.to_prefetch.pop_first() else {
                 return;
@@ -90,12 +93,14 @@ impl ClaimServer {
                 self.to_prefetch.insert(queue);
             }
             self.page_jobs += 1;
+            let bytes =
+                self.admission.bytes_max().unwrap_or(usize::MAX) / 4 / PAGE_JOBS / wanted.len();
             let reading = self.queue_generation;
             let replica = Arc::clone(&term.shared.replica);
             term.spawn_job(move || {
                 let (view, _, _) = replica.view();
                 let read = |(tenant, wanted)| {
-                    let page = page::read(view.as_ref(), queue, tenant, &wanted)?;
+                    let page = page::read(view.as_ref(), queue, tenant, &wanted, bytes)?;
                     Ok(TenantQueuePage {
                         queue,
                         tenant,
@@ -140,7 +145,7 @@ impl ClaimServer {
     }
 
     pub(crate) fn reload_queues(&mut self, memory: &MemoryState) {
-        self.admission = Admission::rebuild(memory);
+        self.admission = Admission::rebuild(memory).within(self.admission.bytes_max());
         self.free_slots.review(memory);
         self.queue_generation += 1;
         self.dirty.extend(memory.queues.keys().copied());
@@ -157,6 +162,11 @@ impl ClaimServer {
         board.set(LeaderMetric::LineItems, items);
         board.set(LeaderMetric::Lines, lines);
         board.set(LeaderMetric::ClaimsWaiting, self.claims.waiting());
+        if term.shared.budget.is_some() {
+            term.shared.note_memory(Part::Ready, self.admission.bytes());
+            term.shared
+                .note_memory(Part::Workers, term.shared.workers.lock().bytes());
+        }
     }
 
     /// Checks the leader's lease counts. Skipped on a multi-threaded runtime, where the state may be ahead of the

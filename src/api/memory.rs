@@ -1,0 +1,194 @@
+//! Estimates the memory that a request needs, and takes it from the node's budget before the handler runs. Without a
+//! memory limit, nothing here has any effect.
+//!
+//! Invariant: a request is rejected for lack of memory only before it has changed anything.
+
+use std::sync::Arc;
+
+use crate::Api;
+use crate::access::Permission;
+use crate::request::Call;
+use crate::routes::Route;
+use punctual_base::time::Millis;
+pub use punctual_leader::budget::{MemoryBudget, MemoryPermit, MemoryPool, Part};
+use punctual_validate::problem::{Code, Error};
+use punctual_wire::limits;
+
+/// Memory for building a page, which is held as rows, as API objects and as JSON.
+pub const PAGE_MEMORY: usize = 3 * limits::PAGE_BYTES.longest();
+/// Marks a claim for which a node has no memory to wait. It is sent as a preference, so that it reaches the leader.
+pub const NO_WAIT: &str = "no-memory-to-wait";
+/// Memory of any request in progress.
+const REQUEST_BYTES: usize = 12 * 1024;
+/// The largest estimate for a body. The number of items is limited, so further values are payloads, which stay text.
+const PARSED_BYTES_MAX: usize = 80 << 20;
+/// A claim with a longer body does not wait for jobs, because it would keep that body in memory.
+const WAITING_BODY_MAX: usize = 64 * 1024;
+/// Endpoints besides lists whose memory depends on stored data.
+const LARGE_READS: [&str; 5] = [
+    "createPlan",
+    "createRollback",
+    "getPlan",
+    "testPolicy",
+    "getChain",
+];
+/// Endpoints that add to the definitions that every node keeps in memory.
+const DEFINITIONS: [&str; 6] = [
+    "putQueue",
+    "putTenant",
+    "putKey",
+    "putCalendar",
+    "putChannel",
+    "createToken",
+];
+
+/// What a request holds of its part, and what it borrows from the store's cache if it is larger than that part.
+type RequestMemory = [Option<MemoryPermit>; 2];
+
+/// The error for a part of the budget that is used up.
+#[must_use]
+pub fn exhausted(part: Part) -> Error {
+    let fix = match part {
+        Part::Definitions => "delete unused queues, keys, calendars, channels or tokens",
+        _ => "send fewer or smaller requests at a time",
+    };
+    let detail = format!(
+        "the part {:?} of this node's memory, or this tenant's share of it, is used up; {fix}, or raise memory_limit",
+        part.name()
+    );
+    Error::new(Code::TooManyRequests, detail)
+}
+
+/// Runs `taking`, which waits for memory of `part`, for at most [`limits::TENANT_WAIT_MS`].
+///
+/// # Errors
+/// `too_many_requests`.
+pub async fn briefly<T>(part: Part, taking: impl Future<Output = T>) -> Result<T, Error> {
+    let patience = Millis(limits::TENANT_WAIT_MS.max).to_duration();
+    tokio::time::timeout(patience, taking)
+        .await
+        .map_err(|_| exhausted(part))
+}
+
+/// Memory for a request with this body: its parsed form, its commands and their results. Each JSON value and object
+/// costs far more than its text.
+fn parsed_bytes(body: &[u8]) -> usize {
+    let weight = |byte: &u8| usize::from(*byte == b',') + 12 * usize::from(*byte == b'{');
+    let mut bytes = REQUEST_BYTES + 4 * body.len();
+    for chunk in body.chunks(64 * 1024) {
+        bytes += 128 * chunk.iter().map(weight).sum::<usize>();
+        if bytes > PARSED_BYTES_MAX {
+            return PARSED_BYTES_MAX;
+        }
+    }
+    bytes
+}
+
+impl Api {
+    /// Takes the memory for a request. A claim that has none to wait is served at once, so that work always drains.
+    pub(crate) async fn take_memory(
+        &self,
+        budget: &MemoryBudget,
+        route: &Route,
+        call: &mut Call,
+        waits: bool,
+    ) -> Result<RequestMemory, Error> {
+        if route.tag == "cluster" && waits {
+            // An operator can always repair the cluster.
+            return Ok([None, None]);
+        }
+        if waits && !call.is_dry_run()? {
+            let (length, is_claim) = (call.request.body.len(), route.tag == "leases");
+            let permit = budget
+                .pool(Part::Waiting)
+                .try_take(&call.rights.share, REQUEST_BYTES + 6 * length);
+            match permit.filter(|_| !is_claim || length <= WAITING_BODY_MAX) {
+                None if is_claim => call.request.headers.push(("prefer".into(), NO_WAIT.into())),
+                None => return Err(exhausted(Part::Waiting)),
+                permit => return Ok([permit, None]),
+            }
+        }
+        self.memory_to_handle(budget, route, call).await
+    }
+
+    /// Takes the memory for handling a request that does not wait.
+    async fn memory_to_handle(
+        &self,
+        budget: &MemoryBudget,
+        route: &Route,
+        call: &Call,
+    ) -> Result<RequestMemory, Error> {
+        let share = &call.rights.share;
+        let mut bytes = parsed_bytes(&call.request.body);
+        if route.lists || LARGE_READS.contains(&route.id) {
+            bytes += PAGE_MEMORY;
+        }
+        if call.is_dry_run()? {
+            bytes += budget.pool(Part::Definitions).used() + budget.pool(Part::Leases).used() / 2;
+        } else if DEFINITIONS.contains(&route.id) {
+            self.admit_definition(budget, call)?;
+        }
+        let is_vital = route.is_vital || route.right() == Permission::Work;
+        let part = match is_vital && bytes <= budget.pool(Part::Reports).size() {
+            true => Part::Reports,
+            false => Part::Requests,
+        };
+        // A tenant that leaves responses unread gets no new ones.
+        let (pool, bodies) = (budget.pool(part), budget.pool(Part::Bodies));
+        let may_respond = || is_vital || !bodies.is_overdrawn_by(share);
+        if let Some(permit) = pool.try_take(share, bytes).filter(|_| may_respond()) {
+            return Ok([Some(permit), None]);
+        }
+        let taking = async {
+            loop {
+                let permit = pool.take(share, bytes).await;
+                if may_respond() {
+                    return permit;
+                }
+                drop(permit);
+                bodies.repaid_by(share).await;
+            }
+        };
+        let permit = Box::pin(briefly(part, taking)).await?;
+        let excess = budget
+            .pool(Part::Store)
+            .charge(share, bytes - permit.bytes());
+        Ok([Some(permit), Some(excess)])
+    }
+
+    fn admit_definition(&self, budget: &MemoryBudget, call: &Call) -> Result<(), Error> {
+        let (state, length) = (self.replica.memory(), call.request.body.len());
+        let share = call.rights.share.as_deref();
+        let names = [call.part("tenant")]
+            .into_iter()
+            .chain(share.and_then(|it| it.split(',').next()));
+        let tenant = names
+            .filter_map(|name| state.tenant_numbers.get(name))
+            .copied()
+            .next();
+        // An operator can always change a limit or issue a token.
+        let is_exempt = share.is_none() && length <= 1_024;
+        match is_exempt || budget.state.admit_definition(&state, tenant, length) {
+            true => Ok(()),
+            false => Err(exhausted(Part::Definitions)),
+        }
+    }
+}
+
+/// Keeps `permit` until the last copy of `body` is dropped.
+#[must_use]
+pub fn holding(body: bytes::Bytes, permit: Arc<MemoryPermit>) -> bytes::Bytes {
+    struct Owner {
+        body: bytes::Bytes,
+        _permit: Arc<MemoryPermit>,
+    }
+    impl AsRef<[u8]> for Owner {
+        fn as_ref(&self) -> &[u8] {
+            &self.body
+        }
+    }
+    bytes::Bytes::from_owner(Owner {
+        body,
+        _permit: permit,
+    })
+}

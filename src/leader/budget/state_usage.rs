@@ -1,0 +1,217 @@
+//! Estimates the memory of the replicated state that every node keeps in memory: leases and definitions.
+//!
+//! Measuring visits every row. So additions are counted as they are admitted, and the state is measured again only
+//! when the count says that a part is full, or for metrics.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::pool::share_of;
+use punctual_base::ids::TenantNo;
+use punctual_model::lease::Lease;
+use punctual_state::memory::{LeaseKey, MemoryState};
+use punctual_store::value::{self, StoredRow};
+
+/// Memory of a lease with its indexes and timer, besides its progress.
+const LEASE_BYTES: usize = 1_024;
+/// Memory of a definition, besides its text.
+const ROW_BYTES: usize = 256;
+/// A tenant that uses less than this is admitted even if others have filled the part.
+const GUARANTEED_BYTES: usize = 16 * 1024;
+/// The pause between two measurements is this many times their duration.
+const PAUSE_FACTOR: u32 = 50;
+
+/// The bytes of each tenant. `None` stands for the cluster's operators.
+type Sizes = BTreeMap<Option<TenantNo>, usize>;
+
+#[derive(Debug, Default)]
+struct Estimate {
+    total: usize,
+    by_tenant: Sizes,
+    valid_until: Option<Instant>,
+}
+
+impl Estimate {
+    fn refresh(&mut self, measure: impl FnOnce() -> Sizes) -> usize {
+        let began = Instant::now();
+        if self.valid_until.is_none_or(|until| until <= began) {
+            self.by_tenant = measure();
+            self.total = self.by_tenant.values().sum();
+            // The minimum lets admitted writes reach the state before they are forgotten here.
+            let pause = (began.elapsed() * PAUSE_FACTOR).max(Duration::from_millis(100));
+            self.valid_until = Some(began + pause.min(Duration::from_secs(2)));
+        }
+        self.total
+    }
+
+    fn fits(&self, size: usize, tenant: Option<TenantNo>, bytes: usize) -> bool {
+        let own = self.by_tenant.get(&tenant).copied().unwrap_or(0);
+        own < GUARANTEED_BYTES || own + bytes <= share_of(size, self.total - own)
+    }
+
+    fn admit(
+        &mut self,
+        size: usize,
+        tenant: Option<TenantNo>,
+        bytes: usize,
+        measure: impl FnOnce() -> Sizes,
+    ) -> bool {
+        if !self.fits(size, tenant, bytes) {
+            self.refresh(measure);
+            if !self.fits(size, tenant, bytes) {
+                return false;
+            }
+        }
+        self.total += bytes;
+        *self.by_tenant.entry(tenant).or_default() += bytes;
+        true
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct StateUsage {
+    leases_max: usize,
+    definitions_max: usize,
+    leases: Mutex<Estimate>,
+    definitions: Mutex<Estimate>,
+    /// The size of each leased job with a large row. It counts, because one log entry may read all of these rows.
+    large_rows: Mutex<BTreeMap<LeaseKey, usize>>,
+}
+
+impl StateUsage {
+    pub(super) fn new(leases_max: usize, definitions_max: usize) -> Self {
+        Self {
+            leases_max,
+            definitions_max,
+            ..Self::default()
+        }
+    }
+
+    /// Counts a new lease, if it fits.
+    pub(crate) fn admit_lease(
+        &self,
+        state: &MemoryState,
+        tenant: TenantNo,
+        large_row: usize,
+    ) -> bool {
+        let measure = || self.lease_sizes(state);
+        self.leases.lock().admit(
+            self.leases_max,
+            Some(tenant),
+            LEASE_BYTES + large_row,
+            measure,
+        )
+    }
+
+    pub(crate) fn note_large_row(&self, lease: &Lease, bytes: usize) {
+        self.large_rows
+            .lock()
+            .insert((lease.execution.clone(), lease.tenant), bytes);
+    }
+
+    /// Counts `bytes` more of progress, if they fit. Progress leaves a quarter of the part for new leases. `pending` is
+    /// the progress of other requests that is not applied yet, which a measurement would miss.
+    pub fn admit_progress(
+        &self,
+        state: &MemoryState,
+        tenant: TenantNo,
+        bytes: usize,
+        pending: usize,
+    ) -> bool {
+        let measure = || self.lease_sizes(state);
+        self.leases.lock().admit(
+            (self.leases_max / 4 * 3).saturating_sub(pending),
+            Some(tenant),
+            bytes,
+            measure,
+        )
+    }
+
+    /// Counts a definition whose text has `length` bytes, if it fits.
+    pub fn admit_definition(
+        &self,
+        state: &MemoryState,
+        tenant: Option<TenantNo>,
+        length: usize,
+    ) -> bool {
+        let measure = || definition_sizes(state);
+        self.definitions.lock().admit(
+            self.definitions_max,
+            tenant,
+            ROW_BYTES + 2 * length,
+            measure,
+        )
+    }
+
+    /// Measures the leases.
+    pub fn lease_bytes(&self, state: &MemoryState) -> usize {
+        self.leases.lock().refresh(|| self.lease_sizes(state))
+    }
+
+    /// Measures the definitions.
+    pub fn definition_bytes(&self, state: &MemoryState) -> usize {
+        self.definitions.lock().refresh(|| definition_sizes(state))
+    }
+
+    fn lease_sizes(&self, state: &MemoryState) -> Sizes {
+        let mut large = self.large_rows.lock();
+        large.retain(|key, _| state.leases.contains_key(key));
+        let rows = large
+            .iter()
+            .map(|((_, tenant), bytes)| (Some(*tenant), *bytes));
+        let leases = state.leases.values();
+        sum(rows
+            .chain(leases.map(|lease| (Some(lease.tenant), LEASE_BYTES + lease.progress.len()))))
+    }
+}
+
+fn sum(rows: impl Iterator<Item = (Option<TenantNo>, usize)>) -> Sizes {
+    let mut sizes = Sizes::new();
+    for (tenant, bytes) in rows {
+        *sizes.entry(tenant).or_default() += bytes;
+    }
+    sizes
+}
+
+fn definition_sizes(state: &MemoryState) -> Sizes {
+    fn size(row: &impl StoredRow) -> usize {
+        ROW_BYTES + 2 * value::encode(row).map_or(0, |bytes| bytes.len())
+    }
+    let tokens = state.tokens.values().map(|row| {
+        let name = row.spec.tenants.iter().flatten().next();
+        (
+            name.and_then(|name| state.tenant_numbers.get(name.as_str()).copied()),
+            size(row),
+        )
+    });
+    let calendars = state
+        .calendar_data
+        .calendars
+        .values()
+        .flat_map(BTreeMap::values);
+    sum(tokens
+        .chain(calendars.map(|row| (Some(row.tenant), size(&**row))))
+        .chain(state.tenants.values().map(|row| (None, size(row))))
+        .chain(state.queues.values().map(|row| (row.created_by, size(row))))
+        .chain(
+            state
+                .channels
+                .values()
+                .map(|row| (Some(row.tenant), size(row))),
+        )
+        .chain(
+            state
+                .followers
+                .keys()
+                .map(|(tenant, _)| (Some(*tenant), ROW_BYTES)),
+        )
+        .chain(
+            state
+                .keys
+                .keys()
+                .map(|(tenant, name)| (Some(*tenant), ROW_BYTES + name.len())),
+        ))
+}

@@ -1,0 +1,94 @@
+//! Sizes a ready queue's cache from the bytes that it may use, and from the largest job that it has seen.
+
+use crate::ready_queue::overflow::JobClassLimits;
+use crate::ready_queue::{ReadBoundary, ReadyQueue};
+use punctual_model::command::outcome::LineValue;
+use punctual_model::execution::Labels;
+
+/// Memory of a job class, besides its copy of a job's attributes.
+const CLASS_BYTES: usize = 1_536;
+
+/// Approximate memory of a cached job.
+pub(crate) fn job_bytes(value: &LineValue) -> usize {
+    let of = |labels: &Labels| {
+        let texts = labels
+            .iter()
+            .map(|(name, value)| name.len() + value.len() + 96);
+        texts.sum::<usize>() + 512 * usize::from(!labels.is_empty())
+    };
+    let key = value.concurrency_key.as_ref().map_or(0, String::len);
+    256 + key + of(&value.requires) + value.prefers.as_ref().map_or(0, |it| of(&it.labels))
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    bytes: usize,
+    largest_job: usize,
+}
+
+impl ReadyQueue {
+    /// The bytes that the cache may use, if the node has a memory limit.
+    pub(crate) fn allowance(&self) -> Option<usize> {
+        self.allowance.map(|it| it.bytes)
+    }
+
+    /// Limits what the cache adds from now on.
+    pub(crate) fn allow(&mut self, bytes: usize) {
+        let largest_job = self.allowance.map_or(1, |it| it.largest_job);
+        self.allowance = Some(Allowance { bytes, largest_job });
+        let most = JobClassLimits::default();
+        // A class has several jobs, and searches may double the number of classes.
+        let classes = (bytes / (2 * CLASS_BYTES + 8 * largest_job)).clamp(2, most.classes);
+        self.limits = JobClassLimits {
+            classes,
+            found: most.found.min(classes),
+        };
+    }
+
+    /// Lowers the limits if this is the largest job so far. Returns how much memory the job may add.
+    pub(crate) fn prepare_for(&mut self, value: &LineValue) -> usize {
+        let Some(allowance) = &mut self.allowance else {
+            return 0;
+        };
+        let (size, bytes) = (job_bytes(value), allowance.bytes);
+        if size > allowance.largest_job {
+            allowance.largest_job = size;
+            self.allow(bytes);
+        }
+        2 * size
+    }
+
+    /// How many jobs the cache may hold, given that a class is trimmed only at twice its share.
+    pub(super) fn affordable_jobs(&self) -> usize {
+        self.allowance
+            .map_or(usize::MAX, |it| it.bytes / it.largest_job / 2)
+    }
+
+    /// The cache's memory, and how much of it may be evicted. Classes of limited concurrency keys stay, because a scan
+    /// that forgot them could never reach the jobs behind them.
+    pub(crate) fn bytes(&self) -> (usize, usize) {
+        let job = self.allowance.map_or(0, |it| it.largest_job);
+        self.classes
+            .iter()
+            .fold((0, 0), |(all, evictable), (class, cache)| {
+                let bytes = CLASS_BYTES + job * (1 + cache.items.len());
+                (
+                    all + bytes,
+                    evictable + bytes * usize::from(class.key.is_none()),
+                )
+            })
+    }
+
+    /// Empties the cache. The queue is read again when a worker asks for it.
+    pub(crate) fn evict(&mut self) {
+        self.invalidate_page();
+        *self = Self {
+            wanted: Some(ReadBoundary::Start),
+            loading: self.loading.take(),
+            ageing: self.ageing,
+            allowance: self.allowance,
+            limits: self.limits,
+            ..Self::default()
+        };
+    }
+}
