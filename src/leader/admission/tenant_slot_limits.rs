@@ -31,17 +31,6 @@ impl TenantSlotUsage {
         shares
     }
 
-    /// Also counts the worker's `granting` leases that are not applied yet. Their tenants are not recorded, so each tenant
-    /// is assumed to have as many of them as it can.
-    #[must_use]
-    pub fn with_grants(mut self, admission: &super::Admission, granting: u64) -> Self {
-        self.used += granting;
-        for (tenant, count) in &admission.tenant_granting {
-            *self.by_tenant.entry(*tenant).or_default() += granting.min(*count);
-        }
-        self
-    }
-
     pub(super) fn is_used_up(&self, tenant: TenantNo) -> bool {
         let own = self.by_tenant.get(&tenant).copied().unwrap_or(0);
         // A tenant that uses no slot yet may always take one. The worker asked for work, so it has a free slot.

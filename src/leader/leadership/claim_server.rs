@@ -131,7 +131,7 @@ impl ClaimServer {
             .get(&claim.worker)
             .map_or(0, BTreeSet::len);
         let used = held.saturating_sub(new.ended_leases.len());
-        (memory.tenants.len() > 1).then(|| width::to_u64(used) + u64::from(claim.max))
+        Some(width::to_u64(used) + u64::from(claim.max))
     }
 
     /// Informs [`Admission`] of the leases that a new claim reports as ended.

@@ -58,11 +58,10 @@ impl ClaimServer {
                 let store = term.shared.replica.store().as_ref();
                 GrantMemory::new(budget, store, &self.small_rows, share)
             }),
-            shares: waiter.shared_slots.map(|slots| {
-                let worker = &waiter.claim.worker;
-                let granting = self.granting.get(worker).map_or(0, |n| u64::from(*n));
-                TenantSlotUsage::of(memory, worker, slots).with_grants(&self.admission, granting)
-            }),
+            shares: waiter
+                .shared_slots
+                .filter(|_| memory.tenants.len() > 1)
+                .map(|slots| TenantSlotUsage::of(memory, &waiter.claim.worker, slots)),
         };
         let mut items = Vec::new();
         for queue in queues {
