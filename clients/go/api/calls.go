@@ -333,8 +333,8 @@ type Batch struct {
 	// The tenant that owns the batch.
 	Tenant string `json:"tenant"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-	// write, and only if there are any.
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+	// out for lack of memory. Only in the response to a write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -416,8 +416,8 @@ type Brake struct {
 	// Set by the server; ignored in requests.
 	Status *BrakeStatus `json:"status,omitempty"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-	// write, and only if there are any.
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+	// out for lack of memory. Only in the response to a write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 
 	// Number of recent attempts to evaluate.
@@ -1471,8 +1471,8 @@ type Execution struct {
 	// details.
 	WaitingFor *string `json:"waiting_for"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-	// write, and only if there are any.
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+	// out for lack of memory. Only in the response to a write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -1805,7 +1805,7 @@ type Host struct {
 // HTTPCall: The request that an HTTP job sends.
 type HTTPCall struct {
 	// The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that
-	// name if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
+	// name if there is one. If the body contains your users' text, set `secrets`.
 	Body json.RawMessage `json:"body,omitempty"`
 
 	// Statuses that count as success. Default: 200 to 299.
@@ -1820,6 +1820,10 @@ type HTTPCall struct {
 
 	// Statuses to retry, in addition to 408, 425, 429 and 500 to 599.
 	RetryOn []int64 `json:"retry_on,omitempty"`
+
+	// The only secrets that are filled into the URL, headers and body. Any other `${NAME}` stays text, and `[]` fills
+	// in none. Default: any secret, but only in headers if the node has `http_calls.require_secret_list`.
+	Secrets *[]string `json:"secrets,omitempty"`
 
 	// Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
 	// Base64; any other is used as raw bytes.
@@ -2927,8 +2931,8 @@ type Plan struct {
 	// The plan's status at its latest evaluation.
 	Status PlanStatus `json:"status"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-	// write, and only if there are any.
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+	// out for lack of memory. Only in the response to a write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -3758,6 +3762,10 @@ type ReportResults struct {
 
 	// The cluster's time when the response was created.
 	ServerTime *time.Time `json:"server_time"`
+
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+	// out for lack of memory. Only in the response to a write, and only if there are any.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // ReportStatus: Whether a renewal or report was accepted.
@@ -4337,8 +4345,8 @@ type ScheduleBatchResult struct {
 	// One result for each schedule, in request order.
 	Items []ScheduleResult `json:"items"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-	// write, and only if there are any.
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+	// out for lack of memory. Only in the response to a write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -4723,8 +4731,8 @@ type SubmitBatchResult struct {
 	// `next_ids`.
 	Items []SubmitResult `json:"items"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-	// write, and only if there are any.
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+	// out for lack of memory. Only in the response to a write, and only if there are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 

@@ -277,8 +277,8 @@ export interface Batch {
   /** The tenant that owns the batch. */
   tenant: string;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-   * write, and only if there are any.
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+   * out for lack of memory. Only in the response to a write, and only if there are any.
    */
   warnings?: Warning[];
 }
@@ -345,8 +345,8 @@ export interface Brake {
   /** Set by the server; ignored in requests. */
   status?: BrakeStatus | null;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-   * write, and only if there are any.
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+   * out for lack of memory. Only in the response to a write, and only if there are any.
    */
   warnings?: Warning[];
   /** Number of recent attempts to evaluate. */
@@ -1153,8 +1153,8 @@ export interface Execution {
    */
   waiting_for: string | null;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-   * write, and only if there are any.
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+   * out for lack of memory. Only in the response to a write, and only if there are any.
    */
   warnings?: Warning[];
 }
@@ -1434,7 +1434,7 @@ export interface Host {
 export interface HttpCall {
   /**
    * The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that name
-   * if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
+   * if there is one. If the body contains your users' text, set `secrets`.
    */
   body?: Json;
   /** Statuses that count as success. Default: 200 to 299. */
@@ -1445,6 +1445,11 @@ export interface HttpCall {
   method?: string | null;
   /** Statuses to retry, in addition to 408, 425, 429 and 500 to 599. */
   retry_on?: number[] | null;
+  /**
+   * The only secrets that are filled into the URL, headers and body. Any other `${NAME}` stays text, and `[]` fills in
+   * none. Default: any secret, but only in headers if the node has `http_calls.require_secret_list`.
+   */
+  secrets?: string[] | null;
   /**
    * Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
    * Base64; any other is used as raw bytes.
@@ -2337,8 +2342,8 @@ export interface Plan {
   /** The plan's status at its latest evaluation. */
   status: PlanStatus;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-   * write, and only if there are any.
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+   * out for lack of memory. Only in the response to a write, and only if there are any.
    */
   warnings?: Warning[];
 }
@@ -2989,6 +2994,11 @@ export interface ReportResults {
   results: ReportResult[];
   /** The cluster's time when the response was created. */
   server_time: Instant | null;
+  /**
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+   * out for lack of memory. Only in the response to a write, and only if there are any.
+   */
+  warnings?: Warning[];
 }
 
 /** Whether a renewal or report was accepted. */
@@ -3429,8 +3439,8 @@ export interface ScheduleBatchResult {
   /** One result for each schedule, in request order. */
   items: ScheduleResult[];
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-   * write, and only if there are any.
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+   * out for lack of memory. Only in the response to a write, and only if there are any.
    */
   warnings?: Warning[];
 }
@@ -3728,8 +3738,8 @@ export interface SubmitBatchResult {
    */
   items: SubmitResult[];
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-   * write, and only if there are any.
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+   * out for lack of memory. Only in the response to a write, and only if there are any.
    */
   warnings?: Warning[];
 }

@@ -265,8 +265,8 @@ class Batch(TypedDict):
     tenant: str
     """The tenant that owns the batch."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-    write, and only if there are any.
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+    out for lack of memory. Only in the response to a write, and only if there are any.
     """
 
 
@@ -329,8 +329,8 @@ class Brake(TypedDict):
     status: NotRequired[BrakeStatus | None]
     """Set by the server; ignored in requests."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-    write, and only if there are any.
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+    out for lack of memory. Only in the response to a write, and only if there are any.
     """
     window: NotRequired[int | None]
     """Number of recent attempts to evaluate."""
@@ -1122,8 +1122,8 @@ class Execution(TypedDict):
     details.
     """
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-    write, and only if there are any.
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+    out for lack of memory. Only in the response to a write, and only if there are any.
     """
 
 
@@ -1417,7 +1417,7 @@ class HttpCall(TypedDict):
 
     body: NotRequired[Json]
     """The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that
-    name if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
+    name if there is one. If the body contains your users' text, set `secrets`.
     """
     expect: NotRequired[list[int] | None]
     """Statuses that count as success. Default: 200 to 299."""
@@ -1427,6 +1427,10 @@ class HttpCall(TypedDict):
     """Default: POST with a body, GET without."""
     retry_on: NotRequired[list[int] | None]
     """Statuses to retry, in addition to 408, 425, 429 and 500 to 599."""
+    secrets: NotRequired[list[str] | None]
+    """The only secrets that are filled into the URL, headers and body. Any other `${NAME}` stays text, and `[]` fills
+    in none. Default: any secret, but only in headers if the node has `http_calls.require_secret_list`.
+    """
     sign: NotRequired[str | None]
     """Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
     Base64; any other is used as raw bytes.
@@ -2305,8 +2309,8 @@ class Plan(TypedDict):
     status: PlanStatus
     """The plan's status at its latest evaluation."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-    write, and only if there are any.
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+    out for lack of memory. Only in the response to a write, and only if there are any.
     """
 
 
@@ -2991,6 +2995,10 @@ class ReportResults(TypedDict):
     """One result for each item, in request order."""
     server_time: Instant | None
     """The cluster's time when the response was created."""
+    warnings: NotRequired[list[Warning]]
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+    out for lack of memory. Only in the response to a write, and only if there are any.
+    """
 
 
 # Whether a renewal or report was accepted.
@@ -3445,8 +3453,8 @@ class ScheduleBatchResult(TypedDict):
     items: list[ScheduleResult]
     """One result for each schedule, in request order."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-    write, and only if there are any.
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+    out for lack of memory. Only in the response to a write, and only if there are any.
     """
 
 
@@ -3755,8 +3763,8 @@ class SubmitBatchResult(TypedDict):
     `next_ids`.
     """
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
-    write, and only if there are any.
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
+    out for lack of memory. Only in the response to a write, and only if there are any.
     """
 
 
