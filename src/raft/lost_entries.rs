@@ -39,7 +39,9 @@ pub(super) fn compare(
     let Some(applied) = machine.applied().position else {
         return Ok(());
     };
-    let LogStatus { vote, purged, .. } = log.status()?;
+    let LogStatus {
+        vote, purged, last, ..
+    } = log.status()?;
     // A node saves a term's vote before it accepts the term's first entry, so an older vote means data loss.
     if vote.map(|v| (v.term, v.leader)) < Some((applied.term, applied.leader)) {
         let what = format!(
@@ -61,6 +63,11 @@ pub(super) fn compare(
         Some(older) if older < applied => {
             let before = applied.index.checked_sub(1);
             log.submit(LogWrite::TruncateAfter(before), Box::new(drop))?;
+            log.submit(LogWrite::Purge(applied), Box::new(drop))
+        }
+        // The log ends before the snapshot, with uncommitted entries of a later term. openraft compares terms first, so
+        // it would keep them and leave a gap.
+        None if last.is_some_and(|last| last.index < applied.index && last > applied) => {
             log.submit(LogWrite::Purge(applied), Box::new(drop))
         }
         _ => Ok(()),

@@ -9,7 +9,7 @@ use openraft_rt_tokio::TokioRuntime;
 
 use super::fake_state_machine::FakeStateMachine;
 use crate::log::LogAdapter;
-use crate::lost_entries::check_applied_entry;
+use crate::lost_entries::{check_applied_entry, compare};
 use crate::state_machine::StateMachineAdapter;
 use crate::stop_hook::StopHandle;
 use crate::types::{TypeConfig, from_vote};
@@ -130,4 +130,34 @@ fn replacing_an_applied_entry_is_rejected() {
         .unwrap();
     assert!(check_applied_entry(&log, &position, &position).is_ok());
     assert!(check_applied_entry(&log, &position, &other).is_err());
+}
+
+#[test]
+fn a_short_log_of_a_later_term_is_purged_after_an_interrupted_install() {
+    let entry = |term, index| LogRecord {
+        position: Position {
+            term,
+            leader: 1,
+            index,
+        },
+        body: LogBody::Blank,
+    };
+    let machine = FakeStateMachine::open(Arc::new(MemStore::new()));
+    machine
+        .apply(vec![entry(2, 0), entry(2, 1), entry(2, 2)])
+        .unwrap();
+    let log = MemLog::open(&MemDisk::new(), Arc::new(InstantSyncDevice));
+    let vote = LogVote {
+        term: 4,
+        leader: 1,
+        committed: true,
+    };
+    for write in [
+        LogWrite::Vote(vote),
+        LogWrite::Append(vec![entry(2, 0), entry(3, 1)]),
+    ] {
+        log.submit(write, Box::new(drop)).unwrap();
+    }
+    compare(&log, machine.as_ref()).unwrap();
+    assert_eq!(log.status().unwrap().last, Some(entry(2, 2).position));
 }
