@@ -107,6 +107,32 @@ pub(crate) fn check_feature_level(api: &Api, template: &JobTemplate) -> Result<(
     Ok(())
 }
 
+/// Prepares the payload that a trigger gives to a schedule with `template`. A request without `http.secrets` gets the
+/// schedule's list. A list needs one in the schedule, whose labels keep the job from workers that would ignore it.
+pub(crate) fn with_secret_list(
+    template: &JobTemplate,
+    payload: wire::Json,
+) -> Result<wire::Json, Error> {
+    let (Some(own), Ok(HttpPayload { http })) = (
+        http_call::request_out(template),
+        payload.parse::<HttpPayload>(),
+    ) else {
+        return Ok(payload);
+    };
+    let invalid = |detail: String| Error::new(Code::InvalidRequest, detail);
+    match (own.secrets(), http.secrets()) {
+        (Some(names), None) => {
+            let http = http.with_secrets(names.iter().map(String::as_str));
+            wire::Json::from_value(&HttpPayload { http }).map_err(|why| invalid(why.to_string()))
+        }
+        (None, Some(_)) => Err(invalid(
+            "the payload has http.secrets, but the schedule does not; set it in the schedule first"
+                .to_owned(),
+        )),
+        _ => Ok(payload),
+    }
+}
+
 /// Warnings about the HTTP job and the notifications of a schedule.
 pub(crate) fn delivery_warnings(api: &Api, tenant: &str, template: &JobTemplate) -> Vec<Warning> {
     let mut warnings = match http_call::request_out(template) {

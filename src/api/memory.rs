@@ -9,6 +9,7 @@ use crate::Api;
 use crate::access::Permission;
 use crate::request::Call;
 use crate::routes::Route;
+use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 pub use punctual_leader::budget::{MemoryBudget, MemoryPermit, MemoryPool, Part};
 use punctual_validate::problem::{Code, Error};
@@ -85,6 +86,17 @@ fn parsed_bytes(body: &[u8]) -> usize {
 }
 
 impl Api {
+    /// Says so if the leader has lately withheld leases of `tenant`, or dropped progress, for lack of memory.
+    #[must_use]
+    pub fn lease_shortage(&self, tenant: TenantNo) -> Option<&'static str> {
+        let text = "the tenant's share of the memory for leases is used up, so ready jobs can wait and progress can be lost";
+        self.leader
+            .budget()?
+            .state
+            .lacks_lease_memory(tenant)
+            .then_some(text)
+    }
+
     /// Takes the memory for a request. A claim that has none to wait is served at once, so that work always drains.
     pub(crate) async fn take_memory(
         &self,
@@ -99,9 +111,12 @@ impl Api {
         }
         if waits && !call.is_dry_run()? {
             let (length, is_claim) = (call.request.body.len(), route.tag == "leases");
-            let permit = budget
-                .pool(Part::Waiting)
-                .try_take(&call.rights.share, REQUEST_BYTES + 6 * length);
+            let (pool, bytes) = (budget.pool(Part::Waiting), REQUEST_BYTES + 6 * length);
+            // Idle workers must leave room for clients that wait for a result.
+            let permit = match is_claim {
+                true => pool.try_take_large(&call.rights.share, bytes),
+                false => pool.try_take(&call.rights.share, bytes),
+            };
             match permit.filter(|_| !is_claim || length <= WAITING_BODY_MAX) {
                 None if is_claim => call.request.headers.push(("prefer".into(), NO_WAIT.into())),
                 None => return Err(exhausted(Part::Waiting)),
@@ -135,13 +150,20 @@ impl Api {
         };
         // A tenant that leaves responses unread gets no new ones.
         let (pool, bodies) = (budget.pool(part), budget.pool(Part::Bodies));
+        // Another tenant's list or batch must fit beside the largest request, which borrows the rest.
+        let taken = match part {
+            Part::Requests => bytes.min(pool.largest_leaving(PAGE_MEMORY + (1 << 20))),
+            _ => bytes,
+        };
         let may_respond = || is_vital || !bodies.is_overdrawn_by(share);
-        if let Some(permit) = pool.try_take(share, bytes).filter(|_| may_respond()) {
+        if taken == bytes
+            && let Some(permit) = pool.try_take(share, bytes).filter(|_| may_respond())
+        {
             return Ok([Some(permit), None]);
         }
         let taking = async {
             loop {
-                let permit = pool.take(share, bytes).await;
+                let permit = pool.take(share, taken).await;
                 if may_respond() {
                     return permit;
                 }

@@ -102,6 +102,12 @@ impl HttpArgs {
     }
 }
 
+/// Returns "none" if a request allows no secrets, because tables leave out empty lists.
+pub(super) fn no_secrets(call: Option<&HttpCall>) -> String {
+    let list = call.and_then(HttpCall::secrets).filter(Vec::is_empty);
+    list.map(|_| "none".to_owned()).unwrap_or_default()
+}
+
 /// Prints the warnings that came with a saved HTTP job or notification.
 pub(super) fn show_warnings<T>(answer: &Answer<T>, output: &Output) {
     for warning in answer.warnings() {

@@ -14,6 +14,7 @@ use super::execution::{WAIT, wait_for};
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
+use super::http_job::no_secrets;
 use super::logs;
 use super::notify::{MuteArgs, UnmuteArgs, show_mute};
 use super::operation;
@@ -324,6 +325,7 @@ fn show(schedule: &Schedule, output: &Output) {
         ("retry", settings(schedule.retry.as_ref())),
         ("timeouts", settings(schedule.timeouts.as_ref())),
         ("http job", settings(schedule.http.as_ref())),
+        ("secrets", no_secrets(schedule.http.as_ref())),
         ("notifications", settings(schedule.notify.as_ref())),
         (
             "payload",

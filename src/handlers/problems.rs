@@ -206,6 +206,7 @@ impl<'a> Finder<'a> {
         }
         self.untracked_dead_letters()?;
         self.late_jobs()?;
+        self.memory_shortages();
         self.unindexed_suspects()?;
         // Examining a schedule can add its children.
         let mut examined = BTreeSet::new();

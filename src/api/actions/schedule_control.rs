@@ -147,7 +147,12 @@ pub async fn trigger_schedule(
 ) -> Result<WriteResult, Error> {
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
-    let payload = body.payload.map(|json| {
+    let inherit = |json| match crate::reads::schedule_rows(&api.state(call), &tenant, &id) {
+        Ok((row, _)) => crate::http_jobs::with_secret_list(&row.spec.template, json),
+        // A retry may have a stored response. Otherwise the command reports the same error.
+        Err(_) => Ok(json),
+    };
+    let payload = body.payload.map(inherit).transpose()?.map(|json| {
         stored_json(
             &mut issues,
             &root.key("payload"),

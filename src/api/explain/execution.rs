@@ -250,6 +250,8 @@ pub fn explain_execution(
     tenant: &TenantId,
     id: &ExecutionId,
 ) -> Result<wire::Explanation, Error> {
+    let no = api.replica.memory().tenant_numbers.get(tenant).copied();
+    let shortage = no.and_then(|no| api.lease_shortage(no));
     let mut sight = Explainer::of(api, rights);
     let found = execution_rows(&sight.reader, tenant, id)?;
     let state = found.state().as_str();
@@ -281,6 +283,8 @@ pub fn explain_execution(
     {
         sight.name_holders(condition, GrantSubject::of(execution));
     }
+    conditions
+        .extend(shortage.map(|text| failing("memory", format!("{text}; raise memory_limit"))));
     let note = sight.priority_note(execution)?;
     sight.notes.extend(note);
     let otherwise = "nothing blocks it: the next worker gets it";

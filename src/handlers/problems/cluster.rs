@@ -1,6 +1,6 @@
 //! Finds the problems of the cluster itself and of bulk operations.
 
-use super::{Finder, concern};
+use super::{Finder, Problem, concern};
 use crate::backup_status::backup_status;
 use crate::{cluster, operations};
 use punctual_api::disk::DiskSpace;
@@ -72,6 +72,18 @@ impl Finder<'_> {
             }
         }
         all
+    }
+
+    pub(super) fn memory_shortages(&mut self) {
+        for tenant in Vec::from_iter(self.tenants.keys().copied()) {
+            if let Some(text) = self.api.lease_shortage(tenant) {
+                let about = concern(About::Cluster, "", "memory", text.to_owned());
+                let mut problem = Problem::new(tenant, &format!("{} memory", tenant.0), about);
+                problem.shown.next_step =
+                    "run fewer jobs at once, send less progress, or raise memory_limit".to_owned();
+                self.add(problem);
+            }
+        }
     }
 
     pub(super) fn operations(&self) -> Vec<Concern> {

@@ -311,3 +311,27 @@ async fn a_list_of_secrets_survives_edits_and_keeps_the_job_from_older_workers()
         node.ask("PATCH", PING, wrong).await.must(422);
     }
 }
+
+#[tokio::test]
+async fn the_payload_of_a_trigger_cannot_bypass_the_list_of_secrets() {
+    let node = TestNode::leading();
+    let plain = json!({"url": "https://example.com/${key}"});
+    let listed = json!({"url": "https://example.com/${key}", "secrets": []});
+    let trigger = async |own: &Value, given: &Value| {
+        node.ask(
+            "PUT",
+            PING,
+            &json!({"rule": {"every": "1h"}, "http": own}).to_string(),
+        )
+        .await;
+        let body = json!({"payload": {"http": given}}).to_string();
+        node.ask("POST", &format!("{PING}:trigger"), &body).await
+    };
+    trigger(&plain, &listed).await.must(422);
+    let fired = trigger(&listed, &plain).await.must(201).body;
+    let path = format!("{EXECUTIONS}/{}", fired["execution_id"].as_str().unwrap());
+    assert_eq!(
+        node.ask("GET", &path, "").await.body["payload"]["http"],
+        listed
+    );
+}

@@ -13,8 +13,8 @@ use punctual_validate::problem::Error;
 const CONNECTION_BYTES: usize = 16 * 1024;
 /// A request or response up to this size is covered by [`CONNECTION_BYTES`].
 const COVERED_BYTES: usize = 4 * 1024;
-/// Memory of a streamed response: the page being read, and the pages being sent.
-const STREAM_BYTES: usize = 512 * 1024;
+/// Average memory of a streamed response. Most streams are idle, and hold no page.
+const STREAM_BYTES: usize = 128 * 1024;
 
 /// What one connection holds of the budget.
 #[derive(Debug, Default)]

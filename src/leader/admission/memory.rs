@@ -177,12 +177,26 @@ impl<'a> GrantMemory<'a> {
             .unwrap_or(0);
         let used = self.used + COPIES * (1_024 + large_row + width::to_usize(payload));
         let fits = (self.is_owed_a_job || used <= self.available)
-            && self.budget.state.admit_lease(state, tenant, large_row);
+            && (self.budget.state.admit_lease(state, tenant, large_row)
+                || self.is_for_channel(tenant, id));
         match fits {
             true => (self.used, self.is_owed_a_job) = (used, false),
             false => self.is_short = true,
         }
         fits
+    }
+
+    /// Alerts must get out when the part for leases is full. The nodes' HTTP slots limit their number.
+    fn is_for_channel(&self, tenant: TenantNo, id: &ExecutionId) -> bool {
+        let row = self
+            .store
+            .get(Family::Live, &keys::execution(tenant, id))
+            .ok()
+            .flatten();
+        let job = row.and_then(|row| {
+            punctual_store::value::decode::<punctual_model::execution::Execution>(&row).ok()
+        });
+        job.is_some_and(|job| job.template.kind.as_str() == punctual_model::channel::KIND)
     }
 
     pub(crate) fn into_permit(self) -> MemoryPermit {

@@ -170,6 +170,21 @@ impl MemoryPool {
             .find_map(|lane| lane.try_take(share, bytes))
     }
 
+    /// Like [`Self::try_take`], but leaves the lane for small amounts to others.
+    #[must_use]
+    pub fn try_take_large(&self, share: &Share, bytes: usize) -> Option<MemoryPermit> {
+        self.large.try_take(share, bytes)
+    }
+
+    /// The largest amount that leaves `room` for others. Two such amounts never fit together.
+    #[must_use]
+    pub fn largest_leaving(&self, room: usize) -> usize {
+        self.large
+            .size
+            .saturating_sub(room)
+            .max(self.large.size / 2 + 1)
+    }
+
     /// Waits for `bytes`, without a timeout.
     pub async fn take(&self, share: &Share, bytes: usize) -> MemoryPermit {
         match bytes > SMALL_BYTES {
@@ -270,6 +285,15 @@ mod tests {
         futures::future::join_all(["a", "a", "a", "a", "quiet"].map(&request)).await;
         assert_eq!(*served.lock(), ["a", "quiet", "a", "a", "a"]);
         assert_eq!(pool.used(), 0);
+    }
+
+    #[test]
+    fn the_largest_amount_leaves_room_but_not_for_its_like() {
+        let (pool, other) = (MemoryPool::new(32 * MIB), Some("b".into()));
+        let largest = pool.largest_leaving(13 * MIB);
+        let _held = pool.try_take(&None, largest).unwrap();
+        assert!(pool.try_take(&other, 13 * MIB).is_some());
+        assert!(pool.try_take(&other, largest).is_none());
     }
 
     #[test]

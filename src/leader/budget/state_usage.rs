@@ -21,6 +21,8 @@ const LEASE_BYTES: usize = 1_024;
 const ROW_BYTES: usize = 256;
 /// A tenant that uses less than this is admitted even if others have filled the part.
 const GUARANTEED_BYTES: usize = 16 * 1024;
+/// A shortage is reported for this long after something did not fit.
+const SHORT_FOR: Duration = Duration::from_secs(60);
 /// The pause between two measurements is this many times their duration.
 const PAUSE_FACTOR: u32 = 50;
 
@@ -32,6 +34,8 @@ struct Estimate {
     total: usize,
     by_tenant: Sizes,
     valid_until: Option<Instant>,
+    /// When something of each tenant last did not fit.
+    short_at: BTreeMap<Option<TenantNo>, Instant>,
 }
 
 impl Estimate {
@@ -62,6 +66,7 @@ impl Estimate {
         if !self.fits(size, tenant, bytes) {
             self.refresh(measure);
             if !self.fits(size, tenant, bytes) {
+                self.short_at.insert(tenant, Instant::now());
                 return false;
             }
         }
@@ -104,6 +109,19 @@ impl StateUsage {
             LEASE_BYTES + large_row,
             measure,
         )
+    }
+
+    /// Whether a lease or progress of `tenant` did not fit in the last minute.
+    pub fn lacks_lease_memory(&self, tenant: TenantNo) -> bool {
+        let mut leases = self.leases.lock();
+        let is_short = leases
+            .short_at
+            .get(&Some(tenant))
+            .is_some_and(|at| at.elapsed() < SHORT_FOR);
+        if !is_short {
+            leases.short_at.remove(&Some(tenant));
+        }
+        is_short
     }
 
     pub(crate) fn note_large_row(&self, lease: &Lease, bytes: usize) {

@@ -111,6 +111,8 @@ async fn leases_are_renewed_when_their_progress_does_not_fit() {
     }
     assert!(warnings[0].is_null());
     assert_eq!(warnings[3], "progress_not_stored");
+    let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
+    assert_eq!(problems["items"][0]["cause"], "memory");
 }
 
 #[tokio::test(start_paused = true)]
