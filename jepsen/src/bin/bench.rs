@@ -7,7 +7,7 @@
 )]
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
 use jepsen::bench::full_scale::{self, ScheduleSet};
@@ -65,6 +65,9 @@ struct Options {
     /// tries.
     #[arg(long)]
     check: Option<PathBuf>,
+    /// Run one try of `--check`.
+    #[arg(long, hide = true)]
+    once: bool,
 }
 
 impl Options {
@@ -86,8 +89,8 @@ async fn main() -> ExitCode {
         let _as_it_was = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }
     let done = match &options.check {
-        Some(file) => check(&options, file).await,
-        None => run(&options).await.map(drop),
+        Some(file) if !options.once => check(file),
+        _ => run(&options).await,
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -104,12 +107,33 @@ fn version() -> String {
         .unwrap_or_default()
 }
 
-async fn check(options: &Options, file: &Path) -> Result<(), String> {
+/// Runs the benchmarks in a new process, as when the baseline was recorded. In a process that has run them before, the
+/// client needs a third less CPU time, which raises `server_cpu_percent_of_client` by half.
+fn run_in_new_process() -> Result<Vec<(String, Value)>, Box<dyn std::error::Error>> {
+    let output = Command::new(std::env::current_exe()?)
+        .args(std::env::args_os().skip(1))
+        .arg("--once")
+        .stderr(Stdio::inherit())
+        .output()?;
+    if !output.status.success() {
+        return Err(format!("a try ended with {}", output.status).into());
+    }
+    let mut results = Vec::new();
+    for line in String::from_utf8(output.stdout)?.lines() {
+        println!("{line}");
+        let metrics: Value = serde_json::from_str(line)?;
+        let workload = metrics["workload"].as_str().unwrap_or_default();
+        results.push((workload.to_owned(), metrics));
+    }
+    Ok(results)
+}
+
+fn check(file: &Path) -> Result<(), String> {
     let text = std::fs::read(file).map_err(|e| format!("{}: {e}", file.display()))?;
     let recorded = serde_json::from_slice(&text).map_err(|e| format!("{}: {e}", file.display()))?;
     let mut runs = Vec::new();
     for _ in 0..5 {
-        runs.extend(run(options).await?);
+        runs.extend(run_in_new_process().map_err(|e| e.to_string())?);
         if regressions(&recorded, &runs).is_empty() {
             return Ok(());
         }
@@ -121,7 +145,7 @@ async fn check(options: &Options, file: &Path) -> Result<(), String> {
     ))
 }
 
-async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
+async fn run(options: &Options) -> Result<(), String> {
     let setting = BenchmarkSetup {
         nodes: options.nodes,
         version: version(),
@@ -148,7 +172,7 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
         let points: Vec<_> = points.map(|(_, metrics)| metrics.clone()).collect();
         data_growth::plot(&points, file).map_err(|e| format!("{}: {e}", file.display()))?;
     }
-    Ok(all)
+    Ok(())
 }
 
 /// Runs each measurement on a fresh cluster, so that data from one cannot slow down another.
