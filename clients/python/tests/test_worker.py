@@ -206,6 +206,29 @@ def test_a_rejected_report_affects_only_its_own_job(mock):
     assert all(str(report["result"]) == name for name, report in state.reports.items())
 
 
+def test_progress_that_was_not_stored_is_sent_again_with_one_warning(mock, monkeypatch, caplog):
+    monkeypatch.setattr("punctual._renewals._PROGRESS_RETRY_SECONDS", 0.01)
+    state, sent = Server(1), []
+
+    def respond(request):
+        status, body = state(request)
+        if "checkpoint" in str(request.body):
+            sent.append(request)
+            body["warnings"] = [{"code": "progress_not_stored", "detail": "no memory"}]
+        return status, body
+
+    worker = punctual.Worker("q", punctual.Client(mock(respond).url))
+
+    @worker.job()
+    def work(job):
+        job.progress("checkpoint")
+        until(lambda: len(sent) >= 2)
+
+    with serving(worker):
+        until(lambda: state.reports)
+    assert (state.reports["0"]["action"], caplog.text.count("no memory")) == ("complete", 1)
+
+
 def test_rejected_progress_affects_only_its_own_job(mock):
     state = Server(2, lease_ms=6_000)
     worker = punctual.Worker("q", punctual.Client(mock(state).url), slots=2)

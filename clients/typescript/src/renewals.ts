@@ -10,6 +10,8 @@ const RENEWALS_MAX = 1_000;
 const WITH_PROGRESS_MAX = 256;
 /** Progress that changes within this time shares a renewal. */
 const PROGRESS_MS = 500;
+/** Progress that the server did not store is sent again after at most this long. */
+const PROGRESS_RETRY_MS = 5_000;
 
 export class Renewals {
   readonly #session: Session;
@@ -19,6 +21,7 @@ export class Renewals {
   /** The request in flight. */
   #renewing: Promise<void> | undefined;
   #isCheckScheduled = false;
+  #hasWarned = false;
 
   constructor(session: Session, watchdog: Watchdog) {
     this.#session = session;
@@ -114,13 +117,21 @@ export class Renewals {
     const within = Math.max(Math.min(...due.map((held) => held.length)) / 6, 150);
     const sentAt = performance.now();
     try {
-      const { results } = await this.#session.post("/v1/leases:renew", { worker_id: this.#session.id, leases }, within);
+      const body = { worker_id: this.#session.id, leases };
+      const { results, warnings } = await this.#session.post("/v1/leases:renew", body, within);
+      // The warning does not name the jobs, so all progress of this request is sent again.
+      const dropped = warnings?.find(({ code }) => code === "progress_not_stored");
+      if (dropped && !this.#hasWarned) {
+        this.#hasWarned = true;
+        this.#session.log.warn(`${dropped.detail}; running jobs will send it again`);
+      }
       this.#backoff.failures = 0;
       this.#session.contact.succeeded();
       const hasStarts = due.some((held) => !held.isConfirmed);
       due.forEach((held, i) => {
-        if (held.progress === leases[i]?.progress) held.progress = undefined;
-        this.#apply(held, results[i], sentAt);
+        const resends = dropped && held.state === "running";
+        if (held.progress === leases[i]?.progress && !resends) held.progress = undefined;
+        this.#apply(held, results[i], sentAt, resends ? PROGRESS_RETRY_MS : PROGRESS_MS);
       });
       if (hasStarts) this.#watchdog.publish();
     } catch (error) {
@@ -140,11 +151,11 @@ export class Renewals {
     this.#check();
   }
 
-  #apply(held: Held, result: ReportResult | undefined, sentAt: number): void {
+  #apply(held: Held, result: ReportResult | undefined, sentAt: number, progressMs = PROGRESS_MS): void {
     if (result?.status === "ok") {
       held.renewed(sentAt);
       if (held.progress !== undefined)
-        held.renewAt = held.afterProgress ? 0 : Math.min(held.renewAt, sentAt + PROGRESS_MS);
+        held.renewAt = held.afterProgress ? 0 : Math.min(held.renewAt, sentAt + progressMs);
       if (result.cancel_requested && held.state !== "reporting") held.stop("a cancel was requested");
     } else {
       // A report in flight may have ended the lease. It is still delivered, and its job is not disturbed.

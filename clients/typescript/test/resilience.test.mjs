@@ -58,6 +58,20 @@ test("leases are renewed while jobs that resume together block", { timeout: PATI
   assert.notEqual(await ended, "timed-out");
 });
 
+test("progress that was not stored is sent again, with one warning", async (t) => {
+  const body = { results: [{ status: "ok" }], warnings: [{ code: "progress_not_stored", detail: "no memory" }] };
+  const hasProgress = ({ text }) => text.includes("checkpoint");
+  const queue = await mockQueue(1, { intercept: (request) => hasProgress(request) && { body } });
+  const [warned, warnings] = [gate(), []];
+  const warn = (text) => text.includes("no memory") && (warnings.push(text), warned.open());
+  run(t, { client: queue.client, log: { info() {}, warn, error() {} } }, async (job) => {
+    job.setProgress("checkpoint");
+    await warned;
+  });
+  await until("it is reported", () => queue.reports.length === 1);
+  assert.deepEqual([queue.requests.filter(hasProgress).length, warnings.length], [2, 1]);
+});
+
 test("progress reaches the server before the report, which survives any response of a proxy", async (t) => {
   const foreign = [400, 413, 422, 401].map((status) => ({ status, body: { code: "gateway", message: "no" } }));
   const pending = { renew: foreign.slice(0, 2), claim: [...foreign] };

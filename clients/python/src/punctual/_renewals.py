@@ -18,6 +18,8 @@ log = logging.getLogger("punctual")
 
 # Progress values of this many leases fit into one request.
 _RENEWALS_MAX = 400
+# Progress that the server did not store is sent again after at most this long.
+_PROGRESS_RETRY_SECONDS = 5
 
 
 class Renewals:
@@ -26,6 +28,7 @@ class Renewals:
     def __init__(self, client: Client, worker_id: str, leases: Leases, on_contact: Callable[[bool], None]) -> None:
         self._client, self._worker_id, self._leases, self._on_contact = client, worker_id, leases, on_contact
         self._backoff = Backoff()
+        self._has_warned = False
 
     def run(self, over: threading.Event) -> None:
         leases = self._leases
@@ -69,13 +72,20 @@ class Renewals:
             return
         self._on_contact(True)
         self._backoff.failures = 0
+        # The warning does not name the jobs, so all progress of this request is sent again.
+        dropped = [one for one in response.get("warnings") or [] if one["code"] == "progress_not_stored"]
+        if dropped and not self._has_warned:
+            self._has_warned = True
+            log.warning("%s; running jobs will send it again", dropped[0]["detail"])
         with self._leases.lock:
             for job, count, result in zip(due, counts, response["results"]):
                 if result["status"] == "ok":
                     job._renewed(sent, response["server_time"])
-                    job._sent_progress_count = count
+                    resends = dropped and job._accepts_progress and count != job._sent_progress_count
+                    if not resends:
+                        job._sent_progress_count = count
                     if job._accepts_progress or not with_progress:
-                        job._progress_at = sent + PROGRESS_SECONDS
+                        job._progress_at = sent + (_PROGRESS_RETRY_SECONDS if resends else PROGRESS_SECONDS)
                     self._leases.confirm(job, monotonic())
                     if result.get("cancel_requested"):
                         job._stop("a cancel was requested")
