@@ -48,11 +48,19 @@ pub fn manifest(path: &Path) -> Result<Manifest, Fault> {
 /// # Errors
 /// As [`manifest`], and for any damaged file. Inconsistencies in undamaged data are listed in the report instead.
 pub fn check(path: &Path) -> Result<VerifyReport, Fault> {
+    check_with_cache(path, None)
+}
+
+/// Like [`check`], with a block cache of `cache_bytes` instead of the default size.
+///
+/// # Errors
+/// As [`check`].
+pub fn check_with_cache(path: &Path, cache_bytes: Option<usize>) -> Result<VerifyReport, Fault> {
     let manifest = manifest(path)?;
     for listed in &manifest.files {
         read_file(path, listed, |_| Ok(()))?;
     }
-    let memory = RocksResourceLimits::new(CACHE_BYTES, MEMTABLE_BYTES);
+    let memory = RocksResourceLimits::new(cache_bytes.unwrap_or(CACHE_BYTES), MEMTABLE_BYTES);
     let image = read_image(&path.join(FOLDER), &memory)?;
     verify(image.as_ref())
 }

@@ -27,7 +27,7 @@ mod scheduled;
 mod tests;
 
 pub use backup_directory::{Found, list};
-pub use check::{check, manifest};
+pub use check::{check, check_with_cache, manifest};
 pub use input_directory::Source;
 pub use receive::Incoming;
 pub use restore::{RestoreError, Restored, restore};

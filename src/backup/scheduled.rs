@@ -16,6 +16,7 @@ use crate::backup_directory::{prune, remove};
 use punctual_api::Api;
 use punctual_api::access::Credential;
 use punctual_api::dispatch::RequestOrigin;
+use punctual_api::memory::{MemoryBudget, MemoryPermit, Part};
 use punctual_api::request::Request;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -36,6 +37,10 @@ const RETRY: Millis = Millis::minutes(5);
 const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
 /// A failed backup's error message is truncated to this many characters.
 const ERROR_CHARACTERS: usize = 500;
+/// Memory of the process that verifies a backup, besides its block cache and its in-memory state.
+const VERIFIER_BYTES: usize = 16 << 20;
+/// Verification waits at most this long for memory, so that a busy node still takes its backups.
+const MEMORY_WAIT: Duration = Duration::from_secs(30);
 
 /// The task that takes a node's scheduled backups. It ends at once if there is no schedule.
 pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()> {
@@ -66,6 +71,15 @@ pub(crate) fn is_due(rule: &CompiledRule, cluster: &ClusterState, now: Timestamp
     let next = rule.next(cluster.corrections.shown(latest.started_at));
     next.is_some_and(|fire| fire.nominal <= cluster.corrections.shown(now))
         || (latest.error.is_some() && now.since(latest.started_at) >= RETRY)
+}
+
+/// Borrows the memory of the verifying process from the store's cache, because a container's limit includes child
+/// processes. Also returns the size of that process's block cache.
+fn borrow_memory(budget: &MemoryBudget) -> (MemoryPermit, usize) {
+    let store = budget.pool(Part::Store);
+    let cache = (store.size() / 20).clamp(4 << 20, crate::check::CACHE_BYTES);
+    let state = budget.pool(Part::Leases).used() + budget.pool(Part::Definitions).used();
+    (store.charge(&None, VERIFIER_BYTES + cache + state), cache)
 }
 
 struct BackupScheduler {
@@ -114,6 +128,8 @@ impl BackupScheduler {
 
     /// Takes one backup, and returns its name.
     async fn take(&mut self) -> Result<String, String> {
+        // Borrow first, so that the cache shrinks while the backup is written.
+        let (borrowed, cache_bytes) = self.api.leader.budget().map(borrow_memory).unzip();
         let (path, manifest) = self.write().await?;
         let name = path
             .file_name()
@@ -121,7 +137,11 @@ impl BackupScheduler {
             .to_string_lossy()
             .into_owned();
         let unverified = UnverifiedBackupGuard(Some(path.clone()));
-        child_processes::verify(&path).await?;
+        if let Some((budget, permit)) = self.api.leader.budget().zip(borrowed.as_ref()) {
+            let room = budget.room_for(permit.bytes(), permit.bytes());
+            let _may_stay_short = tokio::time::timeout(MEMORY_WAIT, room).await;
+        }
+        child_processes::verify(&path, cache_bytes).await?;
         unverified.keep();
         if let Some(earlier) = self.not_uploaded.replace(path.clone()) {
             let _may_be_gone = self.on_disk(move || remove(&earlier)).await;

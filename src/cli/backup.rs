@@ -12,7 +12,7 @@ use super::output::Output;
 use super::progress::Progress;
 use super::serve::secrets_of_environment;
 use super::store;
-use punctual_backup::{Found, Incoming, Restored, Source, check, list, restore};
+use punctual_backup::{Found, Incoming, Restored, Source, check_with_cache, list, restore};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_base::time::Clock;
@@ -48,6 +48,9 @@ pub(super) enum BackupCommand {
         /// A backup's directory or tar file, or a stopped node's data directory.
         #[arg(value_name = "BACKUP")]
         backup: PathBuf,
+        /// Size of the block cache. A node with a memory limit sets it for its scheduled backups.
+        #[arg(long, value_name = "BYTES", hide = true)]
+        cache_bytes: Option<usize>,
     },
     /// Restore a backup as the data directory of a new cluster's first node.
     Restore(RestoreArgs),
@@ -85,7 +88,10 @@ pub(super) async fn run(
             }
             Ok(Code::Ok)
         }
-        BackupCommand::Verify { backup } => verify(&backup, output),
+        BackupCommand::Verify {
+            backup,
+            cache_bytes,
+        } => verify(&backup, cache_bytes, output),
         BackupCommand::Restore(args) => run_restore(&args, output),
     }
 }
@@ -216,9 +222,9 @@ fn show_list(found: &[Found], output: &Output) {
     );
 }
 
-fn verify(backup: &Path, output: &Output) -> Result<Code, Failure> {
+fn verify(backup: &Path, cache_bytes: Option<usize>, output: &Output) -> Result<Code, Failure> {
     let source = Source::open(backup).map_err(failed)?;
-    let report = check(&source.path).map_err(failed)?;
+    let report = check_with_cache(&source.path, cache_bytes).map_err(failed)?;
     // A backup contains no Raft log, so there are no entries to replay.
     store::show(&report, &store::UnappliedEntries::default(), output);
     Ok(match report.is_sound() {

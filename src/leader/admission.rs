@@ -12,6 +12,7 @@
 mod blocked_jobs;
 mod grant_conditions;
 mod grant_outcomes;
+pub(crate) mod http_jobs;
 pub(crate) mod memory;
 mod tenant_order;
 mod tenant_slot_limits;
@@ -286,7 +287,7 @@ impl Admission {
                 return;
             }
             let left = want.memory.as_mut();
-            if left.is_some_and(|left| !left.admit(memory, tenant, &order.2, bytes)) {
+            if left.is_some_and(|left| !left.admit(memory, tenant, &order.2, value)) {
                 return;
             }
             let Some(hint) = sharer.ready.take(&order) else {

@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use punctual_api::access::Credential;
 use punctual_api::dispatch::RequestOrigin;
 use punctual_api::http_jobs::{HttpWorker, set_http_worker};
+use punctual_api::memory::{MemoryBudget, MemoryPool, Part};
 use punctual_api::{Api, request};
 use punctual_base::rt::TaskHandle;
 use punctual_base::time::Timestamp;
@@ -123,9 +124,12 @@ impl HttpJobRunner {
     async fn call(self: Arc<Self>, work: Work, load: watch::Sender<Load>) -> Outcome {
         load.send_modify(|load| load.running += 1);
         let (_running, handler) = (RunningJob(load), self.handler());
-        if let Some(api) = self.sender.api.upgrade() {
+        let _borrowed = self.sender.api.upgrade().and_then(|api| {
             handler.set_several_tenants(api.replica.memory().tenants.len() > 1);
-        }
+            // The leader grants only as many jobs as fit.
+            let bytes = MemoryBudget::http_job_bytes(work.lease().payload.text().len());
+            Some(api.leader.budget()?.pool(Part::Store).charge(&None, bytes))
+        });
         match work.lease().kind == channel::KIND {
             true => Box::pin(self.sender.deliver(&handler, &work)).await,
             false if work.lease().cause == punctual_wire::Cause::Notification => {
@@ -146,7 +150,7 @@ impl BuiltInHttpWorker {
     pub(super) fn start(config: &ServeConfig, api: &Arc<Api>) -> Result<Arc<Self>, Error> {
         let console_url = config.console_url.clone();
         let making = Arc::new(HttpJobRunner {
-            handler: RwLock::new(handler_of(config)?),
+            handler: RwLock::new(handler_of(config, api)?),
             sender: NotificationSender {
                 api: Arc::downgrade(api),
                 console_url: console_url.unwrap_or_else(|| config.own_api_url()),
@@ -169,7 +173,7 @@ impl BuiltInHttpWorker {
     /// # Errors
     /// If the HTTP client cannot be created.
     pub(super) fn reload(&self, config: &ServeConfig) -> Result<(), Error> {
-        *self.making.handler.write() = handler_of(config)?;
+        *self.making.handler.write() = handler_of(config, &self.api)?;
         self.resize(config)
     }
 
@@ -254,11 +258,23 @@ impl BuiltInHttpWorker {
     }
 }
 
-fn handler_of(config: &ServeConfig) -> Result<Arc<HttpHandler>, Error> {
+fn handler_of(config: &ServeConfig, api: &Api) -> Result<Arc<HttpHandler>, Error> {
     let mut handler = HttpHandler::new(places(config))?
         .require_secret_list(config.http_calls.require_secret_list);
     if let Some(proxy) = &config.http_calls.proxy {
         handler = handler.with_proxy(proxy, config.http_calls.no_proxy.clone())?;
+    }
+    if let Some(budget) = api.leader.budget() {
+        let (max, store) = (budget.http_jobs_max(), Arc::clone(budget.pool(Part::Store)));
+        let per_host = punctual_base::width::to_usize(config.http_calls.per_host.into());
+        let origins = max.div_ceil(per_host.max(1) * MemoryBudget::http_job_bytes(0));
+        let excess = MemoryPool::new(max / 2);
+        handler = handler.within_memory(origins, move |tenant, bytes| {
+            // The largest request must fit when it is alone, and leave room for another tenant's.
+            let taken = bytes.min(excess.largest_leaving(max / 8));
+            let permit = excess.try_take(&Some(tenant.into()), taken)?;
+            Some(Box::new((permit, store.charge(&None, bytes))))
+        });
     }
     Ok(Arc::new(handler))
 }

@@ -179,6 +179,7 @@ pub fn explain_schedule(
         now: sight.now,
     };
     let problem = diagnosis.schedule(&schedule, &status)?;
+    let problem = problem.map(|it| it.with_memory_shortage(api, schedule.tenant));
     sight.notes.extend(last_skip(&status));
     sight.notes.extend(chain_notes);
     let otherwise = "its next occurrence is firing now";

@@ -1,9 +1,10 @@
 //! Decides whether an unfinished execution is running or waiting as usual.
 
 use super::{Diagnosis, Finding, SharedCause};
+use crate::Api;
 use crate::explain::object_name;
 use punctual_base::fault::Fault;
-use punctual_base::ids::QueueNo;
+use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_model::execution::{Execution, ExecutionState};
@@ -49,6 +50,23 @@ fn is_given_back_for_long(run: &Execution) -> bool {
     let ends = run.attempts.first().zip(run.attempts.last());
     run.releases >= REPEATED
         && ends.is_some_and(|(first, last)| last.ended_at.since(first.ended_at) >= DELAY_MAX)
+}
+
+impl Finding {
+    /// Names memory as the cause of a wait for a worker, if the leader is withholding the tenant's leases. Only the
+    /// leader knows this, so it is not part of the diagnosis.
+    #[must_use]
+    pub fn with_memory_shortage(mut self, api: &Api, tenant: TenantNo) -> Self {
+        if self.cause == "no_worker" && api.lease_shortage(tenant).is_some() {
+            self.cause = "memory";
+            self.what += ", and the tenant's share of the memory for leases is used up";
+            self.next_step = format!(
+                "run fewer jobs at once, or raise memory_limit; if the jobs still wait, {}",
+                self.next_step
+            );
+        }
+        self
+    }
 }
 
 impl Diagnosis<'_> {

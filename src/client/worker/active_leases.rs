@@ -28,6 +28,8 @@ use punctual_wire::{
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 /// Maximum time that a job's outcome report waits for its last progress update to be sent.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Progress that the server did not store is sent again after at most this long.
+const PROGRESS_RETRY: Duration = Duration::from_secs(5);
 /// In a bulk task, how long a job on its last attempt waits for other jobs to join its group. It is just enough for the
 /// jobs that were claimed with it.
 const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(10);
@@ -330,6 +332,16 @@ impl ActiveLease {
             // Each response gives a new estimate of when the attempt's time limit ends. Keep the earliest, which
             // includes the least network latency.
             s.time_up = s.time_up.into_iter().chain(time_up).min();
+        });
+    }
+
+    /// Keeps progress that the server did not store for the next renewal. A finished job's report does not wait for that.
+    pub(super) fn resend_progress(&self, progress: Json) {
+        self.state.send_modify(|s| {
+            if s.phase == LeasePhase::Running {
+                s.progress.get_or_insert(progress);
+                s.renew_at = s.renew_at.min(Instant::now() + PROGRESS_RETRY);
+            }
         });
     }
 

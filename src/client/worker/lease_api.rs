@@ -8,7 +8,7 @@ use super::log::post_with_logs;
 use crate::{Answer, Call, Client, Error};
 use punctual_wire::{
     AppendLogs, AppendLogsResult, Claim, ClaimResult, ClaimResultAdded, Extended, LogItem,
-    RenewLeases, ReportLeases, ReportResults, v1,
+    RenewLeases, ReportLeases, ReportResults, Warning, v1,
 };
 
 /// The API requests that a worker makes. Each is sent once, and the worker's loop handles retries.
@@ -54,6 +54,16 @@ pub trait LeaseCalls: Send + Sync + 'static {
         _logs: Vec<LogItem>,
     ) -> BoxFuture<'_, Result<ReportResults, Error>> {
         self.report(body)
+    }
+
+    /// Like [`LeaseCalls::renew`], but also returns the response's warnings. The default implementation returns none.
+    fn renew_with_warnings(
+        &self,
+        body: RenewLeases,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<(ReportResults, Vec<Warning>), Error>> {
+        let answer = self.renew(body, limit);
+        Box::pin(async move { Ok((answer.await?, Vec::new())) })
     }
 
     /// Whether a rejected token may be replaced while the worker runs. The worker then retries for a while after a 401.
@@ -123,8 +133,18 @@ impl LeaseCalls for Client {
         body: RenewLeases,
         limit: Duration,
     ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        Box::pin(async move { Ok(self.renew_with_warnings(body, limit).await?.0) })
+    }
+
+    fn renew_with_warnings(
+        &self,
+        body: RenewLeases,
+        limit: Duration,
+    ) -> BoxFuture<'_, Result<(ReportResults, Vec<Warning>), Error>> {
         Box::pin(async move {
-            require_all_results(Self::renew(self, &body, limit).await?, body.leases.len())
+            let answer = Self::renew(self, &body, limit).await?;
+            let warnings = answer.warnings();
+            Ok((require_all_results(answer, body.leases.len())?, warnings))
         })
     }
 

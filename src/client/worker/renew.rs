@@ -3,7 +3,7 @@
 //! Invariant: a request times out after a sixth of its shortest lease, which leaves time for several retries before
 //! that lease ends.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ pub(super) async fn renew_all(
     calls: Arc<dyn LeaseCalls>,
     worker_id: String,
 ) {
-    let mut backoff = Backoff::default();
+    let (mut backoff, warn_once) = (Backoff::default(), Once::new());
     loop {
         match table.next_renewal() {
             None => table.changed().await,
@@ -35,26 +35,45 @@ pub(super) async fn renew_all(
             },
         }
         if let Some(due) = table.due_renewals(Instant::now(), BATCH_MAX) {
-            send(due, calls.as_ref(), &worker_id, &mut backoff).await;
+            send(due, calls.as_ref(), &worker_id, &mut backoff, &warn_once).await;
             table.health.set_connected(backoff.failures() == 0);
         }
     }
 }
 
-async fn send(due: DueRenewals, calls: &dyn LeaseCalls, worker_id: &str, backoff: &mut Backoff) {
+async fn send(
+    due: DueRenewals,
+    calls: &dyn LeaseCalls,
+    worker_id: &str,
+    backoff: &mut Backoff,
+    warn_once: &Once,
+) {
     let body = RenewLeases {
         worker_id: worker_id.to_owned(),
         leases: due.items,
     };
     let progress: Vec<_> = body.leases.iter().map(|l| l.progress.clone()).collect();
     let sent = Instant::now();
-    match calls.renew(body, (due.shortest / 6).max(TIMEOUT_MIN)).await {
-        Ok(answer) => {
+    match calls
+        .renew_with_warnings(body, (due.shortest / 6).max(TIMEOUT_MIN))
+        .await
+    {
+        Ok((answer, warnings)) => {
             backoff.reset();
-            for (held, result) in due.leases.iter().zip(answer.results) {
+            // The warning does not name the jobs, so all progress of this request is sent again.
+            let dropped = warnings.iter().find(|it| it.code == "progress_not_stored");
+            if let Some(warning) = dropped {
+                warn_once.call_once(|| {
+                    tracing::warn!("{}; running jobs will send it again", warning.detail)
+                });
+            }
+            for ((held, result), progress) in due.leases.iter().zip(answer.results).zip(progress) {
                 match result.status {
                     ReportStatus::Ok => {
                         held.renewed(sent, answer.server_time);
+                        if dropped.is_some() && !progress.is_null() {
+                            held.resend_progress(progress);
+                        }
                         if result.cancel_requested == Some(true) {
                             held.stop(Stop::CancelRequested);
                         }

@@ -271,6 +271,7 @@ impl Finder<'_> {
         schedule: Option<&ScheduleId>,
         found: Finding,
     ) -> Problem {
+        let found = found.with_memory_shortage(self.api, tenant);
         let own = schedule.map(ScheduleId::as_str).unwrap_or_default();
         let (object, name, subject, counted) = match &found.shared {
             None => (

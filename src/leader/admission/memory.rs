@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::admission::Admission;
+use crate::admission::http_jobs::HttpJobs;
 use crate::budget::{MemoryBudget, MemoryPermit, Part};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::width;
-use punctual_model::command::outcome::Granted;
+use punctual_model::command::outcome::{Granted, LineValue};
 use punctual_state::memory::MemoryState;
 use punctual_store::{Family, StateStore, keys};
 
@@ -123,6 +124,8 @@ pub struct GrantMemory<'a> {
     budget: &'a MemoryBudget,
     store: &'a dyn StateStore,
     rows: &'a SmallRowCounts,
+    /// The worker's jobs, if it runs inside a node.
+    http: Option<&'a mut HttpJobs>,
     share: Option<Arc<str>>,
     available: usize,
     used: usize,
@@ -137,6 +140,7 @@ impl<'a> GrantMemory<'a> {
         budget: &'a MemoryBudget,
         store: &'a dyn StateStore,
         rows: &'a SmallRowCounts,
+        http: Option<&'a mut HttpJobs>,
         share: Option<Arc<str>>,
     ) -> Self {
         let pool = budget.pool(Part::Claims);
@@ -146,6 +150,7 @@ impl<'a> GrantMemory<'a> {
             budget,
             store,
             rows,
+            http,
             share,
             available,
             used: 0,
@@ -160,7 +165,7 @@ impl<'a> GrantMemory<'a> {
         state: &MemoryState,
         tenant: TenantNo,
         id: &ExecutionId,
-        payload: u64,
+        job: &LineValue,
     ) -> bool {
         let row = match self.rows.0.get(&tenant) {
             Some(count) if *count >= SMALL_ROWS_TRUSTED => None,
@@ -175,28 +180,26 @@ impl<'a> GrantMemory<'a> {
             .map(|row| row.len())
             .filter(|bytes| *bytes > LARGE_ROW)
             .unwrap_or(0);
-        let used = self.used + COPIES * (1_024 + large_row + width::to_usize(payload));
-        let fits = (self.is_owed_a_job || used <= self.available)
-            && (self.budget.state.admit_lease(state, tenant, large_row)
-                || self.is_for_channel(tenant, id));
+        let bytes = large_row + width::to_usize(job.payload_len.into());
+        let used = self.used + COPIES * (1_024 + bytes);
+        let max = self.budget.http_jobs_max();
+        let can_run = || {
+            self.http
+                .as_ref()
+                .is_none_or(|jobs| jobs.fits(max, tenant, bytes))
+                && self.budget.state.admit_lease(state, tenant, large_row)
+        };
+        // Alerts must get out when memory is short. The nodes' HTTP slots limit their number.
+        let is_alert = job.kind.as_str() == punctual_model::channel::KIND;
+        let fits = (self.is_owed_a_job || used <= self.available) && (is_alert || can_run());
+        if fits && let Some(jobs) = &mut self.http {
+            jobs.add((id.clone(), tenant), bytes);
+        }
         match fits {
             true => (self.used, self.is_owed_a_job) = (used, false),
             false => self.is_short = true,
         }
         fits
-    }
-
-    /// Alerts must get out when the part for leases is full. The nodes' HTTP slots limit their number.
-    fn is_for_channel(&self, tenant: TenantNo, id: &ExecutionId) -> bool {
-        let row = self
-            .store
-            .get(Family::Live, &keys::execution(tenant, id))
-            .ok()
-            .flatten();
-        let job = row.and_then(|row| {
-            punctual_store::value::decode::<punctual_model::execution::Execution>(&row).ok()
-        });
-        job.is_some_and(|job| job.template.kind.as_str() == punctual_model::channel::KIND)
     }
 
     pub(crate) fn into_permit(self) -> MemoryPermit {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::admission::Admission;
+use crate::admission::http_jobs::HttpWorkers;
 use crate::admission::memory::SmallRowCounts;
 use crate::claims::{Claims, NewClaim, PendingClaim};
 use crate::inbox::LeaseIdentity;
@@ -64,6 +65,7 @@ pub(super) struct ClaimServer {
     /// Rises when the ready queues are reloaded, so that pages which were read before are dropped.
     queue_generation: u64,
     small_rows: SmallRowCounts,
+    http_workers: HttpWorkers,
     /// Queues with jobs that were not granted for lack of memory, and when to try them again.
     short_of_memory: Option<(Instant, BTreeSet<QueueNo>)>,
 }
@@ -73,6 +75,7 @@ impl ClaimServer {
         Self {
             admission: Admission::rebuild(memory).within(ready_bytes),
             small_rows: SmallRowCounts::default(),
+            http_workers: HttpWorkers::default(),
             short_of_memory: None,
             free_slots: KeysToUnpark::rebuild(memory),
             claims: Claims::default(),

@@ -32,6 +32,7 @@ use punctual_wire::{HttpCall, HttpPayload, Lease};
 mod address_policy;
 mod check;
 mod host_limits;
+mod memory;
 mod notification_delivery;
 mod placeholders;
 mod proxy;
@@ -90,6 +91,7 @@ pub struct HttpHandler {
     secrets: Secrets,
     requires_secret_list: bool,
     hosts: HostLimiter,
+    memory: Option<memory::RequestMemory>,
 }
 
 impl HttpHandler {
@@ -115,6 +117,7 @@ impl HttpHandler {
             secrets: Secrets(settings.secrets),
             requires_secret_list: false,
             hosts,
+            memory: None,
         })
     }
 
@@ -149,6 +152,7 @@ impl HttpHandler {
 
     fn expander<'a>(&'a self, tenant: &'a str, call: &HttpCall) -> SecretExpander<'a> {
         let mut filler = SecretExpander::new(&self.secrets, tenant);
+        filler.header_bytes = self.memory.as_ref().map(|_| 0);
         filler.allowed = match call.secrets() {
             Some(names) => Allowed::Listed(names),
             None if self.requires_secret_list => Allowed::InHeaders,
@@ -173,7 +177,9 @@ impl HttpHandler {
         let url = request::url_of(call)?;
         let allowed = self.address_policy.check(&lease.tenant, &url);
         allowed.map_err(|why| Outcome::fail_for_good("Forbidden", why))?;
-        let request = request::build(lease, call, filler)?;
+        let mut request = request::build(lease, call, filler)?;
+        let memory = self.memory.as_ref().map(|it| it.admit(lease, &mut request));
+        let _reserved = memory.transpose()?;
         let host = url.host_str().unwrap_or_default();
         let share = unless_stopped(work, self.hosts.acquire(host, &lease.tenant)).await?;
         let _share = share.ok_or_else(|| Outcome::Release {

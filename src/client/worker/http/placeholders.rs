@@ -40,6 +40,8 @@ pub(super) struct SecretExpander<'a> {
     values: BTreeMap<String, Result<String, String>>,
     pub(super) redactor: Redactor,
     pub(super) allowed: Allowed,
+    /// The size of the headers so far, if [`FILLED_MAX`] limits all of them together.
+    pub(super) header_bytes: Option<usize>,
     /// The parts with a `${NAME}` that stayed text, although it may have been meant as a secret.
     unfilled: BTreeSet<Part>,
 }
@@ -52,6 +54,7 @@ impl<'a> SecretExpander<'a> {
             values: BTreeMap::new(),
             redactor: Redactor::default(),
             allowed: Allowed::Required,
+            header_bytes: None,
             unfilled: BTreeSet::new(),
         }
     }
@@ -73,7 +76,12 @@ impl<'a> SecretExpander<'a> {
     }
 
     pub(super) fn header(&mut self, text: &str) -> Result<String, String> {
-        self.fill(text, Part::Header, str::to_owned)
+        let filled = self.fill(text, Part::Header, str::to_owned)?;
+        self.header_bytes = self.header_bytes.map(|bytes| bytes + filled.len());
+        match self.header_bytes > Some(FILLED_MAX) {
+            true => Err("the headers are larger than 1 MiB with their secrets filled in".into()),
+            false => Ok(filled),
+        }
     }
 
     pub(super) fn text(

@@ -35,6 +35,10 @@ impl TargetResponse {
         give_up: impl Future<Output = ()>,
     ) -> Self {
         let mut kept = response_head(&answer);
+        // Do not keep large headers in memory while the body arrives.
+        answer.headers_mut().clear();
+        kept.headers
+            .retain(|(name, _)| matches!(name.as_str(), "location" | "retry-after" | "date"));
         let status = answer.status();
         let reading = async {
             while kept.body.len() <= READ_BYTES_MAX {

@@ -333,3 +333,27 @@ async fn invalid_jobs_fail_with_a_reason() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_memory_limit_postpones_swollen_requests_and_closes_further_connections() {
+    let limited = handler().within_memory(1, |_, _| None);
+    let run = |call: Value| limited.run(work("default", &json!({"http": call}).to_string()));
+    let response = || "HTTP/1.1 204 No Content\r\n\r\n".to_owned();
+    let targets = [serve_once(response()).await, serve_once(response()).await];
+    let headers: serde_json::Map<_, _> = (0..500).map(|n| (format!("h{n}"), json!(""))).collect();
+    let mut closed = Vec::new();
+    for (url, sent) in targets {
+        let swollen = run(json!({"url": url, "headers": headers})).await;
+        assert!(matches!(swollen, Outcome::Release { .. }), "{swollen:?}");
+        let large = run(json!({"url": url, "body": "x".repeat(100_000)})).await;
+        assert!(matches!(large, Outcome::Success { .. }), "{large:?}");
+        closed.push(sent.await.unwrap().contains("connection: close"));
+    }
+    assert_eq!(closed, [false, true]);
+    let half = "x".repeat(600_000);
+    for (handler, fits) in [(&limited, false), (&handler(), true)] {
+        let mut filler = handler.expander("default", &HttpCall::default());
+        assert!(filler.header(&half).is_ok());
+        assert_eq!(filler.header(&half).is_ok(), fits);
+    }
+}

@@ -15,7 +15,7 @@ use crate::worker::LeaseCalls;
 use punctual_base::time::Timestamp;
 use punctual_wire::{
     Claim, ClaimResult, ExecutionState, Lease, Problem, RenewLeases, ReportAction, ReportItem,
-    ReportLeases, ReportResult, ReportResults, ReportStatus,
+    ReportLeases, ReportResult, ReportResults, ReportStatus, Warning,
 };
 
 /// JSON that the server rejects as progress or result.
@@ -43,6 +43,7 @@ pub(super) struct FakeServerState {
     /// Network delay before a claim's response reaches the worker.
     pub(super) response_delay: Duration,
     pub(super) renewals_fail: bool,
+    pub(super) drops_progress: bool,
     pub(super) renewals_panic: bool,
     pub(super) max_attempts: u32,
     pub(super) cancel: bool,
@@ -82,6 +83,7 @@ impl FakeServer {
             claim_delay: Duration::ZERO,
             response_delay: Duration::ZERO,
             renewals_fail: false,
+            drops_progress: false,
             renewals_panic: false,
             max_attempts: 15,
             cancel: false,
@@ -409,6 +411,18 @@ impl LeaseCalls for FakeServer {
         _limit: Duration,
     ) -> BoxFuture<'_, Result<ReportResults, Error>> {
         Box::pin(async move { self.renewed(&body) })
+    }
+
+    fn renew_with_warnings(
+        &self,
+        body: RenewLeases,
+        _limit: Duration,
+    ) -> BoxFuture<'_, Result<(ReportResults, Vec<Warning>), Error>> {
+        let warning = self.state.lock().drops_progress.then(|| Warning {
+            code: "progress_not_stored".into(),
+            detail: String::new(),
+        });
+        Box::pin(async move { Ok((self.renewed(&body)?, Vec::from_iter(warning))) })
     }
 
     fn report(&self, body: ReportLeases) -> BoxFuture<'_, Result<ReportResults, Error>> {

@@ -38,3 +38,17 @@ async fn a_report_waits_only_a_few_seconds_for_progress_that_cannot_be_sent() {
     assert!((2..10).contains(&sent(&fake).len()), "{:?}", sent(&fake));
     assert_eq!(fake.reported().1, secs(5));
 }
+
+#[tokio::test(start_paused = true)]
+async fn progress_that_was_not_stored_is_sent_again_and_does_not_delay_the_report() {
+    let fake = FakeServer::with_work(1);
+    fake.set(|s| s.drops_progress = true);
+    until_idle(&fake, settings(), async |work: Work| {
+        work.try_set_progress(&1).unwrap();
+        sleep(secs(7)).await;
+        Outcome::success()
+    })
+    .await;
+    assert_eq!(sent(&fake), ["1"; 3]);
+    assert_eq!(fake.reported().1, secs(7));
+}

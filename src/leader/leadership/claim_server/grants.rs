@@ -56,7 +56,8 @@ impl ClaimServer {
             memory: term.shared.budget.as_ref().map(|budget| {
                 let share = waiter.claim.owner.as_ref().and_then(|it| it.share.clone());
                 let store = term.shared.replica.store().as_ref();
-                GrantMemory::new(budget, store, &self.small_rows, share)
+                let http = self.http_workers.of(memory, waiter, &self.granting);
+                GrantMemory::new(budget, store, &self.small_rows, http, share)
             }),
             shares: waiter
                 .shared_slots

@@ -1,0 +1,85 @@
+//! Limits the bytes of the HTTP jobs that each node's built-in worker runs at once. Other jobs stay ready.
+//!
+//! A new leader does not count the jobs that are already running.
+
+use std::collections::BTreeMap;
+
+use crate::budget::{MemoryBudget, Part};
+use crate::claims::PendingClaim;
+use punctual_base::ids::{TenantNo, WorkerId};
+use punctual_base::limits::tenant_share;
+use punctual_base::width::to_u64;
+use punctual_model::channel;
+use punctual_state::memory::{LeaseKey, MemoryState};
+
+/// A tenant without a running job may start one with a payload up to this size, however many others run.
+const SMALL_PAYLOAD: usize = 16 * 1024;
+
+impl MemoryBudget {
+    /// The memory for the HTTP jobs that one node runs. The node borrows it from the store's cache.
+    #[must_use]
+    pub fn http_jobs_max(&self) -> usize {
+        self.pool(Part::Leases).size()
+    }
+
+    /// The memory of a running HTTP job: its connection and response, and its payload as text, parsed and as a request.
+    #[must_use]
+    pub const fn http_job_bytes(payload: usize) -> usize {
+        128 * 1024 + 3 * payload
+    }
+}
+
+/// The HTTP jobs of each built-in worker.
+#[derive(Debug, Default)]
+pub(crate) struct HttpWorkers(BTreeMap<WorkerId, HttpJobs>);
+
+impl HttpWorkers {
+    /// Returns the jobs of the claim's worker, if it is a built-in one. `granting` lists the workers whose new leases
+    /// may not be in `state` yet.
+    pub(crate) fn of(
+        &mut self,
+        state: &MemoryState,
+        waiter: &PendingClaim,
+        granting: &BTreeMap<WorkerId, u32>,
+    ) -> Option<&mut HttpJobs> {
+        let (claim, worker) = (&waiter.claim, &waiter.claim.worker);
+        let mut kinds = claim.kinds.iter().flatten();
+        if !claim.shares_slots || !kinds.any(|kind| kind.as_str() == channel::KIND) {
+            return None;
+        }
+        self.0
+            .retain(|id, _| granting.contains_key(id) || state.leases_by_worker.contains_key(id));
+        let ended: BTreeMap<_, _> = waiter.ended_leases.iter().map(|it| (&it.0, it.1)).collect();
+        let jobs = self.0.entry(worker.clone()).or_default();
+        jobs.0.retain(|key, _| match state.leases.get(key) {
+            Some(lease) => {
+                lease.worker == *worker && ended.get(&key.0) != Some(&lease.fencing_token)
+            }
+            None => granting.contains_key(worker),
+        });
+        Some(jobs)
+    }
+}
+
+/// The bytes of each job that one worker runs.
+#[derive(Debug, Default)]
+pub(crate) struct HttpJobs(BTreeMap<LeaseKey, usize>);
+
+impl HttpJobs {
+    pub(super) fn fits(&self, max: usize, tenant: TenantNo, payload: usize) -> bool {
+        let (mut own, mut others) = (0, 0);
+        for (key, bytes) in &self.0 {
+            match key.1 == tenant {
+                true => own += bytes,
+                false => others += bytes,
+            }
+        }
+        let wanted = own + MemoryBudget::http_job_bytes(payload);
+        (own == 0 && (payload <= SMALL_PAYLOAD || others == 0))
+            || to_u64(wanted) <= tenant_share(to_u64(max), to_u64(others))
+    }
+
+    pub(super) fn add(&mut self, key: LeaseKey, payload: usize) {
+        self.0.insert(key, MemoryBudget::http_job_bytes(payload));
+    }
+}
