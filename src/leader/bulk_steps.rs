@@ -36,6 +36,8 @@ use punctual_state::replica::Replica;
 const PAGES_COUNTED: usize = 5;
 /// Maximum size of one step's objects, including payloads. The state machine may write them up to twice.
 const STEP_BYTES: usize = 512 * 1024;
+/// Maximum size of the payloads that one step of a backfill writes.
+const BACKFILL_BYTES: usize = 4 * STEP_BYTES;
 /// Maximum number of related rows that one step changes, such as the open executions of a schedule that moves to
 /// another queue.
 const STEP_ROWS: usize = 1_000;
@@ -457,7 +459,13 @@ impl<'a> BulkStepBuilder<'a> {
         let Some(rule) = self.rule(&schedule, &status) else {
             return Ok(None);
         };
-        let most = if runs_alone { 1 } else { self.batch_size() };
+        // Each run copies the payload.
+        let affordable = BACKFILL_BYTES / schedule.spec.template.payload.len().max(1);
+        let most = if runs_alone {
+            1
+        } else {
+            self.batch_size().min(affordable).max(1)
+        };
         let window = if range.skip_succeeded {
             STEP_ROWS
         } else {

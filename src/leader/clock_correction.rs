@@ -147,7 +147,13 @@ fn page(
         }
     }
     // Nothing is due at `Timestamp::MIN`, so this only recomputes times and leaves firing to the event loop.
-    let plotted = firing::plan_tasks(&shared.replica, &shared.rules, Timestamp::MIN, tasks)?;
+    let plotted = firing::plan_tasks(
+        &shared.replica,
+        &shared.rules,
+        Timestamp::MIN,
+        tasks,
+        shared.budget.is_some(),
+    )?;
     let mut encoded_commands: Vec<EncodedCommand> =
         plotted.into_iter().filter_map(|one| one.command).collect();
     if !items.is_empty() {

@@ -21,6 +21,8 @@ pub const BYTES_SOFT: usize = 128 * 1024;
 pub const WEIGHT_MAX: usize = 1_024;
 /// When both queues are full, API commands get `1 / API_SHARE` of each entry's limits.
 const API_SHARE: usize = 4;
+/// The weight that every entry reserves for API commands.
+pub(crate) const API_WEIGHT: usize = WEIGHT_MAX / API_SHARE;
 /// Number of queued commands needed to propose a second log entry while one is uncommitted. Fewer commands finish
 /// sooner if they wait and share one entry, because each entry wakes about six threads.
 const SECOND_ENTRY_MIN: usize = 16;
@@ -30,7 +32,7 @@ const FURTHER_ENTRY_MIN: usize = 64;
 #[derive(Clone, Debug)]
 pub struct EncodedCommand {
     pub frame: Frame,
-    /// Estimated cost of applying the command, from [`punctual_state::apply::weight`].
+    /// Estimated cost of applying the command, from [`punctual_state::apply::weight`] and [`crate::row_weight`].
     pub weight: usize,
 }
 
@@ -90,6 +92,13 @@ impl<O> CommandQueues<O> {
         self.urgent.push_back(queued);
     }
 
+    /// Makes the newest urgent command heavier.
+    pub(crate) fn add_urgent_weight(&mut self, weight: usize) {
+        if let Some(queued) = self.urgent.back_mut() {
+            queued.command.weight += weight;
+        }
+    }
+
     /// Queues a command at the lower priority of API requests.
     pub fn push_api(&mut self, queued: QueuedCommand<O>) {
         self.bytes += queued.command.frame.len();
@@ -146,7 +155,7 @@ impl<O> CommandQueues<O> {
         let urgent = LogEntryBudget {
             commands: all.commands - keep * all.commands / API_SHARE,
             bytes: all.bytes - keep * all.bytes / API_SHARE,
-            weight: all.weight - keep * all.weight / API_SHARE,
+            weight: all.weight - keep * API_WEIGHT,
         };
         let used = take(&mut self.urgent, urgent, &mut entry);
         let space_left = LogEntryBudget {

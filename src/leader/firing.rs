@@ -9,10 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use crate::command_queues::EncodedCommand;
+use crate::command_queues::{API_WEIGHT, EncodedCommand, WEIGHT_MAX};
 use crate::fair_queue::FairQueue;
 use crate::inbox::Reply;
 use crate::replanning::replan;
+use crate::row_weight::UNIT_BYTES;
 use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -30,7 +31,7 @@ use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::replica::Replica;
-use punctual_store::{Family, keys};
+use punctual_store::{Family, View, keys};
 
 /// Maximum number of executions in flight in `ProcessDue` commands. With more, a burst becomes ready much faster than
 /// workers take it, and its rows leave the write-back buffer before they are leased.
@@ -41,6 +42,8 @@ const BATCHES_IN_FLIGHT: usize = 2;
 pub const SCHEDULES_IN_FLIGHT: usize = 512;
 /// Maximum number of schedules that one background task plans.
 const JOB_MAX: usize = 64;
+/// Number of schedules that such a task reads at once on a node with a memory limit.
+const LIMITED_READ: usize = 8;
 /// Maximum number of consecutive planning rounds for one schedule. The largest possible catch-up needs about 170.
 const TRIES_MAX: u32 = 1_000;
 
@@ -225,7 +228,7 @@ impl FiringQueue {
     }
 }
 
-/// Reads and plans schedules. Blocks on the disk.
+/// Reads and plans schedules. `is_limited` says that the node has a memory limit. Blocks on the disk.
 ///
 /// # Errors
 /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
@@ -234,11 +237,36 @@ pub fn plan_tasks(
     rules: &RuleCache,
     now: Timestamp,
     mut tasks: Vec<FiringCheck>,
+    is_limited: bool,
 ) -> Result<Vec<PlannedFiring>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
     let (view, _, _) = replica.view();
     // Read the context after taking the view, so that it has every calendar that the rows refer to.
     let context = FiringContext::read(replica, now, &tasks);
+    let at_once = if is_limited { LIMITED_READ } else { usize::MAX };
+    let (mut planned, mut tasks) = (Vec::with_capacity(tasks.len()), tasks.into_iter());
+    while !tasks.as_slice().is_empty() {
+        let some = tasks.by_ref().take(at_once).collect();
+        planned.extend(plan_together(
+            view.as_ref(),
+            &context,
+            rules,
+            now,
+            some,
+            is_limited,
+        )?);
+    }
+    Ok(planned)
+}
+
+fn plan_together(
+    view: &dyn View,
+    context: &FiringContext,
+    rules: &RuleCache,
+    now: Timestamp,
+    tasks: Vec<FiringCheck>,
+    is_limited: bool,
+) -> Result<Vec<PlannedFiring>, Fault> {
     let name = |t: &FiringCheck| (t.owner.0, t.owner.1.clone());
     let names: Vec<ScheduleKey> = tasks.iter().map(name).collect();
     let definitions = names.iter().map(|(tenant, id)| keys::schedule(*tenant, id));
@@ -250,17 +278,23 @@ pub fn plan_tasks(
     let mut plotted = Vec::with_capacity(tasks.len());
     for (task, (definition, status)) in tasks.into_iter().zip(rows.into_iter().zip(status_rows)) {
         let mut command = None;
+        let bytes = definition.as_ref().map_or(0, punctual_store::Row::memory);
         if let (Some(definition), Some(status)) = (definition, status) {
             let schedule = definition.share()?;
             let status = status.share()?;
             command = context.command(rules, now, &task, &schedule, &status);
         }
-        let encoded = command.and_then(|command| {
+        let mut encoded = command.and_then(|command| {
             let envelope = Envelope::leader(Command::Schedule(command));
             EncodedCommand::encode(&envelope)
                 .inspect_err(|e| tracing::error!(schedule = ?task.owner, "cannot fire the schedule, because its command cannot be encoded: {e}"))
                 .ok()
         });
+        if let Some(encoded) = encoded.as_mut().filter(|_| is_limited) {
+            // The weight counts the schedule and its runs, and each run copies the payload.
+            let weight = encoded.weight * (1 + bytes / UNIT_BYTES);
+            encoded.weight = weight.min(WEIGHT_MAX - API_WEIGHT);
+        }
         plotted.push(PlannedFiring {
             task,
             command: encoded,

@@ -272,11 +272,19 @@ impl Leader {
         commands: Vec<Envelope>,
     ) -> Result<Vec<CommittedOutcome>, Unavailable> {
         // Consume the commands here, so that each is freed while it is still in the CPU cache.
-        let packed: Result<Vec<_>, _> = commands
-            .into_iter()
-            .map(|it| EncodedCommand::encode(&it))
-            .collect();
-        let encoded_commands = packed.map_err(Unavailable::TooLarge)?;
+        let mut encoded_commands = Vec::with_capacity(commands.len());
+        for envelope in commands {
+            let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
+            if self.shared.budget.is_some() {
+                let rows =
+                    crate::row_weight::of_request(&self.shared.replica, &envelope.command).await;
+                // A heavier command would wait until no urgent command is queued.
+                encoded.weight = encoded
+                    .weight
+                    .max(rows.min(crate::command_queues::API_WEIGHT));
+            }
+            encoded_commands.push(encoded);
+        }
         if encoded_commands.is_empty() {
             return Ok(Vec::new());
         }
@@ -476,6 +484,7 @@ impl SharedLeaderState {
             | Message::ReadyPages(..)
             | Message::Parked(_)
             | Message::Planned(_)
+            | Message::Weighed(_)
             | Message::Replanned(..)
             | Message::Step(..)
             | Message::CleanupDone(_)

@@ -20,6 +20,7 @@ use crate::due_index::DuePage;
 use crate::firing::PlannedFiring;
 use crate::ready_queue::page;
 use crate::replanning::ReplanPass;
+use crate::row_weight::TimerGroup;
 use crate::workers::{LeaseScope, WorkerKey};
 use crate::{CommittedOutcome, Unavailable, WorkerReportOutcome};
 use punctual_base::canary::planted;
@@ -99,6 +100,8 @@ pub enum Message {
     Parked(Vec<ReadyItem>),
     /// A background task has computed the commands that fire due schedules.
     Planned(Vec<PlannedFiring>),
+    /// A background task has grouped due timers by the size of their rows.
+    Weighed(Vec<TimerGroup>),
     /// A background task has recomputed some schedules' next occurrences after a calendar or time zone change.
     Replanned(ReplanPass, Vec<Replan>),
     /// The next step of a bulk operation, or `None` if it has nothing to do now.

@@ -44,6 +44,7 @@ pub mod peer_clocks;
 pub mod ready_queue;
 pub mod recent_activity;
 pub mod replanning;
+pub mod row_weight;
 pub mod rule_cache;
 pub mod rule_compiler;
 pub mod timing_wheel;

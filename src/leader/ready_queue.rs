@@ -171,7 +171,8 @@ impl ReadyQueue {
 
     /// Adds a job that became ready, or puts back one whose grant failed.
     pub fn offer(&mut self, offer: ReadyJob) {
-        let class = match self.class_for(offer.order.0, &offer.value, offer.is_limited) {
+        let splits = offer.is_limited && self.can_split_early();
+        let class = match self.class_for(offer.order.0, &offer.value, splits) {
             Ok(class) => class,
             Err(class) => return self.leave_uncached(&class, offer),
         };

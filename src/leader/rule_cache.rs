@@ -19,6 +19,8 @@ use punctual_model::schedule::Schedule;
 pub const CACHE_MAX: usize = 20_000;
 /// Memory allowed for each cached rule.
 const RULE_BYTES: usize = 2_048;
+/// The excluded dates that fit in [`RULE_BYTES`]. Under a memory limit, a rule with more is not cached.
+const RULE_DATES: usize = 128;
 
 type RuleKey = (TenantNo, ScheduleId);
 /// Identifies a compiled rule's inputs: the log index that created the schedule, the version of its definition, and the
@@ -66,7 +68,10 @@ impl RuleCache {
             return Ok(rule);
         }
         let rule = Arc::new(self.compiler.stored(calendars, tenant, schedule, basis)?);
-        self.cache.lock().insert(name, (of, Arc::clone(&rule)));
+        let mut cache = self.cache.lock();
+        if cache.affordable.is_none() || schedule.spec.rule.exclude_dates.len() <= RULE_DATES {
+            cache.insert(name, (of, Arc::clone(&rule)));
+        }
         Ok(rule)
     }
 }

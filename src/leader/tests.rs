@@ -10,6 +10,7 @@ mod dead_letters;
 mod failover;
 mod fairness;
 mod firing;
+mod large_rows;
 mod memory;
 
 use std::collections::BTreeMap;

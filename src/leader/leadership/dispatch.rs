@@ -143,6 +143,7 @@ impl Leadership {
             }
             Message::Parked(found) => self.claims.take_parked(&self.term, found),
             Message::Planned(plotted) => self.scheduler.take_planned(&mut self.term, plotted),
+            Message::Weighed(groups) => self.scheduler.queue_timers(&mut self.term, groups),
             Message::Replanned(pass, items) => {
                 self.replanning.take_plans(&mut self.term, pass, items)
             }

@@ -11,6 +11,7 @@ use crate::inbox::{Message, Reply};
 use crate::leadership::burst_prefetch::BurstPrefetcher;
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::metrics::LeaderMetric;
+use crate::row_weight::{self, TimerGroup};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::executions::ProcessDue;
@@ -29,6 +30,8 @@ pub(super) struct Scheduler {
     pub(super) bursts: BurstPrefetcher,
     firing: FiringQueue,
     plan_jobs: usize,
+    /// Whether a background task reads the rows of due timers. Only one does, so that timers keep their order.
+    weighing: bool,
 }
 
 impl Scheduler {
@@ -45,6 +48,7 @@ impl Scheduler {
             bursts: BurstPrefetcher::default(),
             firing: FiringQueue::default(),
             plan_jobs: 0,
+            weighing: false,
         }
     }
 
@@ -63,11 +67,31 @@ impl Scheduler {
     }
 
     fn process_due(&mut self, term: &mut TermContext) {
-        while let Some(items) = self.firing.next_items() {
+        if self.weighing {
+            return;
+        }
+        let lists: Vec<_> = std::iter::from_fn(|| self.firing.next_items()).collect();
+        if lists.is_empty() || term.shared.budget.is_none() {
+            let groups = lists
+                .into_iter()
+                .map(|items| TimerGroup { items, weight: 0 });
+            return self.queue_timers(term, groups.collect());
+        }
+        self.weighing = true;
+        let store = Arc::clone(term.shared.replica.store());
+        term.spawn_job(move || {
+            row_weight::split_timers(store.as_ref(), lists).map(Message::Weighed)
+        });
+    }
+
+    pub(super) fn queue_timers(&mut self, term: &mut TermContext, groups: Vec<TimerGroup>) {
+        self.weighing = false;
+        for TimerGroup { items, weight } in groups {
             let command = ProcessDue {
                 items: items.iter().map(|e| (**e).clone()).collect(),
             };
             term.push_urgent(command.into(), CommandOrigin::Due(items));
+            term.commands.add_urgent_weight(weight);
         }
     }
 
@@ -80,9 +104,9 @@ impl Scheduler {
             self.plan_jobs += 1;
             let replica = Arc::clone(&term.shared.replica);
             let rules = Arc::clone(&term.shared.rules);
-            let now = term.now;
+            let (now, is_limited) = (term.now, term.shared.budget.is_some());
             term.spawn_job(move || {
-                firing::plan_tasks(&replica, &rules, now, tasks).map(Message::Planned)
+                firing::plan_tasks(&replica, &rules, now, tasks, is_limited).map(Message::Planned)
             });
         }
     }

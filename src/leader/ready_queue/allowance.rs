@@ -58,6 +58,13 @@ impl ReadyQueue {
         2 * size
     }
 
+    /// Whether a limited concurrency key may get a class before it blocks a job. Otherwise its jobs stay in an ordinary
+    /// class, which can be evicted.
+    pub(super) fn can_split_early(&self) -> bool {
+        self.allowance
+            .is_none_or(|it| self.keyed * (CLASS_BYTES + 2 * it.largest_job) < it.bytes / 16)
+    }
+
     /// How many jobs the cache may hold, given that a class is trimmed only at twice its share.
     pub(super) fn affordable_jobs(&self) -> usize {
         self.allowance

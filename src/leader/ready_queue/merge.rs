@@ -32,7 +32,7 @@ impl PageMerge {
 
 impl ReadyQueue {
     /// Merges the page that [`ReadyQueue::begin_page`] requested.
-    pub fn end_page(&mut self, page: ReadyPage) {
+    pub fn end_page(&mut self, mut page: ReadyPage) {
         let Some(loading) = self.loading.take() else {
             return;
         };
@@ -53,8 +53,11 @@ impl ReadyQueue {
         };
         // First give jobs with a limited concurrency key their own groups. That can empty and drop the original group,
         // which is unsafe once the merge has skipped some of its jobs.
-        for offer in page.items.iter().filter(|offer| offer.is_limited) {
-            let _split = self.class_for(offer.order.0, &offer.value, true);
+        for offer in page.items.iter_mut().filter(|offer| offer.is_limited) {
+            offer.is_limited = self.can_split_early();
+            if offer.is_limited {
+                let _split = self.class_for(offer.order.0, &offer.value, true);
+            }
         }
         merge.searches = self.begin_searches(|edge| merge.has_inside(edge));
         for offer in page.items {
