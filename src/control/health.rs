@@ -22,7 +22,7 @@ use punctual_state::desired_state::{drift, steps};
 use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 use punctual_wire::v1::ResourceHealth;
-use punctual_wire::{self as wire, SyncState, limits, system, v1};
+use punctual_wire::{self as wire, SyncState, system, v1};
 
 /// Computes health from one view of the state, with one caller's permissions, at one time.
 pub(crate) struct HealthReader<'a> {
@@ -265,28 +265,18 @@ impl HealthReader<'_> {
     pub(crate) fn walk(
         &self,
         collection: Option<&str>,
-        mut after: Option<ResourceName>,
+        after: Option<ResourceName>,
         mut visit: impl FnMut(&ResourceSpec, ResourceHealth) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        loop {
-            let mut page = self.reader.registry().resources(
-                collection,
-                after.as_ref(),
-                limits::PAGE_SIZE.longest(),
-            )?;
-            for spec in page
-                .iter()
-                .filter(|it| grants::can_access_resource(self.rights, it))
+        for spec in crate::stored_resources::each(self.reader.registry(), collection, after) {
+            let spec = spec?;
+            if grants::can_access_resource(self.rights, &spec)
+                && visit(&spec, self.health(&spec)?)?.is_break()
             {
-                if visit(spec, self.health(spec)?)?.is_break() {
-                    return Ok(());
-                }
+                break;
             }
-            let Some(last) = page.pop() else {
-                return Ok(());
-            };
-            after = Some(last.name);
         }
+        Ok(())
     }
 }
 

@@ -29,6 +29,7 @@ mod responses;
 mod rollout;
 mod run_health;
 mod step_reports;
+mod stored_resources;
 mod summary;
 mod unhealthy_jobs;
 

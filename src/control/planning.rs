@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::native_resources::{self, plan_item};
 use super::{chains, grants, quota, repairs, responses, rollout, unhealthy_jobs};
 use crate::provider_checks;
+use crate::stored_resources::{self, SpecAllowance};
 use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, principal_name};
 use punctual_api::actions::{ROUNDS, WriteContext, unexpected};
@@ -64,6 +65,7 @@ impl ValidatedPlanRequest {
         rights: &CallerPermissions,
         reader: &StateReader<'_>,
         checker: &ManifestChecker,
+        allowance: SpecAllowance,
     ) -> Result<Self, Error> {
         let registry = reader.registry();
         let (request, origin) = match source {
@@ -77,7 +79,7 @@ impl ValidatedPlanRequest {
                         body.resource.as_ref(),
                     )?;
                 }
-                return Self::of_history(body, registry);
+                return Self::of_history(body, registry, allowance);
             }
             PlanSource::Drift(name) => (
                 provider_checks::acceptance(registry, checker, name)?,
@@ -92,7 +94,7 @@ impl ValidatedPlanRequest {
                 );
                 issues.finish()?;
                 (
-                    repairs::request(registry, rights, body)?,
+                    repairs::request(registry, rights, body, allowance)?,
                     "drift fix".to_owned(),
                 )
             }
@@ -115,14 +117,10 @@ impl ValidatedPlanRequest {
         rights: &CallerPermissions,
         reader: &StateReader<'_>,
         checker: &ManifestChecker,
+        allowance: SpecAllowance,
     ) -> Result<PlannerOutput, Error> {
         grants::check_request(rights, reader.registry(), &self.request)?;
-        let mut present = self.present(reader, checker)?;
-        // Several teams can share a set of manifests. When one team deletes the resources that it no longer lists, the
-        // others' resources must stay.
-        present
-            .resources
-            .retain(|_, row| grants::can_access_resource(rights, row));
+        let mut present = self.present(rights, reader, checker, allowance)?;
         if !matches!(source, PlanSource::History(_) | PlanSource::Drift(_)) {
             unhealthy_jobs::adjust(reader.registry(), &mut self.request, &mut present)?;
         }
@@ -193,6 +191,7 @@ impl ValidatedPlanRequest {
     fn of_history(
         body: &wire::CreateRollback,
         registry: ResourceRegistry<'_>,
+        allowance: SpecAllowance,
     ) -> Result<Self, Error> {
         let mut request = PlannerInput {
             is_rollback: true,
@@ -201,7 +200,12 @@ impl ValidatedPlanRequest {
         };
         let target = match (&body.plan, &body.resource, body.version) {
             (Some(id), None, None) => {
-                undo(&responses::plan_row(registry, id)?, registry, &mut request)?;
+                undo(
+                    &responses::plan_row(registry, id)?,
+                    registry,
+                    &mut request,
+                    allowance,
+                )?;
                 id
             }
             (None, Some(name), version) => {
@@ -262,20 +266,39 @@ impl ValidatedPlanRequest {
 
     fn present(
         &self,
+        rights: &CallerPermissions,
         reader: &StateReader<'_>,
         checker: &ManifestChecker,
+        mut allowance: SpecAllowance,
     ) -> Result<CurrentResources, Error> {
         let registry = reader.registry();
-        let members = registry.resources(Some(&self.request.collection), None, usize::MAX)?;
         let mut present = CurrentResources::default();
-        present
-            .resources
-            .extend(members.into_iter().map(|row| (row.name.clone(), row)));
+        for row in stored_resources::each(registry, Some(&self.request.collection), None) {
+            let mut row = row?;
+            // Several teams can share a set of manifests. When one team deletes the resources that it no longer lists,
+            // the others' resources must stay.
+            if !grants::can_access_resource(rights, &row) {
+                continue;
+            }
+            // An external job can be renamed by a manifest with another name.
+            let may_go =
+                (self.request.prune && !row.desired.protect) || row.desired.foreign.is_some();
+            let may_change =
+                self.request.wanted.contains_key(&row.name) || (may_go && row.held_until.is_none());
+            if !may_change {
+                row.desired.spec = String::new();
+            } else if row.desired.foreign.is_none() {
+                allowance.count(&row.desired.spec)?;
+            }
+            present.resources.insert(row.name.clone(), row);
+        }
         for (name, wanted) in &self.request.wanted {
-            if !present.resources.contains_key(name) {
-                present
-                    .resources
-                    .extend(registry.resource(name)?.map(|row| (name.clone(), row)));
+            if !present.resources.contains_key(name)
+                && let Some(row) = registry.resource(name)?
+                && grants::can_access_resource(rights, &row)
+            {
+                allowance.count(&row.desired.spec)?;
+                present.resources.insert(name.clone(), row);
             }
             if let Some(wanted) = wanted
                 && present
@@ -289,6 +312,7 @@ impl ValidatedPlanRequest {
                     None => native_resources::observe(reader, checker, name, &wanted.spec)
                         .map_err(|error| with_resource_name(name, error))?,
                 };
+                allowance.count(found.as_ref().map_or("", |(_, spec)| spec))?;
                 present
                     .observed
                     .extend(found.map(|found| (name.clone(), found)));
@@ -303,6 +327,7 @@ fn undo(
     plan: &ChangePlan,
     registry: ResourceRegistry<'_>,
     request: &mut PlannerInput,
+    mut allowance: SpecAllowance,
 ) -> Result<(), Error> {
     request.collection.clone_from(&plan.frozen.collection);
     for change in registry
@@ -330,6 +355,7 @@ fn undo(
                 .map(|old| old.desired)
                 .or(change.before),
         };
+        allowance.count(wanted.as_ref().map_or("", |state| &state.spec))?;
         request
             .wanted
             .insert(change.renamed_from.unwrap_or(change.name), wanted);
@@ -352,8 +378,9 @@ fn draft(api: &Api, call: &Call, source: &PlanSource) -> Result<DraftPlan, Error
     );
     let reader = copy.read();
     let registry = reader.registry();
-    let mut asked = ValidatedPlanRequest::of(source, &call.rights, &reader, &checker)?;
-    let planned = asked.planned(source, &call.rights, &reader, &checker)?;
+    let allowance = SpecAllowance::of(api);
+    let mut asked = ValidatedPlanRequest::of(source, &call.rights, &reader, &checker, allowance)?;
+    let planned = asked.planned(source, &call.rights, &reader, &checker, allowance)?;
     let (mut issues, at) = (
         ValidationErrors::default(),
         FieldPath::Root.key("manifests"),
@@ -378,6 +405,8 @@ fn draft(api: &Api, call: &Call, source: &PlanSource) -> Result<DraftPlan, Error
     let all = parts.iter().flat_map(|part| &part.changes);
     rollout::check_rejections(registry, &frozen.hash, all, checker.now)?;
     drop(reader);
+    // Free the manifests, because the dry run needs about as much memory.
+    asked.request = PlannerInput::default();
     dry_run_parts(api, call, &copy, &asked, &parts)?;
     Ok(DraftPlan {
         put: PutPlan {

@@ -4,10 +4,11 @@
 //! Invariant: a repair is counted from the log entry that starts it, and evaluated later. So concurrent workers cannot
 //! run more repairs than the policies' limits on changes allow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::planning::{PlanSource, create_plan};
+use super::stored_resources::{self, SpecAllowance};
 use super::{as_leader, grants, native_resources};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
@@ -99,18 +100,30 @@ pub(super) fn request(
     registry: ResourceRegistry<'_>,
     rights: &CallerPermissions,
     fix: &wire::FixDrift,
+    mut allowance: SpecAllowance,
 ) -> Result<PlannerInput, Error> {
-    let members = registry.resources(Some(&fix.collection), None, usize::MAX)?;
-    let selected = members.into_iter().filter(|row| {
+    let mut wanted = BTreeMap::new();
+    for row in stored_resources::each(registry, Some(&fix.collection), None) {
+        let row = row?;
+        let is_native = row.desired.foreign.is_none();
+        // One of Punctual's own objects differs from its manifest only after a forced edit.
+        if allowance.is_limited() && is_native && row.drift.is_none() {
+            continue;
+        }
         let is_there = fix
             .provider
             .as_ref()
             .is_none_or(|name| *name == row.desired.provider);
-        is_there && row.held_until.is_none() && grants::can_access_resource(rights, row)
-    });
+        if is_there && row.held_until.is_none() && grants::can_access_resource(rights, &row) {
+            if is_native {
+                allowance.count(&row.desired.spec)?;
+            }
+            wanted.insert(row.name, Some(row.desired));
+        }
+    }
     Ok(PlannerInput {
         collection: fix.collection.clone(),
-        wanted: selected.map(|row| (row.name, Some(row.desired))).collect(),
+        wanted,
         is_partial: true,
         ..PlannerInput::default()
     })
@@ -121,7 +134,7 @@ pub(super) fn request_held(
     registry: ResourceRegistry<'_>,
     collection: &str,
 ) -> Result<PlannerInput, Error> {
-    let members = registry.resources(Some(collection), None, usize::MAX)?;
+    let members = stored_resources::outlines(registry, collection)?;
     let held = rows_of(registry, &members)?
         .into_iter()
         .filter(is_held_automatic);
@@ -250,7 +263,7 @@ pub(crate) async fn evaluate_operation(
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
         let (registry, mut recent) = (ResourceRegistry(view.as_ref()), Vec::new());
-        let members = registry.resources(Some(&row.collection), None, usize::MAX)?;
+        let members = stored_resources::outlines(registry, &row.collection)?;
         for other in rows_of(registry, &members)? {
             let counts = |at| other.step().is_some() || checker.now.since(at) < REPAIR_COUNT_WINDOW;
             if other.name != row.name
@@ -392,10 +405,7 @@ struct RepairPlanStatus {
 impl RepairPlanStatus {
     fn of(api: &Api, registry: ResourceRegistry<'_>, collection: &str) -> Result<Self, Error> {
         let (now, policies) = (api.leader.now(), registry.state()?);
-        let rows = rows_of(
-            registry,
-            &registry.resources(Some(collection), None, usize::MAX)?,
-        )?;
+        let rows = rows_of(registry, &stored_resources::outlines(registry, collection)?)?;
         let held: Vec<_> = rows
             .iter()
             .filter(|row| is_held_automatic(row))
@@ -449,7 +459,7 @@ pub(crate) fn evaluate(
 ) -> Result<Evaluation, Error> {
     let members = match state.policies.is_empty() || changes.is_empty() {
         true => Vec::new(),
-        false => registry.resources(Some(collection), None, usize::MAX)?,
+        false => stored_resources::outlines(registry, collection)?,
     };
     let mut evaluation = checker.evaluate_policies(state, collection, changes, &[], &members);
     inherit_approvers(registry, changes, &mut evaluation)?;

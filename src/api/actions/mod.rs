@@ -22,8 +22,9 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::Permission;
 use crate::idempotency::IdempotencyGuard;
+use crate::memory::{MemoryPermit, Part, briefly};
 use crate::request::Call;
-use punctual_leader::{CommittedOutcome, feature_level};
+use punctual_leader::{CommittedOutcome, feature_level, row_weight};
 use punctual_model::command::codec::Frame;
 use punctual_model::command::control::{ForceWrite, ObjectWrite};
 use punctual_model::command::outcome::{Outcome, Refusal};
@@ -175,6 +176,15 @@ impl Api {
                     .flat_map(Frame::encode)
                     .map(|frame| frame.level());
                 feature_level::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
+                let mut weight = 0;
+                if commands.len() > 1 && self.leader.budget().is_some() {
+                    for envelope in &commands {
+                        weight += row_weight::of_request(&self.replica, &envelope.command).await;
+                    }
+                }
+                let _rows = self
+                    .memory_for_dry_run(call, weight * row_weight::UNIT_BYTES)
+                    .await?;
                 let (copy, now) = (Arc::clone(copy), self.leader.now());
                 let applied = self.long_read(move |_| Ok(copy.apply(commands, now)?));
                 let CommandBatchResult {
@@ -190,6 +200,29 @@ impl Api {
             }
         };
         Ok(answers.into_iter().map(WriteResult::of).collect())
+    }
+
+    /// Takes memory for the `bytes` of stored rows that a dry run changes, because it keeps all of them until it ends.
+    async fn memory_for_dry_run(
+        &self,
+        call: &Call,
+        bytes: usize,
+    ) -> Result<Option<MemoryPermit>, Error> {
+        let Some(budget) = self
+            .leader
+            .budget()
+            .filter(|_| bytes > 0 && call.dry_run.is_some())
+        else {
+            return Ok(None);
+        };
+        let pool = budget.pool(Part::Requests);
+        if bytes > pool.size() / 2 {
+            let detail = "the stored jobs or schedules that this dry run changes are too large for this node's memory; \
+                          send fewer items at a time, or raise memory_limit";
+            return Err(Error::parameter("query:dry_run", detail.to_owned()));
+        }
+        let taking = briefly(Part::Requests, pool.take(&call.rights.share, bytes));
+        Box::pin(taking).await.map(Some)
     }
 
     /// Submits one command. Returns `Ok(Err(_))` if the state machine rejected it.

@@ -47,7 +47,7 @@ pub async fn put_schedules(
     let mut fresh: Vec<(usize, PutRequest)> = Vec::with_capacity(items.len());
     let mut envelopes = Vec::with_capacity(items.len());
     let mut single: Vec<(usize, PutRequest)> = Vec::new();
-    let mut names = BTreeSet::new();
+    let (mut names, mut replaced_bytes) = (BTreeSet::new(), 0);
     for (i, item) in items.into_iter().enumerate() {
         results.push(None);
         let put = match put_of_item(batch, i, item, &together) {
@@ -60,6 +60,10 @@ pub async fn put_schedules(
         // If a name occurs twice, the second item must see the first item's change.
         let is_first = names.insert(put.id.clone());
         let read = schedules::read_existing(api, batch.call, &put.tenant, &put.id)?;
+        replaced_bytes += read
+            .1
+            .as_ref()
+            .map_or(0, |(row, _)| row.spec.template.payload.len());
         if !is_first || read.1.is_some() {
             single.push((i, put));
             continue;
@@ -74,6 +78,9 @@ pub async fn put_schedules(
             Err(error) => set(&mut results, i, Err(error)),
         }
     }
+    // The request's own memory covers old payloads that are as large as the new ones.
+    let excess = replaced_bytes.saturating_sub(batch.call.request.body.len());
+    let _rows = api.memory_for_dry_run(batch.call, excess).await?;
     let again = create_together(api, batch.call, fresh, envelopes, &mut results);
     single.extend(again.await?);
     single.sort_by_key(|(i, _)| *i);

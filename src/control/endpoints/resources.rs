@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::plans::descending;
 use crate::health::HealthReader;
 use crate::native_resources::{self, active_zones};
-use crate::{grants, repairs, responses};
+use crate::{grants, repairs, responses, stored_resources};
 use punctual_api::Api;
 use punctual_api::access::Permission;
 use punctual_api::cursor::{ListQuery, page_of};
@@ -114,25 +114,13 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        let (mut after, mut rows) = (position(&query), Vec::new());
-        while rows.len() <= query.page_size {
-            let page = ResourceRegistry(view.as_ref()).resources(
-                query.filter("collection"),
-                after.as_ref(),
-                query.page_size + 1,
-            )?;
-            let Some(last) = page.last() else { break };
-            after = Some(last.name.clone());
-            rows.extend(
-                page.into_iter()
-                    .filter(|row| grants::can_access_resource(&call.rights, row)),
-            );
-        }
-        page_of(
-            &query,
-            rows.iter()
-                .map(|row| (sortable(&row.name), responses::resource(&call.rights, row))),
-        )
+        let (registry, mut fault) = (ResourceRegistry(view.as_ref()), None);
+        let rows = stored_resources::each(registry, query.filter("collection"), position(&query))
+            .map_while(|row| row.map_err(|why| fault = Some(why)).ok())
+            .filter(|row| grants::can_access_resource(&call.rights, row))
+            .map(|row| (sortable(&row.name), responses::resource(&call.rights, &row)));
+        let page = page_of(&query, rows);
+        fault.map_or(page, |fault| Err(fault.into()))
     })
     .await
 }

@@ -1,0 +1,91 @@
+//! Reads stored resources without holding all of their definitions in memory. Plans can add any number of definitions
+//! of 64 KiB to a collection.
+
+use serde_json::{Value, json};
+
+use punctual_api::Api;
+use punctual_api::memory::Part;
+use punctual_base::fault::Fault;
+use punctual_manifest::field_error;
+use punctual_model::control::{ResourceName, ResourceSpec};
+use punctual_state::control::ResourceRegistry;
+use punctual_validate::problem::Error;
+
+/// Number of resources that are read at once.
+const PAGE: usize = 32;
+/// [`outlines`] leaves a definition of this size as it is.
+const SMALL_SPEC_BYTES: usize = 512;
+
+/// The resources that sort after `after`, optionally of one collection.
+pub(crate) fn each<'a>(
+    registry: ResourceRegistry<'a>,
+    collection: Option<&'a str>,
+    mut after: Option<ResourceName>,
+) -> impl Iterator<Item = Result<ResourceSpec, Fault>> + 'a {
+    let mut page = Vec::new().into_iter();
+    std::iter::from_fn(move || {
+        if page.as_slice().is_empty() {
+            let rows = match registry.resources(collection, after.as_ref(), PAGE) {
+                Ok(rows) => rows,
+                Err(fault) => return Some(Err(fault)),
+            };
+            after = Some(rows.last()?.name.clone());
+            page = rows.into_iter();
+        }
+        page.next().map(Ok)
+    })
+}
+
+/// The resources of a collection. Large definitions keep only their labels, by which policies count resources.
+pub(crate) fn outlines(
+    registry: ResourceRegistry<'_>,
+    collection: &str,
+) -> Result<Vec<ResourceSpec>, Fault> {
+    let outline = |mut row: ResourceSpec| {
+        if row.desired.spec.len() > SMALL_SPEC_BYTES
+            && let Ok(Value::Object(spec)) = serde_json::from_str(&row.desired.spec)
+        {
+            row.desired.spec = json!({"labels": spec.get("labels")}).to_string();
+        }
+        row
+    };
+    each(registry, Some(collection), None)
+        .map(|row| row.map(outline))
+        .collect()
+}
+
+/// Limits the stored definitions that one plan loads, on a node with a memory limit.
+#[derive(Clone, Copy)]
+pub(crate) struct SpecAllowance {
+    max: Option<usize>,
+    used: usize,
+}
+
+impl SpecAllowance {
+    pub(crate) fn of(api: &Api) -> Self {
+        // At the smallest supported limit, this is half as much again as the largest request.
+        let max = api
+            .leader
+            .budget()
+            .map(|budget| budget.pool(Part::Requests).size() / 8 * 3);
+        Self { max, used: 0 }
+    }
+
+    pub(crate) const fn is_limited(self) -> bool {
+        self.max.is_some()
+    }
+
+    pub(crate) fn count(&mut self, spec: &str) -> Result<(), Error> {
+        self.used += spec.len();
+        let Some(max) = self.max.filter(|max| self.used > *max) else {
+            return Ok(());
+        };
+        let detail = format!(
+            "the stored definitions that this plan compares, deletes or restores exceed {} MiB, which is too large for \
+             this node's memory; change fewer resources in one plan, make their specs smaller before you prune them, \
+             or raise memory_limit",
+            max >> 20
+        );
+        Err(field_error("/manifests", "too_long", detail))
+    }
+}
