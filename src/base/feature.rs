@@ -119,7 +119,8 @@ pub const PLAIN_NOTIFICATION_ERRORS: Feature = Feature(4);
 pub const SECRET_LISTS: Feature = Feature(4);
 /// Each tenant has a share of the managed resources, and of the plans, bulk operations and deleted resources that are kept.
 pub const CONTROL_SHARES: Feature = Feature(4);
-/// A tenant's `open_executions_max` also limits its open batches, and a batch records the queues of its members.
+/// A tenant's `open_executions_max` also limits its open batches, a batch records the queues of its members, and its
+/// steps are limited in bytes.
 pub const BATCH_ISOLATION: Feature = Feature(4);
 /// A run on every host lists its hosts in several steps.
 pub const PAGED_HOST_LISTS: Feature = Feature(4);

@@ -70,6 +70,14 @@ impl Row {
         }
     }
 
+    /// The length of this row, if it is encoded.
+    pub(crate) fn encoded_len(&self) -> Option<usize> {
+        match &self.0 {
+            RowContent::Encoded(bytes) => Some(bytes.len()),
+            RowContent::Decoded(..) => None,
+        }
+    }
+
     /// The bytes that the store has, or will have, for this row.
     ///
     /// # Errors

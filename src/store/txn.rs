@@ -22,6 +22,9 @@ use super::{
 use crate::value::StoredRow;
 use punctual_base::fault::Fault;
 
+/// A row of this size is never kept decoded, so every node measures it alike. Part of the replicated behaviour.
+const LARGE_ROW_BYTES: usize = 32 * 1024;
+
 /// Pending writes of one family.
 type PendingWrites = BTreeMap<InlineKey, PendingWrite>;
 
@@ -45,6 +48,7 @@ pub struct Txn<'a> {
     pending: PerColumnFamily<PendingWrites>,
     fetched: PerColumnFamily<PrefetchedRows>,
     unchanged: Vec<(Family, InlineKey, Row)>,
+    large_bytes: usize,
 }
 
 /// The view that a transaction reads for keys that it has not written.
@@ -85,6 +89,7 @@ impl<'a> Txn<'a> {
             pending: PerColumnFamily::default(),
             fetched: PerColumnFamily::default(),
             unchanged: Vec::new(),
+            large_bytes: 0,
         }
     }
 
@@ -195,11 +200,19 @@ impl<'a> Txn<'a> {
     }
 
     fn set(&mut self, family: Family, key: InlineKey, value: Option<Row>, is_new: bool) {
+        let length = value.as_ref().and_then(Row::encoded_len);
+        self.large_bytes += length.filter(|it| *it >= LARGE_ROW_BYTES).unwrap_or(0);
         match self.pending.get_mut(family).entry(key) {
             // Keep the earlier `is_new`: only the first write of a key shows whether the base has the key.
             Entry::Occupied(mut earlier) => earlier.get_mut().value = value,
             Entry::Vacant(free) => _ = free.insert(PendingWrite { value, is_new }),
         }
+    }
+
+    /// The total size of the large rows written so far.
+    #[must_use]
+    pub const fn large_bytes(&self) -> usize {
+        self.large_bytes
     }
 
     /// Number of keys written or deleted so far. A command's write budget limits this number.

@@ -28,6 +28,8 @@ use punctual_store::{Direction, Family, KeyRange, keys};
 
 /// Delay before retrying a step that could not create an execution, for example because of a quota.
 const BLOCKED_RETRY_DELAY: Millis = Millis::secs(10);
+/// A step ends once it has written this much in large rows, because every node holds them in memory.
+const STEP_BYTES: usize = 2 << 20;
 
 /// The result of processing one member in a batch task.
 pub(super) enum MemberStepResult {
@@ -141,7 +143,12 @@ fn continue_task(
     let mut is_complete = page.len() < STEP_MEMBERS;
     let (tenant, id) = (batch.tenant, batch.id.clone());
     context.put(Family::Live, keys::batch(tenant, &id), &batch)?;
+    let full_at = context.txn.large_bytes() + STEP_BYTES;
     for member in page {
+        if context.txn.large_bytes() >= full_at && context.has(feature::BATCH_ISOLATION) {
+            is_complete = false;
+            break;
+        }
         let visit = match task {
             BatchTask::Retry => retry(context, &batch, &member)?,
             _ if member.end.is_some() => MemberStepResult::Done,

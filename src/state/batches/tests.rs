@@ -291,6 +291,27 @@ fn a_batch_that_is_not_sealed_in_time_expires_and_counts_as_failed() {
 }
 
 #[test]
+fn large_members_make_smaller_steps() {
+    let mut world = StateFixture::with_groups();
+    let id = world.create_batch(a_batch(&[]));
+    for _ in 0..10 {
+        let mut member = submission(world.now);
+        member.template.payload = vec![b'1'; 256 << 10];
+        member.batch = Some(AddToBatch {
+            batch: id.clone(),
+            by: None,
+        });
+        world.one(submit_command(member));
+    }
+    world.steer_batch(&id, BatchAction::Cancel(CancelMode::Now));
+    world.process_due();
+    assert_eq!(world.batch(&id).counts.open, 2);
+    world.settle();
+    assert_eq!(world.batch(&id).state(), BatchState::Cancelled);
+    assert_eq!(world.all_open(), []);
+}
+
+#[test]
 fn a_large_batch_is_cancelled_and_removed_in_bounded_steps() {
     let mut world = StateFixture::with_groups();
     let id = world.create_batch(a_batch(&ALL));
