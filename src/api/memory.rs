@@ -21,6 +21,10 @@ pub const PAGE_MEMORY: usize = 3 * limits::PAGE_BYTES.longest();
 pub const NO_WAIT: &str = "no-memory-to-wait";
 /// Memory of any request in progress.
 const REQUEST_BYTES: usize = 12 * 1024;
+/// A larger request also waits until the process really has room for it.
+const LARGE_REQUEST_BYTES: usize = 1 << 20;
+/// New work with a longer body waits while the store is behind with compaction.
+const LARGE_WRITE_BYTES: usize = 64 * 1024;
 /// The largest estimate for a body. The number of items is limited, so further values are payloads, which stay text.
 const PARSED_BYTES_MAX: usize = 80 << 20;
 /// A claim with a longer body does not wait for jobs, because it would keep that body in memory.
@@ -51,6 +55,7 @@ type RequestMemory = [Option<MemoryPermit>; 2];
 pub fn exhausted(part: Part) -> Error {
     let fix = match part {
         Part::Definitions => "delete unused queues, keys, calendars, channels or tokens",
+        Part::Store => "slow down large writes until the disk has caught up",
         _ => "send fewer or smaller requests at a time",
     };
     let detail = format!(
@@ -123,6 +128,9 @@ impl Api {
                 permit => return Ok([permit, None]),
             }
         }
+        if route.adds_work && call.request.body.len() > LARGE_WRITE_BYTES {
+            Box::pin(briefly(Part::Store, budget.compaction_caught_up())).await?;
+        }
         self.memory_to_handle(budget, route, call).await
     }
 
@@ -138,8 +146,9 @@ impl Api {
         if route.lists || LARGE_READS.contains(&route.id) {
             bytes += PAGE_MEMORY;
         }
-        if call.is_dry_run()? {
-            bytes += budget.pool(Part::Definitions).used() + budget.pool(Part::Leases).used() / 2;
+        // These work on a copy of the in-memory state.
+        if call.is_dry_run()? || matches!(route.id, "createPlan" | "createRollback") {
+            bytes += budget.pool(Part::Definitions).used() + budget.pool(Part::Leases).used();
         } else if DEFINITIONS.contains(&route.id) {
             self.admit_definition(budget, call)?;
         }
@@ -156,26 +165,30 @@ impl Api {
             _ => bytes,
         };
         let may_respond = || is_vital || !bodies.is_overdrawn_by(share);
+        let needs_room = !is_vital && bytes > LARGE_REQUEST_BYTES;
         if taken == bytes
+            && (!needs_room || budget.has_room(bytes, 0))
             && let Some(permit) = pool.try_take(share, bytes).filter(|_| may_respond())
         {
             return Ok([Some(permit), None]);
         }
         let taking = async {
-            loop {
-                let permit = pool.take(share, taken).await;
-                if may_respond() {
-                    return permit;
-                }
+            let mut permit = pool.take(share, taken).await;
+            while !may_respond() {
                 drop(permit);
                 bodies.repaid_by(share).await;
+                permit = pool.take(share, taken).await;
             }
+            let store = budget.pool(Part::Store);
+            // A backup borrows for another process, whose memory is not measured.
+            let unmeasured = if taken < bytes { store.lent() } else { 0 };
+            let excess = store.charge(share, bytes - permit.bytes());
+            if needs_room {
+                budget.room_for(bytes + unmeasured, bytes).await;
+            }
+            [Some(permit), Some(excess)]
         };
-        let permit = Box::pin(briefly(part, taking)).await?;
-        let excess = budget
-            .pool(Part::Store)
-            .charge(share, bytes - permit.bytes());
-        Ok([Some(permit), Some(excess)])
+        Box::pin(briefly(part, taking)).await
     }
 
     fn admit_definition(&self, budget: &MemoryBudget, call: &Call) -> Result<(), Error> {

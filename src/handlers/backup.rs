@@ -107,7 +107,7 @@ async fn log(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 fn pack(api: &Api) -> Result<ArchiveWriter, Fault> {
     let checkpoint = api.replica.store().checkpoint()?;
-    let state = MemoryState::load(checkpoint.view()?.as_ref())?;
+    let state = MemoryState::load_cluster(checkpoint.view()?.as_ref())?;
     let about = Manifest {
         cluster: api.config.cluster.clone(),
         cluster_id: state.cluster.id,

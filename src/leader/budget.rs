@@ -2,6 +2,7 @@
 //!
 //! A request holds a [`MemoryPermit`] of a [`MemoryPool`] while it runs. Replicated state is measured ([`StateUsage`]),
 //! and the leader proposes no more of it when its part is full. Caches evict, and report their size.
+//! All of these sizes are estimates, so large requests and the store's cache also follow the process's measured memory.
 //!
 //! Invariants:
 //! 1. Applying a command never depends on the budget, so nodes may have different limits.
@@ -11,6 +12,8 @@ mod pool;
 mod state_usage;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 pub use pool::{MemoryPermit, MemoryPool};
 pub use state_usage::StateUsage;
@@ -18,6 +21,10 @@ pub use state_usage::StateUsage;
 const MIB: usize = 1 << 20;
 /// A smaller limit is divided like this one, because smaller parts could not serve requests.
 const DIVIDED_MIN: usize = 128 * MIB;
+/// A smaller limit cannot be kept, so holding requests back for it would only stop the node from serving them.
+const KEPT_MIN: usize = 256 * MIB;
+/// How often a node measures its memory.
+pub const MEASURE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A part of the budget. `docs/concepts/scaling.md` describes each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +138,9 @@ pub struct MemoryBudget {
     limit: MemoryLimit,
     pools: [Arc<MemoryPool>; Part::ALL.len()],
     pub state: StateUsage,
+    /// The anonymous memory of this process, or 0 where the system does not report it.
+    resident: AtomicUsize,
+    is_compaction_behind: AtomicBool,
 }
 
 impl MemoryBudget {
@@ -140,6 +150,8 @@ impl MemoryBudget {
             limit,
             pools: Part::ALL.map(|(part, _)| MemoryPool::new(limit.size(part))),
             state: StateUsage::new(limit.size(Part::Leases), limit.size(Part::Definitions)),
+            resident: AtomicUsize::new(0),
+            is_compaction_behind: AtomicBool::new(false),
         }
     }
 
@@ -148,9 +160,75 @@ impl MemoryBudget {
         &self.pools[part as usize]
     }
 
-    /// By how many bytes the store's cache must shrink for other parts, and for a request that exceeds its part.
+    pub fn set_compaction_behind(&self, is_behind: bool) {
+        self.is_compaction_behind
+            .store(is_behind, Ordering::Relaxed);
+    }
+
+    /// Waits until the store can take large writes, without a timeout. Small write buffers make many small files, and
+    /// RocksDB stalls all writes when too many of them wait for compaction.
+    pub async fn compaction_caught_up(&self) {
+        while self.is_compaction_behind.load(Ordering::Relaxed) {
+            tokio::time::sleep(MEASURE_INTERVAL).await;
+        }
+    }
+
+    pub fn set_resident(&self, bytes: usize) {
+        if self.limit.total >= KEPT_MIN {
+            self.resident.store(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// By how much `bytes` more would exceed the limit, less a reserve for small requests, workers and Raft.
+    fn excess(&self, bytes: usize) -> usize {
+        let ceiling = self.limit.total - (self.limit.total / 6).min(256 * MIB);
+        match self.resident.load(Ordering::Relaxed) {
+            0 => 0,
+            resident => (resident + bytes).saturating_sub(ceiling),
+        }
+    }
+
+    /// Whether the process has room for `bytes` more, of which the caller has permits for `held`. An otherwise idle node
+    /// always has: its allocator may keep freed memory, and no amount of waiting would return that.
     #[must_use]
-    pub fn borrowed(&self) -> usize {
+    pub fn has_room(&self, bytes: usize, held: usize) -> bool {
+        let busy = [
+            Part::Store,
+            Part::Requests,
+            Part::Waiting,
+            Part::Connections,
+        ];
+        let lent = || {
+            busy.iter()
+                .map(|part| self.pool(*part).lent())
+                .sum::<usize>()
+        };
+        self.excess(bytes) == 0 || lent() <= held + self.limit.total / 64
+    }
+
+    /// Waits until [`Self::has_room`], without a timeout. The caller's permits shrink the store's cache meanwhile.
+    pub async fn room_for(&self, bytes: usize, held: usize) {
+        while !self.has_room(bytes, held) {
+            tokio::time::sleep(MEASURE_INTERVAL).await;
+        }
+    }
+
+    /// The capacity for a block cache of at most `max` bytes, which now holds `used` bytes.
+    #[must_use]
+    pub fn cache_capacity(&self, max: usize, used: usize) -> usize {
+        let wanted = self.pool(Part::Store).lent() + self.pool(Part::Requests).lent();
+        // Shrink in steps, because evicted blocks leave the process only after a delay.
+        let fitting = match self.excess(wanted) {
+            0 => max,
+            excess => used.saturating_sub(excess / 4),
+        };
+        fitting
+            .min(max.saturating_sub(self.borrowed()))
+            .max(max / 8)
+    }
+
+    /// By how many bytes the store's cache must shrink for other parts, and for a request that exceeds its part.
+    fn borrowed(&self) -> usize {
         let used: usize = Part::BORROWERS
             .iter()
             .map(|part| self.pool(*part).used())
@@ -164,6 +242,17 @@ impl MemoryBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn measured_memory_shrinks_the_cache_unless_the_limit_cannot_be_kept() {
+        let capacity = |limit, resident| {
+            let budget = MemoryBudget::new(MemoryLimit::of_mebibytes(limit));
+            budget.set_resident(resident * MIB);
+            budget.cache_capacity(40 * MIB, 30 * MIB) / MIB
+        };
+        assert_eq!([250, 290, 900].map(|it| capacity(300, it)), [40, 20, 5]);
+        assert_eq!(capacity(128, 900), 40);
+    }
 
     #[test]
     fn full_parts_fit_into_every_supported_limit() {

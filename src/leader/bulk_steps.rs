@@ -459,13 +459,7 @@ impl<'a> BulkStepBuilder<'a> {
         let Some(rule) = self.rule(&schedule, &status) else {
             return Ok(None);
         };
-        // Each run copies the payload.
-        let affordable = BACKFILL_BYTES / schedule.spec.template.payload.len().max(1);
-        let most = if runs_alone {
-            1
-        } else {
-            self.batch_size().min(affordable).max(1)
-        };
+        let most = self.runs_per_step(&schedule, runs_alone);
         let window = if range.skip_succeeded {
             STEP_ROWS
         } else {
@@ -508,6 +502,15 @@ impl<'a> BulkStepBuilder<'a> {
             })
         });
         Ok(Some(self.step(items.collect(), next)))
+    }
+
+    fn runs_per_step(&self, schedule: &Schedule, runs_alone: bool) -> usize {
+        // Each run copies the payload.
+        let affordable = BACKFILL_BYTES / schedule.spec.template.payload.len().max(1);
+        match runs_alone {
+            true => 1,
+            false => self.batch_size().min(affordable).max(1),
+        }
     }
 
     /// Builds the step that backfills the first scheduled time after `after`, with all runs that its chain needs.

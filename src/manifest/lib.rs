@@ -319,7 +319,7 @@ impl ManifestChecker {
                 &limits::SPEC_BYTES
             },
         );
-        issues.finish().map(|()| text)
+        issues.finish().map(|()| text.into_boxed_str().into())
     }
 
     fn schedule(&self, name: &ResourceName, text: &str, has_anchor: bool) -> Result<Value, Error> {

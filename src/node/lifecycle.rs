@@ -1,7 +1,7 @@
 //! Starts and stops the components of a node in the right order.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +64,7 @@ pub(super) async fn serve(
     let signals = ShutdownSignals::listen()?;
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
     let store = memory::store_limits(&config).with_open_files(open_files);
-    let (replica, unreadable) = open_state(&config, data, store.clone())?;
+    let (replica, unreadable, rocks) = open_state(&config, data, store.clone())?;
     let clock = clock_of(&config, data, &replica)?;
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), clock));
     let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
@@ -104,7 +104,7 @@ pub(super) async fn serve(
         .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
     let (calls, _reloading_settings) = reloader.start(&config, &api)?;
     let _tasks = start_tasks(&config, &api, first, background);
-    let _memory = memory::watch(&config, &api, store, raft.log);
+    let _memory = memory::watch(&config, &api, store, rocks, raft.log);
     announce(&config, raft.node.status().members.voters.is_empty());
     let (told, node) = (Arc::clone(&calls), Arc::clone(&raft.node));
     let stop = shut_down_on_signal(signals, told, node, Arc::clone(&api), Arc::clone(&rt));
@@ -216,19 +216,19 @@ fn open_state(
     config: &ServeConfig,
     data: &DataDir,
     limits: RocksResourceLimits,
-) -> Result<(Arc<Replica>, Arc<ReadFailureHandler>), NodeError> {
+) -> Result<(Arc<Replica>, Arc<ReadFailureHandler>, Weak<RocksStore>), NodeError> {
     let size = width::to_usize;
     let limits = limits.with_file_bytes(disk::file_bytes(data.path()));
-    let store = RocksStore::open(data.path(), &limits)?;
+    let rocks = Arc::new(RocksStore::open(data.path(), &limits)?);
     let unreadable = Arc::new(ReadFailureHandler::default());
     let met = Arc::clone(&unreadable);
     // Keep the write-back buffer small, because the state machine waits while a full buffer is written to RocksDB.
     let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
     let read_ahead = memory::read_ahead_bytes(config);
-    let store = WriteBackStore::new(Arc::new(store), write_back).with_read_ahead(read_ahead);
+    let store = WriteBackStore::new(Arc::clone(&rocks), write_back).with_read_ahead(read_ahead);
     let store = ErrorReportingStore::new(Arc::new(store), Arc::new(move |fault| met.handle(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
-    Ok((Arc::new(replica), unreadable))
+    Ok((Arc::new(replica), unreadable, Arc::downgrade(&rocks)))
 }
 
 fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore> {
@@ -242,7 +242,7 @@ fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn TrustedTimeStore>
 
 /// The Raft node, and the background tasks that must live as long as it does.
 struct RunningRaft {
-    log: std::sync::Weak<RocksLog>,
+    log: Weak<RocksLog>,
     node: Arc<TokioNode>,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
@@ -304,7 +304,7 @@ async fn start_raft(
         .await
         .map_err(|e| NodeError::Config(format!("node {id}: Raft did not start: {e}")))??;
     let node = Arc::new(node);
-    let consensus: std::sync::Weak<dyn Consensus> = Arc::downgrade(&node) as _;
+    let consensus: Weak<dyn Consensus> = Arc::downgrade(&node) as _;
     let greetings = presence.start_handshakes(&transport, consensus, &rt);
     let joining = join_cluster(config, &node, &presence, rt.as_ref());
     let parts = ListenerDependencies {

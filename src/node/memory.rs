@@ -1,19 +1,17 @@
 //! Fits the store into the memory budget, and measures the parts that no request accounts for.
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use punctual_api::Api;
 use punctual_base::rt::{AbortOnDrop, blocking};
 use punctual_base::width::to_usize;
 use punctual_config::ServeConfig;
-use punctual_leader::budget::{MemoryLimit, Part};
-use punctual_rocks::RocksResourceLimits;
+use punctual_leader::budget::{MEASURE_INTERVAL, MemoryLimit, Part};
 use punctual_rocks::log::RocksLog;
+use punctual_rocks::{RocksResourceLimits, RocksStore};
 
-const INTERVAL: Duration = Duration::from_millis(100);
 /// The replicated state is measured once in this many intervals, because the state machine waits meanwhile.
-const STATE_INTERVALS: u32 = 50;
+const STATE_INTERVALS: u32 = 100;
 
 pub(super) fn limit(config: &ServeConfig) -> Option<MemoryLimit> {
     config.memory_budget.map(|total| MemoryLimit {
@@ -38,6 +36,7 @@ pub(super) fn store_limits(config: &ServeConfig) -> RocksResourceLimits {
         block_cache_bytes(config),
         to_usize(config.store.write_buffer_bytes),
     )
+    .with_late_stalls(config.memory_budget.is_some())
 }
 
 /// Starts the task that measures the parts, and shrinks the block cache by what other parts borrow from it.
@@ -45,6 +44,7 @@ pub(super) fn watch(
     config: &ServeConfig,
     api: &Arc<Api>,
     store: RocksResourceLimits,
+    state: Weak<RocksStore>,
     log: Weak<RocksLog>,
 ) -> AbortOnDrop {
     let (node, cache_bytes) = (Arc::clone(api), block_cache_bytes(config));
@@ -60,14 +60,29 @@ pub(super) fn watch(
                 let api = Arc::clone(&node);
                 blocking(node.runtime.as_ref(), move || measure(&api, &log)).await;
             }
-            cache.set_capacity(cache_bytes.saturating_sub(budget.borrowed()));
+            if round % 4 == 0
+                && let Some(state) = state.upgrade()
+            {
+                let is_behind =
+                    blocking(node.runtime.as_ref(), move || state.is_compaction_behind()).await;
+                budget.set_compaction_behind(is_behind == Some(true));
+            }
+            budget.set_resident(anonymous_bytes().unwrap_or(0));
+            cache.set_capacity(budget.cache_capacity(cache_bytes, cache.get_usage()));
             budget
                 .pool(Part::Store)
                 .set_measured(cache.get_usage() + store.memtable_usage());
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     };
     api.runtime.spawn("memory", Box::pin(task)).into()
+}
+
+/// The memory of this process that the kernel cannot reclaim. Only Linux reports it.
+fn anonymous_bytes() -> Option<usize> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kibibytes = status.split_once("RssAnon:")?.1.split_whitespace().next()?;
+    kibibytes.parse::<usize>().ok()?.checked_mul(1_024)
 }
 
 fn measure(api: &Api, log: &RocksLog) {

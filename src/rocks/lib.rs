@@ -97,6 +97,22 @@ impl RocksStore {
         statistics::collect(&self.live(), &self.memory)
     }
 
+    /// Whether as many new files wait for compaction as make RocksDB slow writes down by default.
+    #[must_use]
+    pub fn is_compaction_behind(&self) -> bool {
+        let live = self.live();
+        let files = |family| {
+            let handle = live.family(family).ok()?;
+            live.db()
+                .property_int_value_cf(handle, "rocksdb.num-files-at-level0")
+                .ok()?
+        };
+        Family::ALL
+            .into_iter()
+            .filter_map(files)
+            .any(|count| count >= 20)
+    }
+
     fn live(&self) -> Arc<RocksInstance> {
         Arc::clone(&self.live.read())
     }

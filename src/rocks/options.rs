@@ -7,7 +7,8 @@
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
-    FlushOptions, LogLevel, Options, ReadOptions, WriteBufferManager, WriteOptions,
+    FlushOptions, LogLevel, LruCacheOptions, Options, ReadOptions, WriteBufferManager,
+    WriteOptions,
 };
 
 use punctual_store::{Family, KeyRange};
@@ -15,6 +16,9 @@ use punctual_store::{Family, KeyRange};
 const MIB: usize = 1 << 20;
 /// A table file size at or below this indicates a tiny disk, of at most 1 GiB.
 const TINY_FILE_BYTES: usize = 8 * MIB;
+/// Minimum size of a shard of the block cache. A shard must hold the largest block even after the cache has shrunk, or
+/// every lookup near a large payload would read and decompress that payload again.
+const SHARD_BYTES: usize = 8 * MIB;
 
 /// The memory budgets that a process's RocksDB instances share, and each instance's limit on open files.
 ///
@@ -26,6 +30,7 @@ pub struct RocksResourceLimits {
     memtables: WriteBufferManager,
     open_files: u16,
     file_bytes: usize,
+    stalls_late: bool,
 }
 
 impl RocksResourceLimits {
@@ -46,11 +51,20 @@ impl RocksResourceLimits {
     /// for the writer would deadlock.
     #[must_use]
     pub fn new(cache_bytes: usize, memtable_bytes: usize) -> Self {
+        let mut cache = LruCacheOptions::default();
+        cache.set_capacity(cache_bytes);
+        cache.set_num_shard_bits(
+            (cache_bytes / SHARD_BYTES)
+                .clamp(1, 64)
+                .ilog2()
+                .cast_signed(),
+        );
         Self {
-            cache: Cache::new_lru_cache(cache_bytes),
+            cache: Cache::new_lru_cache_opts(&cache),
             memtables: WriteBufferManager::new_write_buffer_manager(memtable_bytes, false),
             open_files: Self::OPEN_FILES,
             file_bytes: Self::FILE_BYTES,
+            stalls_late: false,
         }
     }
 
@@ -65,6 +79,14 @@ impl RocksResourceLimits {
     #[must_use]
     pub const fn with_file_bytes(mut self, file_bytes: usize) -> Self {
         self.file_bytes = file_bytes;
+        self
+    }
+
+    /// Makes RocksDB stall writes only long after [`crate::RocksStore::is_compaction_behind`]. A stall stops every tenant,
+    /// so a caller that holds large writes back by itself should get the chance to.
+    #[must_use]
+    pub const fn with_late_stalls(mut self, stalls_late: bool) -> Self {
+        self.stalls_late = stalls_late;
         self
     }
 
@@ -160,6 +182,10 @@ fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
     let mut options = Options::default();
     size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
+    if memory.stalls_late {
+        options.set_level_zero_slowdown_writes_trigger(64);
+        options.set_level_zero_stop_writes_trigger(96);
+    }
     // Keep arena blocks small, because each of the ten column families allocates one on its first write.
     options.set_arena_block_size(256 * 1024);
     options.set_level_compaction_dynamic_level_bytes(true);

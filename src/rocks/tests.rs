@@ -438,3 +438,39 @@ fn statistics_count_what_is_stored() {
     assert_eq!((after.snapshot_count, after.background_error_count), (0, 0));
     assert!(!after.write_stopped && after.write_delay_rate == 0);
 }
+
+#[test]
+fn a_shrunken_cache_still_holds_the_largest_payload() {
+    let (dir, limits) = (
+        TempDir::new().unwrap(),
+        RocksResourceLimits::new(40 << 20, 8 << 20),
+    );
+    let (store, mut batch) = (
+        RocksStore::open(dir.path(), &limits).unwrap(),
+        WriteBatch::default(),
+    );
+    batch.put(Family::Body, b"key".to_vec(), vec![7; 256 << 10]);
+    store.write(batch).unwrap();
+    store.flush().unwrap();
+    limits.cache().clone().set_capacity(5 << 20);
+    assert!(store.get(Family::Body, b"key").unwrap().is_some());
+    assert!(limits.cache_usage().0 >= 256 << 10);
+}
+
+#[test]
+fn a_compaction_backlog_is_reported() {
+    let (_dir, store) = opened();
+    let live = store.live();
+    let body = live.family(Family::Body).unwrap();
+    live.db()
+        .set_options_cf(body, &[("disable_auto_compactions", "true")])
+        .unwrap();
+    for round in 0..20 {
+        assert!(!store.is_compaction_behind());
+        let mut batch = WriteBatch::default();
+        batch.put(Family::Body, b"key".to_vec(), vec![round]);
+        store.write(batch).unwrap();
+        store.flush().unwrap();
+    }
+    assert!(store.is_compaction_behind());
+}

@@ -115,17 +115,7 @@ impl MemoryState {
     /// # Errors
     /// Any [`Fault`] from reading or decoding; [`Fault::UnknownFormat`] if the cluster is too new for this build.
     pub fn load(view: &dyn View) -> Result<Self, Fault> {
-        let mut state = Self {
-            applied: read(view, Family::Meta, keys::APPLIED)?.unwrap_or_default(),
-            ..Self::default()
-        };
-        if let Some(bytes) = view.get(Family::Meta, keys::MEMBERSHIP)? {
-            state.membership = Some(decode_membership(&bytes)?);
-        }
-        state.cluster = read(view, Family::Meta, keys::CLUSTER)?.unwrap_or_default();
-        ClusterState::check_level(state.cluster.level())?;
-        state.feed = read(view, Family::Meta, keys::FEED)?.unwrap_or_default();
-        state.calendar_data = Arc::new(crate::calendars::load(view)?);
+        let mut state = Self::load_cluster(view)?;
         each(view, Family::Meta, keys::TENANT, |key, row: Tenant| {
             state.insert_tenant(TenantNo(number(key, 0)?), row);
             Ok(())
@@ -182,6 +172,25 @@ impl MemoryState {
             Ok(())
         })?;
         state.ensure_defaults();
+        Ok(state)
+    }
+
+    /// Loads only what describes a snapshot: its position, members, cluster settings and calendar data.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn load_cluster(view: &dyn View) -> Result<Self, Fault> {
+        let mut state = Self {
+            applied: read(view, Family::Meta, keys::APPLIED)?.unwrap_or_default(),
+            ..Self::default()
+        };
+        if let Some(bytes) = view.get(Family::Meta, keys::MEMBERSHIP)? {
+            state.membership = Some(decode_membership(&bytes)?);
+        }
+        state.cluster = read(view, Family::Meta, keys::CLUSTER)?.unwrap_or_default();
+        ClusterState::check_level(state.cluster.level())?;
+        state.feed = read(view, Family::Meta, keys::FEED)?.unwrap_or_default();
+        state.calendar_data = Arc::new(crate::calendars::load(view)?);
         Ok(state)
     }
 

@@ -295,7 +295,7 @@ impl ReplicatedStateMachine for Replica {
     fn checkpoint(&self) -> Result<(AppliedPosition, Arc<dyn Checkpoint>), Fault> {
         let checkpoint = self.store.checkpoint()?;
         let view = checkpoint.view()?;
-        let applied = MemoryState::load(view.as_ref())?.as_applied();
+        let applied = MemoryState::load_cluster(view.as_ref())?.as_applied();
         Ok((applied, checkpoint))
     }
 

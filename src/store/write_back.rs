@@ -25,8 +25,8 @@ use punctual_base::fault::Fault;
 
 /// The smallest batch that may bypass the buffer, by default.
 const BULK_ROWS: usize = 256;
-/// Maximum number of keys that read-ahead fetches from the store at once.
-const READ_AHEAD_KEYS: usize = 64;
+/// Maximum number of keys that read-ahead fetches from the store at once. Each row may hold a large payload.
+const READ_AHEAD_KEYS: usize = 16;
 /// Number of flushes after the last read-ahead until its rows are dropped from memory.
 const READ_AHEAD_FLUSHES: u32 = 30;
 

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -50,12 +50,11 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    fn write(&self, out: &mut Vec<u8>) {
+    fn write_header(&self, out: &mut Vec<u8>) {
         let len = u32::try_from(HEADER_BYTES + self.body.len()).unwrap_or(u32::MAX);
         out.extend_from_slice(&len.to_le_bytes());
         out.push(self.kind as u8);
         out.extend_from_slice(&self.request_id.to_le_bytes());
-        out.extend_from_slice(&self.body);
     }
 
     /// Reads one frame with a body of at most `max` bytes.
@@ -119,15 +118,46 @@ impl FrameHeader {
     }
 }
 
+/// Writes and flushes `frames`. Small ones are joined in `buffer`, and large ones are not copied.
+async fn write_frames(
+    stream: &mut (impl AsyncWrite + Unpin),
+    frames: &mut Vec<Frame>,
+    buffer: &mut Vec<u8>,
+) -> Option<()> {
+    const JOINED_BYTES_MAX: usize = 256 * 1024;
+    buffer.clear();
+    for frame in frames.drain(..) {
+        frame.write_header(buffer);
+        if buffer.len() + frame.body.len() <= JOINED_BYTES_MAX {
+            buffer.extend_from_slice(&frame.body);
+        } else {
+            write_bytes(stream, buffer).await?;
+            write_bytes(stream, &frame.body).await?;
+            buffer.clear();
+        }
+    }
+    write_bytes(stream, buffer).await?;
+    timeout(FRAME_TIMEOUT, stream.flush()).await.ok()?.ok()
+}
+
+async fn write_bytes(stream: &mut (impl AsyncWrite + Unpin), mut rest: &[u8]) -> Option<()> {
+    while !rest.is_empty() {
+        let written = timeout(FRAME_TIMEOUT, stream.write_buf(&mut rest)).await;
+        if !matches!(written, Ok(Ok(1..))) {
+            return None;
+        }
+    }
+    Some(())
+}
+
 /// Writes queued frames until the queue is closed or the stream breaks; frames that wait together go out together.
 pub(super) async fn write_all<S>(
     mut stream: S,
     mut queue: mpsc::Receiver<Frame>,
     priority: ConnectionKind,
 ) where
-    S: tokio::io::AsyncWrite + Unpin,
+    S: AsyncWrite + Unpin,
 {
-    use tokio::io::AsyncWriteExt;
     let mut waiting = Vec::new();
     let mut bytes = Vec::new();
     while queue.recv_many(&mut waiting, WRITES_MAX).await > 0 {
@@ -138,23 +168,11 @@ pub(super) async fn write_all<S>(
             let space_left = WRITES_MAX - waiting.len();
             waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(space_left));
         }
-        bytes.clear();
-        for frame in waiting.drain(..) {
-            frame.write(&mut bytes);
-        }
-        let mut rest = bytes.as_slice();
-        while !rest.is_empty() {
-            let written = timeout(FRAME_TIMEOUT, stream.write_buf(&mut rest)).await;
-            if !matches!(written, Ok(Ok(1..))) {
-                return;
-            }
-        }
-        if !matches!(timeout(FRAME_TIMEOUT, stream.flush()).await, Ok(Ok(()))) {
+        if write_frames(&mut stream, &mut waiting, &mut bytes)
+            .await
+            .is_none()
+        {
             return;
-        }
-        // A large burst must not pin its buffer for the life of the connection.
-        if bytes.capacity() > 1024 * 1024 {
-            bytes = Vec::new();
         }
     }
     let _peer_may_be_gone = stream.shutdown().await;

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use crate::testing::{TestNode, TestResponse, request};
 use punctual_api::dispatch::RequestOrigin;
-use punctual_api::memory::{MemoryPermit, Part};
+use punctual_api::memory::{MemoryBudget, MemoryPermit, Part};
+use punctual_model::channel;
 
 const SUBMIT: &str = "/v1/tenants/default/executions";
 const BATCH: &str = "/v1/tenants/default/executions:batch";
@@ -132,4 +133,146 @@ async fn large_definitions_stop_at_their_part_and_operators_can_still_edit() {
     send(&node, "PUT", "/v1/queues/q0", json!({}))
         .await
         .must(200);
+}
+
+/// Claims as a node's built-in worker, and returns the leases.
+async fn claim_as_node(node: &TestNode, worker: &str) -> Vec<Value> {
+    let (label, value) = punctual_wire::http_call::LABEL;
+    let kinds = [punctual_wire::http_call::KIND, channel::KIND];
+    let labels = json!({label: value});
+    let claim = json!({"worker_id": worker, "queues": ["*"], "kinds": kinds, "labels": labels, "max": 64, "wait_ms": 20});
+    let mut leases = Vec::new();
+    loop {
+        let request = request(
+            "POST",
+            "/v1/leases:claim",
+            claim.to_string().as_bytes(),
+            &[],
+        );
+        let claimed =
+            TestResponse::of(node.api.respond(request, RequestOrigin::Node).await).must(200);
+        match claimed.body["leases"].as_array().unwrap().as_slice() {
+            [] => return leases,
+            more => leases.extend_from_slice(more),
+        }
+    }
+}
+
+async fn an_alert_gets_out(node: &TestNode) {
+    let ops = "/v1/tenants/default/channels/ops";
+    send(
+        node,
+        "PUT",
+        ops,
+        json!({"type": "slack", "url": "https://chat.example/a"}),
+    )
+    .await
+    .must(201);
+    assert!(
+        send(node, "POST", &format!("{ops}:test"), json!({}))
+            .await
+            .status
+            < 300
+    );
+    let leases = claim_as_node(node, "node-1").await;
+    assert_eq!(leases.len(), 1);
+    assert_eq!(leases[0]["kind"], channel::KIND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_http_jobs_stay_ready_while_other_tenants_and_alerts_are_served() {
+    let node = TestNode::with_memory_limit();
+    let job = json!({"http": {"url": "https://a.example/", "body": "x".repeat(260_000)}});
+    let fitting = node.api.leader.budget().unwrap().http_jobs_max() / 10 * 9
+        / MemoryBudget::http_job_bytes(260_100);
+    for _ in 0..fitting + 2 {
+        send(&node, "POST", SUBMIT, job.clone()).await.must(201);
+    }
+    let running = claim_as_node(&node, "node-1").await;
+    assert_eq!(running.len(), fitting);
+    let done = json!({"execution_id": running[0]["execution_id"], "attempt": 1, "fencing_token": running[0]["fencing_token"]});
+    send(
+        &node,
+        "POST",
+        "/v1/leases:complete",
+        json!({"worker_id": "node-1", "leases": [done]}),
+    )
+    .await
+    .must(200);
+    assert_eq!(claim_as_node(&node, "node-1").await.len(), 1);
+
+    send(&node, "PUT", "/v1/tenants/quiet", json!({}))
+        .await
+        .must(201);
+    send(&node, "POST", "/v1/tenants/quiet/executions", job)
+        .await
+        .must(201);
+    assert_eq!(claim_as_node(&node, "node-1").await[0]["tenant"], "quiet");
+    an_alert_gets_out(&node).await;
+    assert_eq!(claim_as_node(&node, "node-2").await[0]["attempt"], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_lease_memory_is_the_cause_of_waiting_jobs_and_does_not_stop_alerts() {
+    let node = TestNode::with_memory_limit();
+    let late = json!({"kind": "k", "queue": "late"});
+    send(&node, "POST", SUBMIT, late).await.must(201);
+    tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+    let causes = async || {
+        let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
+        Vec::from_iter(
+            problems["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|it| it["cause"].clone()),
+        )
+    };
+    assert_eq!(causes().await, ["no_worker"]);
+    // A tenant that uses nothing is admitted any amount. It counts until the next measurement, 100 ms later.
+    {
+        let (usage, state) = (
+            &node.api.leader.budget().unwrap().state,
+            node.api.replica.memory(),
+        );
+        let tenant = *state.tenant_numbers.get("default").unwrap();
+        usage.lease_bytes(&state);
+        assert!(usage.admit_progress(&state, tenant, 1 << 30, 0));
+        assert!(!usage.admit_progress(&state, tenant, 1, 0));
+    }
+    an_alert_gets_out(&node).await;
+    assert_eq!(causes().await, ["memory"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_large_requests_wait_for_a_busy_process_at_its_limit() {
+    let node = TestNode::with_memory_limit();
+    let budget = node.api.leader.budget().unwrap();
+    let large = json!({"items": vec![json!({"kind": "k", "payload": "x".repeat(200_000)}); 2]});
+    let busy = fill(&node, Part::Waiting);
+    budget.set_resident(250 << 20);
+    send(&node, "POST", BATCH, large.clone()).await.must(429);
+    send(&node, "POST", SUBMIT, json!({"kind": "k"}))
+        .await
+        .must(201);
+    assert_eq!(claim(&node, &json!({})).await.len(), 1);
+    budget.set_resident(100 << 20);
+    send(&node, "POST", BATCH, large.clone()).await.must(200);
+    budget.set_resident(250 << 20);
+    drop(busy);
+    send(&node, "POST", BATCH, large).await.must(200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_large_writes_wait_for_compaction() {
+    let node = TestNode::with_memory_limit();
+    let budget = node.api.leader.budget().unwrap();
+    let large = json!({"kind": "k", "payload": "x".repeat(200_000)});
+    budget.set_compaction_behind(true);
+    send(&node, "POST", SUBMIT, large.clone()).await.must(429);
+    send(&node, "POST", SUBMIT, json!({"kind": "k"}))
+        .await
+        .must(201);
+    budget.set_compaction_behind(false);
+    send(&node, "POST", SUBMIT, large).await.must(201);
 }
