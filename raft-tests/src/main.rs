@@ -55,13 +55,9 @@ struct Args {
     /// Run everything again in a second process, in reverse order, and compare the hashes.
     #[arg(long)]
     twice: bool,
-    /// Enable two deliberate bugs, and succeed only if they are detected: a crashed leader resumes its term, and writes
-    /// are acknowledged before they are synced.
+    /// Enable a deliberate bug, and succeed only if it is detected: writes are acknowledged before they are synced.
     #[arg(long)]
     canary: bool,
-    /// Enable only one of the deliberate bugs of --canary: a crashed leader resumes its term.
-    #[arg(long)]
-    leader_restore: bool,
     /// Inject only one kind of fault: slow the leader's disk, crash the leader, and restart it at once.
     #[arg(long)]
     only_fast_returns: bool,
@@ -86,9 +82,8 @@ impl Args {
             nodes: self.nodes,
             chaos_ms: self.chaos_ms,
             short: self.short,
-            leader_restore: self.leader_restore || self.canary,
             acknowledge_early: self.canary,
-            only_fast_returns: self.only_fast_returns || self.canary,
+            only_fast_returns: self.only_fast_returns,
             scenario: self.ill,
             verbose: self.trace,
         }
@@ -109,7 +104,6 @@ impl Args {
         for (set, name) in [
             (self.short, " --short"),
             (self.canary, " --canary"),
-            (self.leader_restore, " --leader-restore"),
             (self.only_fast_returns, " --only-fast-returns"),
         ] {
             if set {

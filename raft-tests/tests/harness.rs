@@ -43,18 +43,12 @@ fn any_seed_fails(count: u64, overrides: &Overrides) -> bool {
 }
 
 #[test]
-fn leader_that_resumes_its_term_is_caught() {
-    let planted = Overrides {
-        leader_restore: true,
+fn a_leader_that_restarts_at_once_loses_nothing() {
+    let overrides = Overrides {
         only_fast_returns: true,
         ..Overrides::default()
     };
-    let sound = Overrides {
-        leader_restore: false,
-        ..planted.clone()
-    };
-    assert!(any_seed_fails(200, &planted));
-    assert!(!any_seed_fails(10, &sound));
+    assert!(!any_seed_fails(10, &overrides));
 }
 
 #[test]
@@ -67,12 +61,11 @@ fn acknowledgement_before_the_sync_is_caught() {
 }
 
 #[test]
-fn short_seeds_catch_a_leader_that_resumes_its_term() {
+fn short_seeds_catch_an_acknowledgement_before_the_sync() {
     let planted = Overrides {
         short: true,
         nodes: Some(3),
-        leader_restore: true,
-        only_fast_returns: true,
+        acknowledge_early: true,
         ..Overrides::default()
     };
     assert!(any_seed_fails(200, &planted));

@@ -77,11 +77,8 @@ impl<R: NodeRuntime> SharedRaftState<R> {
         change: ChangeMembers<u64, NodeAddress>,
         keep_as_learner: bool,
     ) -> Result<(), MembershipError> {
-        let same_term = openraft_guards::after_first_commit(self).await?;
-        let changing = self
-            .raft
-            .change_membership_if(change, keep_as_learner, same_term);
-        match changing.await {
+        self.wait_for_first_commit().await;
+        match self.raft.change_membership(change, keep_as_learner).await {
             Ok(changed) => {
                 self.wait_for_membership(&changed.log_id).await;
                 Ok(())
@@ -90,13 +87,26 @@ impl<R: NodeRuntime> SharedRaftState<R> {
         }
     }
 
-    /// Waits until the status includes the membership of entry `id`. A membership change can return before the status
-    /// is updated.
+    /// Gives a new leader time to commit an entry of its own term. Until then, openraft rejects membership changes.
+    async fn wait_for_first_commit(&self) {
+        let wait = self.raft.wait(Some(self.settings.barrier_deadline()));
+        let committed = wait.metrics(
+            |now| {
+                let by = now.local_committed.map(|id| id.leader_id);
+                !now.state.is_leader() || by == Some(now.vote.leader_id)
+            },
+            "first commit",
+        );
+        let _change_reports_the_error = committed.await;
+    }
+
+    /// Waits until the status shows the membership of entry `id` as committed. A membership change can return before
+    /// the status is updated.
     async fn wait_for_membership(&self, id: &EntryId) {
         let mut watching = self.raft.metrics();
         while watching
             .borrow_watched()
-            .membership_config
+            .committed_membership_config
             .log_id()
             .as_ref()
             < Some(id)

@@ -146,7 +146,7 @@ pub struct Members {
     pub voters: BTreeMap<u64, NodeAddress>,
     /// Non-voting members, which only receive the log.
     pub learners: BTreeMap<u64, NodeAddress>,
-    /// Whether a change from one set of voters to another is under way (joint consensus).
+    /// Whether a change from one set of voters to another is under way.
     pub joint: bool,
 }
 

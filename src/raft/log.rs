@@ -17,6 +17,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
 use super::lost_entries;
 use super::network::HeartbeatStatus;
+use super::openraft_guards;
 use super::runtime::NodeRuntime;
 use super::stop_hook::StopHandle;
 use super::types::{
@@ -34,7 +35,7 @@ pub(super) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024 - 64 * 1024;
 /// openraft's interface to the log store. Clones share the store.
 pub(super) struct LogAdapter<R> {
     store: Arc<dyn LogStore>,
-    /// Used to check that no applied entry is truncated.
+    /// Gives the last applied entry.
     machine: Arc<dyn ReplicatedStateMachine>,
     stop: StopHandle,
     heartbeats: HeartbeatStatus,
@@ -132,6 +133,8 @@ impl<R: NodeRuntime> RaftLogReader<TypeConfig<R>> for LogAdapter<R> {
         self.read(start, end, READ_BYTES_MAX)
     }
 
+    // openraft calls this only to apply entries, and collects the whole stream first. So only the chunk that is applied
+    // next keeps its batches.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -141,12 +144,19 @@ impl<R: NodeRuntime> RaftLogReader<TypeConfig<R>> for LogAdapter<R> {
     {
         let (from, to) = bounds(&range);
         let adapter = self.clone();
+        let applied = self.machine.applied().position;
+        let next_to_apply = applied.map_or(0, |last| last.index.saturating_add(1));
         let chunks = stream::unfold(Some(from), move |at| {
             let adapter = adapter.clone();
             async move {
                 let from = at.filter(|from| *from < to)?;
                 match adapter.read(from, to, READ_BYTES_MAX) {
-                    Ok(entries) => {
+                    Ok(mut entries) => {
+                        if from != next_to_apply {
+                            entries.iter_mut().for_each(openraft_guards::drop_batch);
+                            // Reading a long backlog must not block other tasks.
+                            tokio::task::yield_now().await;
+                        }
                         let next = entries.last().map(|e| e.log_id.index().saturating_add(1));
                         let items: Vec<_> = entries.into_iter().map(Ok).collect();
                         Some((stream::iter(items), next))

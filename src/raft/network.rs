@@ -3,7 +3,6 @@
 //! Invariants:
 //! 1. Every request gets a response or an error within its deadline. A snapshot has a deadline for each chunk.
 //! 2. Heartbeats, entries and snapshots never share a connection.
-//! 3. No append of an earlier term is sent once this node has saved a later one.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -19,15 +18,14 @@ use openraft::network::{
     Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::NodeAddress;
 use super::lost_entries::unreadable;
 use super::message::{Reply, Request};
-use super::openraft_guards;
 use super::reachability::ReachabilityTracker;
 use super::runtime::NodeRuntime;
 use super::settings::RaftSettings;
@@ -40,7 +38,6 @@ use super::types::{
     to_vote,
 };
 use punctual_base::fault::Fault;
-use punctual_store::log::LogStore;
 
 type RpcFailure<R> = RPCError<TypeConfig<R>>;
 
@@ -62,7 +59,6 @@ impl HeartbeatStatus {
 /// Creates openraft's clients for other nodes.
 pub(super) struct NetworkFactory<R> {
     transport: Arc<dyn PeerTransport>,
-    log: Arc<dyn LogStore>,
     settings: RaftSettings,
     reach: Arc<ReachabilityTracker>,
     stop: StopHandle,
@@ -74,13 +70,11 @@ pub(super) struct NetworkFactory<R> {
 impl<R> NetworkFactory<R> {
     pub(super) fn new(
         transport: Arc<dyn PeerTransport>,
-        log: Arc<dyn LogStore>,
         settings: RaftSettings,
         stop: StopHandle,
     ) -> Self {
         Self {
             transport,
-            log,
             settings,
             reach: Arc::default(),
             stop,
@@ -100,7 +94,6 @@ impl<R> NetworkFactory<R> {
             address: address.clone(),
             kind: priority,
             transport: Arc::clone(&self.transport),
-            log: Arc::clone(&self.log),
             settings: self.settings.clone(),
             reach: Arc::clone(&self.reach),
             stop: self.stop.clone(),
@@ -134,13 +127,25 @@ pub(super) struct PeerClient<R> {
     address: NodeAddress,
     kind: ConnectionKind,
     transport: Arc<dyn PeerTransport>,
-    log: Arc<dyn LogStore>,
     settings: RaftSettings,
     reach: Arc<ReachabilityTracker>,
     stop: StopHandle,
     transfers: Arc<SnapshotTransfers>,
     _beating: Option<Arc<()>>,
     runtime: PhantomData<fn() -> R>,
+}
+
+/// Records the end of a snapshot transfer, even if openraft cancels it by dropping its future.
+struct EndTransferOnDrop<'a> {
+    transfers: &'a SnapshotTransfers,
+    to: u64,
+    is_installed: bool,
+}
+
+impl Drop for EndTransferOnDrop<'_> {
+    fn drop(&mut self) {
+        self.transfers.end(self.to, self.is_installed);
+    }
 }
 
 fn failure<R: NodeRuntime>(error: &PeerError) -> RpcFailure<R> {
@@ -177,18 +182,6 @@ impl<R: NodeRuntime> PeerClient<R> {
         }
     }
 
-    /// Fails if this node has saved a term later than `term`.
-    fn check_term(&self, term: u64) -> Result<(), RpcFailure<R>> {
-        let error = |why: String| RPCError::Network(NetworkError::from_string(why));
-        let status = self.log.status().map_err(|f| error(f.to_string()))?;
-        match openraft_guards::is_term_over(status.vote, term) {
-            true => Err(error(format!(
-                "Raft term {term} has ended, because a new election has started"
-            ))),
-            false => Ok(()),
-        }
-    }
-
     async fn ask_vote(
         &self,
         rpc: VoteRequest<TypeConfig<R>>,
@@ -197,7 +190,7 @@ impl<R: NodeRuntime> PeerClient<R> {
         let request = Request::Vote {
             vote: to_vote(&rpc.vote),
             last: rpc.last_log_id.as_ref().map(to_position),
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.is_some(),
             pre,
         };
         let within = self.settings.vote_deadline();
@@ -207,10 +200,7 @@ impl<R: NodeRuntime> PeerClient<R> {
                 granted,
                 last,
             } => Ok(VoteResponse {
-                vote: from_vote(&match pre {
-                    true => openraft_guards::pre_vote_response(vote),
-                    false => vote,
-                }),
+                vote: from_vote(&vote),
                 vote_granted: granted,
                 last_log_id: last.map(|p| from_position(&p)),
             }),
@@ -313,32 +303,26 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig<R>>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig<R>>, RpcFailure<R>> {
-        self.check_term(to_vote(&rpc.vote).term)?;
+    ) -> Result<AppendResult<TypeConfig<R>>, RpcFailure<R>> {
+        let (prev, last) = (rpc.prev_log_id, rpc.last_log_id());
         let request = Request::Append {
             vote: to_vote(&rpc.vote),
             prev: rpc.prev_log_id.as_ref().map(to_position),
             commit: rpc.leader_commit.as_ref().map(to_position),
             records: rpc.entries.into_iter().map(to_record).collect(),
         };
-        if openraft_guards::has_gap(&request) {
-            // openraft pauses before it retries after this kind of error.
-            return Err(failure(&PeerError::Unreachable(
-                openraft_guards::GAP.into(),
-            )));
-        }
         let within = match self.kind {
             ConnectionKind::Control => self.settings.heartbeat_deadline(),
             _ => self.settings.append_deadline(),
         };
-        match self.call(self.kind, &request, within).await? {
-            Reply::Appended(None) => Ok(AppendEntriesResponse::Success),
-            Reply::Appended(Some(upto)) => Ok(AppendEntriesResponse::PartialSuccess(
-                upto.map(|p| from_position(&p)),
-            )),
-            Reply::Conflict => Ok(AppendEntriesResponse::Conflict),
-            Reply::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(from_vote(&vote))),
-            other => Err(unexpected_reply(&other)),
+        match (self.call(self.kind, &request, within).await?, prev) {
+            (Reply::Appended(None), _) => Ok(Ok(last)),
+            (Reply::Appended(Some(upto)), _) => Ok(Ok(upto.as_ref().map(from_position))),
+            (Reply::Conflict, Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            (Reply::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(from_vote(&vote)))),
+            (other, _) => Err(unexpected_reply(&other)),
         }
     }
 
@@ -348,16 +332,12 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<
-            BoxStream<'s, Result<StreamAppendResult<TypeConfig<R>>, RpcFailure<R>>>,
-            RpcFailure<R>,
-        >,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig<R>>, RpcFailure<R>>>, RpcFailure<R>>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig<R>>> + OptionalSend + Unpin + 'static,
     {
         let input = skip_empty_appends(input, |rpc| rpc.entries.is_empty());
-        // Pipelining could make reads stale: see `openraft_guards`.
         stream_append_sequential(self, Box::pin(input), option)
     }
 
@@ -384,10 +364,14 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig<R>>, StreamingError<TypeConfig<R>>> {
+        let mut transfer = EndTransferOnDrop {
+            transfers: &self.transfers,
+            to: self.to,
+            is_installed: false,
+        };
         // Poll `cancel` first, so that a slow chunk cannot keep a cancelled transfer alive.
         let sending = R::select2(cancel, self.send_snapshot(vote, snapshot)).await;
-        let is_installed = matches!(sending, openraft::async_runtime::Select2::Second(Ok(_)));
-        self.transfers.end(self.to, is_installed);
+        transfer.is_installed = matches!(sending, openraft::async_runtime::Select2::Second(Ok(_)));
         match sending {
             openraft::async_runtime::Select2::First(closed) => Err(StreamingError::Closed(closed)),
             openraft::async_runtime::Select2::Second(Ok(vote)) => Ok(SnapshotResponse { vote }),
@@ -450,8 +434,7 @@ mod tests {
     use super::*;
     use crate::types::from_record;
     use openraft_rt_tokio::TokioRuntime;
-    use punctual_store::log::mem::{InstantSyncDevice, MemDisk, MemLog};
-    use punctual_store::log::{LogBody, LogRecord, LogVote, LogWrite, Position};
+    use punctual_store::log::{LogBody, LogRecord, LogVote, Position};
     use tokio::time::{Instant, sleep_until};
 
     /// A follower that accepts every append after a second.
@@ -481,13 +464,9 @@ mod tests {
         }
     }
 
-    /// The client of a leader in term 5.
     fn client() -> PeerClient<TokioRuntime> {
-        let log = Arc::new(MemLog::open(&MemDisk::new(), Arc::new(InstantSyncDevice)));
-        log.submit(LogWrite::Vote(vote(5)), Box::new(drop)).unwrap();
         let network = NetworkFactory::new(
             Arc::new(AcceptingFollower),
-            log,
             RaftSettings::default(),
             StopHandle::new(Arc::new(|fault: &Fault| panic!("{fault}"))),
         );
@@ -511,16 +490,6 @@ mod tests {
             prev_log_id: None,
             leader_commit: None,
             entries: vec![from_record(LogRecord { position, body }).unwrap()],
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_append_of_an_earlier_term_or_with_a_gap_is_not_sent() {
-        let mut client = client();
-        for (term, index, is_sent) in [(5, 0, true), (3, 0, false), (5, 1, false)] {
-            let sent =
-                client.append_entries(append(term, index), RPCOption::new(Duration::from_secs(2)));
-            assert_eq!(sent.await.is_ok(), is_sent, "term {term}, entry {index}");
         }
     }
 

@@ -6,8 +6,8 @@
 //! 2. Tasks hold the shared state weakly or end with Raft, so that a dropped node leaves nothing running.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -117,9 +117,8 @@ fn library_config(cluster: &str, s: &RaftSettings, elects: bool) -> Result<Arc<C
         replication_lag_threshold: u64::MAX,
         enable_pre_vote: Some(true),
         enable_elect: elects,
-        // A restarted leader may have lost its unsynced entries, so it must not resume its term. See
-        // `RaftSettings::leader_restore`.
-        enable_leader_restore: Some(s.leader_restore),
+        // A restarted leader would otherwise start an election before `data_loss_check` has passed.
+        enable_leader_restore: Some(false),
         ..Config::default()
     };
     config.validate().map(Arc::new).map_err(|e| fault_of(&e))
@@ -150,7 +149,6 @@ impl<R: NodeRuntime> RaftNode<R> {
         let stop = StopHandle::new(parts.on_stop);
         let network = NetworkFactory::new(
             Arc::clone(&parts.transport),
-            Arc::clone(&parts.log),
             parts.settings.clone(),
             stop.clone(),
         );
@@ -161,7 +159,8 @@ impl<R: NodeRuntime> RaftNode<R> {
             network.heartbeats(),
         );
         let transfers = Arc::clone(&network.transfers);
-        let machine = StateMachineAdapter::new(Arc::clone(&parts.machine));
+        let machine = StateMachineAdapter::new(Arc::clone(&parts.machine), Arc::clone(&parts.log));
+        let failure = Arc::clone(&machine.failure);
         let raft = RaftInstance::<R>::new(parts.id, config, network, log, machine)
             .await
             .map_err(|e| fault_of(&e))?;
@@ -194,7 +193,7 @@ impl<R: NodeRuntime> RaftNode<R> {
         let tasks = vec![
             proposing,
             reading,
-            watch(&shared),
+            watch(&shared, failure),
             recover(&shared),
             super::data_loss_check::start(&shared),
             super::compaction::start(&shared),
@@ -299,7 +298,12 @@ impl<R: NodeRuntime> SharedRaftState<R> {
     pub(super) fn status(&self) -> ConsensusStatus {
         let revision = self.changes.revision();
         let metrics = self.metrics();
-        let members = to_members(&metrics.membership_config);
+        let mut members = to_members(&metrics.membership_config);
+        // openraft adds or removes a single voter without a joint membership. The change can be lost until it commits.
+        let committed = &metrics.committed_membership_config;
+        members.joint |= committed.log_id().is_some()
+            && committed.get_joint_config().last()
+                != metrics.membership_config.get_joint_config().last();
         let running = metrics.running_state.is_ok();
         let is_leader = metrics.state == ServerState::Leader;
         let alone = members.voters.len() == 1;
@@ -357,7 +361,10 @@ fn role<R: NodeRuntime>(metrics: &RaftMetrics<TypeConfig<R>>) -> Role {
 ///
 /// The task waits on openraft's server metrics, because the full metrics change several times per entry. openraft
 /// publishes the server metrics first, so the task then waits for the full metrics, which the status reads, to match.
-fn watch<R: NodeRuntime>(shared: &Arc<SharedRaftState<R>>) -> punctual_base::rt::TaskHandle {
+fn watch<R: NodeRuntime>(
+    shared: &Arc<SharedRaftState<R>>,
+    machine_failure: Arc<OnceLock<Fault>>,
+) -> punctual_base::rt::TaskHandle {
     let mut full = shared.raft.metrics();
     let mut server = shared.raft.server_metrics();
     let changes = shared.changes.clone();
@@ -392,6 +399,8 @@ fn watch<R: NodeRuntime>(shared: &Arc<SharedRaftState<R>>) -> punctual_base::rt:
                 changes.bump();
                 if !matches!(fatal, openraft::error::Fatal::Stopped) {
                     stop.because(&fault_of(&fatal));
+                } else if let Some(fault) = machine_failure.get() {
+                    stop.because(fault);
                 }
                 return;
             }

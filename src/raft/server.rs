@@ -6,7 +6,6 @@
 //!    down.
 //! 3. A term far above this node's is accepted only from a committed member. A term that could overflow is never
 //!    accepted.
-//! 4. A snapshot is installed only while no entries are being applied, because openraft cannot do both at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +14,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::ReadPolicy;
 use openraft::error::{LinearizableReadError, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 
 use super::data_loss_check;
 use super::lost_entries;
@@ -145,7 +142,9 @@ async fn respond<R: NodeRuntime>(
             pre,
         } => {
             let mut rpc = VoteRequest::new(from_vote(&vote), last.map(|p| from_position(&p)));
-            rpc.leadership_transfer = transfer;
+            // The request does not name the leader that began the transfer, so assume the current one. This only ends
+            // its lease early, and no read relies on a lease.
+            rpc.leadership_transfer_from = transfer.then(|| from_vote(&shared.vote()));
             vote_on(shared, rpc, pre).await
         }
         Request::Transfer { from, to, last } => {
@@ -234,12 +233,9 @@ async fn append<R: NodeRuntime>(
         *shared.leader_contact.lock() = Some((from, tokio::time::Instant::now()));
     }
     let reply = match shared.raft.append_entries(rpc).await {
-        Ok(AppendEntriesResponse::Success) => Reply::Appended(None),
-        Ok(AppendEntriesResponse::PartialSuccess(upto)) => {
-            Reply::Appended(Some(upto.as_ref().map(to_position)))
-        }
-        Ok(AppendEntriesResponse::Conflict) => Reply::Conflict,
-        Ok(AppendEntriesResponse::HigherVote(vote)) => Reply::HigherVote(to_vote(&vote)),
+        Ok(Ok(_)) => Reply::Appended(None),
+        Ok(Err(AppendError::Conflict { .. })) => Reply::Conflict,
+        Ok(Err(AppendError::HigherVote(vote))) => Reply::HigherVote(to_vote(&vote)),
         Err(error) => return Reply::Failed(error.to_string()),
     };
     if has_entries && shared.apply_lag() > shared.settings.apply_lag_max {

@@ -45,9 +45,6 @@ pub struct RaftSettings {
     pub barrier_ms: u64,
     /// A warning is logged if a member's wall clock differs from this node's by more than this.
     pub clock_skew_max_ms: u64,
-    /// Whether a restarted leader resumes its term without a vote. Loses acknowledged writes when the disk loses
-    /// unsynced bytes; only the simulation sets it, to prove that it would notice.
-    pub leader_restore: bool,
     /// Whether a node with an empty disk automatically replaces the voter with the same `node_id`.
     pub auto_replace: bool,
     /// Whether the leader automatically adds a node that asks to join with a new `node_id`.
@@ -79,7 +76,6 @@ impl Default for RaftSettings {
             apply_lag_max: 4_096,
             barrier_ms: 2_000,
             clock_skew_max_ms: 500,
-            leader_restore: false,
             auto_replace: true,
             auto_join: false,
             supported_level: punctual_base::record::level(),
@@ -174,7 +170,6 @@ mod tests {
     #[test]
     fn defaults_are_valid_and_contradictions_are_rejected() {
         assert!(RaftSettings::default().check().is_ok());
-        assert!(!RaftSettings::default().leader_restore);
         let swapped = RaftSettings {
             election_min_ms: 400,
             ..RaftSettings::default()

@@ -17,17 +17,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::message::Reply;
 use super::network::failed;
 use super::node::SharedRaftState;
-use super::openraft_guards;
 use super::runtime::NodeRuntime;
 use super::state_machine::SnapshotContents;
-use super::types::{RaftSnapshotMeta, StoredMembers, decode_members, from_position};
+use super::types::{
+    RaftSnapshotMeta, StoredMembers, decode_members, fault_of, from_position, from_vote, to_vote,
+};
 use punctual_base::fault::Fault;
 use punctual_base::rt::TaskHandle;
 use punctual_store::StagingArea;
 use punctual_store::log::{LogVote, Position};
-
-/// If the state machine makes no progress for this long, a snapshot is installed without waiting for it.
-pub(super) const STALL: Duration = Duration::from_secs(1);
 
 struct IncomingSnapshot {
     session: u64,
@@ -186,30 +184,19 @@ impl<R: NodeRuntime> SnapshotReceiver<R> {
             Ok(staging) => staging,
             Err(fault) => return failed(&fault),
         };
-        self.drain().await;
         let snapshot = Snapshot {
             meta,
             snapshot: SnapshotContents::Received(staging),
         };
-        match openraft_guards::install_snapshot(&self.shared, vote, snapshot).await {
-            Ok(vote) => Reply::Installed(vote),
-            Err(fault) => failed(&fault),
+        let raft = &self.shared.raft;
+        let seen = match raft.install_full_snapshot(from_vote(&vote), snapshot).await {
+            Ok(response) => to_vote(&response.vote),
+            Err(error) => return failed(&fault_of(&error)),
+        };
+        if seen == vote {
+            self.shared.count_install();
         }
-    }
-
-    /// Waits for committed entries to be applied, because openraft panics if a snapshot replaces entries that it is
-    /// about to apply. Stops waiting if there is no progress: entries that conflict with a new leader's log cannot be
-    /// applied before the snapshot.
-    async fn drain(&self) {
-        let applied = || self.shared.machine.applied().position;
-        let mut before = applied();
-        while !self.shared.wait_for_apply(STALL).await {
-            let now = applied();
-            if now == before {
-                return;
-            }
-            before = now;
-        }
+        Reply::Installed(seen)
     }
 
     fn drop_if_silent(&self, idle: Duration) {

@@ -8,7 +8,7 @@
 
 use std::io;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{
@@ -17,16 +17,16 @@ use openraft::storage::{
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 
-use super::NodeAddress;
+use super::openraft_guards;
 use super::runtime::NodeRuntime;
 use super::types::{
-    ApplyResponse, EntryId, RaftLeaderId, RaftSnapshotMeta, StoredMembers, TypeConfig,
-    encode_members, from_position, io_error, stored_members, to_position,
+    ApplyResponse, EntryId, MemberSet, RaftLeaderId, RaftSnapshotMeta, StoredMembers, TypeConfig,
+    encode_members, fault_of, from_position, io_error, stored_members, to_position,
 };
 use punctual_base::fault::Fault;
 use punctual_base::pace::Pace;
 use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
-use punctual_store::log::{LogBody, LogRecord};
+use punctual_store::log::{LogBody, LogRecord, LogStore};
 use punctual_store::{Checkpoint, StagingArea};
 
 /// Limit on the bytes of entries in one call of [`ReplicatedStateMachine::apply`].
@@ -46,7 +46,7 @@ pub(super) enum SnapshotContents {
     Received(Box<dyn StagingArea>),
 }
 
-pub(super) type RaftSnapshot = Snapshot<RaftLeaderId, u64, NodeAddress, SnapshotContents>;
+pub(super) type RaftSnapshot = Snapshot<RaftLeaderId, MemberSet, SnapshotContents>;
 
 struct CurrentSnapshot {
     meta: RaftSnapshotMeta,
@@ -56,6 +56,9 @@ struct CurrentSnapshot {
 /// openraft's interface to the state machine. Clones share the state machine and the current snapshot.
 pub(super) struct StateMachineAdapter<R> {
     machine: Arc<dyn ReplicatedStateMachine>,
+    log: Arc<dyn LogStore>,
+    /// Why applying or installing failed. openraft can lose that error and report an ordinary shutdown.
+    pub(super) failure: Arc<OnceLock<Fault>>,
     kept: Arc<Mutex<Option<CurrentSnapshot>>>,
     /// Tracks how long small batches take. They become slow when their reads miss the cache.
     applies: Pace,
@@ -66,6 +69,8 @@ impl<R> Clone for StateMachineAdapter<R> {
     fn clone(&self) -> Self {
         Self {
             machine: Arc::clone(&self.machine),
+            log: Arc::clone(&self.log),
+            failure: Arc::clone(&self.failure),
             kept: Arc::clone(&self.kept),
             applies: self.applies,
             runtime: PhantomData,
@@ -117,13 +122,19 @@ impl<R: NodeRuntime> ApplyBatch<R> {
 }
 
 impl<R: NodeRuntime> StateMachineAdapter<R> {
-    pub(super) fn new(machine: Arc<dyn ReplicatedStateMachine>) -> Self {
+    pub(super) fn new(machine: Arc<dyn ReplicatedStateMachine>, log: Arc<dyn LogStore>) -> Self {
         Self {
             machine,
+            log,
+            failure: Arc::default(),
             kept: Arc::new(Mutex::new(None)),
             applies: Pace::default(),
             runtime: PhantomData,
         }
+    }
+
+    fn record_failure(&self, error: &io::Error) {
+        self.failure.get_or_init(|| fault_of(error));
     }
 
     fn apply_chunk(&mut self, chunk: ApplyBatch<R>) -> io::Result<()> {
@@ -230,17 +241,21 @@ impl<R: NodeRuntime> RaftStateMachine<TypeConfig<R>> for StateMachineAdapter<R> 
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig<R>>>> + Unpin + OptionalSend,
     {
-        let mut chunk = ApplyBatch::new();
-        while let Some(entry) = entries.try_next().await? {
-            chunk.push(entry);
-            if chunk.is_full() {
-                self.apply_chunk(std::mem::replace(&mut chunk, ApplyBatch::new()))?;
+        let applying = async {
+            let mut chunk = ApplyBatch::new();
+            while let Some((entry, responder)) = entries.try_next().await? {
+                let entry = openraft_guards::reload_batch(self.log.as_ref(), entry);
+                chunk.push((entry.map_err(|f| io_error(&f))?, responder));
+                if chunk.is_full() {
+                    self.apply_chunk(std::mem::replace(&mut chunk, ApplyBatch::new()))?;
+                }
             }
-        }
-        if chunk.entries.is_empty() {
-            return Ok(());
-        }
-        self.apply_chunk(chunk)
+            if chunk.entries.is_empty() {
+                return Ok(());
+            }
+            self.apply_chunk(chunk)
+        };
+        applying.await.inspect_err(|e| self.record_failure(e))
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -252,7 +267,9 @@ impl<R: NodeRuntime> RaftStateMachine<TypeConfig<R>> for StateMachineAdapter<R> 
         meta: &RaftSnapshotMeta,
         image: SnapshotContents,
     ) -> io::Result<()> {
-        R::blocking(|| self.install(meta, image)).map_err(|f| io_error(&f))
+        R::blocking(|| self.install(meta, image))
+            .map_err(|f| io_error(&f))
+            .inspect_err(|e| self.record_failure(e))
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {

@@ -92,9 +92,9 @@ impl fmt::Debug for ApplyResponse {
 pub(super) type RaftLeaderId = LeaderId<u64, u64>;
 pub(super) type EntryId = LogId<RaftLeaderId>;
 pub(super) type MemberSet = Membership<u64, NodeAddress>;
-pub(super) type StoredMembers = StoredMembership<RaftLeaderId, u64, NodeAddress>;
-pub(super) type RaftSnapshotMeta = SnapshotMeta<RaftLeaderId, u64, NodeAddress>;
-pub(super) type RaftEntryBody = EntryPayload<EncodedBatch, u64, NodeAddress>;
+pub(super) type StoredMembers = StoredMembership<RaftLeaderId, MemberSet>;
+pub(super) type RaftSnapshotMeta = SnapshotMeta<RaftLeaderId, MemberSet>;
+pub(super) type RaftEntryBody = EntryPayload<EncodedBatch, MemberSet>;
 pub(super) type OpenraftEntry = openraft::Entry<RaftLeaderId, RaftEntryBody>;
 pub(super) type OpenraftVote = Vote<RaftLeaderId>;
 
@@ -106,6 +106,8 @@ impl<R: NodeRuntime> RaftTypeConfig for TypeConfig<R> {
     type Term = u64;
     type LeaderId = RaftLeaderId;
     type Vote = OpenraftVote;
+    type Membership = MemberSet;
+    type MembershipEdit = openraft::ChangeMembers<u64, NodeAddress>;
     type Payload = RaftEntryBody;
     type Entry = OpenraftEntry;
     type AsyncRuntime = R;
@@ -243,8 +245,8 @@ pub(super) fn decode_members(bytes: Bytes) -> Result<MemberSet, Fault> {
     }
     let broken = r.bad("has no voters, or has a voter without an address");
     r.end()?;
-    if configs.is_empty() && nodes.is_empty() {
-        return Ok(MemberSet::default());
+    if configs.iter().any(BTreeSet::is_empty) {
+        return Err(broken);
     }
     MemberSet::new(configs, nodes).map_err(|_| broken)
 }
@@ -308,6 +310,8 @@ mod tests {
             decode_members(encode_members(&MemberSet::default()))?,
             MemberSet::default()
         );
+        let no_voters = MemberSet::from(BTreeMap::new());
+        assert!(decode_members(encode_members(&no_voters)).is_err());
         Ok(())
     }
 

@@ -36,7 +36,7 @@ pub struct Options {
     /// Makes the log acknowledge writes before syncing them: a deliberate bug that the checks must find.
     pub acknowledge_early: bool,
     /// Injects only one kind of fault: slow the leader's disk, crash the leader and restart it at once. This exposes
-    /// the deliberate bugs.
+    /// a leader that resumes its term after losing unsynced entries.
     pub only_fast_returns: bool,
     /// A fault scenario to run instead of the random faults.
     pub scenario: Option<FaultScenario>,
@@ -55,8 +55,6 @@ pub struct Overrides {
     pub chaos_ms: Option<u64>,
     /// Whether to use short runs. See [`super::short_runs`].
     pub short: bool,
-    /// Lets a restarted leader resume its term: a deliberate bug. See `RaftSettings::leader_restore`.
-    pub leader_restore: bool,
     /// See [`Options::acknowledge_early`].
     pub acknowledge_early: bool,
     /// See [`Options::only_fast_returns`].
@@ -100,7 +98,6 @@ impl Options {
             upkeep_ms: rng.random_range(200..1_500),
             append_entries_max: if rng.random() { 64 } else { 4 },
             barrier_ms: 2_000,
-            leader_restore: over.leader_restore,
             ..RaftSettings::default()
         };
         let loss = if rng.random() {

@@ -59,6 +59,8 @@ fn read(view: &dyn View) -> Result<Row, Fault> {
 pub(super) struct FakeStateMachine {
     store: Arc<MemStore>,
     durable_max: AtomicU64,
+    /// Total size of the batches applied since it was opened.
+    pub(super) applied_bytes: AtomicU64,
     fails: AtomicBool,
     flush_fails: AtomicBool,
     checkpoint_barrier: Mutex<Option<Receiver<()>>>,
@@ -69,6 +71,7 @@ impl FakeStateMachine {
         Arc::new(Self {
             store,
             durable_max: AtomicU64::new(u64::MAX),
+            applied_bytes: AtomicU64::new(0),
             fails: AtomicBool::new(false),
             flush_fails: AtomicBool::new(false),
             checkpoint_barrier: Mutex::default(),
@@ -130,7 +133,9 @@ impl ReplicatedStateMachine for FakeStateMachine {
                     row.applied.membership = Some((entry.position, bytes));
                     None
                 }
-                LogBody::Batch(_) => {
+                LogBody::Batch(bytes) => {
+                    self.applied_bytes
+                        .fetch_add(bytes.len() as u64, Ordering::SeqCst);
                     row.batches += 1;
                     Some(Arc::new(row.batches))
                 }

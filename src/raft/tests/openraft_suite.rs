@@ -27,13 +27,14 @@ type TestMachineAdapter = StateMachineAdapter<TokioRuntime>;
 fn adapters(log: impl LogStore) -> (Log, TestMachineAdapter) {
     let machine = FakeStateMachine::open(Arc::new(MemStore::new()));
     let stop = StopHandle::new(Arc::new(|fault: &Fault| panic!("{fault}")));
+    let store: Arc<dyn LogStore> = Arc::new(log);
     let log = LogAdapter::new(
-        Arc::new(log),
+        Arc::clone(&store),
         Arc::clone(&machine) as _,
         stop,
         crate::network::HeartbeatStatus::default(),
     );
-    (log, StateMachineAdapter::new(machine))
+    (log, StateMachineAdapter::new(machine, store))
 }
 
 struct MemoryStoreBuilder;

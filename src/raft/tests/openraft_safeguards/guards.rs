@@ -1,12 +1,21 @@
-//! Tests [`crate::openraft_guards`] on one real node. The tests play the other nodes.
+//! Tests [`crate::openraft_guards`], and the behaviour of openraft that we rely on, on one real node. The tests play
+//! the other nodes.
 
-use futures::FutureExt;
+use std::sync::atomic::Ordering;
+
+use futures::{FutureExt, StreamExt};
+use openraft::EntryPayload;
+use openraft::storage::RaftLogReader;
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
-use crate::snapshot_receiver::STALL;
+use crate::log::{LogAdapter, READ_BYTES_MAX};
+use crate::network::HeartbeatStatus;
 use punctual_store::log::high_water_mark::Witnessed;
+
+/// How long a test watches a request that must not complete.
+const STALL: Duration = Duration::from_secs(1);
 
 /// The vote of node 2 as the leader of `term`.
 fn vote(term: u64) -> LogVote {
@@ -172,7 +181,7 @@ async fn a_repeated_snapshot_is_acknowledged_only_after_the_install() -> Result<
     let subject = empty_node().await?;
     let install = subject.begin_slow_install().await?;
     let mut end = subject.send(&subject.transfer_snapshot(5, 5).await?);
-    assert_eq!(timeout(2 * STALL, &mut end).await.ok(), None);
+    assert_eq!(timeout(STALL, &mut end).await.ok(), None);
     drop(install);
     assert_eq!(end.await, Reply::Installed(vote(5)));
     Ok(())
@@ -187,7 +196,7 @@ async fn applying_does_not_overtake_a_queued_snapshot() -> Result<(), Fault> {
     subject.abandon(&append(6, Some(7), &[]));
     subject.abandon(&append(6, Some(8), &[]));
     let mut end = subject.send(&subject.transfer_snapshot(6, 20).await?);
-    assert_eq!(timeout(2 * STALL, &mut end).await.ok(), None);
+    assert_eq!(timeout(STALL, &mut end).await.ok(), None);
     drop(install);
     assert_eq!(end.await, Reply::Installed(vote(6)));
     subject.send(&append(6, Some(20), &[21])).await;
@@ -274,4 +283,70 @@ async fn one_rejection_does_not_cancel_a_pre_vote() -> Result<(), Fault> {
         other => agree(node, other),
     });
     until("leads", || subject.node.status().is_leader()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backlog_is_applied_in_full_without_being_held_in_memory() -> Result<(), Fault> {
+    let subject = empty_node().await?;
+    for index in 0..20_u64 {
+        let body = LogBody::Batch(vec![1; 1 << 19].into());
+        let request = Request::Append {
+            vote: vote(5),
+            prev: index.checked_sub(1).map(|prev| entry(prev).position),
+            commit: None,
+            records: vec![LogRecord {
+                body,
+                ..entry(index)
+            }],
+        };
+        assert_eq!(subject.send(&request).await, Reply::Appended(None));
+    }
+    let shared = &subject.node.shared;
+    let mut log = LogAdapter::<OnTokio>::new(
+        Arc::clone(&shared.log),
+        Arc::clone(&shared.machine),
+        shared.stop.clone(),
+        HeartbeatStatus::default(),
+    );
+    for (range, limit) in [(0..20, READ_BYTES_MAX), (10..11, 0)] {
+        let entries: Vec<_> = log.entries_stream(range).await.collect().await;
+        let sizes = entries
+            .into_iter()
+            .map(|entry| match entry.unwrap().payload {
+                EntryPayload::Normal(batch) => batch.0.len() as u64,
+                other => panic!("{other:?}"),
+            });
+        assert!(sizes.sum::<u64>() <= limit);
+    }
+    subject.send(&append(5, Some(19), &[20])).await;
+    until("applied", || subject.node.status().applied == Some(20)).await?;
+    assert_eq!(
+        subject.machine.applied_bytes.load(Ordering::SeqCst),
+        20 << 19
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removing_a_voter_is_under_way_until_it_commits() -> Result<(), Fault> {
+    let subject = empty_node().await?;
+    let node = &subject.node;
+    subject.play(agree);
+    node.bootstrap(members(&[1, 2, 3])).await?;
+    until("a commit", || node.status().committed > Some(0)).await?;
+    subject.play(|node, request| match request {
+        Request::Append { records, .. } if !records.is_empty() => None,
+        other => agree(node, other),
+    });
+    let mut removal = node.remove(3);
+    tokio::select! {
+        early = &mut removal => panic!("{early:?}"),
+        begun = until("the change", || node.status().members.index > Some(0)) => begun?,
+    }
+    assert!(node.status().members.joint);
+    assert!(node.remove(3).await.is_err());
+    subject.play(agree);
+    assert_eq!(removal.await, Ok(()));
+    assert!(!node.status().members.joint);
+    Ok(())
 }
