@@ -29,9 +29,9 @@ use punctual_state::state_machine::{AppliedPosition, ReplicatedStateMachine};
 use punctual_store::log::{LogBody, LogRecord, LogStore};
 use punctual_store::{Checkpoint, StagingArea};
 
-/// Limit on the bytes of entries in one call of [`ReplicatedStateMachine::apply`].
+/// Limit on the bytes of entries that are applied together.
 const APPLY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of entries applied in one call.
+/// Maximum number of entries that are applied together.
 const APPLY_ENTRIES_MAX: usize = 1024;
 /// Batches up to this size are applied inline, because moving other tasks off the thread would take longer.
 const APPLY_IN_PLACE_MAX: usize = 16 * 1024;
@@ -139,7 +139,15 @@ impl<R: NodeRuntime> StateMachineAdapter<R> {
 
     fn apply_chunk(&mut self, chunk: ApplyBatch<R>) -> io::Result<()> {
         let count = chunk.entries.len();
-        let apply = || self.machine.apply(chunk.entries);
+        let apply = || -> Result<_, Fault> {
+            let mut answers = Vec::with_capacity(count);
+            for (entry, responder) in chunk.entries.into_iter().zip(&chunk.responders) {
+                // A result holds the granted jobs, so it can be far larger than its entry. Keep only awaited ones.
+                let results = self.machine.apply(vec![entry])?.into_iter();
+                answers.extend(results.map(|result| result.filter(|_| responder.is_some())));
+            }
+            Ok(answers)
+        };
         let (is_small, began) = (
             chunk.bytes <= APPLY_IN_PLACE_MAX,
             tokio::time::Instant::now(),
