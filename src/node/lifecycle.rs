@@ -212,11 +212,13 @@ fn listening(
     listener.map_err(|source| NodeError::Listen { address, source })
 }
 
+type OpenedState = (Arc<Replica>, Arc<ReadFailureHandler>, Weak<RocksStore>);
+
 fn open_state(
     config: &ServeConfig,
     data: &DataDir,
     limits: RocksResourceLimits,
-) -> Result<(Arc<Replica>, Arc<ReadFailureHandler>, Weak<RocksStore>), NodeError> {
+) -> Result<OpenedState, NodeError> {
     let size = width::to_usize;
     let limits = limits.with_file_bytes(disk::file_bytes(data.path()));
     let rocks = Arc::new(RocksStore::open(data.path(), &limits)?);

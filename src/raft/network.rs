@@ -312,7 +312,8 @@ impl<R: NodeRuntime> RaftNetworkV2<TypeConfig<R>> for PeerClient<R> {
             records: rpc.entries.into_iter().map(to_record).collect(),
         };
         let within = match self.kind {
-            ConnectionKind::Control => self.settings.heartbeat_deadline(),
+            // A missed deadline closes the connection, and so fails the votes and polls that share it.
+            ConnectionKind::Control => self.settings.vote_deadline(),
             _ => self.settings.append_deadline(),
         };
         match (self.call(self.kind, &request, within).await?, prev) {
