@@ -110,6 +110,8 @@ fn rejection_reason<R: NodeRuntime>(
         .then_some("the request's term is far above this node's, and its sender is not a member")
 }
 
+/// Handles one request. A vote for a leadership transfer does not name the leader that began it, so this assumes the
+/// current one. That only ends its lease early, and no read relies on a lease.
 async fn respond<R: NodeRuntime>(
     shared: &SharedRaftState<R>,
     incoming: &SnapshotReceiver<R>,
@@ -142,8 +144,6 @@ async fn respond<R: NodeRuntime>(
             pre,
         } => {
             let mut rpc = VoteRequest::new(from_vote(&vote), last.map(|p| from_position(&p)));
-            // The request does not name the leader that began the transfer, so assume the current one. This only ends
-            // its lease early, and no read relies on a lease.
             rpc.leadership_transfer_from = transfer.then(|| from_vote(&shared.vote()));
             vote_on(shared, rpc, pre).await
         }

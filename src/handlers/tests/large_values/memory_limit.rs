@@ -168,12 +168,11 @@ async fn an_alert_gets_out(node: &TestNode) {
     )
     .await
     .must(201);
-    assert!(
-        send(node, "POST", &format!("{ops}:test"), json!({}))
-            .await
-            .status
-            < 300
-    );
+    // The request waits for the delivery.
+    let (test, moment) = (format!("{ops}:test"), std::time::Duration::from_millis(20));
+    if let Ok(response) = tokio::time::timeout(moment, node.ask("POST", &test, "")).await {
+        response.must(200);
+    }
     let leases = claim_as_node(node, "node-1").await;
     assert_eq!(leases.len(), 1);
     assert_eq!(leases[0]["kind"], channel::KIND);

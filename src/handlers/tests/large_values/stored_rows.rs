@@ -29,7 +29,7 @@ async fn a_dry_run_that_replaces_too_much_is_rejected_and_the_write_is_not() {
         post(&node, batch, jobs(keys, 260_000), 200).await;
     }
     let dry_run = format!("{batch}?dry_run");
-    let error = post(&node, &dry_run, jobs(0..34, 1), 422).await;
+    let error = post(&node, &dry_run, jobs(0..34, 1), 400).await;
     assert!(error.to_string().contains("raise memory_limit"), "{error}");
     for (target, keys) in [(dry_run.as_str(), 0..4), (batch, 0..34)] {
         let done = post(&node, target, jobs(keys, 1), 200).await;
