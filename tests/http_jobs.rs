@@ -271,7 +271,7 @@ fn cluster(dir: &Path, secret: &str) -> (Vec<Process>, String) {
 fn a_follower_runs_http_jobs_without_a_token() {
     let dir = tempfile::tempdir().expect("a directory");
     let secret = format!("punctual_{}", "5a".repeat(32));
-    let (_nodes, server) = cluster(dir.path(), &secret);
+    let (mut nodes, server) = cluster(dir.path(), &secret);
     let run = |words: &[&str]| {
         let mut command = punctual(words);
         command
@@ -291,6 +291,9 @@ fn a_follower_runs_http_jobs_without_a_token() {
     let queue = ["--queue", "hooks", "--get", &url];
     assert!(run(&[&words[..], &queue].concat()));
     assert_eq!(call.join().expect("a call").0, "GET /hook HTTP/1.1");
+    // A transfer to a node that has died must not look like a success.
+    drop(nodes.remove(1));
+    assert!(!run(&["cluster", "transfer", "--to", "2"]));
 }
 
 /// Submits 1,000 HTTP jobs that are due at the same instant. Each must send its request exactly once.

@@ -8,6 +8,7 @@ use super::failure::Failure;
 use super::output::Output;
 use super::progress::Progress;
 use punctual_client::Client;
+use punctual_raft::configured_id;
 use punctual_wire::{AddMember, Cluster, Member, TransferLeadership};
 
 /// The subcommands of `punctual cluster`.
@@ -84,6 +85,13 @@ pub(super) async fn run(
             // Removing a node that is not a member succeeds. Read the members first, so that a mistyped id is not
             // reported as removed.
             let known = client.cluster().await?.value.members;
+            let successor = known.iter().find(|m| configured_id(m.node) == node);
+            if let Some(successor) = successor.filter(|_| known.iter().all(|m| m.node != node)) {
+                let id = successor.node;
+                output.note(&format!(
+                    "node {node} was replaced; to remove its replacement, give the id {id}"
+                ));
+            }
             let answer = client.remove_member(node).await?;
             output.response(&answer, |_| {
                 output.line(&match known.iter().any(|m| m.node == node) {
@@ -101,6 +109,12 @@ pub(super) async fn run(
                 Some(node) => output.line(&format!("node {node} is the leader")),
                 None => output.line("no node is the leader"),
             });
+            let done = &answer.value;
+            if let Some(node) = to.filter(|_| !done.transferred && done.leader != to) {
+                return Err(Failure::other(format!(
+                    "node {node} did not take over; check with `punctual cluster status` that it is reachable"
+                )));
+            }
         }
         ClusterCommand::Pause(pause) => {
             let answer = client.pause_cluster(true, &pause.body()).await?;

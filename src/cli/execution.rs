@@ -314,7 +314,13 @@ pub(super) async fn wait_for(
     let until = tokio::time::Instant::now() + wait;
     loop {
         let left = until.saturating_duration_since(tokio::time::Instant::now());
-        let answer: Answer<Execution> = client.v1().get_execution(execution, left).await?;
+        let answer: Answer<Execution> = match client.v1().get_execution(execution, left).await {
+            // A node that has no memory for another long poll still serves plain reads.
+            Err(error) if error.is_transient() && error.retry_after().is_some() => {
+                client.v1().get_execution(execution, Duration::ZERO).await?
+            }
+            result => result?,
+        };
         let state = answer.value.state;
         // A newer server may have final states that this version does not know.
         let has_ended = state.is_final() || answer.value.finished_at.is_some();
