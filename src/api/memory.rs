@@ -65,6 +65,15 @@ pub fn exhausted(part: Part) -> Error {
     Error::new(Code::TooManyRequests, detail)
 }
 
+fn near_limit(budget: &MemoryBudget) -> Error {
+    let detail = format!(
+        "this node uses {} of memory, which leaves too little for a request of this size; retry later, or raise memory_limit",
+        budget.describe_use()
+    );
+    tracing::warn!("{detail}");
+    Error::new(Code::TooManyRequests, detail)
+}
+
 /// Runs `taking`, which waits for memory of `part`, for at most [`limits::TENANT_WAIT_MS`].
 ///
 /// # Errors
@@ -94,7 +103,7 @@ impl Api {
     /// Says so if the leader has lately withheld leases of `tenant`, or dropped progress, for lack of memory.
     #[must_use]
     pub fn lease_shortage(&self, tenant: TenantNo) -> Option<&'static str> {
-        let text = "the tenant's share of the memory for leases is used up, so ready jobs can wait and progress can be lost";
+        let text = "the tenant's share of the memory for running jobs is used up, so ready jobs can wait and progress can be lost";
         self.leader
             .budget()?
             .state
@@ -172,6 +181,7 @@ impl Api {
         {
             return Ok([Some(permit), None]);
         }
+        let mut has_permit = false;
         let taking = async {
             let mut permit = pool.take(share, taken).await;
             while !may_respond() {
@@ -179,6 +189,7 @@ impl Api {
                 bodies.repaid_by(share).await;
                 permit = pool.take(share, taken).await;
             }
+            has_permit = true;
             let store = budget.pool(Part::Store);
             // A backup borrows for another process, whose memory is not measured.
             let unmeasured = if taken < bytes { store.lent() } else { 0 };
@@ -188,7 +199,14 @@ impl Api {
             }
             [Some(permit), Some(excess)]
         };
-        Box::pin(briefly(part, taking)).await
+        let taken = Box::pin(briefly(part, taking)).await;
+        taken.map_err(|error| {
+            if has_permit {
+                near_limit(budget)
+            } else {
+                error
+            }
+        })
     }
 
     fn admit_definition(&self, budget: &MemoryBudget, call: &Call) -> Result<(), Error> {

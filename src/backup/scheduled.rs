@@ -139,7 +139,13 @@ impl BackupScheduler {
         let unverified = UnverifiedBackupGuard(Some(path.clone()));
         if let Some((budget, permit)) = self.api.leader.budget().zip(borrowed.as_ref()) {
             let room = budget.room_for(permit.bytes(), permit.bytes());
-            let _may_stay_short = tokio::time::timeout(MEMORY_WAIT, room).await;
+            if tokio::time::timeout(MEMORY_WAIT, room).await.is_err() {
+                let memory = budget.describe_use();
+                tracing::warn!(
+                    memory,
+                    "verifying the backup although memory stayed short; raise memory_limit"
+                );
+            }
         }
         child_processes::verify(&path, cache_bytes).await?;
         unverified.keep();

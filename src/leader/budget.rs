@@ -179,9 +179,18 @@ impl MemoryBudget {
         }
     }
 
-    /// By how much `bytes` more would exceed the limit, less a reserve for small requests, workers and Raft.
-    fn excess(&self, bytes: usize) -> usize {
-        let ceiling = self.limit.total - (self.limit.total / 6).min(256 * MIB);
+    /// The measured memory and the limit, for messages.
+    #[must_use]
+    pub fn describe_use(&self) -> String {
+        let resident = self.resident.load(Ordering::Relaxed);
+        format!("{} of {} MiB", resident / MIB, self.limit.total / MIB)
+    }
+
+    /// By how much `bytes` more would exceed the limit, less a reserve for small requests, workers and Raft. Ordinary
+    /// lists and batches may use more of the reserve than the cache and the largest requests.
+    fn excess(&self, bytes: usize, is_ordinary: bool) -> usize {
+        let reserve = (self.limit.total / 6).min(256 * MIB);
+        let ceiling = self.limit.total - if is_ordinary { reserve / 2 } else { reserve };
         match self.resident.load(Ordering::Relaxed) {
             0 => 0,
             resident => (resident + bytes).saturating_sub(ceiling),
@@ -203,7 +212,7 @@ impl MemoryBudget {
                 .map(|part| self.pool(*part).lent())
                 .sum::<usize>()
         };
-        self.excess(bytes) == 0 || lent() <= held + self.limit.total / 64
+        self.excess(bytes, bytes <= 16 * MIB) == 0 || lent() <= held + self.limit.total / 64
     }
 
     /// Waits until [`Self::has_room`], without a timeout. The caller's permits shrink the store's cache meanwhile.
@@ -218,7 +227,7 @@ impl MemoryBudget {
     pub fn cache_capacity(&self, max: usize, used: usize) -> usize {
         let wanted = self.pool(Part::Store).lent() + self.pool(Part::Requests).lent();
         // Shrink in steps, because evicted blocks leave the process only after a delay.
-        let fitting = match self.excess(wanted) {
+        let fitting = match self.excess(wanted, false) {
             0 => max,
             excess => used.saturating_sub(excess / 4),
         };

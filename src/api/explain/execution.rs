@@ -283,8 +283,12 @@ pub fn explain_execution(
     {
         sight.name_holders(condition, GrantSubject::of(execution));
     }
-    conditions
-        .extend(shortage.map(|text| failing("memory", format!("{text}; raise memory_limit"))));
+    if let Some(text) = shortage {
+        // No worker would help, so this comes first.
+        let worker = conditions.iter().position(|it| it.gate == "worker");
+        let memory = failing("memory", format!("{text}; raise memory_limit"));
+        conditions.insert(worker.unwrap_or(conditions.len()), memory);
+    }
     let note = sight.priority_note(execution)?;
     sight.notes.extend(note);
     let otherwise = "nothing blocks it: the next worker gets it";

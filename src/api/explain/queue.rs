@@ -31,7 +31,10 @@ pub fn explain_queue(
     };
     let crew = QueueWorkers::of(&sight, queue);
     let mut conditions = sight.check_conditions(GrantCondition::OF_QUEUE, subject);
-    conditions.push(crew.queue_condition());
+    conditions.push(match crew.has_running_job(&sight) {
+        true => super::passing("worker"),
+        false => crew.queue_condition(),
+    });
     let pause = sight.reader.queues.get(&no);
     let pause = pause.and_then(|row| row.paused.as_ref());
     let (state, since) = match pause.filter(|pause| pause.is_active_at(sight.now)) {

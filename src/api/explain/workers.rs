@@ -52,6 +52,18 @@ impl<'a> QueueWorkers<'a> {
         }
     }
 
+    /// Whether a worker that polls all queues, such as a built-in HTTP worker, runs a job of this queue.
+    pub(super) fn has_running_job(&self, sight: &Explainer<'_>) -> bool {
+        let (reader, no) = (&sight.reader, sight.reader.queue_numbers.get(self.queue));
+        let workers = self
+            .present
+            .iter()
+            .filter(|w| w.queues.is_empty() && w.filter.kinds.is_some());
+        let held = workers.filter_map(|w| reader.leases_by_worker.get(&w.worker));
+        let mut leases = held.flatten().filter_map(|key| reader.leases.get(key));
+        leases.any(|lease| Some(&lease.queue) == no)
+    }
+
     /// Explains whether any active worker asks for this queue's jobs.
     pub(super) fn queue_condition(&self) -> wire::ExplainedGate {
         // Ignore workers that poll all queues for specific kinds, such as the built-in HTTP workers.

@@ -59,7 +59,7 @@ impl Finding {
     pub fn with_memory_shortage(mut self, api: &Api, tenant: TenantNo) -> Self {
         if self.cause == "no_worker" && api.lease_shortage(tenant).is_some() {
             self.cause = "memory";
-            self.what += ", and the tenant's share of the memory for leases is used up";
+            self.what += ", and the tenant's share of the memory for running jobs is used up";
             self.next_step = format!(
                 "run fewer jobs at once, or raise memory_limit; if the jobs still wait, {}",
                 self.next_step

@@ -12,7 +12,8 @@ use punctual_base::width::to_u64;
 use punctual_model::channel;
 use punctual_state::memory::{LeaseKey, MemoryState};
 
-/// A tenant without a running job may start one with a payload up to this size, however many others run.
+/// A tenant without a running job may start one with a payload up to this size, however many others run. It may
+/// start one of any size until the pool is overdrawn by half.
 const SMALL_PAYLOAD: usize = 16 * 1024;
 
 impl MemoryBudget {
@@ -75,7 +76,7 @@ impl HttpJobs {
             }
         }
         let wanted = own + MemoryBudget::http_job_bytes(payload);
-        (own == 0 && (payload <= SMALL_PAYLOAD || others == 0))
+        (own == 0 && (payload <= SMALL_PAYLOAD || others <= max + max / 2))
             || to_u64(wanted) <= tenant_share(to_u64(max), to_u64(others))
     }
 

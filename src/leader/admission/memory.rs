@@ -184,10 +184,15 @@ impl<'a> GrantMemory<'a> {
         let used = self.used + COPIES * (1_024 + bytes);
         let max = self.budget.http_jobs_max();
         let can_run = || {
-            self.http
+            if self
+                .http
                 .as_ref()
-                .is_none_or(|jobs| jobs.fits(max, tenant, bytes))
-                && self.budget.state.admit_lease(state, tenant, large_row)
+                .is_some_and(|jobs| !jobs.fits(max, tenant, bytes))
+            {
+                self.budget.state.note_lease_shortage(tenant);
+                return false;
+            }
+            self.budget.state.admit_lease(state, tenant, large_row)
         };
         // Alerts must get out when memory is short. The nodes' HTTP slots limit their number.
         let is_alert = job.kind.as_str() == punctual_model::channel::KIND;

@@ -124,6 +124,13 @@ impl StateUsage {
         is_short
     }
 
+    pub(crate) fn note_lease_shortage(&self, tenant: TenantNo) {
+        self.leases
+            .lock()
+            .short_at
+            .insert(Some(tenant), Instant::now());
+    }
+
     pub(crate) fn note_large_row(&self, lease: &Lease, bytes: usize) {
         self.large_rows
             .lock()

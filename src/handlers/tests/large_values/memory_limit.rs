@@ -200,13 +200,19 @@ async fn large_http_jobs_stay_ready_while_other_tenants_and_alerts_are_served() 
     .must(200);
     assert_eq!(claim_as_node(&node, "node-1").await.len(), 1);
 
-    send(&node, "PUT", "/v1/tenants/quiet", json!({}))
-        .await
-        .must(201);
-    send(&node, "POST", "/v1/tenants/quiet/executions", job)
-        .await
-        .must(201);
-    assert_eq!(claim_as_node(&node, "node-1").await[0]["tenant"], "quiet");
+    assert!(
+        node.api
+            .lease_shortage(punctual_base::ids::TenantNo::DEFAULT)
+            .is_some()
+    );
+    for tenant in ["second", "third"] {
+        let home = format!("/v1/tenants/{tenant}");
+        send(&node, "PUT", &home, json!({})).await.must(201);
+        send(&node, "POST", &format!("{home}/executions"), job.clone())
+            .await
+            .must(201);
+        assert_eq!(claim_as_node(&node, "node-1").await[0]["tenant"], tenant);
+    }
     an_alert_gets_out(&node).await;
     assert_eq!(claim_as_node(&node, "node-2").await[0]["attempt"], 1);
 }
@@ -250,12 +256,14 @@ async fn only_large_requests_wait_for_a_busy_process_at_its_limit() {
     let large = json!({"items": vec![json!({"kind": "k", "payload": "x".repeat(200_000)}); 2]});
     let busy = fill(&node, Part::Waiting);
     budget.set_resident(250 << 20);
-    send(&node, "POST", BATCH, large.clone()).await.must(429);
+    let rejected = send(&node, "POST", BATCH, large.clone()).await.must(429);
+    assert!(rejected.body.to_string().contains("250 of 256 MiB"));
     send(&node, "POST", SUBMIT, json!({"kind": "k"}))
         .await
         .must(201);
     assert_eq!(claim(&node, &json!({})).await.len(), 1);
-    budget.set_resident(100 << 20);
+    budget.set_resident(215 << 20);
+    node.ask("GET", SUBMIT, "").await.must(200);
     send(&node, "POST", BATCH, large.clone()).await.must(200);
     budget.set_resident(250 << 20);
     drop(busy);
