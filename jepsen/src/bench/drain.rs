@@ -190,7 +190,8 @@ async fn work(shared: Arc<DrainState>, number: usize) -> Result<(), String> {
         count_ok(&shared, &response, claim.reports.len())?;
         note(&shared, &response.leases).await;
         reports = response.leases.into_iter().map(report_of).collect();
-        if !shared.shape.reports_inside && !reports.is_empty() {
+        // Reporting inside claims would never end while schedules fire faster than single jobs are run.
+        if (finished || !shared.shape.reports_inside) && !reports.is_empty() {
             let body = Reports {
                 worker_id: &worker,
                 leases: std::mem::take(&mut reports),
