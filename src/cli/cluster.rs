@@ -81,25 +81,7 @@ pub(super) async fn run(
             };
             add(&body, client, output).await?;
         }
-        ClusterCommand::RemoveMember { node } => {
-            // Removing a node that is not a member succeeds. Read the members first, so that a mistyped id is not
-            // reported as removed.
-            let known = client.cluster().await?.value.members;
-            let successor = known.iter().find(|m| configured_id(m.node) == node);
-            if let Some(successor) = successor.filter(|_| known.iter().all(|m| m.node != node)) {
-                let id = successor.node;
-                output.note(&format!(
-                    "node {node} was replaced; to remove its replacement, give the id {id}"
-                ));
-            }
-            let answer = client.remove_member(node).await?;
-            output.response(&answer, |_| {
-                output.line(&match known.iter().any(|m| m.node == node) {
-                    true => format!("removed node {node}"),
-                    false => format!("node {node} is not a member; nothing was changed"),
-                });
-            });
-        }
+        ClusterCommand::RemoveMember { node } => remove(node, client, output).await?,
         ClusterCommand::Replace { node } => replace(node, client, output).await?,
         ClusterCommand::Transfer { to } => {
             let answer = client
@@ -139,6 +121,27 @@ pub(super) async fn run(
         }
     }
     Ok(Code::Ok)
+}
+
+async fn remove(node: u64, client: &Client, output: &Output) -> Result<(), Failure> {
+    // Removing a node that is not a member succeeds. Read the members first, so that a mistyped id is not
+    // reported as removed.
+    let known = client.cluster().await?.value.members;
+    let successor = known.iter().find(|m| configured_id(m.node) == node);
+    if let Some(successor) = successor.filter(|_| known.iter().all(|m| m.node != node)) {
+        let id = successor.node;
+        output.note(&format!(
+            "node {node} was replaced; to remove its replacement, give the id {id}"
+        ));
+    }
+    let answer = client.remove_member(node).await?;
+    output.response(&answer, |_| {
+        output.line(&match known.iter().any(|m| m.node == node) {
+            true => format!("removed node {node}"),
+            false => format!("node {node} is not a member; nothing was changed"),
+        });
+    });
+    Ok(())
 }
 
 async fn replace(name: u64, client: &Client, output: &Output) -> Result<(), Failure> {
