@@ -134,6 +134,9 @@ class Node:
     def mebibytes(self) -> int:
         found = re.search(r"RssAnon:\s*(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())
         if not found:
+            # A node with an empty disk executes itself again under a new id, and has no memory for a moment.
+            if self.process.poll() is None:
+                return 0
             raise self.failure("has exited")
         children = self.kibibytes_of_children() if (self.folder / "backups").exists() else 0
         return -(-(int(found[1]) + children) // 1024)
