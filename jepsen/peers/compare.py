@@ -10,7 +10,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import signal
 import statistics
 import subprocess
 import sys
@@ -20,8 +19,16 @@ import urllib.request
 from pathlib import Path
 from typing import Callable, NamedTuple
 
-import redis
-from processes import PATIENCE_SECONDS, SAMPLE_SECONDS, free_ports, redis_command, started, wait_for_port
+from processes import (
+    ENVIRONMENT,
+    PATIENCE_SECONDS,
+    SAMPLE_SECONDS,
+    exit_on_sigterm,
+    free_ports,
+    redis_command,
+    started,
+    wait_for_port,
+)
 
 
 class System(NamedTuple):
@@ -65,6 +72,8 @@ ROWS = [
 
 
 def backlog_reader(system: System, port: int) -> Callable[[], int]:
+    import redis  # Only the peers' environment has it, and the tests import this module.
+
     connection = redis.Redis("127.0.0.1", port)
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -82,8 +91,8 @@ def backlog_reader(system: System, port: int) -> Callable[[], int]:
     return from_redis if system.backlog else from_punctual
 
 
-def run_rate(backlog: Callable[[], int], total: int, worker: subprocess.Popen[bytes], seconds: float) -> float:
-    """Jobs finished in a second, from the last sample in which none had finished. That leaves out the worker's startup."""
+def watch(backlog: Callable[[], int], total: int, worker: subprocess.Popen[bytes], seconds: float) -> tuple[int, float]:
+    """The jobs finished and the seconds taken, from the last sample in which none had finished, to leave out the startup."""
     start = launched = time.monotonic()
     while worker.poll() is None and start < launched + PATIENCE_SECONDS:
         time.sleep(SAMPLE_SECONDS)
@@ -91,13 +100,22 @@ def run_rate(backlog: Callable[[], int], total: int, worker: subprocess.Popen[by
         if left >= total:
             start = now
         elif left == 0 or now >= start + seconds:
-            return (total - left) / (now - start)
+            return total - left, now - start
     raise RuntimeError("the worker ended, or finished no job")
 
 
 def measure(system: System, installed: Path, seconds: float) -> dict[str, float]:
+    submit_rate, jobs, took = one_pass(system, installed, seconds, seconds)
+    # A fast worker can run out of jobs early.
+    while took < seconds:
+        _, more_jobs, longer = one_pass(system, installed, seconds / 2, seconds - took)
+        jobs, took = jobs + more_jobs, took + longer
+    return {"submit": submit_rate, "run": jobs / took}
+
+
+def one_pass(system: System, installed: Path, seconds: float, run_seconds: float) -> tuple[float, int, float]:
+    """Submits for `seconds`, then works for up to `run_seconds`. Returns the submission rate and the result of `watch`."""
     [port] = free_ports(1)
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("PUNCTUAL_")}
     if system.backlog:
         command = redis_command(installed, port)
     else:
@@ -105,16 +123,16 @@ def measure(system: System, installed: Path, seconds: float) -> dict[str, float]
     interpreter = installed / "celery/bin/python" if system.name == "celery" else sys.executable
     node, python = ["node", str(installed / "drivers.mjs")], [str(interpreter), str(Path(__file__).with_name("drivers.py"))]
     driver = [*(node if system.is_node else python), system.name]
-    for_driver = {**environment, "PUNCTUAL_SERVER": f"http://127.0.0.1:{port}", "REDIS_PORT": str(port)}
+    for_driver = {**ENVIRONMENT, "PUNCTUAL_SERVER": f"http://127.0.0.1:{port}", "REDIS_PORT": str(port)}
     # Not in /tmp, which is often in memory, where a sync costs nothing.
-    with tempfile.TemporaryDirectory(dir=installed) as directory, started(command, environment, directory) as server:
+    with tempfile.TemporaryDirectory(dir=installed) as directory, started(command, ENVIRONMENT, directory) as server:
         wait_for_port(port, server)
         limit = 2 * seconds + PATIENCE_SECONDS
         submit_rate = float(subprocess.check_output([*driver, "submit", str(seconds)], env=for_driver, timeout=limit))
         backlog = backlog_reader(system, port)
         total = backlog()
         with started([*driver, "work"], for_driver, directory) as worker:
-            return {"submit": submit_rate, "run": run_rate(backlog, total, worker, seconds)}
+            return submit_rate, *watch(backlog, total, worker, run_seconds)
 
 
 def table(rates: dict[tuple[str, str], list[float]]) -> str:
@@ -141,12 +159,11 @@ def positive(text: str) -> float:
 def main() -> None:
     parser = argparse.ArgumentParser("scripts/bench --peers", description=__doc__)
     parser.add_argument("--installed", type=Path, required=True, help=argparse.SUPPRESS)
-    parser.add_argument("--seconds", type=positive, default=2.5, help="length of each measurement (default: 2.5)")
+    parser.add_argument("--seconds", type=positive, default=10, help="length of each measurement (default: 10)")
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=3, metavar="N", help="default: 3")
     parser.add_argument("--only", choices=["typescript", "python"], help="compare one language only")
     arguments = parser.parse_args()
-    # As an exception, SIGTERM ends the servers and workers too.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    exit_on_sigterm()
     systems = [one for one in SYSTEMS if arguments.only in (None, "typescript" if one.is_node else "python")]
     rates: dict[tuple[str, str], list[float]] = {}
     for number in range(arguments.rounds):

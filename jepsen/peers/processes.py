@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
+import json
 import os
 import signal
 import socket
@@ -12,9 +14,30 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 SAMPLE_SECONDS = 0.02
 PATIENCE_SECONDS = 60.0
+# Not /tmp, which is often in memory, where a sync costs nothing.
+DISK = "/var/tmp"
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("PUNCTUAL_", "PG"))}
+
+Result = dict[str, Any]
+
+
+def log(message: str) -> None:
+    print(time.strftime("%T"), message, file=sys.stderr)
+
+
+def exit_on_sigterm() -> None:
+    """Turns SIGTERM and SIGHUP into an exception, so that they end the servers and drivers too."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, lambda received, _: sys.exit(128 + received))
+
+
+def digest(binary: str) -> str:
+    return hashlib.sha256(Path(binary).read_bytes()).hexdigest()[:16]
 
 
 @contextlib.contextmanager
@@ -36,6 +59,19 @@ def started(
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
+
+
+def bench(arguments: str, binary: str, keep: Path | None = None) -> list[Result]:
+    """Runs the load generator of scripts/bench against the server `binary`, and returns its results."""
+    command = [os.environ["BENCH_BIN"], *arguments.split(), *([f"--keep={keep.resolve()}"] if keep else [])]
+    with tempfile.TemporaryDirectory(dir=DISK) as directory:
+        environment = {**ENVIRONMENT, "PUNCTUAL_BIN": binary, "TMPDIR": directory}
+        with started(command, environment, ".", stdout=subprocess.PIPE) as process:
+            output = process.communicate()[0].decode()
+            if process.returncode != 0:
+                raise RuntimeError(f"bench {arguments} failed\n{output}")
+    results = [json.loads(line) for line in output.splitlines()]
+    return [{key: result[key] for key in result if key not in ("settings", "machine")} for result in results]
 
 
 def free_ports(count: int) -> list[int]:

@@ -27,24 +27,24 @@ fn cpu_ms(pid: u32) -> Option<u64> {
     std::time::Duration::from(used).as_millis().try_into().ok()
 }
 
-/// The CPU time used by a node's RocksDB compaction threads, in milliseconds.
+/// The id of each thread with this name, and its CPU time in milliseconds.
 #[must_use]
-pub fn compaction_ms(pid: u32) -> u64 {
+pub fn threads_cpu_ms(pid: u32, name: &str) -> Vec<(u32, u64)> {
     let threads = fs::read_dir(format!("/proc/{pid}/task"));
     let used = threads.into_iter().flatten().flatten().filter_map(|task| {
         let stat = fs::read_to_string(task.path().join("stat")).ok()?;
-        let (_, fields) = stat.split_once("(rocksdb:low) ")?;
+        let (id, fields) = stat.split_once(&format!("({name}) "))?;
         // User and system time, in hundredths of a second.
         let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<u64>);
-        Some(10 * ticks.flatten().sum::<u64>())
+        Some((id.trim().parse().ok()?, 10 * ticks.flatten().sum::<u64>()))
     });
-    used.sum()
+    used.collect()
 }
 
-/// The peak resident memory of process `pid`.
+/// The resident memory of process `pid` without mapped files, which is what `memory_limit` limits.
 #[must_use]
-pub fn peak_rss_bytes(pid: u32) -> Option<u64> {
-    status_bytes(pid, "VmHWM:")
+pub fn anonymous_bytes(pid: u32) -> Option<u64> {
+    status_bytes(pid, "RssAnon:")
 }
 
 fn status_bytes(pid: u32, field: &str) -> Option<u64> {

@@ -11,9 +11,12 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use crate::bench::load::wall_ms;
 use crate::http::Api;
 
 const RETRY_FOR: Duration = Duration::from_secs(60);
+/// How long an idle worker's claim waits for a job.
+pub(super) const CLAIM_WAIT_MS: u64 = 500;
 
 /// How workers drain a queue.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +49,9 @@ pub struct DrainStats {
 pub(super) enum StopCondition {
     /// After this many executions.
     Completed(usize),
-    /// After `count` executions that were due `within` two RFC 3339 times. Others are completed, but not measured.
+    /// After this many leases of one tenant. Nothing is measured.
+    Tenant(&'static str, usize),
+    /// After runs of `count` schedules were due `within` two RFC 3339 times. Others are completed, but not measured.
     Due { count: usize, within: Range<String> },
 }
 
@@ -89,6 +94,7 @@ struct Lease {
     execution_id: String,
     attempt: u32,
     fencing_token: u64,
+    schedule_id: Option<String>,
     tenant: String,
     due_at: String,
     lateness_ms: u64,
@@ -106,6 +112,8 @@ struct DrainState {
     shape: DrainOptions,
     goal: StopCondition,
     done: AtomicUsize,
+    /// The leases that count for a goal other than [`StopCondition::Completed`].
+    matched: AtomicUsize,
     stop: AtomicBool,
     seen: Mutex<(DrainStats, std::collections::BTreeSet<String>)>,
 }
@@ -137,6 +145,7 @@ pub(super) async fn drain_to(
         shape,
         goal,
         done: AtomicUsize::new(0),
+        matched: AtomicUsize::new(0),
         stop: AtomicBool::new(false),
         seen: Mutex::default(),
     });
@@ -153,8 +162,10 @@ pub(super) async fn drain_to(
     };
     let ended = timeout(deadline, all).await;
     let completed = shared.done.load(Ordering::Relaxed);
-    let goal = &shared.goal;
-    ended.map_err(|_| format!("{completed} completed within {deadline:?}; wanted: {goal:?}"))??;
+    let (goal, matched) = (&shared.goal, shared.matched.load(Ordering::Relaxed));
+    ended.map_err(|_| {
+        format!("{completed} completed and {matched} matched within {deadline:?}; wanted: {goal:?}")
+    })??;
     let took = started.elapsed();
     let mut guard = shared.seen.lock().await;
     let mut seen = std::mem::take(&mut guard.0);
@@ -167,7 +178,8 @@ async fn work(shared: Arc<DrainState>, number: usize) -> Result<(), String> {
     let worker = format!("{}-{number}", shared.queue);
     let path = format!("/v1/queues/{}/leases:claim", shared.queue);
     let mut reports: Vec<Report> = Vec::new();
-    let mut call = 0_u64;
+    // Start above the request ids of an earlier drain of this queue.
+    let mut call = wall_ms() * 100;
     loop {
         let finished = shared.stop.load(Ordering::Relaxed);
         if finished && reports.is_empty() {
@@ -182,7 +194,7 @@ async fn work(shared: Arc<DrainState>, number: usize) -> Result<(), String> {
             wait_ms: if finished || !reports.is_empty() {
                 0
             } else {
-                500
+                CLAIM_WAIT_MS
             },
             reports: std::mem::take(&mut reports),
         };
@@ -229,6 +241,13 @@ async fn note(shared: &DrainState, leases: &[Lease]) {
     if leases.is_empty() {
         return;
     }
+    if let StopCondition::Tenant(tenant, count) = shared.goal {
+        let new = leases.iter().filter(|lease| lease.tenant == tenant).count();
+        if shared.matched.fetch_add(new, Ordering::Relaxed) + new >= count {
+            shared.stop.store(true, Ordering::Relaxed);
+        }
+        return;
+    }
     let mut guard = shared.seen.lock().await;
     for lease in leases {
         let (due, late) = (&lease.due_at, lease.lateness_ms);
@@ -236,7 +255,11 @@ async fn note(shared: &DrainState, leases: &[Lease]) {
             continue;
         }
         let minute = due.chars().take(16).collect();
-        if !guard.1.insert(lease.execution_id.clone()) {
+        let id = match (&shared.goal, &lease.schedule_id) {
+            (StopCondition::Due { .. }, Some(schedule)) => schedule,
+            _ => &lease.execution_id,
+        };
+        if !guard.1.insert(id.clone()) {
             guard.0.repeated += 1;
         }
         let tenant = lease.tenant.clone();
@@ -244,6 +267,7 @@ async fn note(shared: &DrainState, leases: &[Lease]) {
         guard.0.lateness_ms.push(late);
         guard.0.by_minute.entry(minute).or_default().push(late);
     }
+    shared.matched.store(guard.1.len(), Ordering::Relaxed);
     if matches!(shared.goal, StopCondition::Due { count, .. } if guard.1.len() >= count) {
         shared.stop.store(true, Ordering::Relaxed);
     }

@@ -1,87 +1,318 @@
-//! Implements the `mission` benchmark: one tenant's burst at the top of an hour, among millions of schedules and other
-//! tenants' steady work.
+//! Implements the `mission` benchmark: one tenant's bursts, among millions of schedules and other tenants' steady work.
+//!
+//! The schedules that fire are created first, and run once a day for a month. Then the idle ones are loaded between
+//! them. The nodes' clocks skip the waits between days and bursts, and run at normal speed during every measurement.
 
+mod nodes;
+mod progress;
 mod schedule_set;
 
-use std::fs;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use reqwest::Method;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use self::nodes::Nodes;
+use self::progress::Progress;
 pub use self::schedule_set::ScheduleSet;
-use self::schedule_set::{HOT_TENANT, QUEUE, STEADY_PER_SECOND};
+use self::schedule_set::{DAY_MS, END_MS, HOT_TENANT, HOUR_MS, QUEUE, START_MS, STEADY_PER_SECOND};
 use crate::bench::drain::{StopCondition, drain_to};
-use crate::bench::load::{rfc3339, wall_ms};
-use crate::bench::report::{millis, percentiles};
+use crate::bench::load::rfc3339;
+use crate::bench::report::{millis, per_item, percentiles};
 use crate::bench::workloads::{BATCHED, UsageMeter};
 use crate::cluster::Cluster;
+use crate::http::Api;
 use crate::procfs;
 use crate::wait::TIMEOUT;
 
-/// The other tenants' jobs are measured if they are due within this many seconds after the burst. A longer window would
-/// hide the jobs that the burst delays.
-const WINDOW_S: usize = 10;
-/// Time to run the jobs that became due while no node was running.
-const CATCH_UP_MS: u64 = 90_000;
+/// The nodes' `memory_limit`.
+pub const MEMORY_LIMIT_MIB: u64 = 1_024;
 const KILL_AFTER_MS: u64 = 300;
+const PATIENCE: Duration = Duration::from_secs(480);
+/// The load records its progress after this many batches.
+const SAVE_EVERY: usize = 500;
 
-/// Creates the schedules in `population`, restarts the nodes, and measures the next burst. In a cluster, the leader is
-/// killed during the burst. A single node keeps its data in `keep`, and reuses what an earlier run loaded there.
-///
-/// # Errors
-/// The first failed request, or a directory that cannot be reused.
-pub async fn run(
-    cluster: &mut Cluster,
-    population: ScheduleSet,
-    keep: Option<&Path>,
-) -> Result<(String, Value), String> {
-    let loaded = match keep {
-        None => load(cluster, population).await?,
-        Some(_) if cluster.size() > 1 => return Err("--keep needs --nodes 1".into()),
-        Some(dir) => load_once(cluster, population, dir).await?,
-    };
-    let mut metrics = json!({"load": loaded});
-    // The restart also empties the nodes' caches, which the load has filled.
-    metrics["restart_to_ready_ms"] = json!(millis(restart(cluster, keep).await?));
-    let period_ms = population.minutes as u64 * 60_000;
-    let top = (wall_ms() + CATCH_UP_MS).next_multiple_of(period_ms);
-    let goal = StopCondition::Due {
-        count: population.burst + STEADY_PER_SECOND * WINDOW_S,
-        within: rfc3339(top)..rfc3339(top + WINDOW_S as u64 * 1_000),
-    };
-    let until = |ms: u64| Duration::from_millis(ms.saturating_sub(wall_ms()));
-    let (api, mut killed_mib) = (cluster.api()?, 0);
-    let workers = drain_to(&api, QUEUE, goal, BATCHED, until(top + 600_000));
-    let leader_kill = async {
-        if cluster.size() > 1 {
-            sleep(until(top + KILL_AFTER_MS)).await;
-            let leader = cluster.leader(TIMEOUT).await?;
-            killed_mib = peak_mib(cluster);
-            cluster.kill(leader);
-        }
-        Ok(())
-    };
-    let ((mut seen, _), ()) = tokio::try_join!(workers, leader_kill)?;
-    let burst = seen.by_tenant.remove(HOT_TENANT).unwrap_or_default();
-    metrics["burst_lateness_ms"] = percentiles(burst);
-    metrics["steady_lateness_ms"] = percentiles(seen.by_tenant.into_values().flatten().collect());
-    metrics["repeated"] = json!(seen.repeated);
-    metrics["peak_rss_mib"] = json!(peak_mib(cluster).max(killed_mib));
-    Ok((format!("Mission: {population}"), metrics))
+/// The parameters of a run.
+#[derive(Debug)]
+pub struct Plan {
+    pub set: ScheduleSet,
+    /// On how many days the firing schedules run before the load.
+    pub age_days: usize,
+    /// How often each burst is measured.
+    pub rounds: usize,
+    /// Where a single node keeps its data for later runs.
+    pub keep: Option<PathBuf>,
+    /// Whether to cut all waits short. The results then mean little.
+    pub is_quick: bool,
 }
 
-/// Checks a single node's lateness and peak memory against the project's targets.
+struct Mission {
+    plan: Plan,
+    nodes: Nodes,
+    progress: Progress,
+    /// Where `progress` is saved.
+    dir: PathBuf,
+}
+
+/// Loads the schedules and measures the bursts. Passes one result for the load to `print`, and one for each burst. In
+/// a cluster, the leader is killed during each burst.
+///
+/// # Errors
+/// The first failed request, a lost run, or a directory that cannot be reused.
+pub async fn run(
+    cluster: Cluster,
+    plan: Plan,
+    print: impl FnMut((String, Value)),
+) -> Result<(), String> {
+    if plan.keep.is_some() && cluster.size() > 1 {
+        return Err("--keep needs --nodes 1".into());
+    }
+    let dir = plan
+        .keep
+        .clone()
+        .unwrap_or_else(|| cluster.dir().join("mission"));
+    let contents = format!("{}, aged {} days", plan.set, plan.age_days);
+    let progress = Progress::open(&dir, contents).map_err(|e| format!("{}: {e}", dir.display()))?;
+    let nodes = Nodes::take(cluster, plan.keep.as_deref())
+        .map_err(|e| format!("cannot build the clock library: {e}"))?;
+    let mut mission = Mission {
+        plan,
+        nodes,
+        progress,
+        dir,
+    };
+    let result = mission.run(print).await;
+    result.map_err(|error| format!("{error}\n{}", mission.nodes.cluster.log_tail(0)))
+}
+
+impl Mission {
+    async fn run(&mut self, mut print: impl FnMut((String, Value))) -> Result<(), String> {
+        self.resume()?;
+        self.nodes.restart().await?;
+        if self.progress.batches == 0 {
+            self.age().await?;
+        }
+        self.load().await?;
+        self.settle().await?;
+        print((
+            format!("Mission load: {}", self.plan.set),
+            self.load_metrics(),
+        ));
+        for round in 0..self.plan.rounds {
+            if round > 0 {
+                self.resume()?;
+                self.settle().await?;
+            }
+            for (number, size) in self.plan.set.bursts.clone().into_iter().enumerate() {
+                print((
+                    format!("Mission burst: {size}"),
+                    self.burst(number, size).await?,
+                ));
+            }
+        }
+        if self.plan.rounds == 0 {
+            // Leave today's bursts to the next run.
+            self.progress.resume_at_ms = self.nodes.now_ms() + 60_000;
+        }
+        self.save()
+    }
+
+    fn save(&self) -> Result<(), String> {
+        let saved = self.progress.save(&self.dir);
+        saved.map_err(|error| format!("{}: {error}", self.dir.display()))
+    }
+
+    /// Skips to the recorded time, and records the following midnight.
+    fn resume(&mut self) -> Result<(), String> {
+        let at = self.progress.resume_at_ms.max(START_MS);
+        if at >= END_MS {
+            return Err("ageing and rounds have used up the data's 140 days; load it again".into());
+        }
+        self.progress.resume_at_ms = (at + 1).next_multiple_of(DAY_MS);
+        self.save()?;
+        self.nodes.skip_to(at)
+    }
+
+    const fn today(&self) -> u64 {
+        self.progress.resume_at_ms - DAY_MS
+    }
+
+    /// A new client, because the nodes may close idle connections when their clocks skip.
+    fn api(&self) -> Result<Api, String> {
+        self.nodes.cluster.api()
+    }
+
+    /// Creates the schedules that fire, and runs them once a day. That fills their daily counts and recent outcomes.
+    async fn age(&mut self) -> Result<(), String> {
+        let (api, set) = (self.api()?, self.plan.set.clone());
+        for tenant in 0..set.tenants() {
+            let path = format!("/v1/tenants/t{tenant}");
+            api.retry(Method::PUT, &path, Some(&json!({})), TIMEOUT)
+                .await?
+                .success()?;
+        }
+        self.serving(set.load(&api, 0..set.batches(), false))
+            .await?;
+        while self.progress.aged_days < self.plan.age_days {
+            self.resume()?;
+            let goal = StopCondition::Tenant(HOT_TENANT, set.bursts.iter().sum());
+            let workers = drain_to(&api, QUEUE, goal, BATCHED, PATIENCE);
+            let (_, peak) = self.nodes.with_peak(workers).await?;
+            self.progress.peak_mib = self.progress.peak_mib.max(peak);
+            self.progress.aged_days += 1;
+        }
+        Ok(())
+    }
+
+    /// Runs workers during `work`, because the other tenants' schedules always fire. Returns the peak memory.
+    async fn serving(&self, work: impl Future<Output = Result<(), String>>) -> Result<u64, String> {
+        let (api, endless) = (self.api()?, StopCondition::Tenant(HOT_TENANT, usize::MAX));
+        tokio::select! {
+            done = self.nodes.with_peak(work) => Ok(done?.1),
+            failed = drain_to(&api, QUEUE, endless, BATCHED, Duration::MAX) => failed.map(|_| 0),
+        }
+    }
+
+    /// Loads the remaining idle schedules. Kills the nodes in the middle and at the end, which also empties their caches.
+    async fn load(&mut self) -> Result<(), String> {
+        let all = self.plan.set.batches();
+        let own_cpu_ms = || procfs::usage(std::process::id()).cpu_ms;
+        while self.progress.batches < all {
+            let (api, from) = (self.api()?, self.progress.batches);
+            let kill_at = if from < all / 2 { all / 2 } else { all };
+            let to = kill_at.min(from + SAVE_EVERY);
+            let (started, server, client) =
+                (Instant::now(), self.nodes.cluster.usage(), own_cpu_ms());
+            let peak = self
+                .serving(self.plan.set.load(&api, from..to, true))
+                .await?;
+            let progress = &mut self.progress;
+            progress.wall_ms += millis(started.elapsed());
+            progress.server_cpu_ms += self
+                .nodes
+                .cluster
+                .usage()
+                .cpu_ms
+                .saturating_sub(server.cpu_ms);
+            progress.client_cpu_ms += own_cpu_ms() - client;
+            progress.peak_mib = progress.peak_mib.max(peak);
+            if to == kill_at {
+                let (ms, peak) = self.nodes.restart().await?;
+                progress.start_ms.push(ms);
+                progress.peak_mib = progress.peak_mib.max(peak);
+            }
+            progress.batches = to;
+            self.save()?;
+        }
+        Ok(())
+    }
+
+    /// Skips to the evening, and lets the nodes finish the work that they would have done during the day.
+    async fn settle(&mut self) -> Result<(), String> {
+        let evening = self.today() + 21 * HOUR_MS + HOUR_MS / 2;
+        if self.nodes.now_ms() < evening {
+            self.nodes.skip_to(evening)?;
+        }
+        let seconds = if self.plan.is_quick { 0 } else { 120 };
+        let peak = self.serving(self.nodes.settle(seconds)).await?;
+        self.progress.peak_mib = self.progress.peak_mib.max(peak);
+        Ok(())
+    }
+
+    fn load_metrics(&self) -> Value {
+        let (progress, items) = (&self.progress, self.plan.set.idle() as u64);
+        let data = self
+            .plan
+            .keep
+            .clone()
+            .unwrap_or_else(|| self.nodes.cluster.data_dir(0));
+        json!({
+            "schedules": self.plan.set.schedules,
+            "items": items, "aged_days": progress.aged_days, "wall_ms": progress.wall_ms,
+            "per_second": items * 1_000 / progress.wall_ms.max(1),
+            "server_cpu_us_per_item": per_item(progress.server_cpu_ms * 1_000, items),
+            "client_cpu_us_per_item": per_item(progress.client_cpu_ms * 1_000, items),
+            "start_ms": {"middle": progress.start_ms.first(), "end": progress.start_ms.last()},
+            "memory_limit_mib": MEMORY_LIMIT_MIB, "peak_mib": progress.peak_mib, "rest_mib": self.nodes.memory_mib(),
+            "disk_kib": procfs::bytes_below(&data) >> 10,
+        })
+    }
+
+    async fn burst(&mut self, number: usize, size: usize) -> Result<Value, String> {
+        // A leader prepares a burst up to 25 seconds ahead. The other tenants' jobs are measured if they are due in a
+        // window after the burst. A longer window would hide the jobs that the burst delays.
+        let (lead_ms, window_s) = if self.plan.is_quick {
+            (1_000, 1)
+        } else {
+            (28_000, 10)
+        };
+        let due = self.today() + ScheduleSet::time_of_day(number);
+        self.nodes.start_stopped().await?;
+        self.nodes.skip_to(due - lead_ms)?;
+        let count = size + STEADY_PER_SECOND * window_s;
+        let within = rfc3339(due)..rfc3339(due + window_s as u64 * 1_000);
+        let (api, cluster) = (self.api()?, &self.nodes.cluster);
+        let until = |ms: u64| {
+            sleep(Duration::from_millis(
+                ms.saturating_sub(self.nodes.now_ms()),
+            ))
+        };
+        let workers = drain_to(
+            &api,
+            QUEUE,
+            StopCondition::Due { count, within },
+            BATCHED,
+            PATIENCE,
+        );
+        let beside = async {
+            until(due - 100).await;
+            let (meter, leader) = (UsageMeter::start(cluster), cluster.leader(TIMEOUT).await?);
+            if cluster.size() > 1 {
+                until(due + KILL_AFTER_MS).await;
+                cluster.signal(leader, "KILL")?;
+            }
+            Ok((meter, leader))
+        };
+        let (((mut seen, _), peak), (meter, leader)) =
+            tokio::try_join!(self.nodes.with_peak(workers), beside)?;
+        let mut metrics = json!({"items": size, "peak_mib": peak, "repeated": seen.repeated});
+        metrics["lost"] = json!(count.saturating_sub(seen.lateness_ms.len() - seen.repeated));
+        metrics["burst_lateness_ms"] =
+            percentiles(seen.by_tenant.remove(HOT_TENANT).unwrap_or_default());
+        metrics["steady_lateness_ms"] =
+            percentiles(seen.by_tenant.into_values().flatten().collect());
+        if cluster.size() > 1 {
+            self.nodes.cluster.kill(leader);
+        } else {
+            let usage = meter.metrics(count);
+            for part in ["server_cpu", "client_cpu", "raft_thread", "compaction"] {
+                let name = format!("{part}_us_per_item");
+                metrics[&name] = usage[&name].clone();
+            }
+            metrics["feature_level"] = api.get("/v1/cluster").await?.body["feature_level"].take();
+        }
+        Ok(metrics)
+    }
+}
+
+/// Checks a result of a single node against the project's targets. Bursts above 50,000 may be later.
 ///
 /// # Errors
 /// The first limit that was exceeded.
 pub fn check(metrics: &Value) -> Result<(), String> {
-    for (name, limit) in [
-        ("/burst_lateness_ms/p95", 5_000),
-        ("/steady_lateness_ms/p95", 1_000),
-        ("/peak_rss_mib", 1_024),
-    ] {
+    let mut limits = vec![("/peak_mib", MEMORY_LIMIT_MIB)];
+    if metrics["start_ms"].is_object() {
+        limits.extend([("/start_ms/middle", 5_000), ("/start_ms/end", 5_000)]);
+    } else {
+        limits.extend([("/steady_lateness_ms/p95", 1_000), ("/repeated", 0)]);
+        limits.extend(
+            (metrics["items"].as_u64() <= Some(50_000))
+                .then_some(("/burst_lateness_ms/p95", 5_000)),
+        );
+    }
+    for (name, limit) in limits {
         let value = metrics.pointer(name).unwrap_or(&Value::Null);
         if value.as_u64().is_none_or(|value| value > limit) {
             return Err(format!("{name} is {value}, but the limit is {limit}"));
@@ -90,80 +321,24 @@ pub fn check(metrics: &Value) -> Result<(), String> {
     Ok(())
 }
 
-async fn load(cluster: &Cluster, population: ScheduleSet) -> Result<Value, String> {
-    let (api, meter) = (cluster.api()?, UsageMeter::start(cluster));
-    // Run workers while creating the schedules, because the first ones already fire meanwhile.
-    let endless = StopCondition::Completed(usize::MAX);
-    tokio::select! {
-        loaded = population.load(&api) => loaded?,
-        failed = drain_to(&api, QUEUE, endless, BATCHED, Duration::MAX) => drop(failed?),
-    }
-    let mut metrics = meter.metrics(population.schedules);
-    metrics["peak_rss_mib"] = json!(peak_mib(cluster));
-    Ok(metrics)
-}
-
-/// Creates the benchmark's schedules in the data directory under `dir`, and returns the measurements. Returns null if
-/// an earlier run already created them.
-async fn load_once(
-    cluster: &mut Cluster,
-    population: ScheduleSet,
-    dir: &Path,
-) -> Result<Value, String> {
-    let (record, wanted) = (dir.join("loaded"), population.to_string());
-    let failed = |error| format!("{}: {error}", dir.display());
-    match fs::read_to_string(&record) {
-        Ok(loaded) if loaded == wanted => return Ok(Value::Null),
-        Ok(loaded) => return Err(format!("{} has {loaded}, not {wanted}", dir.display())),
-        Err(_) => fs::create_dir_all(dir).map_err(failed)?,
-    }
-    if fs::read_dir(dir).map_err(failed)?.next().is_some() {
-        let dir = dir.display();
-        return Err(format!(
-            "{dir} has no finished load; give --keep an empty directory"
-        ));
-    }
-    restart(cluster, Some(dir)).await?;
-    let mut metrics = load(cluster, population).await?;
-    metrics["disk_kib"] = json!(procfs::bytes_below(dir) >> 10);
-    fs::write(record, wanted).map_err(failed)?;
-    Ok(metrics)
-}
-
-/// Kills and starts every node. Returns the time until all are ready.
-async fn restart(cluster: &mut Cluster, keep: Option<&Path>) -> Result<Duration, String> {
-    let flag = keep.map(|dir| format!("--data-dir={}", dir.join("data").display()));
-    (0..cluster.size()).for_each(|node| cluster.kill(node));
-    let started = tokio::time::Instant::now();
-    for node in 0..cluster.size() {
-        cluster.spawn_with(node, flag.as_deref().as_slice())?;
-    }
-    cluster.ready(Duration::from_secs(120)).await?;
-    Ok(started.elapsed())
-}
-
-/// The highest memory use of any running node since its start.
-fn peak_mib(cluster: &Cluster) -> u64 {
-    let pids = (0..cluster.size()).filter_map(|node| cluster.pid(node));
-    pids.filter_map(procfs::peak_rss_bytes).max().unwrap_or(0) >> 20
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_result_fails_when_it_exceeds_or_lacks_a_measurement() {
-        let result = |steady: u64| {
-            json!({
-                "burst_lateness_ms": {"p95": 5_000},
-                "steady_lateness_ms": {"p95": steady},
-                "peak_rss_mib": 1_024,
-            })
+        let burst = |items: u64, late: u64, steady: u64| {
+            check(&json!({
+                "items": items, "peak_mib": 1_024, "repeated": 0,
+                "burst_lateness_ms": {"p95": late}, "steady_lateness_ms": {"p95": steady},
+            }))
         };
-        assert_eq!(check(&result(1_000)), Ok(()));
-        let error = check(&result(1_001)).expect_err("too late");
+        assert_eq!(burst(50_000, 5_000, 1_000), Ok(()));
+        assert_eq!(burst(250_000, 5_001, 1_000), Ok(()));
+        assert!(burst(50_000, 5_001, 1_000).is_err());
+        let error = burst(50_000, 5_000, 1_001).expect_err("too late");
         assert!(error.contains("steady_lateness_ms/p95 is 1001"), "{error}");
+        assert!(check(&json!({"peak_mib": 1, "start_ms": {"middle": 5_001, "end": 1}})).is_err());
         assert!(check(&json!({})).is_err());
     }
 }

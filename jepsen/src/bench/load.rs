@@ -1,5 +1,6 @@
 //! Generates payloads and submits executions for the benchmarks.
 
+use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,13 +14,18 @@ use crate::http::Api;
 /// Returns a 100-byte JSON payload that is unique to `i`, so that it compresses poorly.
 #[must_use]
 pub fn payload_of(i: usize) -> Value {
-    let mut state = u64::try_from(i).unwrap_or(u64::MAX);
     let mut text = String::new();
-    while text.len() < 89 {
-        text.push_str(&format!("{:016x}", draw(&mut state)));
-    }
-    text.truncate(89);
+    push_payload_text(&mut text, i);
     json!({"text": text})
+}
+
+/// Appends the 89 hexadecimal digits of [`payload_of`].
+pub(super) fn push_payload_text(text: &mut String, i: usize) {
+    let (mut state, end) = (i as u64, text.len() + 89);
+    while text.len() < end {
+        let _cannot_fail = write!(text, "{:016x}", draw(&mut state));
+    }
+    text.truncate(end);
 }
 
 /// Returns the next SplitMix64 number. The generator is cheap, and random enough to imitate user data.

@@ -12,6 +12,7 @@ use crate::bench::drain::{DrainOptions, drain};
 use crate::bench::load::{
     check_batch, item, payload_of, post, run_parallel, submit_batches, wall_ms,
 };
+use crate::bench::raft_meter::RaftMeter;
 use crate::bench::report::{per_item, percentiles};
 use crate::cluster::Cluster;
 use crate::http::Api;
@@ -28,7 +29,7 @@ pub(super) const SINGLE: DrainOptions = DrainOptions {
     max: 1,
     reports_inside: false,
 };
-const SINGLE_INSIDE: DrainOptions = DrainOptions {
+pub(super) const SINGLE_INSIDE: DrainOptions = DrainOptions {
     reports_inside: true,
     ..SINGLE
 };
@@ -37,6 +38,7 @@ pub(super) struct UsageMeter<'a> {
     cluster: &'a Cluster,
     cpu_ms: u64,
     compaction_ms: u64,
+    raft: RaftMeter,
     own_cpu_ms: u64,
     started: Instant,
 }
@@ -47,6 +49,7 @@ impl<'a> UsageMeter<'a> {
             cluster,
             cpu_ms: cluster.usage().cpu_ms,
             compaction_ms: compaction_ms(cluster),
+            raft: RaftMeter::start(pids(cluster).collect()),
             own_cpu_ms: procfs::usage(std::process::id()).cpu_ms,
             started: Instant::now(),
         }
@@ -62,6 +65,8 @@ impl<'a> UsageMeter<'a> {
         let compaction_ms = compaction_ms(self.cluster).saturating_sub(self.compaction_ms);
         json!({
             "compaction_us_per_item": per_item(compaction_ms * 1_000, items),
+            "raft_thread_us_per_item": per_item(self.raft.used_ms() * 1_000, items),
+            "client_cpu_us_per_item": per_item(own_ms * 1_000, items),
             // A slower machine slows both server and client, so this ratio can be compared across machines.
             "server_cpu_percent_of_client": cpu_us / 10 / own_ms.max(1),
             "rss_mib": self.cluster.usage().rss_bytes >> 20,
@@ -72,9 +77,13 @@ impl<'a> UsageMeter<'a> {
     }
 }
 
+fn pids(cluster: &Cluster) -> impl Iterator<Item = u32> {
+    (0..cluster.size()).filter_map(|node| cluster.pid(node))
+}
+
 fn compaction_ms(cluster: &Cluster) -> u64 {
-    let pids = (0..cluster.size()).filter_map(|node| cluster.pid(node));
-    pids.map(procfs::compaction_ms).sum()
+    let threads = pids(cluster).flat_map(|pid| procfs::threads_cpu_ms(pid, "rocksdb:low"));
+    threads.map(|(_, ms)| ms).sum()
 }
 
 /// Benchmark W1 creates executions: first one per request with 64 in flight, then in batches of 500.
@@ -294,7 +303,7 @@ pub(super) async fn put_schedules_of(
     .await
 }
 
-pub(super) async fn put_schedule_batch(
+async fn put_schedule_batch(
     api: &Api,
     tenant: &str,
     prefix: &str,

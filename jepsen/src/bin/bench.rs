@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
-use jepsen::bench::full_scale::{self, ScheduleSet};
+use jepsen::bench::full_scale::{self, MEMORY_LIMIT_MIB, Plan, ScheduleSet};
 use jepsen::bench::report::{BenchmarkSetup, line, regressions};
 use jepsen::bench::{
-    console_pages, data_growth, disruptions, high_concurrency, idle_schedules, labels, maintenance,
-    workloads,
+    console_pages, data_growth, disruptions, high_concurrency, idle_schedules, job_cost, labels,
+    maintenance, workloads,
 };
 use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -33,7 +33,8 @@ struct Options {
     /// schedules), w6 (every-minute schedules), w7 to w10 (failover and maintenance), w11 (console), w12 to w14 (high
     /// concurrency), w15 (data growth), w16 (disruptions), w17 (an hour of full load), replan (calendar and time zone
     /// changes), replay (w10 with dead letters), hot (w13 with schedules), logs (a flood of job output), labels (a
-    /// search among ten million executions), mission (a burst among 50 million schedules).
+    /// search among ten million executions), mission (bursts among 50 million schedules), submit, claim and batches
+    /// (CPU time per job).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -46,13 +47,22 @@ struct Options {
     /// and for mission 50 million on one node or five million on three.
     #[arg(long)]
     resting: Option<usize>,
-    /// For the `mission` benchmark: how many schedules are due at once, from 1 to 5,000,000.
-    #[arg(long, default_value_t = 50_000)]
-    burst: usize,
-    /// For the `mission` benchmark: the minutes between bursts, a divisor of 60. The run waits for the next burst.
-    #[arg(long, default_value_t = 60)]
-    minutes: usize,
-    /// For the `mission` benchmark: keep the loaded data in this directory, and reuse it in later runs.
+    /// For `mission`: how many schedules are due at once. Up to six sizes, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "50000")]
+    burst: Vec<usize>,
+    /// For `mission`: on how many days the due schedules have run before.
+    #[arg(long, default_value_t = 30)]
+    age_days: usize,
+    /// For `mission`: how often to measure each burst (default: 1; 0 only loads). For w7: the failovers (default: 50).
+    #[arg(long)]
+    rounds: Option<usize>,
+    /// For `submit`, `claim` and `batches`: the shortest time to measure.
+    #[arg(long, default_value_t = 10)]
+    seconds: u64,
+    /// For `mission`: do not fail when a result misses its target.
+    #[arg(long)]
+    report_only: bool,
+    /// For `mission`: keep the data in this directory. A later run continues the load, or only measures bursts.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
     /// Extra node configuration, as TOML. Benchmarks w8 to w10 ignore it.
@@ -74,6 +84,10 @@ impl Options {
     /// The divisor for all benchmark sizes.
     const fn scale(&self) -> usize {
         if self.quick { 10 } else { 1 }
+    }
+
+    fn failovers(&self) -> usize {
+        self.rounds.unwrap_or(50 / self.scale())
     }
 
     fn node_settings(&self) -> String {
@@ -150,7 +164,7 @@ async fn run(options: &Options) -> Result<(), String> {
         nodes: options.nodes,
         version: version(),
         config: format!(
-            "{} store.cache_bytes = 64MiB except in mission, else defaults; payload 100 bytes",
+            "{} store.cache_bytes = 64MiB (mission: memory_limit = 1GiB), else defaults; payload 100 bytes",
             options.settings
         )
         .trim()
@@ -158,12 +172,17 @@ async fn run(options: &Options) -> Result<(), String> {
     };
     let mut all = Vec::new();
     for workload in &options.only {
-        let print = |(name, metrics): (String, Value)| {
+        let mut print = |(name, metrics): (String, Value)| {
             println!("{}", line(&setting, &name, metrics.clone()));
             all.push((name, metrics));
         };
         match workload.as_str() {
             "mission" => measure_mission(options, print).await?,
+            "submit" | "claim" | "batches" => {
+                let cluster = Cluster::start(options.nodes, &options.node_settings()).await?;
+                let jobs = 50_000 / options.scale();
+                print(job_cost::run(&cluster, workload, jobs, options.seconds).await?);
+            }
             other => measure(options, other, print).await?,
         }
     }
@@ -213,7 +232,7 @@ async fn measure(
         }
         "w7" => {
             for vanishes in [false, true] {
-                print(maintenance::failover(50 / scale, vanishes, &settings).await?);
+                print(maintenance::failover(options.failovers(), vanishes, &settings).await?);
             }
         }
         "replan" => print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?),
@@ -254,13 +273,26 @@ async fn measure_mission(
     let (scale, is_single) = (options.scale(), options.nodes == 1);
     let usual = if is_single { 50_000_000 } else { 5_000_000 };
     let schedules = options.resting.unwrap_or(usual / scale);
-    let population = ScheduleSet::new(schedules, options.burst / scale, options.minutes)?;
-    let mut cluster = Cluster::start(options.nodes, &options.settings).await?;
-    let (name, metrics) =
-        full_scale::run(&mut cluster, population, options.keep.as_deref()).await?;
-    print((name, metrics.clone()));
-    if is_single {
-        full_scale::check(&metrics)?;
-    }
-    Ok(())
+    let bursts = options.burst.iter().map(|size| size / scale).collect();
+    let plan = Plan {
+        set: ScheduleSet::new(schedules, bursts)?,
+        age_days: options.age_days / scale,
+        rounds: options.rounds.unwrap_or(1),
+        keep: options.keep.clone(),
+        is_quick: options.quick,
+    };
+    let settings = format!(
+        "memory_limit = \"{MEMORY_LIMIT_MIB}MiB\"\n{}",
+        options.settings
+    );
+    let cluster = Cluster::start(options.nodes, &settings).await?;
+    let mut missed = None;
+    full_scale::run(cluster, plan, |(name, metrics)| {
+        if is_single && !options.report_only {
+            missed = missed.take().or(full_scale::check(&metrics).err());
+        }
+        print((name, metrics));
+    })
+    .await?;
+    missed.map_or(Ok(()), Err)
 }

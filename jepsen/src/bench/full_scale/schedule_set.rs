@@ -1,120 +1,221 @@
 //! Defines the schedules of the `mission` benchmark: which tenant owns each one, and when it fires.
 
-use std::fmt;
+use std::fmt::{self, Write};
+use std::ops::Range;
 
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
 
-use crate::bench::idle_schedules;
-use crate::bench::load::{rfc3339, run_parallel};
-use crate::bench::workloads::{SCHEDULE_BATCH, put_schedule_batch};
+use crate::bench::load::{push_payload_text, rfc3339, run_parallel};
+use crate::bench::workloads::SCHEDULE_BATCH;
 use crate::http::Api;
 
 pub(super) const QUEUE: &str = "mission";
 pub(super) const HOT_TENANT: &str = "t0";
 pub(super) const STEADY_PER_SECOND: usize = 60;
+pub(super) const HOUR_MS: u64 = 3_600_000;
+pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
+/// The nodes' clocks start on 1 November 2040. Until [`END_MS`], Paris has winter time and no idle schedule is due.
+pub(super) const START_MS: u64 = 25_872 * DAY_MS;
+pub(super) const END_MS: u64 = START_MS + 140 * DAY_MS;
+/// The other tenants' schedules that fire, each once a minute.
+const STEADY: usize = STEADY_PER_SECOND * 60;
 const TENANTS: usize = 1_000;
-/// Every n-th batch of schedules belongs to the hot tenant, which causes the burst.
+/// Every n-th batch of schedules belongs to the hot tenant, which causes the bursts.
 const HOT_EVERY: usize = 10;
-/// Maximum number of schedules that fire together: all those of the bursting tenant, at the benchmark's full size.
+/// Maximum number of schedules that fire together: all those of the hot tenant, at the benchmark's full size.
 const BURST_MAX: usize = 5_000_000;
+const BURSTS_MAX: usize = 6;
+const MINUTES_APART: usize = 60 / BURSTS_MAX;
 
 /// The benchmark's schedules. Most are idle. Those that fire are spread evenly among them, so that their rows are not
-/// adjacent on disk.
-#[derive(Clone, Copy, Debug)]
+/// adjacent on disk. Each burst has its own schedules, so that no burst warms the rows of another.
+#[derive(Clone, Debug)]
 pub struct ScheduleSet {
     pub(super) schedules: usize,
-    pub(super) burst: usize,
-    pub(super) minutes: usize,
+    pub(super) bursts: Vec<usize>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Idle,
+    Burst(usize),
+    Steady(usize),
+}
+
+#[derive(Deserialize)]
+struct BatchResponse {
+    items: Vec<BatchItem>,
+}
+
+#[derive(Deserialize)]
+struct BatchItem {
+    result: ItemResult,
+}
+
+#[derive(Deserialize)]
+struct ItemResult {
+    status: u16,
+    problem: Value,
 }
 
 impl ScheduleSet {
-    /// Describes `schedules` schedules, of which `burst` belong to one tenant and fire together every `minutes`
-    /// minutes.
+    /// Describes `schedules` schedules. For each size in `bursts`, that many of one tenant fire together every day.
     ///
     /// # Errors
     /// Fails if the numbers are inconsistent.
-    pub fn new(schedules: usize, burst: usize, minutes: usize) -> Result<Self, String> {
-        if !60_usize.is_multiple_of(minutes) {
-            return Err(format!("--minutes must divide 60, but is {minutes}"));
-        }
-        if !(1..=BURST_MAX).contains(&burst) {
+    pub fn new(schedules: usize, bursts: Vec<usize>) -> Result<Self, String> {
+        if bursts.len() > BURSTS_MAX || bursts.iter().any(|n| !(1..=BURST_MAX).contains(n)) {
             return Err(format!(
-                "--burst must be between 1 and {BURST_MAX}, but is {burst}"
+                "--burst takes up to {BURSTS_MAX} sizes between 1 and {BURST_MAX}, but is {bursts:?}"
             ));
         }
-        let population = Self {
-            schedules,
-            burst,
-            minutes,
-        };
         let unit = SCHEDULE_BATCH * HOT_EVERY;
-        let hot = burst.max(population.steady().div_ceil(HOT_EVERY - 1));
-        let least = hot.next_multiple_of(SCHEDULE_BATCH) * HOT_EVERY;
+        let least = (bursts.iter().sum::<usize>() * HOT_EVERY).next_multiple_of(unit);
         if schedules < least || !schedules.is_multiple_of(unit) {
             return Err(format!(
                 "--resting must be a multiple of {unit} and at least {least}, but is {schedules}"
             ));
         }
-        Ok(population)
+        Ok(Self { schedules, bursts })
     }
 
-    const fn steady(&self) -> usize {
-        STEADY_PER_SECOND * 60 * self.minutes
+    pub(super) const fn batches(&self) -> usize {
+        self.schedules / SCHEDULE_BATCH
     }
 
-    /// The tenant and the rule of schedule number `i`.
-    fn schedule(&self, i: usize) -> (usize, Value) {
+    pub(super) fn tenants(&self) -> usize {
+        TENANTS.min(self.batches())
+    }
+
+    pub(super) fn idle(&self) -> usize {
+        self.schedules - STEADY - self.bursts.iter().sum::<usize>()
+    }
+
+    /// When burst `number` is due, in milliseconds after midnight UTC.
+    pub(super) const fn time_of_day(number: usize) -> u64 {
+        22 * HOUR_MS + (number * MINUTES_APART) as u64 * 60_000
+    }
+
+    /// The tenant and the role of schedule number `i`.
+    fn schedule(&self, i: usize) -> (usize, Role) {
         let (batch, offset) = (i / SCHEDULE_BATCH, i % SCHEDULE_BATCH);
-        let hot = self.schedules / HOT_EVERY;
+        let mut hot = self.schedules / HOT_EVERY;
         if batch.is_multiple_of(HOT_EVERY) {
-            let place = batch / HOT_EVERY * SCHEDULE_BATCH + offset;
-            let rule = chosen(place, self.burst, hot).map(|_| self.burst_rule());
-            return (0, rule.unwrap_or_else(|| idle_schedules::rule(i)));
+            let mut place = batch / HOT_EVERY * SCHEDULE_BATCH + offset;
+            for (number, &size) in self.bursts.iter().enumerate() {
+                if chosen(place, size, hot).is_some() {
+                    return (0, Role::Burst(number));
+                }
+                // The next burst chooses among the remaining schedules.
+                (place, hot) = (place - place * size / hot, hot - size);
+            }
+            return (0, Role::Idle);
         }
         let batch = batch - batch / HOT_EVERY - 1;
-        let place = batch * SCHEDULE_BATCH + offset;
-        let rule = chosen(place, self.steady(), self.schedules - hot).map(|n| self.steady_rule(n));
-        let tenant = 1 + batch % (TENANTS - 1);
-        (tenant, rule.unwrap_or_else(|| idle_schedules::rule(i)))
+        let steady = chosen(
+            batch * SCHEDULE_BATCH + offset,
+            STEADY,
+            self.schedules - hot,
+        );
+        (
+            1 + batch % (TENANTS - 1),
+            steady.map_or(Role::Idle, Role::Steady),
+        )
     }
 
-    fn burst_rule(&self) -> Value {
-        let minutes: Vec<_> = (0..60)
-            .step_by(self.minutes)
-            .map(|minute| minute.to_string())
-            .collect();
-        json!({"cron": format!("{} * * * *", minutes.join(",")), "time_zone": "Europe/Paris"})
-    }
-
-    fn steady_rule(&self, number: usize) -> Value {
-        const NEW_YEAR_2026_MS: u64 = 1_767_225_600_000;
-        let anchor = NEW_YEAR_2026_MS + (number * 1_000 / STEADY_PER_SECOND) as u64;
-        json!({"every": format!("{}m", self.minutes), "anchor": rfc3339(anchor)})
-    }
-
-    /// Creates the tenants and their schedules.
-    pub(super) async fn load(self, api: &Api) -> Result<(), String> {
-        for tenant in 0..TENANTS {
-            let path = format!("/v1/tenants/t{tenant}");
-            api.put(&path, &json!({})).await?.success()?;
-        }
-        let api = api.clone();
-        run_parallel(self.schedules / SCHEDULE_BATCH, 8, move |batch| {
-            let (api, first) = (api.clone(), batch * SCHEDULE_BATCH);
-            async move {
-                let tenant = format!("t{}", self.schedule(first).0);
-                let numbers = first..first + SCHEDULE_BATCH;
-                put_schedule_batch(&api, &tenant, QUEUE, numbers, |i| self.schedule(i).1).await
+    /// The request body for the idle or the firing schedules of a batch, and their number. It is written as text,
+    /// because building a `Value` takes almost as much CPU time as the server needs to store it.
+    fn body(&self, batch: usize, is_idle: bool) -> Result<(String, usize), fmt::Error> {
+        let (mut body, mut count) = (String::with_capacity(SCHEDULE_BATCH * 256), 0);
+        body.push_str(r#"{"items":["#);
+        for i in batch * SCHEDULE_BATCH..(batch + 1) * SCHEDULE_BATCH {
+            let role = self.schedule(i).1;
+            if (role == Role::Idle) == is_idle {
+                body.extend((count > 0).then_some(','));
+                write_item(&mut body, i, role)?;
+                count += 1;
             }
+        }
+        Ok((body + "]}", count))
+    }
+
+    /// Creates the idle or the firing schedules of these batches. Repeating it changes nothing.
+    pub(super) async fn load(
+        &self,
+        api: &Api,
+        batches: Range<usize>,
+        is_idle: bool,
+    ) -> Result<(), String> {
+        let (set, api) = (self.clone(), api.clone());
+        run_parallel(batches.len(), 8, move |n| {
+            let (set, api, batch) = (set.clone(), api.clone(), batches.start + n);
+            async move { set.put(&api, batch, is_idle).await }
         })
         .await
     }
+
+    async fn put(&self, api: &Api, batch: usize, is_idle: bool) -> Result<(), String> {
+        let (body, count) = self.body(batch, is_idle).map_err(|e| e.to_string())?;
+        if count == 0 {
+            return Ok(());
+        }
+        let body = RawValue::from_string(body).map_err(|e| e.to_string())?;
+        let tenant = self.schedule(batch * SCHEDULE_BATCH).0;
+        let path = format!("/v1/tenants/t{tenant}/schedules:batch");
+        let end = tokio::time::Instant::now() + super::PATIENCE;
+        loop {
+            let BatchResponse { items } = api.post_typed(&path, &body, super::PATIENCE).await?;
+            let mut results = items.iter().map(|item| &item.result);
+            match results.find(|result| result.status >= 300) {
+                None if items.len() == count => return Ok(()),
+                None => return Err(format!("{} results for {count} schedules", items.len())),
+                Some(ItemResult {
+                    status: 429 | 503, ..
+                }) if end.elapsed().is_zero() => {
+                    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+                }
+                Some(failed) => return Err(format!("a schedule was rejected: {}", failed.problem)),
+            }
+        }
+    }
+}
+
+fn write_item(body: &mut String, i: usize, role: Role) -> fmt::Result {
+    const ZONE: &str = r#""time_zone":"Europe/Paris""#;
+    write!(
+        body,
+        r#"{{"schedule_id":"{QUEUE}-{i:08}","kind":"bench","queue":"{QUEUE}","payload":{{"text":""#
+    )?;
+    push_payload_text(body, i);
+    body.push_str(r#""},"rule":{"#);
+    match role {
+        Role::Idle => {
+            let (minute, hour, day, month) =
+                (i % 60, i / 60 % 24, 1 + i / 1_440 % 28, 4 + i / 40_320 % 6);
+            write!(body, r#""cron":"{minute} {hour} {day} {month} *",{ZONE}"#)?;
+        }
+        Role::Burst(number) => write!(
+            body,
+            r#""cron":"{} 23 * * *",{ZONE}"#,
+            number * MINUTES_APART
+        )?,
+        Role::Steady(number) => {
+            let anchor = rfc3339(START_MS + (number * 1_000 / STEADY_PER_SECOND) as u64);
+            write!(body, r#""every":"1m","anchor":"{anchor}""#)?;
+        }
+    }
+    body.write_str("}}")
 }
 
 impl fmt::Display for ScheduleSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (schedules, burst, minutes) = (self.schedules, self.burst, self.minutes);
-        write!(f, "{schedules} schedules, {burst} due every {minutes} min")
+        write!(
+            f,
+            "{} schedules with bursts of {:?}",
+            self.schedules, self.bursts
+        )
     }
 }
 
@@ -126,41 +227,37 @@ fn chosen(place: usize, count: usize, all: usize) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
-    fn the_hot_tenant_has_the_burst_and_the_others_the_steady_work() {
-        let population = ScheduleSet::new(10_000, 700, 2).expect("sizes that fit");
-        let (mut burst, mut anchors) = (0, BTreeSet::new());
-        for (tenant, rule) in (0..10_000).map(|i| population.schedule(i)) {
-            if rule == population.burst_rule() {
-                assert_eq!(tenant, 0);
-                burst += 1;
-            } else if let Some(anchor) = rule["anchor"].as_str() {
-                assert_ne!(tenant, 0);
-                anchors.insert(anchor.to_owned());
+    fn the_hot_tenant_has_the_bursts_and_the_others_the_steady_work() {
+        let set = ScheduleSet::new(10_000, vec![700, 31, 200]).expect("sizes that fit");
+        let (mut bursts, mut steady) = ([0; 3], Vec::new());
+        for i in 0..10_000 {
+            match set.schedule(i) {
+                (0, Role::Burst(number)) => bursts[number] += 1,
+                (1.., Role::Steady(number)) => steady.push(number),
+                (_, role) => assert_eq!(role, Role::Idle),
             }
         }
-        assert_eq!((burst, anchors.len()), (700, 7_200));
-        let first = anchors.first().expect("an anchor");
-        let last = anchors.last().expect("an anchor");
-        assert_eq!(first, "2026-01-01T00:00:00.000Z");
-        assert_eq!(last, "2026-01-01T00:01:59.983Z");
+        assert_eq!(bursts, [700, 31, 200]);
+        assert!(steady.into_iter().eq(0..STEADY));
+        let idle = (0..set.batches()).map(|batch| set.body(batch, true).unwrap().1);
+        assert_eq!(idle.sum::<usize>(), set.idle());
+        let body: Value = set.body(0, false).unwrap().0.parse().unwrap();
+        assert_eq!(body["items"][0]["payload"].to_string().len(), 100);
+        assert_eq!(rfc3339(START_MS), "2040-11-01T00:00:00.000Z");
     }
 
     #[test]
     fn sizes_that_do_not_fit_are_rejected_with_the_fix() {
-        let error = |schedules, burst, minutes| {
-            ScheduleSet::new(schedules, burst, minutes).expect_err("no")
+        let error = |schedules, bursts: &[usize]| {
+            ScheduleSet::new(schedules, bursts.to_vec()).expect_err("no")
         };
-        assert!(error(100_000, 50_000, 60).contains("at least 500000"));
-        assert!(error(100_000, 1_000, 60).contains("at least 240000"));
-        assert!(error(500_001, 50_000, 60).contains("a multiple of 5000"));
-        assert!(error(500_000, 0, 60).contains("--burst must be between"));
-        assert!(error(500_000, usize::MAX, 60).contains("--burst must be between"));
-        assert!(error(500_000, 50_000, 7).contains("must divide 60"));
-        assert!(error(500_000, 50_000, 0).contains("must divide 60"));
+        assert!(error(100_000, &[40_000, 10_000]).contains("at least 500000"));
+        assert!(error(500_001, &[50_000]).contains("a multiple of 5000"));
+        for bursts in [&[0][..], &[usize::MAX], &[1; 7]] {
+            assert!(error(500_000, bursts).contains("--burst takes up to 6 sizes between"));
+        }
     }
 }

@@ -1,0 +1,87 @@
+"""Compares the server in PUNCTUAL_BIN with an earlier one. They take turns, and the table shows the median of the ratios.
+
+For `burst`, the earlier server ages and loads five million schedules once. Every round starts from a copy of that data, so
+that both servers find the same cold rows.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import statistics
+import tempfile
+from pathlib import Path
+
+from processes import DISK, Result, bench, digest, exit_on_sigterm, log
+from tables import ratio, table
+
+ROWS = {
+    "burst": "p95 lateness of 50,000 schedules among five million (ms)",
+    "load": "Server CPU to load a schedule (µs)",
+    "batches": "Server CPU to claim and complete in batches (µs)",
+    "submit": "Server CPU for a single submission (µs)",
+    "claim": "Server CPU for a single claim and completion (µs)",
+}
+
+
+def copy_or_link(source: str, target: str) -> None:
+    # RocksDB never changes a table file.
+    if source.endswith(".sst"):
+        os.link(source, target)
+    else:
+        shutil.copy2(source, target)
+
+
+def burst(binary: str, options: argparse.Namespace) -> Result:
+    sizes = "--resting 50000 --quick" if options.smoke else "--resting 5000000"
+    arguments = f"--only mission --report-only {sizes}"
+    loaded = options.keep / f"{digest(options.binary)}{'-smoke' if options.smoke else ''}"
+    if not (loaded / "complete").exists():
+        log(f"loading {loaded}, which later runs reuse")
+        log(str(bench(f"{arguments} --rounds 0", options.binary, loaded)))
+        (loaded / "complete").touch()
+    with tempfile.TemporaryDirectory(dir=options.keep) as copy:
+        shutil.copytree(loaded, copy, copy_function=copy_or_link, dirs_exist_ok=True)
+        return bench(arguments, binary, Path(copy))[-1]
+
+
+def measure(row: str, binary: str, options: argparse.Namespace) -> Result:
+    if row == "burst":
+        return burst(binary, options)
+    if row == "load":
+        count = 20_000 if options.smoke else options.schedules
+        # With --quick, the run ends without waiting for an idle node.
+        return bench(f"--only mission --report-only --quick --resting {count} --burst 10 --age-days 0 --rounds 0", binary)[0]
+    return bench(f"--only {row} --seconds {'0 --quick' if options.smoke else options.seconds}", binary)[0]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("scripts/bench --baseline", description=__doc__)
+    parser.add_argument("binary", type=os.path.abspath, help="the earlier server")
+    parser.add_argument("--only", nargs="+", choices=ROWS, default=list(ROWS), help="default: all rows")
+    parser.add_argument("--rounds", type=int, choices=range(1, 100), default=3, metavar="N", help="default: 3")
+    parser.add_argument("--seconds", type=int, default=5, help="length of batches, submit and claim (default: 5)")
+    parser.add_argument("--schedules", type=int, default=500_000, help="size of load (default: 500000)")
+    parser.add_argument("--keep", type=Path, default=f"{DISK}/punctual-baseline", help="burst's data (default: %(default)s)")
+    parser.add_argument("--smoke", action="store_true", help="use tiny sizes, to test this program")
+    options = parser.parse_args()
+    if not shutil.which(options.binary):
+        parser.error(f"{options.binary} is not a program; give the path of a punctual binary")
+    exit_on_sigterm()
+    lines = []
+    for row in options.only:
+        ours: list[float] = []
+        theirs: list[float] = []
+        sides = [(options.binary, theirs), (os.environ["PUNCTUAL_BIN"], ours)]
+        for number in range(options.rounds):
+            for binary, values in reversed(sides) if number % 2 else sides:
+                result = measure(row, binary, options)
+                values.append(result["burst_lateness_ms"]["p95"] if row == "burst" else result["server_cpu_us_per_item"])
+                log(f"round {number + 1}, {row}, {binary}: {result}")
+        lines.append([ROWS[row], *(f"{statistics.median(side):,.1f}" for side in (ours, theirs)), ratio(ours, theirs)])
+    print(table(["Work", "This build", "Baseline", "Ratio (range)"], lines))
+
+
+if __name__ == "__main__":
+    main()
