@@ -132,6 +132,8 @@ def run_limit(limit: int, size: int, names: list[str], seconds: float, patience:
             kinds, length = (list(KINDS.values()), 5 * seconds) if name not in KINDS else ([KINDS[name]] * 4, seconds)
             result = run_round(noisy, quiet, kinds, length, patience)
             ok = result["peak_mib"] <= limit and result["quiet_slowest_s"] <= patience and not result["quiet_errors"]
+            # A cache that never evicts can stay below the limit in a short round. The part `ready` is 1/32 of the limit.
+            ok = ok and result["kept_mib"].get("ready", 0) <= limit / 16
             passed &= ok
             print(json.dumps({"limit_mib": limit, "kind": name, "ok": ok, **result}), flush=True)
         result = recover(nodes, [*noisy, quiet])

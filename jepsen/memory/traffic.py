@@ -115,9 +115,16 @@ def cancellations(client: Client) -> None:
 
 
 def keyed_classes(client: Client) -> None:
+    """Distinct jobs wait behind a limited key, behind one full key, and behind many full keys."""
     client.send("PUT", client.home + "/keys/limited", {"max_leased": 1})
     client.submit("keyed", [{"concurrency_key": "limited", "requires": labels()} for _ in range(450)])
     client.claim("keyed")
+    client.node.admin.send("PUT", "/v1/queues/blocked", {"max_leased_per_key": 1})
+    for keys in (1, 200):
+        if not client.stop.is_set():
+            jobs = [{"concurrency_key": str(n % keys), "prefers": {"labels": labels(), "wait": "1ms"}} for n in range(450)]
+            client.submit("blocked", jobs)
+            client.claim("blocked")
 
 
 def http_jobs(client: Client) -> None:

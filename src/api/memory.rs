@@ -29,9 +29,12 @@ const LARGE_WRITE_BYTES: usize = 64 * 1024;
 const PARSED_BYTES_MAX: usize = 80 << 20;
 /// A claim with a longer body does not wait for jobs, because it would keep that body in memory.
 const WAITING_BODY_MAX: usize = 64 * 1024;
+/// Memory of one decoded part of a stored plan.
+const PLAN_PART_BYTES: usize = 192 * 1024;
 /// Endpoints besides lists whose memory depends on stored data.
-const LARGE_READS: [&str; 5] = [
+const LARGE_READS: [&str; 6] = [
     "createPlan",
+    "fixDrift",
     "createRollback",
     "getPlan",
     "testPolicy",
@@ -55,13 +58,18 @@ type RequestMemory = [Option<MemoryPermit>; 2];
 pub fn exhausted(part: Part) -> Error {
     let fix = match part {
         Part::Definitions => "delete unused queues, keys, calendars, channels or tokens",
-        Part::Store => "slow down large writes until the disk has caught up",
         _ => "send fewer or smaller requests at a time",
     };
     let detail = format!(
         "the part {:?} of this node's memory, or this tenant's share of it, is used up; {fix}, or raise memory_limit",
         part.name()
     );
+    Error::new(Code::TooManyRequests, detail)
+}
+
+fn compaction_behind() -> Error {
+    let detail =
+        "this node's disk is behind with compaction; slow down large writes until it has caught up";
     Error::new(Code::TooManyRequests, detail)
 }
 
@@ -138,7 +146,9 @@ impl Api {
             }
         }
         if route.adds_work && call.request.body.len() > LARGE_WRITE_BYTES {
-            Box::pin(briefly(Part::Store, budget.compaction_caught_up())).await?;
+            Box::pin(briefly(Part::Store, budget.compaction_caught_up()))
+                .await
+                .map_err(|_| compaction_behind())?;
         }
         self.memory_to_handle(budget, route, call).await
     }
@@ -151,14 +161,8 @@ impl Api {
         call: &Call,
     ) -> Result<RequestMemory, Error> {
         let share = &call.rights.share;
-        let mut bytes = parsed_bytes(&call.request.body);
-        if route.lists || LARGE_READS.contains(&route.id) {
-            bytes += PAGE_MEMORY;
-        }
-        // These work on a copy of the in-memory state.
-        if call.is_dry_run()? || matches!(route.id, "createPlan" | "createRollback") {
-            bytes += budget.pool(Part::Definitions).used() + budget.pool(Part::Leases).used();
-        } else if DEFINITIONS.contains(&route.id) {
+        let bytes = self.request_bytes(budget, route, call)?;
+        if DEFINITIONS.contains(&route.id) && !call.is_dry_run()? {
             self.admit_definition(budget, call)?;
         }
         let is_vital = route.is_vital || route.right() == Permission::Work;
@@ -207,6 +211,42 @@ impl Api {
                 error
             }
         })
+    }
+
+    /// Memory for the body of a request, and for the stored data that it loads.
+    fn request_bytes(
+        &self,
+        budget: &MemoryBudget,
+        route: &Route,
+        call: &Call,
+    ) -> Result<usize, Error> {
+        let mut bytes = parsed_bytes(&call.request.body);
+        if route.lists || LARGE_READS.contains(&route.id) {
+            bytes += PAGE_MEMORY;
+        }
+        let checks_plan = matches!(route.id, "approvePlan" | "applyPlan");
+        if checks_plan {
+            bytes += self.plan_bytes(call)?;
+        }
+        // These work on a copy of the in-memory state.
+        if call.is_dry_run()?
+            || checks_plan
+            || matches!(
+                route.id,
+                "createPlan" | "createRollback" | "fixDrift" | "acceptDrift"
+            )
+        {
+            bytes += budget.state_bytes();
+        }
+        Ok(bytes)
+    }
+
+    /// Memory for all changes of the stored plan that the request names.
+    fn plan_bytes(&self, call: &Call) -> Result<usize, Error> {
+        let plan = self.replica.read().registry().plan(call.part("plan"))?;
+        Ok(plan.map_or(0, |plan| {
+            (plan.frozen.parts.len() * PLAN_PART_BYTES).min(limits::PLAN_BYTES.longest())
+        }))
     }
 
     fn admit_definition(&self, budget: &MemoryBudget, call: &Call) -> Result<(), Error> {

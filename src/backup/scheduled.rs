@@ -78,7 +78,7 @@ pub(crate) fn is_due(rule: &CompiledRule, cluster: &ClusterState, now: Timestamp
 fn borrow_memory(budget: &MemoryBudget) -> (MemoryPermit, usize) {
     let store = budget.pool(Part::Store);
     let cache = (store.size() / 20).clamp(4 << 20, crate::check::CACHE_BYTES);
-    let state = budget.pool(Part::Leases).used() + budget.pool(Part::Definitions).used();
+    let state = budget.state_bytes();
     (store.charge(&None, VERIFIER_BYTES + cache + state), cache)
 }
 
@@ -148,6 +148,7 @@ impl BackupScheduler {
             }
         }
         child_processes::verify(&path, cache_bytes).await?;
+        drop(borrowed);
         unverified.keep();
         if let Some(earlier) = self.not_uploaded.replace(path.clone()) {
             let _may_be_gone = self.on_disk(move || remove(&earlier)).await;

@@ -15,7 +15,7 @@ const PREFIX: &str = "PUNCTUAL_";
 const PEER_SECRET: &str = "peer_secret";
 const MIB: u64 = 1 << 20;
 /// The smallest memory limit that a node can keep under any load.
-const MEMORY_MIN: u64 = 256 * MIB;
+pub const MEMORY_MIN: u64 = 256 * MIB;
 /// Memory allowed for each API connection. A waiting worker with ten leases takes about 50 KiB.
 const CONNECTION_BYTES: u64 = 64 << 10;
 

@@ -35,7 +35,7 @@ mod toml_values;
 pub mod value;
 
 pub use backup::BackupConfig;
-pub use environment::{Environment, variable_of};
+pub use environment::{Environment, MEMORY_MIN, variable_of};
 pub use load::{Loaded, Setting};
 pub use read::{ConfigError, Problem};
 

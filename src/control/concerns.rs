@@ -142,7 +142,8 @@ impl Findings {
         condition: &str,
     ) -> Result<(), Error> {
         let mut owners = BTreeSet::new();
-        for change in reader.registry().changes(plan)? {
+        for change in crate::stored_resources::changes(reader.registry(), plan, 0) {
+            let change = change?;
             let sides = change.before.iter().chain(&change.after);
             owners.extend(sides.map(|side| Owner::of(&change.name, side)));
         }

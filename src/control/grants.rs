@@ -132,13 +132,15 @@ pub(crate) fn can_access_plan(
     if rights.is_unscoped() || !rights.any(has_collection) {
         return Ok(rights.is_unscoped());
     }
-    let changes = registry.changes(plan)?;
-    Ok(rights.any(|it| {
+    let fault = std::cell::Cell::new(None);
+    let has_access = rights.any(|it| {
         has_collection(it)
-            && changes
-                .iter()
-                .all(|change| change_denial_reason(it, change).is_none())
-    }))
+            && crate::stored_resources::changes(registry, plan, 0).all(|change| {
+                let change = change.map_err(|why| fault.set(Some(why)));
+                change.is_ok_and(|change| change_denial_reason(it, &change).is_none())
+            })
+    });
+    fault.take().map_or(Ok(has_access), |why| Err(why.into()))
 }
 
 fn forbidden(name: &ResourceName, why: &str) -> Error {

@@ -3,7 +3,7 @@
 //! Invariant: every plan gets a dry run on a copy of the state. So a missing tenant, an exceeded quota or a rule with
 //! no future occurrences is rejected before anybody approves the plan.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::native_resources::{self, plan_item};
@@ -99,7 +99,7 @@ impl ValidatedPlanRequest {
                 )
             }
             PlanSource::HeldRepairs(collection) => (
-                repairs::request_held(registry, collection)?,
+                repairs::request_held(registry, collection, allowance)?,
                 "drift".to_owned(),
             ),
         };
@@ -273,6 +273,10 @@ impl ValidatedPlanRequest {
     ) -> Result<CurrentResources, Error> {
         let registry = reader.registry();
         let mut present = CurrentResources::default();
+        let wanted = self.request.wanted.values().flatten();
+        let external_names: BTreeSet<_> = wanted
+            .filter_map(|it| Some(&it.foreign.as_ref()?.external_name))
+            .collect();
         for row in stored_resources::each(registry, Some(&self.request.collection), None) {
             let mut row = row?;
             // Several teams can share a set of manifests. When one team deletes the resources that it no longer lists,
@@ -281,21 +285,23 @@ impl ValidatedPlanRequest {
                 continue;
             }
             // An external job can be renamed by a manifest with another name.
-            let may_go =
-                (self.request.prune && !row.desired.protect) || row.desired.foreign.is_some();
+            let may_go = (self.request.prune && !row.desired.protect)
+                || row
+                    .desired
+                    .foreign
+                    .as_ref()
+                    .is_some_and(|it| external_names.contains(&it.external_name));
             let may_change =
                 self.request.wanted.contains_key(&row.name) || (may_go && row.held_until.is_none());
             if !may_change {
                 row.desired.spec = String::new();
-            } else if row.desired.foreign.is_none() {
-                allowance.count(&row.desired.spec)?;
             }
+            allowance.count(&row.desired.spec)?;
             present.resources.insert(row.name.clone(), row);
         }
         for (name, wanted) in &self.request.wanted {
             if !present.resources.contains_key(name)
                 && let Some(row) = registry.resource(name)?
-                && grants::can_access_resource(rights, &row)
             {
                 allowance.count(&row.desired.spec)?;
                 present.resources.insert(name.clone(), row);
@@ -330,11 +336,8 @@ fn undo(
     mut allowance: SpecAllowance,
 ) -> Result<(), Error> {
     request.collection.clone_from(&plan.frozen.collection);
-    for change in registry
-        .changes(plan)?
-        .into_iter()
-        .take(plan.applied as usize)
-    {
+    for change in stored_resources::changes(registry, plan, 0).take(plan.applied as usize) {
+        let change = change?;
         let is_as_left = match registry.resource(&change.name)? {
             Some(row) => row.plan == plan.frozen.hash,
             None => change.after.is_none(),

@@ -14,6 +14,7 @@ use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::actions::WriteContext;
 use punctual_api::request::Call;
+use punctual_base::fault::Fault;
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_manifest::ManifestChecker;
@@ -71,13 +72,12 @@ fn changes_of(
     Ok(own.into_iter().chain([adoption]).collect())
 }
 
-fn rows_of(
-    registry: ResourceRegistry<'_>,
-    members: &[ResourceSpec],
-) -> Result<Vec<Reconciliation>, Error> {
+fn rows_of<'a>(
+    registry: ResourceRegistry<'a>,
+    members: &'a [ResourceSpec],
+) -> impl Iterator<Item = Result<Reconciliation, Fault>> + 'a {
     let external = members.iter().filter(|it| it.desired.foreign.is_some());
-    let rows = external.filter_map(|it| registry.reconciliation(&it.name).transpose());
-    Ok(rows.collect::<Result<_, _>>()?)
+    external.filter_map(move |it| registry.reconciliation(&it.name).transpose())
 }
 
 fn limits_blast_radius(policies: &ControlState) -> bool {
@@ -133,14 +133,20 @@ pub(super) fn request(
 pub(super) fn request_held(
     registry: ResourceRegistry<'_>,
     collection: &str,
+    mut allowance: SpecAllowance,
 ) -> Result<PlannerInput, Error> {
     let members = stored_resources::outlines(registry, collection)?;
-    let held = rows_of(registry, &members)?
-        .into_iter()
-        .filter(is_held_automatic);
+    let mut wanted = BTreeMap::new();
+    for row in rows_of(registry, &members) {
+        let row = row?;
+        if is_held_automatic(&row) {
+            allowance.count(&row.site.desired.spec)?;
+            wanted.insert(row.name, Some(row.site.desired));
+        }
+    }
     Ok(PlannerInput {
         collection: collection.to_owned(),
-        wanted: held.map(|row| (row.name, Some(row.site.desired))).collect(),
+        wanted,
         is_partial: true,
         ..PlannerInput::default()
     })
@@ -264,13 +270,17 @@ pub(crate) async fn evaluate_operation(
         let (view, ..) = api.replica.view();
         let (registry, mut recent) = (ResourceRegistry(view.as_ref()), Vec::new());
         let members = stored_resources::outlines(registry, &row.collection)?;
-        for other in rows_of(registry, &members)? {
+        for other in rows_of(registry, &members) {
+            let other = other?;
             let counts = |at| other.step().is_some() || checker.now.since(at) < REPAIR_COUNT_WINDOW;
             if other.name != row.name
                 && other.operation.author == row.operation.author
                 && other.operation.repair_at.is_some_and(counts)
             {
-                recent.push(change_of(registry, &other)?);
+                let mut change = change_of(registry, &other)?;
+                let sides = change.before.iter_mut().chain(&mut change.after);
+                sides.for_each(stored_resources::shorten);
+                recent.push(change);
             }
         }
         let evaluation =
@@ -405,18 +415,16 @@ struct RepairPlanStatus {
 impl RepairPlanStatus {
     fn of(api: &Api, registry: ResourceRegistry<'_>, collection: &str) -> Result<Self, Error> {
         let (now, policies) = (api.leader.now(), registry.state()?);
-        let rows = rows_of(registry, &stored_resources::outlines(registry, collection)?)?;
-        let held: Vec<_> = rows
-            .iter()
-            .filter(|row| is_held_automatic(row))
-            .map(|row| &row.name)
-            .collect();
+        let (mut held, mut has_unevaluated) = (Vec::new(), false);
+        for row in rows_of(registry, &stored_resources::outlines(registry, collection)?) {
+            let row = row?;
+            has_unevaluated |= row.step().is_some()
+                && row.operation.author == AUTOMATIC
+                && !plan_status::is_current(&row.operation.evaluation, &policies, now);
+            held.extend(is_held_automatic(&row).then_some(row.name));
+        }
         let mut survey = Self {
-            has_unevaluated: rows.iter().any(|row| {
-                row.step().is_some()
-                    && row.operation.author == AUTOMATIC
-                    && !plan_status::is_current(&row.operation.evaluation, &policies, now)
-            }),
+            has_unevaluated,
             needs_plan: !held.is_empty(),
             outdated: Vec::new(),
         };
@@ -432,7 +440,7 @@ impl RepairPlanStatus {
             }
             let changes = registry.changes(&plan)?;
             let is_same = changes.iter().all(|it| it.is_repair)
-                && changes.iter().map(|it| &it.name).eq(held.iter().copied());
+                && changes.iter().map(|it| &it.name).eq(&held);
             if is_same
                 && registry
                     .first_stale(&api.replica.memory(), &changes)?

@@ -35,11 +35,7 @@ fn predecessors<'a>(
     let own: BTreeMap<&ResourceName, _> = changes
         .map(|it| (&it.name, (&it.before, &it.after)))
         .collect();
-    let are_own = |others: &[PlannedChange]| {
-        others
-            .iter()
-            .all(|it| own.get(&it.name) == Some(&(&it.before, &it.after)))
-    };
+    let is_other = |it: &PlannedChange| own.get(&it.name) != Some(&(&it.before, &it.after));
     let mut found = Vec::new();
     for plan in registry.plans()? {
         let is_rolling = plan.applied > 0
@@ -50,12 +46,14 @@ fn predecessors<'a>(
         {
             continue;
         }
-        // Compare the next stored part first. Most plans already differ there, which saves reading their other parts.
-        if are_own(&registry.part_from(&plan, plan.applied)?) {
-            let all = registry.changes(&plan)?;
-            let rest = all.get(plan.applied as usize..).unwrap_or_default();
-            found.extend((!rest.is_empty() && are_own(rest)).then_some(plan));
+        let mut repeated = 0;
+        for change in crate::stored_resources::changes(registry, &plan, plan.applied) {
+            if is_other(&change?) {
+                break;
+            }
+            repeated += 1;
         }
+        found.extend((left > 0 && repeated == left).then_some(plan));
     }
     Ok(found)
 }
@@ -92,6 +90,7 @@ pub(super) fn next(
     if plan.applied == 0 {
         let changes = registry.changes(plan)?;
         let earlier = predecessors(registry, &plan.frozen.hash, changes.iter(), now)?;
+        drop(changes);
         check_not_rejected(&earlier)?;
         for other in &earlier {
             let next = next_of_waves(registry, other)?;

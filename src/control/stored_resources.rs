@@ -7,13 +7,15 @@ use punctual_api::Api;
 use punctual_api::memory::Part;
 use punctual_base::fault::Fault;
 use punctual_manifest::field_error;
-use punctual_model::control::{ResourceName, ResourceSpec};
+use punctual_model::control::{
+    ChangePlan, DesiredState, PlannedChange, ResourceName, ResourceSpec,
+};
 use punctual_state::control::ResourceRegistry;
 use punctual_validate::problem::Error;
 
 /// Number of resources that are read at once.
 const PAGE: usize = 32;
-/// [`outlines`] leaves a definition of this size as it is.
+/// [`shorten`] leaves a definition of this size as it is.
 const SMALL_SPEC_BYTES: usize = 512;
 
 /// The resources that sort after `after`, optionally of one collection.
@@ -36,17 +38,41 @@ pub(crate) fn each<'a>(
     })
 }
 
-/// The resources of a collection. Large definitions keep only their labels, by which policies count resources.
+/// The changes of a stored plan from index `from`, read one part at a time.
+pub(crate) fn changes<'a>(
+    registry: ResourceRegistry<'a>,
+    plan: &'a ChangePlan,
+    mut from: u32,
+) -> impl Iterator<Item = Result<PlannedChange, Fault>> + 'a {
+    let mut part = Vec::new().into_iter();
+    std::iter::from_fn(move || {
+        if part.as_slice().is_empty() {
+            match registry.part_from(plan, from) {
+                Ok(changes) => part = changes.into_iter(),
+                Err(fault) => return Some(Err(fault)),
+            }
+        }
+        from += 1;
+        part.next().map(Ok)
+    })
+}
+
+/// Reduces a large definition to its labels, by which policies count resources.
+pub(crate) fn shorten(state: &mut DesiredState) {
+    if state.spec.len() > SMALL_SPEC_BYTES
+        && let Ok(Value::Object(spec)) = serde_json::from_str(&state.spec)
+    {
+        state.spec = json!({"labels": spec.get("labels")}).to_string();
+    }
+}
+
+/// The resources of a collection, with [shortened](shorten) definitions.
 pub(crate) fn outlines(
     registry: ResourceRegistry<'_>,
     collection: &str,
 ) -> Result<Vec<ResourceSpec>, Fault> {
     let outline = |mut row: ResourceSpec| {
-        if row.desired.spec.len() > SMALL_SPEC_BYTES
-            && let Ok(Value::Object(spec)) = serde_json::from_str(&row.desired.spec)
-        {
-            row.desired.spec = json!({"labels": spec.get("labels")}).to_string();
-        }
+        shorten(&mut row.desired);
         row
     };
     each(registry, Some(collection), None)

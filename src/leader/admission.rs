@@ -72,6 +72,8 @@ enum WakeTarget {
     Queue(QueueNo),
     Tenant(TenantNo),
     Held(QueueNo, TenantNo, JobClassBlocker),
+    /// The ready queues in [`Admission::taking_turns`].
+    Turns,
 }
 
 pub use tenant_slot_limits::TenantSlotUsage;
@@ -107,6 +109,8 @@ pub struct Admission {
     /// Queues that a cluster-wide limit blocks until any lease ends.
     behind_cluster: BTreeSet<QueueNo>,
     under_way: blocked_jobs::GrantsInFlight,
+    /// Ready queues with more blocked keys or kinds than fit in memory.
+    taking_turns: BTreeSet<(QueueNo, TenantNo)>,
     bytes_max: Option<usize>,
     /// How much the caches may have grown since they were last measured.
     bytes_added: usize,
@@ -307,7 +311,7 @@ impl Admission {
         self.wakes
             .extend(opens_at.map(|at| (at, WakeTarget::Queue(queue))));
         if let Some((by, until)) = held {
-            self.note_hold(queue, tenant, by, until);
+            self.note_hold(now, queue, tenant, by, until);
         }
         taken
     }
@@ -337,6 +341,9 @@ impl Admission {
         self.tenant_blocked_until.clear();
         self.key_holds.clear();
         self.wakes.clear();
+        if !self.taking_turns.is_empty() {
+            self.wakes.insert((Timestamp::EPOCH, WakeTarget::Turns));
+        }
         self.picked = CircuitBreakerUsage::default();
         for (queue, lines) in &mut self.queues {
             lines.blocked_until = None;
@@ -369,6 +376,7 @@ impl Admission {
                     queues.insert(queue);
                 }
                 WakeTarget::Tenant(tenant) => queues.extend(self.unblock_tenant(tenant)),
+                WakeTarget::Turns => queues.extend(self.next_turns(now)),
                 WakeTarget::Held(queue, tenant, by) => {
                     self.end_hold((queue, tenant), by);
                     queues.insert(queue);

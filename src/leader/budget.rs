@@ -15,14 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::row_weight::HeavyLeases;
 pub use pool::{MemoryPermit, MemoryPool};
 pub use state_usage::StateUsage;
 
 const MIB: usize = 1 << 20;
 /// A smaller limit is divided like this one, because smaller parts could not serve requests.
 const DIVIDED_MIN: usize = 128 * MIB;
-/// A smaller limit cannot be kept, so holding requests back for it would only stop the node from serving them.
-const KEPT_MIN: usize = 256 * MIB;
 /// How often a node measures its memory.
 pub const MEASURE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -82,6 +81,8 @@ impl Part {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimit {
     pub total: usize,
+    /// The smallest `total` that a node can keep.
+    pub minimum: usize,
     pub store_cache: usize,
     pub write_buffer: usize,
 }
@@ -93,6 +94,7 @@ impl MemoryLimit {
     pub const fn of_mebibytes(total: usize) -> Self {
         Self {
             total: total * MIB,
+            minimum: 2 * DIVIDED_MIN,
             store_cache: total * MIB / 4,
             write_buffer: total * MIB / 16,
         }
@@ -138,6 +140,7 @@ pub struct MemoryBudget {
     limit: MemoryLimit,
     pools: [Arc<MemoryPool>; Part::ALL.len()],
     pub state: StateUsage,
+    pub(crate) heavy_leases: HeavyLeases,
     /// The anonymous memory of this process, or 0 where the system does not report it.
     resident: AtomicUsize,
     is_compaction_behind: AtomicBool,
@@ -150,6 +153,7 @@ impl MemoryBudget {
             limit,
             pools: Part::ALL.map(|(part, _)| MemoryPool::new(limit.size(part))),
             state: StateUsage::new(limit.size(Part::Leases), limit.size(Part::Definitions)),
+            heavy_leases: HeavyLeases::all(),
             resident: AtomicUsize::new(0),
             is_compaction_behind: AtomicBool::new(false),
         }
@@ -158,6 +162,12 @@ impl MemoryBudget {
     #[must_use]
     pub const fn pool(&self, part: Part) -> &Arc<MemoryPool> {
         &self.pools[part as usize]
+    }
+
+    /// The memory of one copy of the in-memory state.
+    #[must_use]
+    pub fn state_bytes(&self) -> usize {
+        self.pool(Part::Leases).used() + self.pool(Part::Definitions).used()
     }
 
     pub fn set_compaction_behind(&self, is_behind: bool) {
@@ -174,7 +184,8 @@ impl MemoryBudget {
     }
 
     pub fn set_resident(&self, bytes: usize) {
-        if self.limit.total >= KEPT_MIN {
+        // A smaller limit cannot be kept, so holding requests back for it would only stop the node from serving them.
+        if self.limit.total >= self.limit.minimum {
             self.resident.store(bytes, Ordering::Relaxed);
         }
     }

@@ -158,7 +158,7 @@ impl SharedLeaderState {
 
     /// Returns the cluster's feature level (the version of its stored data), according to this node's state.
     pub(super) fn level(&self) -> u16 {
-        self.replica.memory().cluster.level()
+        self.replica.published().level
     }
 
     /// Returns a command that raises the feature level, if all members support a higher one.
@@ -275,7 +275,8 @@ impl Leader {
         let mut encoded_commands = Vec::with_capacity(commands.len());
         for envelope in commands {
             let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
-            if self.shared.budget.is_some() {
+            if let Some(budget) = &self.shared.budget {
+                budget.heavy_leases.note_command(&envelope.command);
                 let rows =
                     crate::row_weight::of_request(&self.shared.replica, &envelope.command).await;
                 // A heavier command would wait until no urgent command is queued.

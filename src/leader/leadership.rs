@@ -222,6 +222,9 @@ impl Leadership {
             if let Some(ended) = self.term.ended.take() {
                 shared.note_memory(Part::Ready, 0);
                 shared.note_memory(Part::Timers, 0);
+                if let Some(budget) = &shared.budget {
+                    budget.heavy_leases.include_all();
+                }
                 return ended;
             }
             let wake = self.next_wake();

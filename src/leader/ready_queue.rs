@@ -14,17 +14,21 @@
 //! 3. A page is read from a boundary, and advances every boundary inside it. Changes during the read are recorded and
 //!    merged, because the page's snapshot may predate them.
 //!
+//! Under a memory limit, [`evicted_keys`] and [`turns`] limit the memory for blocked jobs.
+//!
 //! Cost: after an election, the queue is scanned once if a worker asks for jobs that are not at its head. Later, a
 //! class that runs low is read from its first uncached job. So a class of `n` jobs in a queue of `N` costs at most
 //! `N / n` rows per grant, and none while its jobs fit in memory ([`CACHE_CAPACITY`]).
 
 mod allowance;
+mod evicted_keys;
 mod filter;
 mod job_classes;
 mod merge;
 mod order;
 mod overflow;
 pub mod page;
+mod turns;
 
 pub use filter::ClaimFilter;
 
@@ -95,6 +99,15 @@ pub enum ReadBoundary {
 }
 
 impl ReadBoundary {
+    /// Moves this boundary to `place` if that is earlier. Returns whether it moved.
+    fn move_back_to(&mut self, place: &Self) -> bool {
+        let is_earlier = *place < *self;
+        if is_earlier {
+            self.clone_from(place);
+        }
+        is_earlier
+    }
+
     fn covers(&self, order: &QueuePosition) -> bool {
         match self {
             Self::Start => false,
@@ -112,6 +125,16 @@ struct JobClassCache {
     held: Option<JobClassBlocker>,
     /// Position of this group's first job, under which the group is listed in [`ReadyQueue::heads`].
     head: Option<QueuePosition>,
+}
+
+impl JobClassCache {
+    /// The position before which this class has no job.
+    fn first_place(&self) -> ReadBoundary {
+        self.items.keys().next().map_or_else(
+            || self.boundary.clone(),
+            |order| ReadBoundary::At(order.clone(), false),
+        )
+    }
 }
 
 #[derive(Debug)]
@@ -144,6 +167,8 @@ pub struct ReadyQueue {
     loading: Option<PendingPageRead>,
     limits: overflow::JobClassLimits,
     allowance: Option<allowance::Allowance>,
+    evicted_keys: evicted_keys::EvictedKeys,
+    turn: turns::Turn,
     /// How far each filtered search has read the stored queue, beyond `boundary`.
     searched: BTreeMap<overflow::JobClassSearch, ReadBoundary>,
     /// Filtered searches of the stored queue that need to read another page.
@@ -171,6 +196,9 @@ impl ReadyQueue {
 
     /// Adds a job that became ready, or puts back one whose grant failed.
     pub fn offer(&mut self, offer: ReadyJob) {
+        if !self.turn.includes(&offer.value) {
+            return;
+        }
         let splits = offer.is_limited && self.can_split_early();
         let class = match self.class_for(offer.order.0, &offer.value, splits) {
             Ok(class) => class,
@@ -205,6 +233,7 @@ impl ReadyQueue {
                 (w.items.is_empty() && w.held.is_none()).then(|| w.boundary.clone())
             });
             self.want(edge.flatten());
+            self.read_on_if_empty();
         }
         self.note(|notes| {
             notes.offered.retain(|offer| offer.order != *order);
@@ -221,14 +250,13 @@ impl ReadyQueue {
             (w.items.remove(order), edge)
         })?;
         self.want(edge);
-        if !self.boundary.covers(order) {
+        self.turn.grants = self.turn.grants.saturating_add(1);
+        if !self.boundary.covers(order) || !self.evicted_keys.is_empty() {
             // Record the removal. Otherwise, if the job's group is evicted from memory, a page that is already being
             // read could bring the job back.
             self.note(|notes| notes.withdrawn.extend([order.clone()]));
         }
-        if self.heads.is_empty() {
-            self.want_more(None);
-        }
+        self.read_on_if_empty();
         value
     }
 
@@ -242,17 +270,40 @@ impl ReadyQueue {
         if let Some(before) = self.classes.get(&class).and_then(|w| w.held.clone()) {
             self.unlist(&before, &class);
         }
+        if let JobClassBlocker::Key(key) = &by {
+            self.evicted_keys.block(key);
+        }
         let classes = self.held.entry(by.clone()).or_default();
         classes.insert(Arc::clone(&class));
         self.change(&class, |w| w.held = Some(by));
-        if self.heads.is_empty() {
-            // A fully blocked queue is offered to no worker, so no claim would trigger the next read.
-            self.want_more(None);
-        }
+        self.evict_keyed_classes();
+        self.limit_blockers();
+        self.read_on_if_empty();
+    }
+
+    /// Whether any jobs wait for [`ReadyQueue::release`] of `by`.
+    pub(crate) fn is_held(&self, by: &JobClassBlocker) -> bool {
+        self.held.contains_key(by)
+            || matches!(by, JobClassBlocker::Key(key) if self.evicted_keys.blocked.contains_key(key))
+    }
+
+    fn held_kinds(&self) -> impl Iterator<Item = &Kind> {
+        self.held.keys().map_while(|by| match by {
+            JobClassBlocker::Kind(kind) => Some(kind),
+            JobClassBlocker::Key(_) => None,
+        })
     }
 
     /// Unblocks the jobs that `by` blocked.
     pub fn release(&mut self, by: &JobClassBlocker) {
+        self.unblock(by);
+        self.read_on_if_empty();
+    }
+
+    fn unblock(&mut self, by: &JobClassBlocker) {
+        if let JobClassBlocker::Key(key) = by {
+            self.release_key(key);
+        }
         for class in self.held.remove(by).unwrap_or_default() {
             let edge = self.change(&class, |w| {
                 w.held = None;
@@ -264,15 +315,19 @@ impl ReadyQueue {
 
     /// Unblocks all jobs.
     pub fn release_all(&mut self) {
-        let held: Vec<JobClassBlocker> = self.held.keys().cloned().collect();
+        let keys = self.evicted_keys.blocked.keys().cloned();
+        let mut held: Vec<_> = keys.map(JobClassBlocker::Key).collect();
+        held.extend(self.held.keys().cloned());
         for by in &held {
-            self.release(by);
+            self.unblock(by);
         }
+        self.read_on_if_empty();
     }
 
     /// Requests more jobs from the store, after a worker found none in memory for its filter.
     pub fn look_deeper(&mut self, filter: &ClaimFilter) {
         self.want_more(Some(filter));
+        self.turn.is_exhausted |= !self.is_reading();
     }
 
     /// Requests a search of the store for matching jobs that are ahead of `found` but did not fit in memory.
@@ -291,6 +346,7 @@ impl ReadyQueue {
         let from = self.wanted.take()?;
         // Evict now rather than after a page, so that workers first get a chance at the jobs that the page added.
         self.evict_classes();
+        self.evict_keyed_classes();
         self.loading = Some(PendingPageRead {
             from: from.clone(),
             offered: Vec::new(),
@@ -307,7 +363,16 @@ impl ReadyQueue {
     /// Whether the queue is known to be empty and has no read in progress, so that it can be dropped.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.boundary == ReadBoundary::End && self.classes.is_empty() && self.loading.is_none()
+        self.boundary == ReadBoundary::End
+            && self.classes.is_empty()
+            && self.loading.is_none()
+            && self.evicted_keys.blocked.is_empty()
+            && self
+                .evicted_keys
+                .released
+                .values()
+                .all(|edge| *edge == ReadBoundary::End)
+            && !self.takes_turns()
     }
 
     /// Number of jobs in memory.
@@ -320,6 +385,17 @@ impl ReadyQueue {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
+    }
+
+    const fn is_reading(&self) -> bool {
+        self.wanted.is_some() || self.loading.is_some()
+    }
+
+    /// A queue without a runnable job in memory is offered to no worker, so no claim would trigger the next read.
+    fn read_on_if_empty(&mut self) {
+        if self.heads.is_empty() {
+            self.want_more(None);
+        }
     }
 
     /// Requests more jobs from the store that match `filter`, or any jobs if it is `None`.

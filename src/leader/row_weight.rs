@@ -4,7 +4,9 @@
 //! Only a leader with a memory limit uses these weights. They decide which commands share an entry, never an outcome.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::budget::MemoryBudget;
 use crate::command_queues::WEIGHT_MAX;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantId, TenantNo};
@@ -12,6 +14,7 @@ use punctual_base::width;
 use punctual_model::chain::Join;
 use punctual_model::command::Command;
 use punctual_model::command::executions::{ExecutionCommand, OnConflict, SubmitExecution};
+use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{Execution, StoredPayload};
@@ -32,6 +35,41 @@ pub struct TimerGroup {
     pub(crate) weight: usize,
 }
 
+/// The highest fencing token of a lease whose job may be large or have dependents. Newer leases end without reading
+/// their rows, which keeps small jobs fast.
+#[derive(Debug)]
+pub(crate) struct HeavyLeases(AtomicU64);
+
+impl HeavyLeases {
+    pub(crate) const fn all() -> Self {
+        Self(AtomicU64::new(u64::MAX))
+    }
+
+    /// Includes every lease up to the next grant.
+    pub(crate) fn include_all(&self) {
+        self.0.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// A new job can become the dependent of any running job.
+    pub(crate) fn note_command(&self, command: &Command) {
+        if matches!(command, Command::Execution(ExecutionCommand::Submit(it)) if it.after.is_some())
+        {
+            self.include_all();
+        }
+    }
+
+    pub(crate) fn note_grant(&self, fencing_token: u64, job: &Execution) {
+        let is_large = matches!(job.payload, StoredPayload::Body { len } if width::to_usize(len.into()) > UNIT_BYTES);
+        if is_large || !job.dependents.is_empty() || self.may_include(u64::MAX) {
+            self.0.store(fencing_token, Ordering::Relaxed);
+        }
+    }
+
+    fn may_include(&self, fencing_token: u64) -> bool {
+        fencing_token <= self.0.load(Ordering::Relaxed)
+    }
+}
+
 /// The weight of a row that is loaded and then written again.
 const fn rewritten(bytes: usize) -> usize {
     2 * (bytes / UNIT_BYTES)
@@ -41,12 +79,61 @@ fn of_execution(view: &dyn View, tenant: TenantNo, id: &ExecutionId) -> Result<u
     let Some(row) = view.row(Family::Live, &keys::execution(tenant, id))? else {
         return Ok(0);
     };
-    // The end of an execution copies its payload into the history.
-    let payload = match row.share::<Execution>()?.payload {
-        StoredPayload::Body { len } => width::to_usize(len.into()),
-        StoredPayload::Inline => 0,
+    // The end of an execution copies its payload into the history, and rewrites its dependents.
+    let execution = row.share::<Execution>()?;
+    let mut bytes = row.memory()
+        + match execution.payload {
+            StoredPayload::Body { len } => width::to_usize(len.into()),
+            StoredPayload::Inline => 0,
+        };
+    for id in &execution.dependents {
+        let row = view.row(Family::Live, &keys::execution(tenant, id))?;
+        bytes += row.map_or(0, |row| row.memory());
+    }
+    Ok(rewritten(bytes))
+}
+
+/// Splits a list of reports or expiries where the jobs that they end are large, and returns each part with its weight.
+/// `ended` returns the lease that an item ends, if any.
+pub(crate) fn split_endings<T>(
+    replica: &Replica,
+    budget: Option<&MemoryBudget>,
+    items: Vec<T>,
+    ended: impl Fn(&T) -> Option<&LeaseRef>,
+) -> Vec<(Vec<T>, usize)> {
+    let may_be_heavy = |lease: &&LeaseRef| {
+        budget.is_some_and(|it| it.heavy_leases.may_include(lease.fencing_token))
     };
-    Ok(rewritten(row.memory() + payload))
+    if !items.iter().filter_map(&ended).any(|it| may_be_heavy(&it)) {
+        return vec![(items, 0)];
+    }
+    let weigh = |lease: &LeaseRef| {
+        let tenant = replica
+            .memory()
+            .leases_on(&lease.execution)
+            .find(|it| it.fencing_token == lease.fencing_token)?
+            .tenant;
+        // Applying the command reads the rows again, and reports any fault.
+        of_execution(replica.store().as_ref(), tenant, &lease.execution).ok()
+    };
+    let mut parts: Vec<(Vec<T>, usize)> = Vec::new();
+    for item in items {
+        let weight = ended(&item)
+            .filter(may_be_heavy)
+            .and_then(weigh)
+            .unwrap_or(0);
+        match parts
+            .last_mut()
+            .filter(|part| part.1 + weight <= GROUP_WEIGHT)
+        {
+            Some(part) => {
+                part.0.push(item);
+                part.1 += weight;
+            }
+            None => parts.push((vec![item], weight.min(2 * GROUP_WEIGHT))),
+        }
+    }
+    parts
 }
 
 fn of_schedule(view: &dyn View, tenant: TenantNo, id: &ScheduleId) -> Result<usize, Fault> {

@@ -6,14 +6,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admission::grant_conditions::{is_limited, subject_of};
-use crate::admission::{Admission, WakeTarget};
-use crate::ready_queue::JobClassBlocker;
+use crate::admission::{Admission, QueueAdmission, WakeTarget};
+use crate::ready_queue::{JobClassBlocker, ReadyQueue};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_state::grant_conditions::{self, GrantCondition, GrantSubject};
 use punctual_state::memory::MemoryState;
+
+/// How often a ready queue that is served in turns may start its next turn.
+const TURN_INTERVAL: Millis = Millis(1_000);
+/// How much memory a block may add: a job class, and the records of when to release it.
+const HOLD_BYTES: usize = 2_048;
 
 /// The limits that count the leases of a concurrency key.
 const KEY_CONDITIONS: &[GrantCondition] = &[
@@ -104,6 +109,14 @@ impl GrantsInFlight {
     }
 }
 
+fn ready_queue(
+    queues: &BTreeMap<QueueNo, QueueAdmission>,
+    queue: QueueNo,
+    tenant: TenantNo,
+) -> Option<&ReadyQueue> {
+    Some(&queues.get(&queue)?.tenants.get(&tenant)?.ready)
+}
+
 impl Admission {
     /// Records that a picked job was granted or rejected. Returns the queues that may have jobs to grant again.
     pub fn grant_finished(&mut self, item: &ReadyItem) -> BTreeSet<QueueNo> {
@@ -128,11 +141,23 @@ impl Admission {
     /// Records when to unblock a kind or key: at `until`, or when a lease with the same key ends.
     pub(super) fn note_hold(
         &mut self,
+        now: Timestamp,
         queue: QueueNo,
         tenant: TenantNo,
         by: JobClassBlocker,
         until: Option<Timestamp>,
     ) {
+        self.bytes_added = self.bytes_added.saturating_add(HOLD_BYTES);
+        if ready_queue(&self.queues, queue, tenant).is_some_and(ReadyQueue::takes_turns)
+            && self.taking_turns.insert((queue, tenant))
+            && self.taking_turns.len() == 1
+        {
+            tracing::warn!(
+                "a queue has more blocked concurrency keys or kinds than fit in memory, so its jobs start late; raise memory_limit"
+            );
+            self.wakes
+                .insert((now.plus(TURN_INTERVAL), WakeTarget::Turns));
+        }
         if let Some(at) = until {
             self.wakes
                 .insert((at, WakeTarget::Held(queue, tenant, by.clone())));
@@ -143,6 +168,35 @@ impl Admission {
                 .or_default()
                 .insert(queue);
         }
+    }
+
+    /// Advances the ready queues that are served in turns, and returns them.
+    pub(super) fn next_turns(&mut self, now: Timestamp) -> Vec<QueueNo> {
+        self.taking_turns.retain(|(queue, tenant)| {
+            ready_queue(&self.queues, *queue, *tenant).is_some_and(ReadyQueue::takes_turns)
+        });
+        for (queue, tenant) in self.taking_turns.clone() {
+            self.with(queue, tenant, |state| state.ready.next_turn());
+            self.wakes
+                .insert((now.plus(TURN_INTERVAL), WakeTarget::Turns));
+        }
+        self.taking_turns.iter().map(|(queue, _)| *queue).collect()
+    }
+
+    /// Drops the records of blocks that a ready queue has evicted. The queue finds them again when it reads the jobs.
+    pub(super) fn drop_evicted_holds(&mut self) {
+        let is_held = |queue, tenant, by: &JobClassBlocker| {
+            ready_queue(&self.queues, queue, tenant).is_some_and(|ready| ready.is_held(by))
+        };
+        self.wakes.retain(|(_, target)| match target {
+            WakeTarget::Held(queue, tenant, by) => is_held(*queue, *tenant, by),
+            WakeTarget::Queue(_) | WakeTarget::Tenant(_) | WakeTarget::Turns => true,
+        });
+        self.key_holds.retain(|(tenant, key), queues| {
+            let by = JobClassBlocker::Key(key.clone());
+            queues.retain(|queue| is_held(*queue, *tenant, &by));
+            !queues.is_empty()
+        });
     }
 
     pub(super) fn end_hold(&mut self, (queue, tenant): (QueueNo, TenantNo), by: JobClassBlocker) {

@@ -73,7 +73,7 @@ impl Admission {
                 } else if let Some(key) = &hint.concurrency_key {
                     let by = JobClassBlocker::Key(key.clone());
                     self.with(queue, tenant, |s| s.ready.hold(by.clone(), rank, &hint));
-                    self.note_hold(queue, tenant, by, Some(until));
+                    self.note_hold(now, queue, tenant, by, Some(until));
                 }
             }
         }

@@ -1,6 +1,4 @@
 //! Limits the bytes of the HTTP jobs that each node's built-in worker runs at once. Other jobs stay ready.
-//!
-//! A new leader does not count the jobs that are already running.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +6,12 @@ use crate::budget::{MemoryBudget, Part};
 use crate::claims::PendingClaim;
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::limits::tenant_share;
-use punctual_base::width::to_u64;
+use punctual_base::width::{to_u64, to_usize};
 use punctual_model::channel;
+use punctual_model::execution::Execution;
+use punctual_state::context::payload_len;
 use punctual_state::memory::{LeaseKey, MemoryState};
+use punctual_store::{Family, View, keys};
 
 /// A tenant without a running job may start one with a payload up to this size, however many others run. It may
 /// start one of any size until the pool is overdrawn by half.
@@ -40,6 +41,7 @@ impl HttpWorkers {
     pub(crate) fn of(
         &mut self,
         state: &MemoryState,
+        store: &dyn View,
         waiter: &PendingClaim,
         granting: &BTreeMap<WorkerId, u32>,
     ) -> Option<&mut HttpJobs> {
@@ -51,7 +53,10 @@ impl HttpWorkers {
         self.0
             .retain(|id, _| granting.contains_key(id) || state.leases_by_worker.contains_key(id));
         let ended: BTreeMap<_, _> = waiter.ended_leases.iter().map(|it| (&it.0, it.1)).collect();
-        let jobs = self.0.entry(worker.clone()).or_default();
+        let jobs = self
+            .0
+            .entry(worker.clone())
+            .or_insert_with(|| HttpJobs::running(state, store, worker));
         jobs.0.retain(|key, _| match state.leases.get(key) {
             Some(lease) => {
                 lease.worker == *worker && ended.get(&key.0) != Some(&lease.fencing_token)
@@ -67,6 +72,24 @@ impl HttpWorkers {
 pub(crate) struct HttpJobs(BTreeMap<LeaseKey, usize>);
 
 impl HttpJobs {
+    /// Reads the sizes of the jobs that an earlier leader granted to `worker`.
+    fn running(state: &MemoryState, store: &dyn View, worker: &WorkerId) -> Self {
+        let mut jobs = Self::default();
+        for key in state.leases_by_worker.get(worker).into_iter().flatten() {
+            // Ending the lease reads the row again, and reports any fault.
+            let row = store
+                .row(Family::Live, &keys::execution(key.1, &key.0))
+                .ok()
+                .flatten();
+            let job = row.and_then(|row| row.share::<Execution>().ok());
+            jobs.add(
+                key.clone(),
+                job.map_or(0, |job| to_usize(payload_len(&job).into())),
+            );
+        }
+        jobs
+    }
+
     pub(super) fn fits(&self, max: usize, tenant: TenantNo, payload: usize) -> bool {
         let (mut own, mut others) = (0, 0);
         for (key, bytes) in &self.0 {

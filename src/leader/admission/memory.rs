@@ -44,7 +44,7 @@ impl Admission {
             .queues
             .values()
             .flat_map(|queue| queue.tenants.values());
-        all.map(|state| state.ready.bytes().0).sum()
+        all.map(|state| state.ready.bytes()).sum()
     }
 
     /// Evicts the largest caches of the tenants that use the most memory, and halves their allowance. Allowances grow
@@ -54,10 +54,11 @@ impl Admission {
             return Vec::new();
         };
         self.bytes_added = 0;
+        self.drop_evicted_holds();
         let mut caches = Vec::new();
         for (queue, admission) in &self.queues {
             let tenants = admission.tenants.iter();
-            caches.extend(tenants.map(|(tenant, state)| (state.ready.bytes().1, *tenant, *queue)));
+            caches.extend(tenants.map(|(tenant, state)| (state.ready.bytes(), *tenant, *queue)));
         }
         caches.sort_unstable();
         let mut total: usize = caches.iter().map(|cache| cache.0).sum();
@@ -105,6 +106,9 @@ pub(crate) struct SmallRowCounts(BTreeMap<TenantNo, u32>);
 impl SmallRowCounts {
     pub(crate) fn note(&mut self, budget: &MemoryBudget, granted: &Granted) {
         let (row, job) = (&granted.execution, &granted.execution.template);
+        budget
+            .heavy_leases
+            .note_grant(granted.lease.fencing_token, row);
         let preferred = job.prefers.iter().flat_map(|it| &it.labels);
         let labels = job.labels.iter().chain(&job.requires).chain(preferred);
         let labels = labels.map(|(name, value)| name.len() + value.len());

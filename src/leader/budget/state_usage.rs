@@ -209,7 +209,7 @@ fn definition_sizes(state: &MemoryState) -> Sizes {
         let name = row.spec.tenants.iter().flatten().next();
         (
             name.and_then(|name| state.tenant_numbers.get(name.as_str()).copied()),
-            size(row),
+            size(&**row),
         )
     });
     let calendars = state

@@ -1,10 +1,11 @@
 //! Encodes workers' reports as commands that each fit into a log entry.
 
 use crate::command_queues::EncodedCommand;
+use crate::row_weight::split_endings;
 use crate::{Leader, Unavailable};
 use punctual_base::ids::{ExecutionId, WorkerId};
 use punctual_model::command::leases::{
-    ITEMS_MAX, LeaseCommand, ReportAction, ReportItem, ReportLeases,
+    ITEMS_MAX, LeaseCommand, LeaseRef, ReportAction, ReportItem, ReportLeases,
 };
 use punctual_model::command::{Actor, Command, Envelope};
 
@@ -19,7 +20,7 @@ impl Leader {
             return Ok(Vec::new());
         }
         let received_at = Some(self.timestamp());
-        let one = |items: Vec<ReportItem>| {
+        let one = |(items, weight): (Vec<ReportItem>, usize)| {
             let report = ReportLeases {
                 worker: worker.clone(),
                 items,
@@ -32,9 +33,16 @@ impl Leader {
                 idempotency: None,
                 command: Command::Lease(LeaseCommand::Report(report)),
             };
-            EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)
+            let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
+            encoded.weight += weight;
+            Ok(encoded)
         };
-        chunked(items).into_iter().map(one).collect()
+        let split = |items| split_endings(&self.shared.replica, self.budget(), items, ended_lease);
+        chunked(items)
+            .into_iter()
+            .flat_map(split)
+            .map(one)
+            .collect()
     }
 }
 
@@ -61,14 +69,16 @@ fn chunked(items: Vec<ReportItem>) -> Vec<Vec<ReportItem>> {
 
 /// Returns the execution id and fencing token of each lease that these reports end.
 pub(super) fn ended_by(items: &[ReportItem]) -> Vec<(ExecutionId, u64)> {
-    let ends = |item: &&ReportItem| {
-        !matches!(
-            item.action,
-            ReportAction::Renew { .. } | ReportAction::Log(_)
-        )
-    };
-    let name = |item: &ReportItem| (item.lease.execution.clone(), item.lease.fencing_token);
-    items.iter().filter(ends).map(name).collect()
+    let name = |lease: &LeaseRef| (lease.execution.clone(), lease.fencing_token);
+    items.iter().filter_map(ended_lease).map(name).collect()
+}
+
+fn ended_lease(item: &ReportItem) -> Option<&LeaseRef> {
+    let goes_on = matches!(
+        item.action,
+        ReportAction::Renew { .. } | ReportAction::Log(_)
+    );
+    (!goes_on).then_some(&item.lease)
 }
 
 fn report_len(item: &ReportItem) -> usize {

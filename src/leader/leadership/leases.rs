@@ -12,6 +12,7 @@ use crate::leadership::start::leadership_command;
 use crate::leadership::term::{CommandGroupReply, CommandOrigin, TermContext};
 use crate::lease_timers::LeaseTimers;
 use crate::metrics::LeaderMetric;
+use crate::row_weight::split_endings;
 use crate::timing_wheel::tick_for;
 use crate::workers::LeaseScope;
 use punctual_base::ids::WorkerId;
@@ -83,10 +84,15 @@ impl LeaseExpiry {
         }
         drop(memory);
         for chunk in over.chunks(ITEMS_MAX) {
-            let items = chunk.iter().map(|(_, item)| item.clone()).collect();
-            let keys = chunk.iter().map(|(key, _)| key.clone()).collect();
-            let command = LeaseCommand::Expire(ExpireLeases { items });
-            term.push_urgent(Command::Lease(command), CommandOrigin::Expire(keys));
+            let budget = term.shared.budget.as_ref();
+            for (part, weight) in
+                split_endings(&replica, budget, chunk.to_vec(), |it| Some(&it.1.lease))
+            {
+                let (keys, items) = part.into_iter().unzip();
+                let command = LeaseCommand::Expire(ExpireLeases { items });
+                term.push_urgent(Command::Lease(command), CommandOrigin::Expire(keys));
+                term.commands.add_urgent_weight(weight);
+            }
         }
     }
 

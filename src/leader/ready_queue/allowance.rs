@@ -1,6 +1,6 @@
 //! Sizes a ready queue's cache from the bytes that it may use, and from the largest job that it has seen.
 
-use crate::ready_queue::overflow::JobClassLimits;
+use crate::ready_queue::overflow::{JobClassLimits, JobClassSearch};
 use crate::ready_queue::{ReadBoundary, ReadyQueue};
 use punctual_model::command::outcome::LineValue;
 use punctual_model::execution::Labels;
@@ -8,22 +8,33 @@ use punctual_model::execution::Labels;
 /// Memory of a job class, besides its copy of a job's attributes.
 const CLASS_BYTES: usize = 1_536;
 
+/// Memory of an evicted key: its boundary, and the leader's records of when to release it. Each has a copy of the key.
+const fn key_bytes(length: usize) -> usize {
+    512 + 3 * length
+}
+
+pub(super) fn label_bytes(labels: &Labels) -> usize {
+    let texts = labels
+        .iter()
+        .map(|(name, value)| name.len() + value.len() + 96);
+    texts.sum::<usize>() + 512 * usize::from(!labels.is_empty())
+}
+
 /// Approximate memory of a cached job.
 pub(crate) fn job_bytes(value: &LineValue) -> usize {
-    let of = |labels: &Labels| {
-        let texts = labels
-            .iter()
-            .map(|(name, value)| name.len() + value.len() + 96);
-        texts.sum::<usize>() + 512 * usize::from(!labels.is_empty())
-    };
     let key = value.concurrency_key.as_ref().map_or(0, String::len);
-    256 + key + of(&value.requires) + value.prefers.as_ref().map_or(0, |it| of(&it.labels))
+    let prefers = value
+        .prefers
+        .as_ref()
+        .map_or(0, |it| label_bytes(&it.labels));
+    256 + key + label_bytes(&value.requires) + prefers
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowance {
     bytes: usize,
     largest_job: usize,
+    longest_key: usize,
 }
 
 impl ReadyQueue {
@@ -35,7 +46,12 @@ impl ReadyQueue {
     /// Limits what the cache adds from now on.
     pub(crate) fn allow(&mut self, bytes: usize) {
         let largest_job = self.allowance.map_or(1, |it| it.largest_job);
-        self.allowance = Some(Allowance { bytes, largest_job });
+        let longest_key = self.allowance.map_or(0, |it| it.longest_key);
+        self.allowance = Some(Allowance {
+            bytes,
+            largest_job,
+            longest_key,
+        });
         let most = JobClassLimits::default();
         // A class has several jobs, and searches may double the number of classes.
         let classes = (bytes / (2 * CLASS_BYTES + 8 * largest_job)).clamp(2, most.classes);
@@ -51,6 +67,9 @@ impl ReadyQueue {
             return 0;
         };
         let (size, bytes) = (job_bytes(value), allowance.bytes);
+        if let Some(key) = &value.concurrency_key {
+            allowance.longest_key = allowance.longest_key.max(key.len());
+        }
         if size > allowance.largest_job {
             allowance.largest_job = size;
             self.allow(bytes);
@@ -59,10 +78,11 @@ impl ReadyQueue {
     }
 
     /// Whether a limited concurrency key may get a class before it blocks a job. Otherwise its jobs stay in an ordinary
-    /// class, which can be evicted.
+    /// class, which is cheaper to evict.
     pub(super) fn can_split_early(&self) -> bool {
         self.allowance
             .is_none_or(|it| self.keyed * (CLASS_BYTES + 2 * it.largest_job) < it.bytes / 16)
+            && self.evicted_keys.is_empty()
     }
 
     /// How many jobs the cache may hold, given that a class is trimmed only at twice its share.
@@ -71,30 +91,35 @@ impl ReadyQueue {
             .map_or(usize::MAX, |it| it.bytes / it.largest_job / 2)
     }
 
-    /// The cache's memory, and how much of it may be evicted. Classes of limited concurrency keys stay, because a scan
-    /// that forgot them could never reach the jobs behind them.
-    pub(crate) fn bytes(&self) -> (usize, usize) {
-        let job = self.allowance.map_or(0, |it| it.largest_job);
-        self.classes
-            .iter()
-            .fold((0, 0), |(all, evictable), (class, cache)| {
-                let bytes = CLASS_BYTES + job * (1 + cache.items.len());
-                (
-                    all + bytes,
-                    evictable + bytes * usize::from(class.key.is_none()),
-                )
-            })
+    /// How many evicted keys the queue may list, if the node has a memory limit.
+    pub(super) fn affordable_keys(&self) -> Option<usize> {
+        self.allowance
+            .map(|it| it.bytes / key_bytes(it.longest_key))
+    }
+
+    /// The cache's memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let (job, key) = self
+            .allowance
+            .map_or((0, 0), |it| (it.largest_job, it.longest_key));
+        let searches: usize = self.searched.keys().map(JobClassSearch::bytes).sum();
+        self.classes.len() * (CLASS_BYTES + job)
+            + self.len() * job
+            + self.evicted_keys.len() * key_bytes(key)
+            + searches
     }
 
     /// Empties the cache. The queue is read again when a worker asks for it.
     pub(crate) fn evict(&mut self) {
         self.invalidate_page();
+        self.turn.is_exhausted = false;
         *self = Self {
             wanted: Some(ReadBoundary::Start),
             loading: self.loading.take(),
             ageing: self.ageing,
             allowance: self.allowance,
             limits: self.limits,
+            turn: self.turn,
             ..Self::default()
         };
     }

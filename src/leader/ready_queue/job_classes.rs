@@ -30,6 +30,12 @@ impl ReadyQueue {
             if let Some((known, _)) = self.classes.get_key_value(&class) {
                 return Ok(Arc::clone(known));
             }
+            if self.evicted_keys.boundary(&class).is_some() {
+                return match self.evicted_keys.is_released(&class) && self.can_add_keyed_class() {
+                    true => Ok(self.insert_class(class)),
+                    false => Err(class),
+                };
+            }
             if is_limited {
                 return Ok(self.split(class));
             }
@@ -44,8 +50,9 @@ impl ReadyQueue {
         Ok(self.insert_class(class))
     }
 
-    /// Starts caching a group of similar jobs. It must have no concurrency key, and must not be in memory yet.
+    /// Starts caching a group of similar jobs. It must not be in memory yet, and its key, if any, must be evicted.
     pub(super) fn insert_class(&mut self, class: JobClass) -> Arc<JobClass> {
+        self.keyed += usize::from(class.key.is_some());
         let class = Arc::new(class);
         let window = JobClassCache {
             boundary: self.uncached_boundary(&class).clone(),
@@ -113,10 +120,22 @@ impl ReadyQueue {
         Some(answer)
     }
 
+    /// Drops a class and its cached jobs. The caller must move the boundaries back before them.
+    pub(super) fn drop_class(&mut self, class: &Arc<JobClass>) {
+        self.change(class, |w| {
+            w.items.clear();
+            w.boundary = ReadBoundary::End;
+        });
+    }
+
     /// Whether the empty cache for `class` can be dropped. It must stay if a recreated cache would wrongly treat some
     /// stored jobs as already read.
     fn can_drop(&self, class: &JobClass) -> bool {
-        let base = class.key.as_ref().and_then(|_| {
+        let key = class
+            .key
+            .as_ref()
+            .filter(|_| self.evicted_keys.boundary(class).is_none());
+        let base = key.and_then(|_| {
             let base = JobClass {
                 key: None,
                 ..class.clone()

@@ -3,7 +3,7 @@
 //! Invariant: a page only advances the read positions ([`ReadBoundary`]) that lie inside it, and never past a job that
 //! it left out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::ready_queue::overflow::{SearchProgress, loads_class};
@@ -21,6 +21,8 @@ struct PageMerge {
     full: BTreeSet<Arc<JobClass>>,
     /// Position of the first job that was left out because no further job group fits in memory.
     outside: Option<ReadBoundary>,
+    /// The same position for each evicted key.
+    outside_by_key: BTreeMap<String, ReadBoundary>,
     added: usize,
 }
 
@@ -49,8 +51,10 @@ impl ReadyQueue {
             searches: Vec::new(),
             full: BTreeSet::new(),
             outside: None,
+            outside_by_key: BTreeMap::new(),
             added: 0,
         };
+        page.items.retain(|job| self.turn.includes(&job.value));
         // First give jobs with a limited concurrency key their own groups. That can empty and drop the original group,
         // which is unsafe once the merge has skipped some of its jobs.
         for offer in page.items.iter_mut().filter(|offer| offer.is_limited) {
@@ -64,6 +68,7 @@ impl ReadyQueue {
             self.merge_item(offer, &mut merge);
         }
         self.advance_boundaries(&mut merge);
+        self.drop_key_boundaries();
         self.wanted.take_if(|edge| merge.has_inside(edge));
         self.empty_pages = if merge.added > 0 {
             0
@@ -79,21 +84,28 @@ impl ReadyQueue {
         }
         // Request more jobs for each empty job group now, without waiting for the other groups to run out.
         self.refill_empty_classes(|_| true);
-        if self.heads.is_empty() {
-            self.want_more(None);
-        }
+        self.read_on_if_empty();
     }
 
     fn merge_item(&mut self, offer: ReadyJob, merge: &mut PageMerge) {
         let class = match self.class_for(offer.order.0, &offer.value, offer.is_limited) {
             Ok(class) => class,
-            Err(class) if loads_class(&mut merge.searches, &class, &offer.order) => {
+            Err(class)
+                if loads_class(
+                    &mut merge.searches,
+                    &self.evicted_keys,
+                    &class,
+                    &offer.order,
+                ) =>
+            {
                 self.insert_class(class)
             }
-            Err(_) => {
-                merge
-                    .outside
-                    .get_or_insert(ReadBoundary::At(offer.order, false));
+            Err(class) => {
+                let place = ReadBoundary::At(offer.order, false);
+                match class.key {
+                    Some(key) => merge.outside_by_key.entry(key).or_insert(place),
+                    None => merge.outside.get_or_insert(place),
+                };
                 return;
             }
         };
@@ -123,6 +135,12 @@ impl ReadyQueue {
     fn advance_boundaries(&mut self, merge: &mut PageMerge) {
         if merge.has_inside(&self.boundary) {
             self.boundary = merge.outside.take().unwrap_or_else(|| merge.to.clone());
+        }
+        let keys = &mut self.evicted_keys;
+        for (key, edge) in keys.blocked.iter_mut().chain(&mut keys.released) {
+            if merge.has_inside(edge) {
+                edge.clone_from(merge.outside_by_key.get(key).unwrap_or(&merge.to));
+            }
         }
         self.end_searches(std::mem::take(&mut merge.searches), &merge.to);
         let classes: Vec<_> = self.classes.keys().cloned().collect();

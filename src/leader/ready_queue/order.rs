@@ -43,6 +43,7 @@ impl ReadyQueue {
             .filter(|class| filter.admits(&class.kind, &class.requires));
         admitted
             .filter_map(|class| Some((&**class, self.classes.get(class)?.items.first_key_value()?)))
+            .filter(|(class, (order, _))| !self.may_overtake(class, order, filter))
     }
 
     /// Returns the first cached job that a worker with `filter` may lease at `now`.

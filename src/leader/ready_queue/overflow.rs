@@ -9,9 +9,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::ready_queue::allowance::label_bytes;
+use crate::ready_queue::evicted_keys::EvictedKeys;
 use crate::ready_queue::{
-    ClaimFilter, JobClass, JobClassBlocker, JobClassCache, QueuePosition, ReadBoundary, ReadyJob,
-    ReadyQueue,
+    ClaimFilter, JobClass, QueuePosition, ReadBoundary, ReadyJob, ReadyQueue,
 };
 use punctual_base::ids::Kind;
 
@@ -47,16 +48,33 @@ pub(super) struct JobClassSearch {
     held: BTreeSet<Kind>,
     /// Whether to skip jobs that prefer other workers, because this worker is already waiting for such a job.
     is_kept_waiting: bool,
+    /// Whether this search is for the jobs of evicted keys, or for all other jobs.
+    pub(super) is_for_evicted_keys: bool,
 }
 
 impl JobClassSearch {
-    fn admits(&self, class: &JobClass) -> bool {
+    /// Approximate memory of the search and its boundary.
+    pub(super) fn bytes(&self) -> usize {
+        let filter = self.filter.as_ref();
+        let kinds = filter
+            .and_then(|it| it.kinds.as_ref())
+            .into_iter()
+            .flatten();
+        let kinds = kinds.chain(&self.held).map(|kind| 32 + kind.as_str().len());
+        256 + kinds.sum::<usize>() + filter.map_or(0, |it| label_bytes(&it.labels))
+    }
+
+    fn admits(&self, class: &JobClass, keys: &EvictedKeys) -> bool {
+        let is_in_scope = match self.is_for_evicted_keys {
+            true => keys.is_released(class),
+            false => keys.boundary(class).is_none(),
+        };
         let takes = |filter: &ClaimFilter| {
             let mut kept = class.prefers.iter().filter(|_| self.is_kept_waiting);
             filter.admits(&class.kind, &class.requires)
                 && kept.all(|to| filter.admits(&class.kind, &to.labels))
         };
-        self.filter.as_ref().is_none_or(takes) && !self.held.contains(&class.kind)
+        is_in_scope && self.filter.as_ref().is_none_or(takes) && !self.held.contains(&class.kind)
     }
 }
 
@@ -73,11 +91,12 @@ pub(super) struct SearchProgress {
 /// searches' progress.
 pub(super) fn loads_class(
     walks: &mut [SearchProgress],
+    keys: &EvictedKeys,
     class: &JobClass,
     order: &QueuePosition,
 ) -> bool {
     let meets = |walk: &SearchProgress| {
-        walk.stopped.is_none() && !walk.from.covers(order) && walk.search.admits(class)
+        walk.stopped.is_none() && !walk.from.covers(order) && walk.search.admits(class, keys)
     };
     if let Some(walk) = walks.iter_mut().find(|w| w.may_find > 0 && meets(w)) {
         walk.may_find -= 1;
@@ -93,21 +112,37 @@ impl ReadyQueue {
     /// Requests a read of the store for jobs that match `filter` and whose group is not in memory. `before` limits how
     /// far to search.
     pub(super) fn search(&mut self, filter: Option<&ClaimFilter>, before: Option<&QueuePosition>) {
+        self.search_among(false, filter, before);
+        if !self.evicted_keys.released.is_empty() {
+            self.search_among(true, filter, before);
+        }
+    }
+
+    fn search_among(
+        &mut self,
+        is_for_evicted_keys: bool,
+        filter: Option<&ClaimFilter>,
+        before: Option<&QueuePosition>,
+    ) {
+        // With ageing, a released key's job may be next although it is stored further back.
+        let until = before.filter(|_| !is_for_evicted_keys || self.ageing.is_none());
         let is_known =
-            |edge: &ReadBoundary| before.map_or(*edge == ReadBoundary::End, |at| edge.covers(at));
-        if is_known(&self.boundary) {
+            |edge: &ReadBoundary| until.map_or(*edge == ReadBoundary::End, |at| edge.covers(at));
+        let start = self.search_start(is_for_evicted_keys);
+        if is_known(start) {
             return;
         }
-        if self.can_add_class() {
-            return self.want(Some(self.boundary.clone()));
+        let has_space = match is_for_evicted_keys {
+            true => self.can_add_keyed_class(),
+            false => self.can_add_class(),
+        };
+        if has_space {
+            return self.want(Some(start.clone()));
         }
-        let kinds = self.held.keys().map_while(|by| match by {
-            JobClassBlocker::Kind(kind) => Some(kind.clone()),
-            JobClassBlocker::Key(_) => None,
-        });
         let search = JobClassSearch {
             filter: filter.cloned(),
-            held: kinds.collect(),
+            held: self.held_kinds().cloned().collect(),
+            is_for_evicted_keys,
             is_kept_waiting: before.is_none() && filter.is_some_and(|f| self.opens_at(f).is_some()),
         };
         let edge = self.boundary_of(&search);
@@ -117,31 +152,66 @@ impl ReadyQueue {
         }
     }
 
+    fn search_start(&self, is_for_evicted_keys: bool) -> &ReadBoundary {
+        match is_for_evicted_keys {
+            true => self
+                .evicted_keys
+                .released
+                .values()
+                .min()
+                .unwrap_or(&ReadBoundary::End),
+            false => &self.boundary,
+        }
+    }
+
     fn boundary_of(&self, search: &JobClassSearch) -> ReadBoundary {
-        let own = self.searched.get(search).unwrap_or(&self.boundary);
-        own.max(&self.boundary).clone()
+        let start = self.search_start(search.is_for_evicted_keys);
+        self.searched
+            .get(search)
+            .unwrap_or(start)
+            .max(start)
+            .clone()
+    }
+
+    /// Whether an evicted job that matches `filter` may precede the job at `order` with the same concurrency key.
+    pub(super) fn may_overtake(
+        &self,
+        class: &JobClass,
+        order: &QueuePosition,
+        filter: &ClaimFilter,
+    ) -> bool {
+        let has_passed = |(search, edge): (&JobClassSearch, &ReadBoundary)| {
+            edge.covers(order)
+                && search.filter.as_ref().is_none_or(|it| it == filter)
+                && search.admits(class, &self.evicted_keys)
+        };
+        let edge = self.evicted_keys.boundary(class);
+        edge.is_some_and(|edge| !edge.covers(order) && !self.searched.iter().any(has_passed))
     }
 
     /// For a job group that is not in memory, returns the position before which it is known to have no stored jobs.
     pub(super) fn uncached_boundary(&self, class: &JobClass) -> &ReadBoundary {
-        let searches = self.searched.iter().filter(|(s, _)| s.admits(class));
+        let keys = &self.evicted_keys;
+        let searches = self.searched.iter().filter(|(s, _)| s.admits(class, keys));
         searches
             .map(|(_, edge)| edge)
-            .fold(&self.boundary, Ord::max)
+            .fold(keys.boundary(class).unwrap_or(&self.boundary), Ord::max)
+    }
+
+    /// Moves the boundaries that apply to an uncached `class` back to `place`. Returns whether any moved.
+    pub(super) fn rewind(&mut self, class: &JobClass, place: &ReadBoundary) -> bool {
+        let own = self.evicted_keys.boundary_mut(class);
+        let mut has_moved = own.unwrap_or(&mut self.boundary).move_back_to(place);
+        for (search, edge) in &mut self.searched {
+            has_moved |= search.admits(class, &self.evicted_keys) && edge.move_back_to(place);
+        }
+        has_moved
     }
 
     /// Handles a new job whose group does not fit in memory: moves the read positions back before it, so that a later
     /// read of the store finds it.
     pub(super) fn leave_uncached(&mut self, class: &JobClass, offer: ReadyJob) {
-        let place = ReadBoundary::At(offer.order.clone(), false);
-        let searches = self.searched.iter_mut().filter(|(s, _)| s.admits(class));
-        let edges = searches.map(|(_, edge)| edge).chain([&mut self.boundary]);
-        let mut has_moved = false;
-        for edge in edges.filter(|edge| place < **edge) {
-            edge.clone_from(&place);
-            has_moved = true;
-        }
-        if has_moved {
+        if self.rewind(class, &ReadBoundary::At(offer.order.clone(), false)) {
             self.invalidate_page();
         }
         // The page being read may predate the job, and would mark its position as read.
@@ -175,7 +245,12 @@ impl ReadyQueue {
             let edge = walk.stopped.unwrap_or_else(|| to.clone());
             self.searched.insert(walk.search, edge);
         }
-        self.searched.retain(|_, edge| *edge > self.boundary);
+        let keys_start = self.search_start(true).clone();
+        self.searched
+            .retain(|search, edge| match search.is_for_evicted_keys {
+                true => *edge > keys_start,
+                false => *edge > self.boundary,
+            });
     }
 
     /// Evicts the job groups furthest from the front of the queue when searches have loaded too many.
@@ -187,25 +262,15 @@ impl ReadyQueue {
         // Keep one job group for each blocked kind or key. Otherwise the block would be forgotten, and searches would
         // load the blocked groups again.
         let telling: BTreeSet<_> = self.held.values().filter_map(BTreeSet::first).collect();
-        let first_place = |w: &JobClassCache| {
-            let first = w.items.keys().next();
-            first.map_or_else(
-                || w.boundary.clone(),
-                |order| ReadBoundary::At(order.clone(), false),
-            )
-        };
         let classes = self.classes.iter();
         let classes = classes.filter(|(class, _)| class.key.is_none() && !telling.contains(class));
         let mut places: Vec<_> = classes
-            .map(|(c, w)| (first_place(w), Arc::clone(c)))
+            .map(|(c, w)| (w.first_place(), Arc::clone(c)))
             .collect();
         places.sort();
         for (place, class) in places.into_iter().skip(self.limits.classes) {
             self.boundary = place.min(self.boundary.clone());
-            self.change(&class, |w| {
-                w.items.clear();
-                w.boundary = ReadBoundary::End;
-            });
+            self.drop_class(&class);
         }
     }
 }

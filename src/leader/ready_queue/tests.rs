@@ -6,6 +6,7 @@ use super::page::ReadyPage;
 use super::*;
 use punctual_base::time::Millis;
 
+mod blocked_backlogs;
 mod class_overflow;
 
 const CLASSES_MAX: usize = punctual_base::limits::READY_CLASSES.longest();

@@ -6,6 +6,7 @@ use crate::testing::START;
 use punctual_base::rule::When;
 use punctual_model::command::admin::PutKey;
 use punctual_model::command::executions::{OnConflict, UniqueKey};
+use punctual_model::dependency::{After, Otherwise, RunIf};
 
 const JOBS: usize = 48;
 
@@ -112,4 +113,41 @@ async fn distinct_jobs_of_a_limited_key_stay_within_the_cache_and_are_found() {
         };
         assert_eq!(leader.claim(claim).await.unwrap().leases.len(), granted);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn completing_jobs_with_large_payloads_or_dependents_takes_several_entries() {
+    let (cluster, leader) = limited().await;
+    let entries = async |job: JobTemplate, dependents: usize| {
+        leader
+            .submit(vec![submission(&queue("work"), START, job); 16])
+            .await
+            .unwrap();
+        let mut reports = Vec::new();
+        for _ in 0..16 {
+            let claim = a_claim(&worker("w"), "work", 1, Millis::secs(1));
+            reports.push(complete(&leader.claim(claim).await.unwrap().leases[0]));
+        }
+        for report in &reports {
+            let mut job = submission(&queue("later"), START, template());
+            if let Command::Execution(ExecutionCommand::Submit(submit)) = &mut job.command {
+                submit.template.labels = (0..32)
+                    .map(|n| (format!("l{n}"), "x".repeat(250)))
+                    .collect();
+                submit.after = Some(After {
+                    executions: vec![report.lease.execution.clone()],
+                    run_if: RunIf::Succeeded,
+                    otherwise: Otherwise::Cancel,
+                });
+            }
+            leader.submit(vec![job; dependents]).await.unwrap();
+        }
+        let before = cluster.inspect_log(|log| log.entries);
+        let outcome = leader.report(worker("w"), reports).await.unwrap();
+        assert_eq!(outcome.results.len(), 16);
+        cluster.inspect_log(|log| log.entries) - before
+    };
+    assert_eq!(entries(template(), 0).await, 1);
+    assert!(entries(large(), 0).await > 1);
+    assert!(entries(template(), 32).await > 1);
 }

@@ -3,6 +3,8 @@
 use super::*;
 use crate::budget::Part;
 use crate::testing::{START, a_claim};
+use punctual_model::command::admin::PutQueue;
+use punctual_model::queue::QueueSpec;
 
 async fn limited() -> (FakeCluster, Arc<Leader>) {
     let cluster = FakeCluster::with_memory_limit();
@@ -92,4 +94,48 @@ async fn timers_beyond_the_budget_fire_and_leases_stop_at_their_share() {
         (size * 8 / 10..size * 95 / 100).contains(&used),
         "{used} of {size}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_blocked_keys_fit_and_their_jobs_run_when_they_are_released() {
+    const KEYS: usize = 3_500;
+    let (cluster, leader) = limited().await;
+    let spec = QueueSpec {
+        max_leased_per_key: Some(1),
+        ..QueueSpec::default()
+    };
+    let put = PutQueue {
+        queue: queue("q"),
+        spec,
+        expect: Expect::Any,
+    };
+    leader.submit(vec![envelope(put.into())]).await.unwrap();
+    let mut running = Vec::new();
+    for _ in 0..2 {
+        let job = |n| JobTemplate {
+            concurrency_key: Some(format!("{n:0250}")),
+            ..template()
+        };
+        let jobs = (0..KEYS).map(|n| submission(&queue("q"), START, job(n)));
+        leader.submit(jobs.collect()).await.unwrap();
+        while let leases @ [_, ..] = &*leader.claim(claim_on("q")).await.unwrap().leases {
+            running.extend(leases.iter().map(complete));
+        }
+    }
+    assert_eq!(running.len(), KEYS);
+    // The cache is filled only while a worker waits.
+    let measuring = async {
+        cluster.pass(1_500).await;
+        assert_within(&leader, Part::Ready);
+    };
+    let (blocked, ()) = tokio::join!(leader.claim(claim_on("q")), measuring);
+    assert!(blocked.unwrap().leases.is_empty());
+    for report in running.into_iter().step_by(KEYS / 4) {
+        leader.report(worker("w"), vec![report]).await.unwrap();
+        let claim = Claim {
+            wait: Millis::secs(10),
+            ..claim_on("q")
+        };
+        assert_eq!(leader.claim(claim).await.unwrap().leases.len(), 1);
+    }
 }

@@ -189,6 +189,12 @@ async fn large_http_jobs_stay_ready_while_other_tenants_and_alerts_are_served() 
     }
     let running = claim_as_node(&node, "node-1").await;
     assert_eq!(running.len(), fitting);
+    // A new leader counts the jobs that are already running.
+    node.cluster.depose();
+    node.cluster.pass(100).await;
+    node.cluster.elect(0);
+    node.cluster.leader().await;
+    assert!(claim_as_node(&node, "node-1").await.is_empty());
     let done = json!({"execution_id": running[0]["execution_id"], "attempt": 1, "fencing_token": running[0]["fencing_token"]});
     send(
         &node,
@@ -276,7 +282,15 @@ async fn only_large_writes_wait_for_compaction() {
     let budget = node.api.leader.budget().unwrap();
     let large = json!({"kind": "k", "payload": "x".repeat(200_000)});
     budget.set_compaction_behind(true);
-    send(&node, "POST", SUBMIT, large.clone()).await.must(429);
+    let error = send(&node, "POST", SUBMIT, large.clone())
+        .await
+        .must(429)
+        .body
+        .to_string();
+    assert!(
+        error.contains("compaction") && !error.contains("memory"),
+        "{error}"
+    );
     send(&node, "POST", SUBMIT, json!({"kind": "k"}))
         .await
         .must(201);

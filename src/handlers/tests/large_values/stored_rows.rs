@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::testing::TestNode;
+use punctual_api::memory::Part;
 
 async fn post(node: &TestNode, target: &str, body: Value, status: u16) -> Value {
     node.cluster.leader().await;
@@ -48,6 +49,12 @@ async fn a_collection_that_is_too_large_to_prune_can_be_made_smaller_first() {
         let plan = post(&node, "/v1/plans", body, 201).await;
         let target = format!("/v1/plans/{}:apply", plan["plan_id"].as_str().unwrap());
         let hash = json!({"plan_hash": plan["plan_hash"]});
+        if bytes > 1 {
+            // Applying a plan needs memory for its stored changes.
+            let pool = node.api.leader.budget().unwrap().pool(Part::Requests);
+            let _busy = pool.charge(&None, pool.size() - (6 << 20));
+            post(&node, &target, hash.clone(), 429).await;
+        }
         while post(&node, &target, hash.clone(), 200).await["status"] == "applying" {}
     };
     apply(0..100, 64_000).await;

@@ -56,7 +56,7 @@ impl ClaimServer {
             memory: term.shared.budget.as_ref().map(|budget| {
                 let share = waiter.claim.owner.as_ref().and_then(|it| it.share.clone());
                 let store = term.shared.replica.store().as_ref();
-                let http = self.http_workers.of(memory, waiter, &self.granting);
+                let http = self.http_workers.of(memory, store, waiter, &self.granting);
                 GrantMemory::new(budget, store, &self.small_rows, http, share)
             }),
             shares: waiter
