@@ -47,8 +47,11 @@ impl RocksCheckpoint {
         memory: &RocksResourceLimits,
     ) -> Result<Self, Fault> {
         let path = directory.path();
+        // Even an empty flush waits until compaction has caught up, which can take a minute after a large load. Raft
+        // takes a checkpoint during every start, so skip the flush if there is nothing to write.
+        let flush_above = if instance.is_unchanged() { u64::MAX } else { 0 };
         rocksdb::checkpoint::Checkpoint::new(instance.db())
-            .and_then(|engine| engine.create_checkpoint(path))
+            .and_then(|engine| engine.create_checkpoint_with_log_size(path, flush_above))
             .map_err(|e| fault(format!("checkpoint to {}", path.display()), e))?;
         remove_settings(path).map_err(|e| io_fault("clean", path, e))?;
         file_list::write(path)?;

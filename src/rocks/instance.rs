@@ -29,6 +29,8 @@ const MARKER_FAMILY: &str = "default";
 const MARKER_KEY: &[u8] = b"punctual";
 const MARKER_HEAD: &[u8] = b"state ";
 const MARKER: &[u8] = b"state 1";
+/// The fewest adjacent rows for which a scan is faster than lookups.
+const RUN_MIN: usize = 16;
 
 /// An open RocksDB database. Dropping it flushes and closes it, then deletes its directory if that is marked for
 /// deletion.
@@ -37,6 +39,7 @@ pub(super) struct RocksInstance {
     db: Db,
     read: ReadOptions,
     directory: Arc<Directory>,
+    sequence_at_open: u64,
 }
 
 impl RocksInstance {
@@ -85,10 +88,16 @@ impl RocksInstance {
         check_marker(&db)?;
         let read = options::read();
         Ok(Self {
+            sequence_at_open: db.latest_sequence_number(),
             db,
             read,
             directory,
         })
+    }
+
+    /// Whether nothing was written since the database was opened, so that all its rows are in files.
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.db.latest_sequence_number() == self.sequence_at_open
     }
 
     pub(super) fn db(&self) -> &Db {
@@ -172,6 +181,45 @@ impl RocksInstance {
         values.collect()
     }
 
+    /// Reads sorted keys of the `live` column family. Jobs that were submitted together are usually claimed together,
+    /// and their rows are adjacent, so one scan replaces a search for each.
+    fn get_runs(&self, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        let runs = || keys.chunk_by(|a, b| punctual_store::keys::may_be_created_together(a, b));
+        if runs().all(|run| run.len() < RUN_MIN) {
+            return self.multi_get_with(&self.read, Family::Live, keys);
+        }
+        let (snapshot, mut values) = (self.db.snapshot(), Vec::with_capacity(keys.len()));
+        let mut read = options::read();
+        read.set_snapshot(&snapshot);
+        for mut run in runs() {
+            if let [first, .., last] = run
+                && run.len() >= RUN_MIN
+            {
+                let range = KeyRange {
+                    from: first.to_vec(),
+                    to: Some([*last, &[0][..]].concat()),
+                };
+                let mut scan = options::scan(&range);
+                scan.set_snapshot(&snapshot);
+                scan.set_max_skippable_internal_keys(RUN_MIN as u64);
+                let mut rows = self
+                    .db
+                    .raw_iterator_cf_opt(self.family(Family::Live)?, scan);
+                rows.seek(first);
+                // A gap, many tombstones or an error end the scan. The lookup below reads the rest, and reports errors.
+                while let (Some((key, value)), [wanted, rest @ ..]) = (rows.item(), run)
+                    && key == *wanted
+                {
+                    values.push(Some(value.to_vec()));
+                    run = rest;
+                    rows.next();
+                }
+            }
+            values.extend(self.multi_get_with(&read, Family::Live, run)?);
+        }
+        Ok(values)
+    }
+
     fn scan_with(
         &self,
         read: ReadOptions,
@@ -205,7 +253,10 @@ impl View for RocksInstance {
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
-        self.multi_get_with(&self.read, family, keys)
+        match family == Family::Live && keys.len() >= RUN_MIN {
+            true => self.get_runs(keys),
+            false => self.multi_get_with(&self.read, family, keys),
+        }
     }
 
     fn scan(

@@ -113,6 +113,19 @@ impl RocksStore {
             .any(|count| count >= 20)
     }
 
+    /// Lets more new files collect before a compaction starts, or ends that. They stay too few to slow writes.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`].
+    pub fn defer_compaction(&self, is_deferred: bool) -> Result<(), Fault> {
+        let (live, files) = (self.live(), if is_deferred { "14" } else { "4" });
+        let trigger = [("level0_file_num_compaction_trigger", files)];
+        Family::ALL.into_iter().try_for_each(|family| {
+            let changed = live.db().set_options_cf(live.family(family)?, &trigger);
+            changed.map_err(|e| fault("defer compaction", e))
+        })
+    }
+
     fn live(&self) -> Arc<RocksInstance> {
         Arc::clone(&self.live.read())
     }

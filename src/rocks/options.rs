@@ -179,7 +179,11 @@ pub(super) fn size_files(options: &mut Options, file_bytes: usize) {
 
 fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
     let kind = access_pattern(family);
-    let mut options = Options::default();
+    // Rows are written in key order, so each insert starts its search at the previous one. This option has no setter.
+    let hinted = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1";
+    let mut options = Options::default()
+        .get_options_from_string(hinted)
+        .unwrap_or_default();
     size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
     if memory.stalls_late {
@@ -190,6 +194,8 @@ fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
     options.set_arena_block_size(256 * 1024);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_compression_type(DBCompressionType::Lz4);
+    // Compaction rewrites the last level often, and Zstandard's default level takes longer for files of the same size.
+    options.set_bottommost_compression_options(-14, 1, 0, 0, true);
     match kind {
         AccessPattern::Tiny => {}
         AccessPattern::Lookup => {

@@ -474,3 +474,87 @@ fn a_compaction_backlog_is_reported() {
     }
     assert!(store.is_compaction_behind());
 }
+
+#[test]
+fn jobs_of_one_entry_are_read_whatever_lies_between_them() {
+    use punctual_base::ids::{ExecutionId, TenantNo};
+    let key = |n: u32| {
+        let id = ExecutionId::mint((n / 100 * 8).into(), n, TenantNo::DEFAULT);
+        punctual_store::keys::execution(TenantNo::DEFAULT, &id)
+    };
+    let (_dir, store) = opened();
+    let mut batch = WriteBatch::default();
+    (0..400).for_each(|n| batch.put(Family::Live, key(n), key(n)));
+    store.write(batch).unwrap();
+    store.flush().unwrap();
+    let mut batch = WriteBatch::default();
+    (120..170)
+        .chain([200, 399])
+        .for_each(|n| batch.delete(Family::Live, key(n)));
+    store.write(batch).unwrap();
+    for step in [1, 2, 7] {
+        let keys: Vec<_> = (0..500).step_by(step).map(key).collect();
+        let keys: Vec<_> = keys.iter().map(Vec::as_slice).collect();
+        let singly: Vec<_> = keys
+            .iter()
+            .map(|key| store.get(Family::Live, key).unwrap())
+            .collect();
+        assert_eq!(store.multi_get(Family::Live, &keys).unwrap(), singly);
+    }
+}
+
+#[test]
+fn the_checkpoint_of_a_start_does_not_wait_for_compaction() {
+    let (dir, store) = opened();
+    for value in [b"1", b"2", b"3"] {
+        store.write(puts(Family::Live, &[(b"k", value)])).unwrap();
+        store.flush().unwrap();
+    }
+    drop(store);
+    let store = reopen(&dir).unwrap();
+    // A fourth file would slow writes down, so a flush waits for a compaction. The negative trigger never starts one.
+    let triggers = [
+        ("level0_slowdown_writes_trigger", "4"),
+        ("level0_file_num_compaction_trigger", "-1"),
+    ];
+    let live = store.live();
+    live.db()
+        .set_options_cf(live.family(Family::Live).unwrap(), &triggers)
+        .unwrap();
+    let (done, taken) = std::sync::mpsc::channel();
+    std::thread::spawn(move || _ = done.send(store.checkpoint().unwrap()));
+    let checkpoint = taken
+        .recv_timeout(std::time::Duration::from_secs(60))
+        .unwrap();
+    assert_eq!(
+        checkpoint
+            .view()
+            .unwrap()
+            .get(Family::Live, b"k")
+            .unwrap()
+            .unwrap(),
+        b"3"
+    );
+}
+
+#[test]
+fn deferred_compaction_catches_up_afterwards() {
+    let (_dir, store) = opened();
+    let new_files = || {
+        let live = store.live();
+        live.db().wait_for_compact(&Default::default()).unwrap();
+        let family = live.family(Family::History).unwrap();
+        live.db()
+            .property_int_value_cf(family, "rocksdb.num-files-at-level0")
+            .unwrap()
+            .unwrap()
+    };
+    store.defer_compaction(true).unwrap();
+    for n in 0..6 {
+        store.write(puts(Family::History, &[(b"k", &[n])])).unwrap();
+        store.flush().unwrap();
+    }
+    assert_eq!(new_files(), 6);
+    store.defer_compaction(false).unwrap();
+    assert!(new_files() <= 1);
+}

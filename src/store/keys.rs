@@ -86,6 +86,16 @@ pub const DEAD_GROUP: u8 = b'G';
 /// Marks a manually started run in an occurrence history key, in the byte where a skip record has its reason.
 const MANUAL: u8 = u8::MAX;
 
+/// Whether two keys look like those of open executions that one log entry created. Use it only as a hint.
+#[must_use]
+pub fn may_be_created_together(a: &[u8], b: &[u8]) -> bool {
+    // The tag, the tenant, and the characters of a generated id that hold only the log index.
+    const SHARED: usize = 1 + 4 + 10;
+    a.first() == Some(&EXECUTION)
+        && a.first_chunk::<SHARED>()
+            .is_some_and(|head| b.starts_with(head))
+}
+
 fn with_u32(tag: u8, number: u32) -> Vec<u8> {
     let mut key = Vec::with_capacity(40);
     key.push(tag);
