@@ -33,7 +33,7 @@ use punctual_base::time::Millis;
 use punctual_model::access::{Role, SecretHash, Token};
 use punctual_model::command::Actor;
 use punctual_model::command::outcome::Refusal;
-use punctual_state::memory::MemoryState;
+use punctual_state::published::PublishedState;
 use punctual_validate::problem::{Code, Error};
 
 /// The prefix of every token, so that people and secret scanners can recognise tokens.
@@ -273,7 +273,7 @@ fn actor_of(token: &Token) -> Actor {
 
 /// The name under which a token's requests count against the node's per-tenant limits. Tokens for the same tenants get
 /// the same name. A token derived from another uses its parent's, so that deriving tokens gains no capacity.
-fn share_of(memory: &MemoryState, token: &Token) -> Option<Arc<str>> {
+fn share_of(memory: &PublishedState, token: &Token) -> Option<Arc<str>> {
     let parent = token.spec.parent.as_ref();
     let parent = parent.and_then(|id| memory.tokens.get(id));
     let inherited = parent.and_then(|row| row.spec.tenants.as_ref());
@@ -367,7 +367,7 @@ impl Api {
     /// token is unknown or has expired.
     pub fn rights_of(&self, hash: &SecretHash) -> Option<CallerPermissions> {
         let now = self.leader.now();
-        let memory = self.replica.memory();
+        let memory = self.replica.published();
         let token = memory.token_by_hash_prefix(hash)?;
         let is_meant = token.spec.secrets.iter().fold(false, |found, secret| {
             let is_live = secret.until.is_none_or(|until| now < until);
@@ -385,7 +385,7 @@ impl Api {
                 actor: actor_of(token),
                 share: share_of(&memory, token),
                 others: Vec::new(),
-                token: Some(Arc::new(token.clone())),
+                token: Some(Arc::clone(token)),
             }
         })
     }
@@ -396,7 +396,7 @@ impl Api {
         let Credential::Token(hash) = credential else {
             return None;
         };
-        let memory = self.replica.memory();
+        let memory = self.replica.published();
         match memory.token_by_hash_prefix(&hash) {
             Some(token) => share_of(&memory, token),
             None => Some("".into()),

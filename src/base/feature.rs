@@ -128,3 +128,5 @@ pub const PAGED_HOST_LISTS: Feature = Feature(4);
 pub const PROBLEM_INDEX: Feature = Feature(4);
 /// A single sign-on session can hold the permissions of several groups.
 pub const COMBINED_GROUPS: Feature = Feature(4);
+/// One command can create many schedules.
+pub const BULK_CREATION: Feature = Feature(4);

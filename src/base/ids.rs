@@ -259,8 +259,8 @@ impl QueueNo {
 }
 
 /// An object's version: the log position of the last user command that changed the object. It consists of the entry's
-/// log index (plus the offset that restoring a backup adds) and the command's position in the entry, so revisions are
-/// unique and only grow. Clients treat it as opaque; it is shown as `8123.0`. The default means "never" or "does not
+/// log index (plus the offset that restoring a backup adds) and the command's position in the entry, so an object's
+/// revisions only grow. Clients treat it as opaque; it is shown as `8123.0`. The default means "never" or "does not
 /// exist".
 ///
 /// Stored and logged as one `u64`: log index × 2,048 + position.

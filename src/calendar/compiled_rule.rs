@@ -158,6 +158,13 @@ impl CompiledRule {
         })
     }
 
+    /// Whether two schedules with this rule may have different times, because of jitter or hashed cron fields.
+    #[must_use]
+    pub fn may_use_identity(spec: &RuleSpec) -> bool {
+        let is_hashed = matches!(&spec.when, When::Cron(text) if text.contains(['H', 'h', '@']));
+        is_hashed || spec.jitter != Millis::ZERO
+    }
+
     /// The delay of an `after_end` rule; `None` for other rules.
     #[must_use]
     pub const fn after_end(&self) -> Option<Millis> {

@@ -1,5 +1,6 @@
 //! Handles the endpoints with which workers claim, renew and end leases, and operators revoke them.
 
+mod claim_json;
 mod claim_response;
 mod progress;
 
@@ -168,7 +169,9 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         claim.wait = Millis::ZERO;
     }
     claim.owner = call.rights.owner();
-    claim.tenants = call.rights.tenants_of(&api.replica.memory());
+    if !call.rights.allows_all_tenants() {
+        claim.tenants = call.rights.tenants_of(&api.replica.memory());
+    }
     let (label, value) = wire::http_call::LABEL;
     claim.shares_slots =
         claim.tenants.is_none() && claim.labels.get(label).is_some_and(|shown| shown == value);
@@ -249,7 +252,7 @@ async fn respond_to_claim(
 /// Rejects a worker's claim if it uses a feature that not all nodes support yet. This happens before the claim's
 /// reports are applied, and even if no job is ready.
 fn check_level(api: &Api, claim: &Claim) -> Result<(), Error> {
-    let has = |feature| api.replica.memory().cluster.has(feature);
+    let has = |wanted: feature::Feature| wanted.is_in(api.replica.published().level);
     if claim.last_attempt_confirmation.is_some() && !has(feature::LAST_ATTEMPT_CONFIRMATION) {
         return Err(Unavailable::TooNew.into());
     }
@@ -323,6 +326,9 @@ async fn put_logs_first(
 
 /// Removes reports on leases that the caller cannot access. Returns, for each original item, whether it was kept.
 fn retain_allowed(api: &Api, call: &Call, items: &mut Vec<ReportItem>) -> Vec<bool> {
+    if call.rights.is_unscoped() || items.is_empty() {
+        return vec![true; items.len()];
+    }
     let memory = api.replica.memory();
     let is_heard = |item: &ReportItem| call.rights.allows_report(&memory, &item.lease);
     let heard: Vec<bool> = items.iter().map(is_heard).collect();

@@ -189,7 +189,7 @@ pub(crate) async fn start_session(
     let (known, oldest) = {
         let state = api.state(call);
         let is_session = |row: &&Token| row.spec.parent == session.parent && row.is_valid_at(now);
-        let sessions = || state.tokens.values().filter(is_session);
+        let sessions = || state.tokens.values().map(|row| &**row).filter(is_session);
         let is_full = sessions().count() >= limits::SESSIONS_MAX.longest();
         let oldest = sessions()
             .min_by_key(|row| row.created_at)

@@ -36,6 +36,7 @@ use punctual_raft::{
     CommittedProposal, Consensus, ConsensusStatus, ForwardError, MembershipError, NodeAddress,
     PeerClock, ProposeError, ReadBarrierError, RequestForwarder, Role,
 };
+use punctual_state::published::PublishedState;
 
 /// Time at which every test begins: a Sunday, 2026-03-01T08:00:00Z.
 pub const START: Timestamp = Timestamp::from_millis(1_772_352_000_000);
@@ -274,6 +275,10 @@ impl TestNode {
         headers: &[(&str, &str)],
     ) -> TestResponse {
         self.settled().await;
+        {
+            let memory = self.api.replica.memory();
+            assert_eq!(*self.api.replica.published(), PublishedState::of(&memory));
+        }
         let request = request(method, target, body.as_bytes(), headers);
         send_checked(&self.api, request).await
     }

@@ -4,6 +4,7 @@ mod access;
 mod after_end;
 mod backup;
 mod batch_idempotency;
+mod bulk_creation;
 mod calendars;
 mod channels;
 mod circuit_breakers;

@@ -350,6 +350,7 @@ async fn end_children(
         .state(call)
         .tokens
         .values()
+        .map(|row| &**row)
         .filter(outlives)
         .map(shorten)
         .collect();
@@ -401,7 +402,7 @@ fn find(api: &Api, call: &Call, name: &str) -> Result<Token, Error> {
     let now = api.leader.now();
     let memory = api.state(call);
     let row = memory.tokens.get(name).filter(|row| row.is_valid_at(now));
-    row.cloned().ok_or_else(not_found)
+    row.map(|row| Token::clone(row)).ok_or_else(not_found)
 }
 
 fn not_found() -> Error {

@@ -44,7 +44,7 @@ struct TenantQueueState {
     sort_key: Option<TenantSortKey>,
     leased: u64,
     /// Executions counted in `leased` whose lease has been reported as ended, although the report is not applied yet.
-    ending: BTreeSet<ExecutionId>,
+    ending: foldhash::HashSet<ExecutionId>,
     virtual_time: u64,
     weight: u64,
     blocked: bool,

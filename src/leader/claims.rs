@@ -78,8 +78,8 @@ impl PendingClaim {
         memory: &'a MemoryState,
     ) -> impl Iterator<Item = &'a LeaseKey> {
         let claim = &self.claim;
-        let request = claim.request_id.clone();
-        let keys = request.and_then(|id| memory.claims.get(&(claim.worker.clone(), id)));
+        let request = claim.request_id.as_deref();
+        let keys = request.map(|id| memory.leases_of_claim(&claim.worker, id));
         let is_asked = move |lease: &Lease| {
             let is_its_queue = |id| memory.queue_numbers.get(id) == Some(&lease.queue);
             let tenants = claim.tenants.as_ref();

@@ -22,7 +22,9 @@ pub const WEIGHT_MAX: usize = 1_024;
 /// When both queues are full, API commands get `1 / API_SHARE` of each entry's limits.
 const API_SHARE: usize = 4;
 /// The weight that every entry reserves for API commands.
-pub(crate) const API_WEIGHT: usize = WEIGHT_MAX / API_SHARE;
+pub const API_WEIGHT: usize = WEIGHT_MAX / API_SHARE;
+/// The bytes that every entry reserves for API commands.
+pub const API_BYTES: usize = BYTES_SOFT / API_SHARE;
 /// Number of queued commands needed to propose a second log entry while one is uncommitted. Fewer commands finish
 /// sooner if they wait and share one entry, because each entry wakes about six threads.
 const SECOND_ENTRY_MIN: usize = 16;
@@ -154,7 +156,7 @@ impl<O> CommandQueues<O> {
         let keep = if self.api.is_empty() { 0 } else { 1 };
         let urgent = LogEntryBudget {
             commands: all.commands - keep * all.commands / API_SHARE,
-            bytes: all.bytes - keep * all.bytes / API_SHARE,
+            bytes: all.bytes - keep * API_BYTES,
             weight: all.weight - keep * API_WEIGHT,
         };
         let used = take(&mut self.urgent, urgent, &mut entry);

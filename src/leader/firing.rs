@@ -31,7 +31,7 @@ use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::replica::Replica;
-use punctual_store::{Family, View, keys};
+use punctual_store::{Family, Row, keys};
 
 /// Maximum number of executions in flight in `ProcessDue` commands. With more, a burst becomes ready much faster than
 /// workers take it, and its rows leave the write-back buffer before they are leased.
@@ -44,6 +44,8 @@ pub const SCHEDULES_IN_FLIGHT: usize = 512;
 const JOB_MAX: usize = 64;
 /// Number of schedules that such a task reads at once on a node with a memory limit.
 const LIMITED_READ: usize = 8;
+/// Such a task stops reading, and plans what it has, once its rows have this size.
+const READ_BYTES: usize = 512 * 1024;
 /// Maximum number of consecutive planning rounds for one schedule. The largest possible catch-up needs about 170.
 const TRIES_MAX: u32 = 1_000;
 
@@ -240,45 +242,59 @@ pub fn plan_tasks(
     is_limited: bool,
 ) -> Result<Vec<PlannedFiring>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
-    let (view, _, _) = replica.view();
-    // Read the context after taking the view, so that it has every calendar that the rows refer to.
-    let context = FiringContext::read(replica, now, &tasks);
     let at_once = if is_limited { LIMITED_READ } else { usize::MAX };
-    let (mut planned, mut tasks) = (Vec::with_capacity(tasks.len()), tasks.into_iter());
-    while !tasks.as_slice().is_empty() {
-        let some = tasks.by_ref().take(at_once).collect();
-        planned.extend(plan_together(
-            view.as_ref(),
-            &context,
-            rules,
-            now,
-            some,
-            is_limited,
-        )?);
+    let (mut planned, mut rest) = (Vec::with_capacity(tasks.len()), tasks.as_slice());
+    while !rest.is_empty() {
+        let rows = read_rows(replica, rest, at_once)?;
+        let (some, later) = rest.split_at(rows.len());
+        planned.extend(plan_together(replica, rules, now, some, rows, is_limited)?);
+        rest = later;
     }
     Ok(planned)
 }
 
+/// A schedule's definition and status.
+type ScheduleRows = (Option<Row>, Option<Row>);
+
+/// Reads the rows of the first tasks, up to about [`READ_BYTES`].
+fn read_rows(
+    replica: &Replica,
+    tasks: &[FiringCheck],
+    at_once: usize,
+) -> Result<Vec<ScheduleRows>, Fault> {
+    let (mut all, mut bytes) = (Vec::with_capacity(tasks.len()), 0);
+    for some in tasks.chunks(at_once) {
+        let definitions = some
+            .iter()
+            .map(|it| keys::schedule(it.owner.0, &it.owner.1));
+        let statuses = some.iter().map(|it| keys::status(it.owner.0, &it.owner.1));
+        let wanted: Vec<Vec<u8>> = definitions.chain(statuses).collect();
+        let wanted: Vec<&[u8]> = wanted.iter().map(Vec::as_slice).collect();
+        let mut rows = replica.store().rows_to_apply(Family::Live, &wanted)?;
+        bytes += rows.iter().flatten().map(Row::memory).sum::<usize>();
+        let statuses = rows.split_off(some.len().min(rows.len()));
+        all.extend(rows.into_iter().zip(statuses));
+        if bytes >= READ_BYTES {
+            break;
+        }
+    }
+    Ok(all)
+}
+
 fn plan_together(
-    view: &dyn View,
-    context: &FiringContext,
+    replica: &Replica,
     rules: &RuleCache,
     now: Timestamp,
-    tasks: Vec<FiringCheck>,
+    tasks: &[FiringCheck],
+    rows: Vec<ScheduleRows>,
     is_limited: bool,
 ) -> Result<Vec<PlannedFiring>, Fault> {
-    let name = |t: &FiringCheck| (t.owner.0, t.owner.1.clone());
-    let names: Vec<ScheduleKey> = tasks.iter().map(name).collect();
-    let definitions = names.iter().map(|(tenant, id)| keys::schedule(*tenant, id));
-    let statuses = names.iter().map(|(tenant, id)| keys::status(*tenant, id));
-    let wanted: Vec<Vec<u8>> = definitions.chain(statuses).collect();
-    let wanted: Vec<&[u8]> = wanted.iter().map(Vec::as_slice).collect();
-    let mut rows = view.rows(Family::Live, &wanted)?;
-    let status_rows = rows.split_off(tasks.len().min(rows.len()));
+    // Read the context after the rows, so that it has every calendar that they refer to.
+    let context = FiringContext::read(replica, now, tasks);
     let mut plotted = Vec::with_capacity(tasks.len());
-    for (task, (definition, status)) in tasks.into_iter().zip(rows.into_iter().zip(status_rows)) {
+    for (task, (definition, status)) in tasks.iter().cloned().zip(rows) {
         let mut command = None;
-        let bytes = definition.as_ref().map_or(0, punctual_store::Row::memory);
+        let bytes = definition.as_ref().map_or(0, Row::memory);
         if let (Some(definition), Some(status)) = (definition, status) {
             let schedule = definition.share()?;
             let status = status.share()?;

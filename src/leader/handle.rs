@@ -133,6 +133,8 @@ pub(super) struct SharedLeaderState {
     pub(super) workers: Mutex<WorkerRegistry>,
     pub(super) finals: CompletionWaiters,
     pub(super) is_leading: AtomicBool,
+    /// When the latest known burst should be over.
+    pub(super) burst_end: Mutex<Timestamp>,
     pub(super) budget: Option<MemoryBudget>,
     /// Size of the commands that are not proposed yet, including those whose clients have disconnected.
     pub(super) queued_bytes: AtomicUsize,
@@ -186,7 +188,7 @@ async fn await_response<T>(sent: PendingResponse<T>) -> Result<T, Unavailable> {
 }
 
 pub struct Leader {
-    shared: Arc<SharedLeaderState>,
+    pub(crate) shared: Arc<SharedLeaderState>,
     _follows: AbortOnDrop,
 }
 
@@ -217,6 +219,7 @@ impl Leader {
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
             corrections: Mutex::new(None),
+            burst_end: Mutex::default(),
             time_store: parts.time_store,
             on_unfit: parts.on_unfit,
             metrics: Arc::new(MetricsRecorder::new(parts.settings.node)),

@@ -5,8 +5,7 @@
 //!    is still valid. So renewals cost nothing here, and no lease expires early.
 //! 2. A deadline earlier than the timer moves the timer immediately.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
 
 use crate::timing_wheel::{TimerKey, TimingWheel};
 use punctual_base::time::{Millis, Timestamp};
@@ -22,7 +21,7 @@ struct LeaseTimer {
 #[derive(Debug)]
 pub struct LeaseTimers {
     wheel: TimingWheel<LeaseKey>,
-    watched: BTreeMap<LeaseKey, LeaseTimer>,
+    watched: foldhash::HashMap<LeaseKey, LeaseTimer>,
 }
 
 impl LeaseTimers {
@@ -31,7 +30,7 @@ impl LeaseTimers {
     pub fn rebuild(now: Timestamp, memory: &MemoryState, tick: Millis) -> Self {
         let mut new = Self {
             wheel: TimingWheel::new(now, tick),
-            watched: BTreeMap::new(),
+            watched: foldhash::HashMap::default(),
         };
         for (key, lease) in &memory.leases {
             new.watch(

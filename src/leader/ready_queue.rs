@@ -353,7 +353,11 @@ impl ReadyQueue {
             withdrawn: BTreeSet::new(),
             is_stale: false,
         });
-        let rows = PAGE.saturating_mul(4_usize.saturating_pow(self.empty_pages));
+        let mut rows = PAGE.saturating_mul(4_usize.saturating_pow(self.empty_pages));
+        if self.classes.len() == 1 && from != ReadBoundary::Start {
+            // A backlog of similar jobs is being drained, and each read has a fixed cost.
+            rows = rows.max(self.share() / 2);
+        }
         Some(ReadyPageRequest {
             from,
             rows: rows.min(PAGE_MAX),

@@ -1,7 +1,8 @@
 //! Caches compiled schedule rules, so that a rule is not compiled each time it fires.
 //!
 //! Invariants:
-//! 1. A cached rule is valid for one version of one schedule's definition and one revision of the calendar data.
+//! 1. A cached rule is valid for one tenant and one revision of the calendar data. Schedules with the same rule share
+//!    it, unless its times depend on the schedule's name.
 //! 2. The cache holds at most [`CACHE_MAX`] rules, and keeps the recently used ones.
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 
 use crate::rule_compiler::RuleCompiler;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
+use punctual_base::record;
 use punctual_calendar::CompiledRule;
 use punctual_model::calendars::CalendarData;
 use punctual_model::schedule::Schedule;
@@ -19,20 +21,23 @@ use punctual_model::schedule::Schedule;
 pub const CACHE_MAX: usize = 20_000;
 /// Memory allowed for each cached rule.
 const RULE_BYTES: usize = 2_048;
-/// The excluded dates that fit in [`RULE_BYTES`]. Under a memory limit, a rule with more is not cached.
-const RULE_DATES: usize = 128;
+/// The longest encoded rule that fits in [`RULE_BYTES`]. Under a memory limit, a longer one is not cached.
+const ENCODED_BYTES: usize = 512;
 
-type RuleKey = (TenantNo, ScheduleId);
-/// Identifies a compiled rule's inputs: the log index that created the schedule, the version of its definition, and the
-/// revision of the calendar data.
-type RuleVersion = (u64, u64, Revision);
-type CachedRule = (RuleVersion, Arc<CompiledRule>);
+/// Everything from which a rule is compiled.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RuleKey {
+    tenant: TenantNo,
+    basis: Revision,
+    schedule: Option<ScheduleId>,
+    encoded_rule: Vec<u8>,
+}
 
 /// An approximate LRU cache. Used entries move to `young`. When `young` is full, it replaces `old`.
 #[derive(Debug, Default)]
 struct TwoGenerationCache {
-    young: BTreeMap<RuleKey, CachedRule>,
-    old: BTreeMap<RuleKey, CachedRule>,
+    young: BTreeMap<RuleKey, Arc<CompiledRule>>,
+    old: BTreeMap<RuleKey, Arc<CompiledRule>>,
     /// How many rules fit in the memory budget.
     affordable: Option<usize>,
 }
@@ -62,30 +67,35 @@ impl RuleCache {
         schedule: &Schedule,
         basis: Revision,
     ) -> Result<Arc<CompiledRule>, String> {
-        let name = (schedule.tenant, schedule.id.clone());
-        let of = (schedule.incarnation, schedule.generation, basis);
-        if let Some(rule) = self.cache.lock().get(&name, of) {
+        let spec = &schedule.spec.rule;
+        let mut name = RuleKey {
+            tenant: schedule.tenant,
+            basis,
+            schedule: CompiledRule::may_use_identity(spec).then(|| schedule.id.clone()),
+            encoded_rule: Vec::with_capacity(64),
+        };
+        record::encode_without_level(spec, &mut name.encoded_rule).map_err(|e| e.to_string())?;
+        if let Some(rule) = self.cache.lock().get(&name) {
             return Ok(rule);
         }
         let rule = Arc::new(self.compiler.stored(calendars, tenant, schedule, basis)?);
         let mut cache = self.cache.lock();
-        if cache.affordable.is_none() || schedule.spec.rule.exclude_dates.len() <= RULE_DATES {
-            cache.insert(name, (of, Arc::clone(&rule)));
+        if cache.affordable.is_none() || name.encoded_rule.len() <= ENCODED_BYTES {
+            cache.insert(name, Arc::clone(&rule));
         }
         Ok(rule)
     }
 }
 
 impl TwoGenerationCache {
-    fn get(&mut self, name: &RuleKey, wanted: RuleVersion) -> Option<Arc<CompiledRule>> {
+    fn get(&mut self, name: &RuleKey) -> Option<Arc<CompiledRule>> {
         if let Some(found) = self.old.remove(name) {
             self.insert(name.clone(), found);
         }
-        let (of, rule) = self.young.get(name)?;
-        (*of == wanted).then(|| Arc::clone(rule))
+        self.young.get(name).cloned()
     }
 
-    fn insert(&mut self, name: RuleKey, cached: CachedRule) {
+    fn insert(&mut self, name: RuleKey, cached: Arc<CompiledRule>) {
         if self.young.len() >= self.affordable.unwrap_or(CACHE_MAX).min(CACHE_MAX) / 2 {
             self.old = std::mem::take(&mut self.young);
         }

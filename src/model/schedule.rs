@@ -4,10 +4,13 @@
 //! Invariant: `ScheduleStatus::next` is `Some` exactly when the schedule is active and has a future occurrence.
 //! `due_key` is then the only stored timer for that occurrence.
 
+mod day_tallies;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::day_tallies::DayTallies;
 use crate::chain::ParentSkip;
 use crate::due::DueKey;
 use crate::execution::{Execution, ExecutionState};
@@ -212,7 +215,7 @@ pub struct ScheduleStatus {
     /// The timer for `not_succeeded_within`; `None` if that is not configured.
     pub alarm: Option<Alarm>,
     /// Outcome counts for the last [`DayTally::DAYS`] days, keyed by the day of the due time ([`DayTally::day_of`]).
-    pub days: BTreeMap<i64, DayTally>,
+    pub days: DayTallies,
     /// Time of the latest success, on the cluster's replicated clock.
     pub succeeded_at: Option<Timestamp>,
     /// The clock correction that `cursor` and `next` assume: adding these milliseconds converts them to the cluster's
@@ -261,12 +264,9 @@ impl DayTally {
 impl ScheduleStatus {
     /// Counts an execution that became final at `now` in [`ScheduleStatus::days`].
     pub fn count_day(&mut self, execution: &Execution, now: Timestamp) {
-        let day = self
-            .days
-            .entry(DayTally::day_of(
-                execution.due_at.min(now).shifted(-self.offset),
-            ))
-            .or_default();
+        let day = self.days.get_or_insert(DayTally::day_of(
+            execution.due_at.min(now).shifted(-self.offset),
+        ));
         let late = execution.started_at.map(|at| at.since(execution.due_at));
         day.worst_lateness = day.worst_lateness.max(late.unwrap_or_default());
         let count = match execution.state {
@@ -280,7 +280,7 @@ impl ScheduleStatus {
         *count = count.saturating_add(1);
         let today = DayTally::day_of(now.shifted(-self.offset));
         self.days
-            .retain(|day, _| (0..DayTally::DAYS).contains(&(today - day)));
+            .retain(|day| (0..DayTally::DAYS).contains(&(today - day)));
     }
 
     /// The end of the range in [`ScheduleStatus::ran`] that contains `nominal_at`.
@@ -336,7 +336,7 @@ impl ScheduleStatus {
             catching_up: None,
             told: BTreeMap::new(),
             alarm: None,
-            days: BTreeMap::new(),
+            days: DayTallies::EMPTY,
             succeeded_at: None,
             offset: 0,
             ran: Vec::new(),

@@ -26,7 +26,6 @@ use punctual_api::members::audit_members;
 use punctual_api::{Api, ApiComponents};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
-use punctual_base::width;
 use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
 use punctual_leader::budget::Part;
@@ -104,6 +103,7 @@ pub(super) async fn serve(
         .get_or_init(|| ForwardReceiver::new(Arc::clone(&api)));
     let (calls, _reloading_settings) = reloader.start(&config, &api)?;
     let _tasks = start_tasks(&config, &api, first, background);
+    let _compaction = store_maintenance::defer_compaction_in_bursts(&api, Weak::clone(&rocks));
     let _memory = memory::watch(&config, &api, store, rocks, raft.log);
     announce(&config, raft.node.status().members.voters.is_empty());
     let (told, node) = (Arc::clone(&calls), Arc::clone(&raft.node));
@@ -219,16 +219,14 @@ fn open_state(
     data: &DataDir,
     limits: RocksResourceLimits,
 ) -> Result<OpenedState, NodeError> {
-    let size = width::to_usize;
     let limits = limits.with_file_bytes(disk::file_bytes(data.path()));
     let rocks = Arc::new(RocksStore::open(data.path(), &limits)?);
     let unreadable = Arc::new(ReadFailureHandler::default());
     let met = Arc::clone(&unreadable);
-    // Keep the write-back buffer small, because the state machine waits while a full buffer is written to RocksDB.
-    let write_back = size(config.store.write_buffer_bytes / 8).min(8 << 20);
-    let read_ahead = memory::read_ahead_bytes(config);
-    let store = WriteBackStore::new(Arc::clone(&rocks), write_back).with_read_ahead(read_ahead);
-    let store = ErrorReportingStore::new(Arc::new(store), Arc::new(move |fault| met.handle(fault)));
+    let store = WriteBackStore::new(Arc::clone(&rocks), memory::write_back_bytes(config))
+        .with_read_ahead(memory::read_ahead_bytes(config));
+    let store = store_maintenance::start_writer(store, |fault| end_process(fault))?;
+    let store = ErrorReportingStore::new(store, Arc::new(move |fault| met.handle(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
     Ok((Arc::new(replica), unreadable, Arc::downgrade(&rocks)))
 }
@@ -314,6 +312,7 @@ async fn start_raft(
         handler,
         rt,
         forward_rt: Arc::clone(api_rt),
+        memory_limit: config.memory_budget,
     };
     let listener = config.peer_listen.map(|at| listen_for_peers(at, parts));
     Ok(RunningRaft {

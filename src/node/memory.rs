@@ -16,13 +16,19 @@ const STATE_INTERVALS: u32 = 100;
 pub(super) fn limit(config: &ServeConfig) -> Option<MemoryLimit> {
     config.memory_budget.map(|total| MemoryLimit {
         total: to_usize(total),
+        minimum: to_usize(punctual_config::MEMORY_MIN),
         store_cache: to_usize(config.store.cache_bytes),
         write_buffer: to_usize(config.store.write_buffer_bytes),
     })
 }
 
+/// The size of each of the two write-back buffers.
+pub(super) fn write_back_bytes(config: &ServeConfig) -> usize {
+    to_usize(config.store.write_buffer_bytes / 8).min(32 << 20)
+}
+
 pub(super) fn read_ahead_bytes(config: &ServeConfig) -> usize {
-    to_usize(config.store.cache_bytes / 3).min(64 << 20)
+    to_usize(config.store.cache_bytes / 8 * 3).min(512 << 20)
 }
 
 /// With a memory limit, the rows that are read ahead count as part of `store.cache_bytes`.

@@ -5,17 +5,20 @@
 //! Invariant: at most [`FLUSH_AFTER`] or [`FLUSH_WEIGHT`] of work is replayed after a crash. The store also flushes by
 //! itself when its memory budget is full.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
+use punctual_api::Api;
 use punctual_base::fault::Fault;
-use punctual_base::rt::{Runtime, blocking};
+use punctual_base::rt::{AbortOnDrop, Runtime, blocking};
+use punctual_rocks::RocksStore;
 use punctual_state::digest::below_watermarks;
 use punctual_state::replica::Replica;
 use punctual_state::state_machine::ReplicatedStateMachine;
+use punctual_store::{StateStore, WriteBackStore};
 
 /// Applied changes are flushed to disk at least this often.
 pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
@@ -31,6 +34,29 @@ const DIGEST_BYTES: usize = 4 << 20;
 
 /// Callback for a fault. In production, it ends the process.
 pub(super) type FaultCallback = Arc<dyn Fn(&Fault) + Send + Sync>;
+
+/// Starts the thread that writes full buffers to RocksDB. It ends when the returned store is dropped.
+pub(super) fn start_writer<S: StateStore>(
+    store: WriteBackStore<S>,
+    on_fault: fn(&Fault),
+) -> Result<Arc<WriteBackStore<S>>, Fault> {
+    let (wake, woken) = std::sync::mpsc::sync_channel(1);
+    // A full channel already holds a wake-up.
+    let store = Arc::new(store.on_sealed(move || _ = wake.try_send(())));
+    let weak = Arc::downgrade(&store);
+    let write = move || {
+        for store in woken.iter().map_while(|()| weak.upgrade()) {
+            store
+                .write_sealed()
+                .unwrap_or_else(|fault| on_fault(&fault));
+        }
+    };
+    let started = std::thread::Builder::new()
+        .name("store-writer".into())
+        .spawn(write);
+    started.map_err(|error| Fault::storage("start the thread that writes the state", error))?;
+    Ok(store)
+}
 
 /// Runs the maintenance loop until the future is dropped.
 pub(super) fn run(
@@ -65,6 +91,29 @@ pub(super) fn run(
             }
         }
     })
+}
+
+/// Starts the task that keeps compaction out of bursts, where it can use more CPU time than the jobs.
+pub(super) fn defer_compaction_in_bursts(api: &Arc<Api>, store: Weak<RocksStore>) -> AbortOnDrop {
+    let node = Arc::clone(api);
+    let task = async move {
+        let mut is_deferred = false;
+        loop {
+            sleep(LOOK_EVERY).await;
+            if node.leader.is_burst_near() != is_deferred
+                && let Some(store) = store.upgrade()
+            {
+                is_deferred = !is_deferred;
+                let changed = blocking(node.runtime.as_ref(), move || {
+                    store.defer_compaction(is_deferred)
+                });
+                if let Some(Err(fault)) = changed.await {
+                    tracing::warn!(%fault, "cannot change when compaction starts");
+                }
+            }
+        }
+    };
+    api.runtime.spawn("compaction", Box::pin(task)).into()
 }
 
 fn report(done: Option<Result<(), Fault>>, on_fault: &FaultCallback) {

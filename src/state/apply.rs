@@ -60,8 +60,17 @@ pub fn apply_batch(
     position: Position,
     batch: &CommandBatch,
 ) -> Result<AppliedBatch, Fault> {
-    let mut txn = Txn::new(base);
-    txn.prefetch(prefetch::keys_of(state, batch))?;
+    let txn = prefetch::begin(state, base, batch)?;
+    apply_prefetched(state, txn, position, batch)
+}
+
+/// [`apply_batch`] with the transaction from [`prefetch::begin`].
+pub(crate) fn apply_prefetched<'a>(
+    state: &'a mut MemoryState,
+    txn: Txn<'a>,
+    position: Position,
+    batch: &CommandBatch,
+) -> Result<AppliedBatch, Fault> {
     let mut context = Context::new(state, txn, position, batch);
     let mut outcomes = Vec::with_capacity(batch.commands.len());
     for (place, envelope) in (0..).zip(&batch.commands) {
@@ -221,7 +230,7 @@ pub(super) fn idempotency_expires_at(bucket: u32) -> Timestamp {
     keys::idempotency_bucket_begins(bucket.saturating_add(IDEMPOTENCY_BUCKETS))
 }
 
-fn stored_outcome(
+pub(crate) fn stored_outcome(
     context: &Context<'_>,
     tenant: TenantNo,
     key: Idempotency,
@@ -240,7 +249,7 @@ fn stored_outcome(
     Ok(None)
 }
 
-fn store_outcome(
+pub(crate) fn store_outcome(
     context: &mut Context<'_>,
     tenant: TenantNo,
     key: Idempotency,

@@ -15,7 +15,6 @@ pub use memory::{DELETED_QUEUES_MAX, QUEUES_MAX, QueueCounterKind, TENANTS_MAX, 
 pub use ready_queue::{payload_len, ready_item};
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 
 use crate::memory::MemoryState;
 use crate::{audit, feed};
@@ -61,7 +60,7 @@ pub struct Context<'a> {
     /// Hints for the leader, such as timers to set.
     pub effects: Vec<Effect>,
     /// The executions that this entry has leased, in any tenant. Their leases all have the same fencing token.
-    pub granted: BTreeSet<ExecutionId>,
+    pub granted: foldhash::HashSet<ExecutionId>,
     /// The entry's change feed events. Empty while the feed is disabled.
     pub(crate) events: Vec<FeedEvent>,
     /// The entry's audit records, each with its tenant and sequence number, to be added to the hash chain.
@@ -94,7 +93,7 @@ impl<'a> Context<'a> {
             caller: Caller::default(),
             operation: None,
             effects: Vec::new(),
-            granted: BTreeSet::new(),
+            granted: foldhash::HashSet::default(),
             events: Vec::new(),
             audited: Vec::new(),
             found_in: RefCell::default(),

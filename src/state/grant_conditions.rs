@@ -301,6 +301,7 @@ impl GrantCondition {
     /// Returns why this condition blocks `subject` at `now`, or `None` if it allows another lease. `under_way` is the
     /// number of leases that are proposed but not yet applied.
     #[must_use]
+    #[inline]
     pub fn check<'a>(
         self,
         state: &'a MemoryState,
@@ -372,6 +373,7 @@ impl GrantCondition {
 
 /// Returns the first of the conditions that blocks `subject`, with the reason.
 #[must_use]
+#[inline]
 pub fn first_blocking<'a>(
     conditions: &[GrantCondition],
     state: &'a MemoryState,

@@ -60,6 +60,7 @@ mod operations;
 mod parked_executions;
 mod preconditions;
 mod prefetch;
+pub mod published;
 #[cfg(test)]
 mod reference;
 mod retries;

@@ -8,11 +8,14 @@
 //!    [`MemoryState::insert_lease`] and [`MemoryState::remove_lease`]. `queue_totals` is derived from `counts` and
 //!    changes with it. `tokens_by_hash` is derived from `tokens`.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::channels::ChannelKey;
 use crate::state_machine::AppliedPosition;
@@ -74,7 +77,7 @@ pub struct MemoryState {
     /// Names of queues that were deleted, by number.
     pub deleted_queues: BTreeMap<QueueNo, DeletedQueue>,
     /// API tokens by name.
-    pub tokens: BTreeMap<TokenId, Token>,
+    pub tokens: BTreeMap<TokenId, Arc<Token>>,
     /// Running and ended bulk operations, in order of creation.
     pub operations: BTreeMap<OperationId, Operation>,
     /// All configured circuit breakers, including those that are not engaged.
@@ -92,8 +95,6 @@ pub struct MemoryState {
     /// Throttles (extra limits) and ramps (rate limits that rise after a pause), including expired ones that have not
     /// been removed yet.
     pub throttles: BTreeMap<PauseScope, Throttle>,
-    /// Derived: queues that have `defaults`.
-    pub with_defaults: BTreeSet<QueueNo>,
     /// Derived: how many queues each tenant has created. Tenants with none have no entry.
     pub queues_created: BTreeMap<TenantNo, u64>,
     /// Live leases.
@@ -102,8 +103,8 @@ pub struct MemoryState {
     pub queue_totals: BTreeMap<QueueNo, QueueTotals>,
     /// Derived: the number of live leases for each concurrency key.
     pub key_leased: BTreeMap<(TenantNo, String), u32>,
-    /// Derived: the live leases that each claim request obtained, keyed by worker and request id.
-    pub claims: BTreeMap<(WorkerId, String), BTreeSet<LeaseKey>>,
+    /// Derived: the number of live leases for each hash of a claim's worker and request id.
+    pub(crate) claims: BTreeMap<u64, u32>,
     /// Derived: live leases by worker.
     pub leases_by_worker: BTreeMap<WorkerId, BTreeSet<LeaseKey>>,
 }
@@ -252,9 +253,7 @@ impl MemoryState {
     /// Adds or replaces a queue.
     pub fn insert_queue(&mut self, no: QueueNo, row: Queue) {
         self.queue_numbers.insert(row.id.clone(), no);
-        if row.spec.defaults.is_some() {
-            self.with_defaults.insert(no);
-        }
+
         let creator = row.created_by;
         if self.queues.insert(no, row).is_none()
             && let Some(tenant) = creator
@@ -270,11 +269,11 @@ impl MemoryState {
             self.tokens_by_hash
                 .insert(hash_prefix(&secret.hash), row.id.clone());
         }
-        self.tokens.insert(row.id.clone(), row);
+        self.tokens.insert(row.id.clone(), Arc::new(row));
     }
 
     /// Removes a token and its entries in the index of secret hashes.
-    pub fn remove_token(&mut self, id: &TokenId) -> Option<Token> {
+    pub fn remove_token(&mut self, id: &TokenId) -> Option<Arc<Token>> {
         let row = self.tokens.remove(id)?;
         for secret in &row.spec.secrets {
             self.tokens_by_hash.remove(&hash_prefix(&secret.hash));
@@ -285,7 +284,7 @@ impl MemoryState {
     /// Finds the token whose secret's hash has the same first eight bytes as `hash`. The caller must compare the full
     /// hash.
     #[must_use]
-    pub fn token_by_hash_prefix(&self, hash: &SecretHash) -> Option<&Token> {
+    pub fn token_by_hash_prefix(&self, hash: &SecretHash) -> Option<&Arc<Token>> {
         self.tokens
             .get(self.tokens_by_hash.get(&hash_prefix(hash))?)
     }
@@ -328,8 +327,10 @@ impl MemoryState {
                 .or_default() += lease.key_slots.unwrap_or(1);
         }
         if let Some(request) = &lease.request_id {
-            let claim = (lease.worker.clone(), request.clone());
-            self.claims.entry(claim).or_default().insert(key.clone());
+            *self
+                .claims
+                .entry(claim_hash(&lease.worker, request))
+                .or_default() += 1;
         }
         self.leases_by_worker
             .entry(lease.worker.clone())
@@ -354,9 +355,14 @@ impl MemoryState {
                 }
             }
         }
-        if let Some(request) = &lease.request_id {
-            let claim = (lease.worker.clone(), request.clone());
-            remove_from(&mut self.claims, &claim, key);
+        if let Some(request) = &lease.request_id
+            && let Entry::Occupied(mut count) =
+                self.claims.entry(claim_hash(&lease.worker, request))
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
         }
         remove_from(&mut self.leases_by_worker, &lease.worker, key);
     }
@@ -365,6 +371,22 @@ impl MemoryState {
     /// writes the row.
     pub fn lease_mut(&mut self, key: &LeaseKey) -> Option<&mut Lease> {
         self.leases.get_mut(key).map(Arc::make_mut)
+    }
+
+    /// The live leases that a worker obtained with the claim that had this request id.
+    pub fn leases_of_claim<'a>(
+        &'a self,
+        worker: &WorkerId,
+        request: &'a str,
+    ) -> impl Iterator<Item = &'a LeaseKey> + use<'a> {
+        // Nearly every claim is new, and then the worker's leases are not searched.
+        let may_have_any = self.claims.contains_key(&claim_hash(worker, request));
+        let held = self.leases_by_worker.get(worker).filter(|_| may_have_any);
+        held.into_iter().flatten().filter(move |key| {
+            self.leases
+                .get(key)
+                .is_some_and(|lease| lease.request_id.as_deref() == Some(request))
+        })
     }
 
     /// The live lease on an execution.
@@ -441,8 +463,12 @@ impl MemoryState {
     }
 }
 
-fn hash_prefix(hash: &SecretHash) -> u64 {
+pub(crate) fn hash_prefix(hash: &SecretHash) -> u64 {
     hash.first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+fn claim_hash(worker: &WorkerId, request: &str) -> u64 {
+    xxh3_64_with_seed(request.as_bytes(), xxh3_64(worker.as_str().as_bytes()))
 }
 
 fn remove_from<K: Ord, V: Ord>(map: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
@@ -487,7 +513,7 @@ pub(crate) fn each<T: StoredRow>(
     failed.map_or(Ok(()), Err)
 }
 
-fn number(key: &[u8], at: usize) -> Result<u32, Fault> {
+pub(crate) fn number(key: &[u8], at: usize) -> Result<u32, Fault> {
     let bytes = key.get(at..at + 4).and_then(|b| b.try_into().ok());
     bytes
         .map(u32::from_be_bytes)

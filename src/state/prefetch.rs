@@ -6,25 +6,33 @@
 
 use crate::apply::{self, NO_TENANT};
 use crate::memory::MemoryState;
+use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_model::command::CommandBatch;
-use punctual_store::{Family, keys};
+use punctual_model::command::{CommandBatch, Idempotency};
+use punctual_store::{Family, Txn, View, keys};
+
+/// Starts the transaction for `batch`, and fetches the rows that its commands will read.
+pub(super) fn begin<'a>(
+    state: &MemoryState,
+    base: &'a dyn View,
+    batch: &CommandBatch,
+) -> Result<Txn<'a>, Fault> {
+    let mut txn = Txn::new(base);
+    txn.prefetch(keys_of(state, batch))?;
+    Ok(txn)
+}
 
 /// Keys that the commands of `batch` read, in any order, perhaps more than once.
 pub(super) fn keys_of(state: &MemoryState, batch: &CommandBatch) -> Vec<(Family, Vec<u8>)> {
     let mut rows = PrefetchKeys {
         state,
         keys: Vec::with_capacity(batch.commands.len()),
+        newest_bucket: keys::idempotency_bucket(state.applied.now.max(batch.proposed_at)),
     };
-    let now = state.applied.now.max(batch.proposed_at);
-    let newest = keys::idempotency_bucket(now);
     for envelope in &batch.commands {
         let command = apply::body(&envelope.command);
         if let Some(key) = envelope.idempotency {
-            let tenant = command.tenant(state).unwrap_or(NO_TENANT);
-            for bucket in apply::idempotency_buckets(state, newest) {
-                rows.add(Family::Keys, keys::idempotency(bucket, tenant, &key.hash));
-            }
+            rows.idempotency(command.tenant(state).unwrap_or(NO_TENANT), key);
         }
         if let Some((name, _)) = crate::control::edited_by(&envelope.command) {
             rows.add(Family::Live, keys::control::resource(&name));
@@ -39,11 +47,19 @@ pub(super) struct PrefetchKeys<'a> {
     /// The in-memory state before the entry is applied.
     pub(super) state: &'a MemoryState,
     keys: Vec<(Family, Vec<u8>)>,
+    newest_bucket: u32,
 }
 
 impl PrefetchKeys<'_> {
     pub(super) fn add(&mut self, family: Family, key: Vec<u8>) {
         self.keys.push((family, key));
+    }
+
+    /// Adds the rows in which the outcome for an idempotency key may be stored.
+    pub(super) fn idempotency(&mut self, tenant: TenantNo, key: Idempotency) {
+        for bucket in apply::idempotency_buckets(self.state, self.newest_bucket) {
+            self.add(Family::Keys, keys::idempotency(bucket, tenant, &key.hash));
+        }
     }
 
     /// Adds an unfinished execution's row to the rows to prefetch. Does nothing if the tenant does not exist.

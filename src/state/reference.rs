@@ -283,12 +283,18 @@ impl Model {
         if self.cluster.office_term != term {
             return Outcome::Refused(Refusal::NotInOffice);
         }
-        let Some(key) = envelope.idempotency else {
-            return self
-                .command(&envelope.command)
-                .unwrap_or_else(Outcome::Refused);
+        self.keyed(&envelope.command, envelope.idempotency)
+    }
+
+    fn keyed(
+        &mut self,
+        command: &Command,
+        key: Option<punctual_model::command::Idempotency>,
+    ) -> Outcome {
+        let Some(key) = key else {
+            return self.command(command).unwrap_or_else(Outcome::Refused);
         };
-        let tenant = self.scope(&envelope.command);
+        let tenant = self.scope(command);
         let half_day = half_days(self.now);
         for bucket in [half_day, half_day - 1, half_day - 2] {
             let found = self.stored_outcomes.get(&(bucket, tenant, key.hash));
@@ -300,7 +306,7 @@ impl Model {
                 };
             }
         }
-        match self.command(&envelope.command) {
+        match self.command(command) {
             Err(refusal) => Outcome::Refused(refusal),
             Ok(outcome) => {
                 let record = IdempotencyRecord {
@@ -335,6 +341,7 @@ impl Model {
             Command::Admin(command) => self.admin(command),
             Command::Schedule(command) => match command {
                 ScheduleCommand::Put(c) => self.put(c),
+                ScheduleCommand::Create(c) => self.create_schedules(c),
                 ScheduleCommand::Delete(c) => self.delete_schedule(c),
                 ScheduleCommand::Pause(c) => self.pause(c),
                 ScheduleCommand::Resume(c) => self.resume(c),
@@ -383,6 +390,7 @@ impl Model {
                 _ => return 0,
             },
             Command::Schedule(ScheduleCommand::Put(c)) => &c.tenant,
+            Command::Schedule(ScheduleCommand::Create(c)) => &c.tenant,
             Command::Schedule(ScheduleCommand::Delete(c)) => &c.tenant,
             Command::Schedule(ScheduleCommand::Pause(c)) => &c.tenant,
             Command::Schedule(ScheduleCommand::Resume(c)) => &c.tenant,

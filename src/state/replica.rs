@@ -7,15 +7,17 @@
 //! 2. Effects are delivered after the entry is in the store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockUpgradableReadGuard};
 
-use crate::apply::{apply_batch, weight};
+use crate::apply::{apply_prefetched, weight};
 use crate::digest::{Digest, Digests};
 use crate::dry_run::DryRunState;
 use crate::memory::{MemoryState, encode_membership};
+use crate::prefetch;
+use crate::published::PublishedState;
 use crate::read_guard::MemoryReadGuard;
 use crate::reader::StateReader;
 use crate::state_machine::{AppliedPosition, EntryResult, ReplicatedStateMachine};
@@ -25,7 +27,6 @@ use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_model::command::codec;
 use punctual_model::command::outcome::{Effect, Outcome};
-use punctual_model::queue::QueueDefaults;
 use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::{Checkpoint, Family, StagingArea, StateStore, View, WriteBatch, keys, value};
 
@@ -65,8 +66,7 @@ pub struct Replica {
     memory: RwLock<MemoryState>,
     sink: RwLock<Arc<dyn EffectSink>>,
     durable: AtomicU64,
-    /// Whether any queue has defaults. If none has, submissions need not wait for the state lock to look them up.
-    has_defaults: AtomicBool,
+    published: RwLock<PublishedState>,
     unflushed_weight: AtomicU64,
     /// The replicated clock's time at the last applied entry, for readers that must not wait for the state lock.
     applied_time: AtomicI64,
@@ -85,7 +85,7 @@ impl Replica {
         let durable = memory.applied.position.map_or(0, |p| p.index);
         Ok(Self {
             store,
-            has_defaults: AtomicBool::new(!memory.with_defaults.is_empty()),
+            published: RwLock::new(PublishedState::of(&memory)),
             applied_time: AtomicI64::new(memory.applied.now.millis()),
             memory: RwLock::new(memory),
             sink: RwLock::new(Arc::new(NoopEffectSink)),
@@ -107,10 +107,12 @@ impl Replica {
         Timestamp::from_millis(self.applied_time.load(Ordering::Acquire))
     }
 
-    /// Updates the values that are read without the lock. The caller holds the write lock.
-    fn publish(&self, memory: &MemoryState) {
-        self.has_defaults
-            .store(!memory.with_defaults.is_empty(), Ordering::Release);
+    /// Locks the parts of the state that can be read while an entry is applied. Take no other lock meanwhile.
+    pub fn published(&self) -> RwLockReadGuard<'_, PublishedState> {
+        self.published.read()
+    }
+
+    fn publish_time(&self, memory: &MemoryState) {
         self.applied_time
             .store(memory.applied.now.millis(), Ordering::Release);
     }
@@ -136,22 +138,6 @@ impl Replica {
         let memory = self.memory();
         let token = log_index_of(&memory);
         (self.store.snapshot(), memory.applied.now, token)
-    }
-
-    /// Returns a queue's default job settings, if it has any.
-    #[must_use]
-    #[track_caller]
-    pub fn defaults_of(&self, queue: &str) -> Option<Box<QueueDefaults>> {
-        if !self.has_defaults.load(Ordering::Acquire) {
-            return None;
-        }
-        let memory = self.memory();
-        memory
-            .queues
-            .get(memory.queue_numbers.get(queue)?)?
-            .spec
-            .defaults
-            .clone()
     }
 
     /// The estimated work ([`weight`]) of the commands applied since the last flush to disk.
@@ -199,14 +185,17 @@ impl Replica {
 
     fn apply_commands(&self, position: Position, bytes: &[u8]) -> Result<EntryResult, Fault> {
         let batch = codec::decode(bytes)?;
-        let mut memory = self.memory.write();
+        // Readers continue while the entry's rows are read from the disk.
+        let memory = self.memory.upgradable_read();
         check_order(&memory, position)?;
-        let base = self.store.as_ref() as &dyn View;
+        let txn = prefetch::begin(&memory, self.store.as_ref(), &batch)?;
+        let mut memory = RwLockUpgradableReadGuard::upgrade(memory);
         let before = memory.applied.now;
-        let applied = apply_batch(&mut memory, base, position, &batch)?;
+        let applied = apply_prefetched(&mut memory, txn, position, &batch)?;
+        self.published.write().update(&memory, &applied.writes);
         self.store.write(applied.writes)?;
         self.digests.mark(before, &memory, self.store.as_ref());
-        self.publish(&memory);
+        self.publish_time(&memory);
         let token = log_index_of(&memory);
         drop(memory);
         let weights = batch.commands.iter().map(|it| weight(&it.command).max(1));
@@ -225,7 +214,7 @@ impl Replica {
     }
 }
 
-/// Applies a blank or membership entry. As with [`apply_batch`], the node must stop if the returned batch cannot be
+/// Applies a blank or membership entry. As with [`apply_prefetched`], the node must stop if the returned batch cannot be
 /// written.
 pub(crate) fn bare_entry(
     memory: &mut MemoryState,
@@ -312,7 +301,8 @@ impl ReplicatedStateMachine for Replica {
         self.digests.forget();
         self.store.install(staged)?;
         *memory = MemoryState::load(self.store.as_ref() as &dyn View)?;
-        self.publish(&memory);
+        *self.published.write() = PublishedState::of(&memory);
+        self.publish_time(&memory);
         let applied = memory.as_applied();
         drop(memory);
         self.durable

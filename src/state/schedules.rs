@@ -9,6 +9,7 @@
 //! 3. An active schedule with no future occurrence completes in the entry that ends its last open execution.
 
 mod clock_correction;
+mod create_many;
 mod pausing;
 mod put;
 mod removal;

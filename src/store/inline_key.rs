@@ -2,6 +2,7 @@
 //! `memcmp`.
 
 use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
 use std::ops::{Bound, Deref};
 
 use crate::KeyRange;
@@ -10,7 +11,7 @@ use crate::KeyRange;
 const INLINE_BYTES: usize = 40;
 
 /// A byte string with an inline prefix. It sorts in the same order as its bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct InlineKey {
     /// The first bytes, padded with zeros.
     head: [u8; INLINE_BYTES],
@@ -26,6 +27,7 @@ enum KeyStorage {
 
 impl InlineKey {
     #[must_use]
+    #[inline]
     pub fn new(bytes: &[u8]) -> Self {
         let (mut head, len) = ([0; INLINE_BYTES], bytes.len().min(INLINE_BYTES));
         head[..len].copy_from_slice(&bytes[..len]);
@@ -59,10 +61,33 @@ impl From<Vec<u8>> for InlineKey {
 impl Deref for InlineKey {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.whole {
             KeyStorage::Inline(len) => &self.head[..*len],
             KeyStorage::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl PartialEq for InlineKey {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Hash for InlineKey {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match &self.whole {
+            KeyStorage::Inline(_) => self
+                .head
+                .as_chunks()
+                .0
+                .iter()
+                .for_each(|word| state.write_u64(u64::from_ne_bytes(*word))),
+            KeyStorage::Long(bytes) => state.write(bytes),
         }
     }
 }

@@ -273,12 +273,27 @@ pub trait StateStore: View + 'static {
     /// [`Fault::Storage`].
     fn flush(&self) -> Result<(), Fault>;
 
-    /// A hint that `keys` (in any order) will be read within a minute. Blocks while it reads them.
+    /// A hint that `keys` (in any order) will be read within a minute, as part of `total` rows. Blocks while it reads
+    /// them. Returns whether there is memory for more.
     ///
     /// # Errors
     /// As [`View::get`].
-    fn read_ahead(&self, _family: Family, _keys: Vec<Vec<u8>>) -> Result<(), Fault> {
-        Ok(())
+    fn read_ahead(
+        &self,
+        _family: Family,
+        _keys: Vec<Vec<u8>>,
+        _total: usize,
+    ) -> Result<bool, Fault> {
+        Ok(false)
+    }
+
+    /// [`View::rows`] at one moment, with a hint that one of the next log entries reads them too. A store may keep them
+    /// decoded in memory.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn rows_to_apply(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        self.snapshot().rows(family, keys)
     }
 
     /// Returns the store's first read error. Only [`ErrorReportingStore`] records one.

@@ -78,8 +78,12 @@ impl<S: StateStore + ?Sized> StateStore for ErrorReportingStore<S> {
         self.inner.flush()
     }
 
-    fn read_ahead(&self, family: Family, keys: Vec<Vec<u8>>) -> Result<(), Fault> {
-        self.report_error(self.inner.read_ahead(family, keys))
+    fn read_ahead(&self, family: Family, keys: Vec<Vec<u8>>, total: usize) -> Result<bool, Fault> {
+        self.report_error(self.inner.read_ahead(family, keys, total))
+    }
+
+    fn rows_to_apply(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        self.report_error(self.inner.rows_to_apply(family, keys))
     }
 
     fn snapshot(&self) -> Arc<dyn View> {

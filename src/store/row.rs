@@ -13,6 +13,8 @@ use std::sync::Arc;
 use crate::value::{self, StoredRow};
 use punctual_base::fault::Fault;
 use punctual_base::record;
+use punctual_model::execution::Execution;
+use punctual_model::schedule::{Schedule, ScheduleStatus};
 
 pub use hot_rows::HotRow;
 
@@ -67,6 +69,28 @@ impl Row {
         match decoded_bytes(&**decoded).filter(|_| is_current) {
             Some(bytes) => Self(RowContent::Decoded(Arc::<T>::clone(decoded), bytes)),
             None => self,
+        }
+    }
+
+    /// Decodes a small schedule, status or execution. A damaged row stays as it is, for its reader to report.
+    pub(crate) fn decode_in_place(&mut self) {
+        fn decoded<T: HotRow>(row: &Row) -> Option<Row> {
+            Some(row.clone().with_decoded(&row.share::<T>().ok()?))
+        }
+        let kind = match &self.0 {
+            RowContent::Encoded(bytes) if bytes.len() <= DECODED_BYTES_MAX.into() => {
+                value::kind(bytes)
+            }
+            _ => None,
+        };
+        let row = match kind {
+            Some(Schedule::KIND) => decoded::<Schedule>(self),
+            Some(ScheduleStatus::KIND) => decoded::<ScheduleStatus>(self),
+            Some(Execution::KIND) => decoded::<Execution>(self),
+            _ => None,
+        };
+        if let Some(row) = row {
+            *self = row;
         }
     }
 

@@ -6,13 +6,15 @@
 //! 1. Reads return the same results as a store to which all puts and deletes so far had been written.
 //! 2. The base must not change while the transaction exists (the apply thread is the only writer). So [`Txn::prefetch`]
 //!    never leads to a stale value.
-//! 3. Ordering comes only from sorted maps, so the same calls produce the same batch on every node.
+//! 3. Writes keep the order in which they were made, so the same calls produce the same batch on every node.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::BTreeSet;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+
+use foldhash::fast::RandomState;
+use indexmap::map::{Entry, IndexMap};
 
 use super::inline_key::InlineKey;
 use super::{
@@ -26,7 +28,12 @@ use punctual_base::fault::Fault;
 const LARGE_ROW_BYTES: usize = 32 * 1024;
 
 /// Pending writes of one family.
-type PendingWrites = BTreeMap<InlineKey, PendingWrite>;
+#[derive(Default)]
+struct PendingWrites {
+    rows: IndexMap<InlineKey, PendingWrite, RandomState>,
+    /// The same keys in order. Few transactions scan, so the first scan builds it.
+    sorted: OnceLock<BTreeSet<InlineKey>>,
+}
 
 struct PendingWrite {
     /// `None` is a delete.
@@ -35,10 +42,8 @@ struct PendingWrite {
     is_new: bool,
 }
 
-/// Values prefetched from the base, sorted by key without duplicates. `None` means that the key does not exist. A
-/// sorted vector is enough, because it is filled in bulk, read many times, and never iterated to produce replicated
-/// data.
-type PrefetchedRows = Vec<(InlineKey, Option<Row>)>;
+/// Values prefetched from the base. `None` means that the key does not exist.
+type PrefetchedRows = IndexMap<InlineKey, Option<Row>, RandomState>;
 
 /// Uncommitted puts and deletes over a base [`View`].
 ///
@@ -113,13 +118,9 @@ impl<'a> Txn<'a> {
                 return Err(Fault::invariant("multi_get answers each key"));
             }
             let found = group.iter().map(|(_, key)| InlineKey::new(key)).zip(values);
-            let fetched = self.fetched.get_mut(family);
-            let sorted = fetched.is_empty();
-            fetched.extend(found);
-            if !sorted {
-                // Two sorted runs: a stable sort merges them in linear time.
-                fetched.sort_by(|a, b| a.0.cmp(&b.0));
-            }
+            self.fetched.get_mut(family).extend(found);
+            // Most rows that an entry reads are then written.
+            self.pending.get_mut(family).rows.reserve(group.len());
         }
         Ok(())
     }
@@ -160,7 +161,7 @@ impl<'a> Txn<'a> {
             return Ok(None);
         };
         let (shared, key) = (row.share()?, InlineKey::new(key));
-        if !row.is_decoded() && !self.pending.get(family).contains_key(&key) {
+        if !row.is_decoded() && !self.pending.get(family).rows.contains_key(&key) {
             self.unchanged
                 .push((family, key, row.with_decoded(&shared)));
         }
@@ -202,7 +203,11 @@ impl<'a> Txn<'a> {
     fn set(&mut self, family: Family, key: InlineKey, value: Option<Row>, is_new: bool) {
         let length = value.as_ref().and_then(Row::encoded_len);
         self.large_bytes += length.filter(|it| *it >= LARGE_ROW_BYTES).unwrap_or(0);
-        match self.pending.get_mut(family).entry(key) {
+        let pending = self.pending.get_mut(family);
+        if let Some(sorted) = pending.sorted.get_mut() {
+            sorted.insert(key.clone());
+        }
+        match pending.rows.entry(key) {
             // Keep the earlier `is_new`: only the first write of a key shows whether the base has the key.
             Entry::Occupied(mut earlier) => earlier.get_mut().value = value,
             Entry::Vacant(free) => _ = free.insert(PendingWrite { value, is_new }),
@@ -218,15 +223,18 @@ impl<'a> Txn<'a> {
     /// Number of keys written or deleted so far. A command's write budget limits this number.
     #[must_use]
     pub fn touched_count(&self) -> usize {
-        self.pending.iter().map(|(_, pending)| pending.len()).sum()
+        self.pending
+            .iter()
+            .map(|(_, pending)| pending.rows.len())
+            .sum()
     }
 
-    /// The writes, each key once with its final value, sorted by family and key.
+    /// The writes, each key once with its final value, sorted by family.
     #[must_use]
     pub fn into_batch(self) -> WriteBatch {
         let (mut ops, mut new_keys) = (Vec::with_capacity(self.touched_count()), Vec::new());
         for (family, pending) in self.pending {
-            for (key, write) in pending {
+            for (key, write) in pending.rows {
                 new_keys.extend(write.is_new.then_some(ops.len()));
                 ops.push((family, key, write.value));
             }
@@ -242,14 +250,10 @@ impl<'a> Txn<'a> {
     /// `Some(None)` if the key is known not to exist.
     fn known(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
-        if let Some(pending) = self.pending.get(family).get(&key) {
+        if let Some(pending) = self.pending.get(family).rows.get(&key) {
             return Some(pending.value.as_ref());
         }
-        let fetched = self.fetched.get(family);
-        let place = fetched
-            .binary_search_by(|(known, _)| known.cmp(&key))
-            .ok()?;
-        fetched.get(place).map(|(_, value)| value.as_ref())
+        self.fetched.get(family).get(&key).map(Option::as_ref)
     }
 }
 
@@ -283,8 +287,11 @@ impl View for Txn<'_> {
         if range.is_empty() {
             return Ok(());
         }
-        let rows = self.pending.get(family).range(InlineKey::bounds(range));
-        let rows = rows.map(|(key, write)| (key, write.value.as_ref()));
+        let PendingWrites { rows, sorted } = self.pending.get(family);
+        let sorted = sorted.get_or_init(|| rows.keys().cloned().collect());
+        let rows = sorted
+            .range(InlineKey::bounds(range))
+            .filter_map(|key| Some((key, rows.get(key)?.value.as_ref())));
         overlay::scan(&*self.base, family, range, direction, rows, visit)
     }
 }

@@ -36,6 +36,12 @@ pub fn encode<T: StoredRow>(value: &T) -> Result<Vec<u8>, Fault> {
     Ok(out)
 }
 
+/// The [`StoredRow::KIND`] in a value's header.
+pub(crate) fn kind(bytes: &[u8]) -> Option<u16> {
+    let [_, low, high] = *bytes.first_chunk()?;
+    Some(u16::from_le_bytes([low, high]))
+}
+
 /// Decodes a value.
 ///
 /// # Errors

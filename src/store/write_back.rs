@@ -4,40 +4,45 @@
 //! in place, and a row that is created and then deleted never reaches the store. After a crash, the Raft log restores
 //! the lost writes. A [`HotRow`](crate::HotRow) stays decoded until it is written to the store.
 //!
+//! A full buffer is *sealed*: a new buffer takes the writes, while another thread encodes the sealed one and writes it
+//! to the store. Its rows stay in memory until the next buffer is full.
+//!
 //! Invariants:
 //! 1. Reads return the same results as if every write had gone straight to the store.
-//! 2. The whole buffer goes to the store in one batch, so the store never flushes part of a write.
+//! 2. Buffers go to the store in order, each in one batch, so the store never flushes part of a write.
 
 mod buffer;
+mod read_ahead;
 
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{RwLock, RwLockUpgradableReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
 
 use crate::{
     Checkpoint, Direction, Family, InlineKey, KeyRange, Row, ScanVisitor, StagingArea, StateStore,
-    View, WriteBatch, overlay,
+    View, WriteBatch, keys, overlay,
 };
 use buffer::RowBuffer;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
+use read_ahead::ReadAheadCache;
 
 /// The smallest batch that may bypass the buffer, by default.
 const BULK_ROWS: usize = 256;
-/// Maximum number of keys that read-ahead fetches from the store at once. Each row may hold a large payload.
-const READ_AHEAD_KEYS: usize = 16;
-/// Number of flushes after the last read-ahead until its rows are dropped from memory.
-const READ_AHEAD_FLUSHES: u32 = 30;
+/// A batch bypasses the buffer only if that holds at most this many bytes, because the caller must write them first.
+const BULK_DRAIN_BYTES: usize = 1 << 20;
 
-#[derive(Clone, Default)]
+/// The rows in memory. Those in `ahead` are always current, and `buffer` takes precedence over `sealed`.
+#[derive(Default)]
 struct CachedRows {
     buffer: RowBuffer,
-    /// Rows that were read ahead from the store. Rows in `buffer` take precedence.
-    ahead: RowBuffer,
-    /// Number of flushes left until the prefetched rows in `ahead` are dropped.
-    ahead_flushes: u32,
-    /// Incremented whenever the underlying store changes.
+    sealed: RowBuffer,
+    ahead: ReadAheadCache,
+    /// Whether the store still lacks the changes in `sealed`.
+    is_unwritten: bool,
+    /// While this number stays the same, every changed row is in `buffer`.
     version: u64,
 }
 
@@ -46,15 +51,31 @@ impl CachedRows {
     /// exist.
     fn get(&self, family: Family, key: &[u8]) -> Option<Option<&Row>> {
         let key = InlineKey::new(key);
-        let buffered = self.buffer.get(family, &key);
-        buffered.or_else(|| self.ahead.get(family, &key))
+        let ahead = self.ahead.get(family, &key).map(Some);
+        ahead
+            .or_else(|| self.buffer.get(family, &key))
+            .or_else(|| self.sealed.get(family, &key))
     }
+
+    fn below_buffer(&self, family: Family, key: &InlineKey) -> Option<Option<&Row>> {
+        let ahead = self.ahead.get(family, key).map(Some);
+        ahead.or_else(|| self.sealed.get(family, key))
+    }
+}
+
+/// Its holder may write to the underlying store. Lock it before [`CachedRows`].
+#[derive(Default)]
+struct StoreWriter {
+    /// The previous sealed buffer. Freeing its rows takes milliseconds, so that is left to the writing thread.
+    retired: RowBuffer,
 }
 
 /// A store with a write-back buffer. Dropping it loses the writes since the last flush, as a crash may.
 pub struct WriteBackStore<S> {
     store: Arc<S>,
     memory: RwLock<CachedRows>,
+    writer: Mutex<StoreWriter>,
+    on_sealed: Box<dyn Fn() + Send + Sync>,
     limit: usize,
     ahead_limit: usize,
     bulk_rows: usize,
@@ -63,17 +84,27 @@ pub struct WriteBackStore<S> {
 }
 
 impl<S: StateStore> WriteBackStore<S> {
-    /// The buffer is written to `store` when it has more than `limit` bytes.
+    /// A buffer is sealed when it has more than `limit` bytes, so the two buffers use about twice that.
     pub fn new(store: Arc<S>, limit: usize) -> Self {
         Self {
             store,
             memory: RwLock::default(),
+            writer: Mutex::default(),
+            on_sealed: Box::new(|| ()),
             limit,
             ahead_limit: limit,
             bulk_rows: BULK_ROWS,
             bulk_loads: AtomicU64::new(0),
             rows_read_ahead: AtomicU64::new(0),
         }
+    }
+
+    /// Sets the function that wakes a thread to call [`Self::write_sealed`]. Without such a thread, a sealed buffer is
+    /// written when the next one is full.
+    #[must_use]
+    pub fn on_sealed(mut self, wake: impl Fn() + Send + Sync + 'static) -> Self {
+        self.on_sealed = Box::new(wake);
+        self
     }
 
     /// Sets the memory for [`StateStore::read_ahead`]. The default is the buffer's limit.
@@ -99,44 +130,69 @@ impl<S: StateStore> WriteBackStore<S> {
         .map(|(name, count)| (name, count.swap(0, Ordering::Relaxed)))
     }
 
-    fn drain(&self) -> Result<(), Fault> {
-        // Reads go on meanwhile. They get the same rows whether or not the store has the batch yet.
-        let memory = self.memory.upgradable_read();
-        if memory.buffer.bytes > 0 {
-            self.store.write(memory.buffer.to_batch())?;
-            let mut memory = RwLockUpgradableReadGuard::upgrade(memory);
-            let written = std::mem::take(&mut memory.buffer);
-            if !planted("read_ahead_survives_drain") {
-                memory.ahead.subtract(&written);
-            }
-            memory.version += 1;
-            // Readers need not wait while the rows are freed.
+    /// Writes the sealed buffer to the store, unless that is done. Reads and writes continue meanwhile.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`]. The buffer keeps its rows.
+    pub fn write_sealed(&self) -> Result<(), Fault> {
+        self.write_sealed_as(&mut self.writer.lock())
+    }
+
+    fn write_sealed_as(&self, writer: &mut StoreWriter) -> Result<(), Fault> {
+        writer.retired = RowBuffer::default();
+        let memory = self.memory.read();
+        if memory.is_unwritten {
+            let sealed = memory.sealed.clone();
             drop(memory);
+            self.store.write(sealed.to_batch())?;
+            self.memory.write().is_unwritten = false;
         }
         Ok(())
     }
 
-    /// Keeps rows that were read from the store at `version`. Returns whether there is space for more.
-    fn keep_ahead(
-        &self,
-        version: u64,
-        family: Family,
-        keys: &[&[u8]],
-        rows: Vec<Option<Row>>,
-    ) -> bool {
+    fn seal(&self, writer: &mut StoreWriter) -> Result<(), Fault> {
+        self.write_sealed_as(writer)?;
         let mut memory = self.memory.write();
-        let is_current = memory.version == version || planted("outdated_read_ahead_kept");
-        for (key, row) in keys.iter().zip(rows) {
-            if memory.ahead.bytes >= self.ahead_limit {
-                return false;
-            }
-            if let Some(row) = row.filter(|_| is_current) {
-                memory.ahead.keep(family, InlineKey::new(key), row);
-                memory.ahead_flushes = READ_AHEAD_FLUSHES;
-                self.rows_read_ahead.fetch_add(1, Ordering::Relaxed);
-            }
+        let full = mem::take(&mut memory.buffer);
+        memory.is_unwritten = full.bytes > 0;
+        memory.version += 1;
+        writer.retired = mem::replace(&mut memory.sealed, full);
+        Ok(())
+    }
+
+    /// Writes both buffers to the store, and frees them.
+    fn drain(&self, writer: &mut StoreWriter) -> Result<(), Fault> {
+        self.seal(writer)?;
+        self.write_sealed_as(writer)?;
+        let _freed_after_the_lock = mem::take(&mut self.memory.write().sealed);
+        Ok(())
+    }
+
+    /// Writes `batch` straight to the store. Returns it if the rows in memory do not allow that now.
+    fn bypass_buffer(&self, mut batch: WriteBatch) -> Result<Option<WriteBatch>, Fault> {
+        if self.memory.read().buffer.bytes > BULK_DRAIN_BYTES {
+            return Ok(Some(batch));
         }
-        true
+        let mut writer = self.writer.lock();
+        if !planted("bulk_load_without_drain") {
+            self.drain(&mut writer)?;
+        }
+        let mut memory = self.memory.write();
+        // Another thread may have cached rows since the drain.
+        if memory.buffer.bytes > 0 && !planted("bulk_load_without_drain") {
+            return Ok(Some(batch));
+        }
+        if !planted("read_ahead_hides_bulk_load") {
+            memory.ahead.remove_written(&batch);
+        }
+        let memory = RwLockWriteGuard::downgrade_to_upgradable(memory);
+        // RocksDB inserts sorted rows faster. The sort is stable, so a key's last write stays last.
+        batch.ops.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+        batch.new_keys.clear();
+        self.bulk_loads.fetch_add(1, Ordering::Relaxed);
+        self.store.write(batch)?;
+        RwLockUpgradableReadGuard::upgrade(memory).version += 1;
+        Ok(None)
     }
 }
 
@@ -184,66 +240,71 @@ impl<S: StateStore> View for WriteBackStore<S> {
 }
 
 impl<S: StateStore> StateStore for WriteBackStore<S> {
-    fn write(&self, batch: WriteBatch) -> Result<(), Fault> {
+    fn write(&self, mut batch: WriteBatch) -> Result<(), Fault> {
         // This costs a read for each insert, so only test builds do it.
         if cfg!(any(test, feature = "testing")) {
             batch.check_new_keys(|family, key| Ok(self.row(family, key)?.is_some()))?;
         }
         if is_bulk_load(&batch, self.bulk_rows) {
-            if !planted("bulk_load_without_drain") {
-                self.drain()?;
-            }
-            let memory = self.memory.upgradable_read();
-            if memory.ahead.bytes == 0 || planted("read_ahead_hides_bulk_load") {
-                self.bulk_loads.fetch_add(1, Ordering::Relaxed);
-                self.store.write(batch)?;
-                RwLockUpgradableReadGuard::upgrade(memory).version += 1;
-                return Ok(());
+            match self.bypass_buffer(batch)? {
+                Some(returned) => batch = returned,
+                None => return Ok(()),
             }
         }
         let mut memory = self.memory.write();
+        // A leased job's row stays decoded until the lease ends, unless that would crowd out the rows of a burst.
+        let is_job =
+            |(_, key, _): &mut (Family, InlineKey, Row)| key.first() == Some(&keys::EXECUTION);
+        if memory.ahead.bytes < self.ahead_limit / 8 {
+            for (family, key, row) in batch.unchanged.extract_if(.., is_job) {
+                memory.ahead.insert(family, key, row);
+            }
+        }
+        if !planted("read_ahead_survives_drain") {
+            memory.ahead.remove_written(&batch);
+        }
         memory.buffer.write(batch);
         let is_full = memory.buffer.bytes > self.limit;
         drop(memory);
-        if is_full { self.drain() } else { Ok(()) }
-    }
-
-    fn flush(&self) -> Result<(), Fault> {
-        self.drain()?;
-        let mut memory = self.memory.write();
-        memory.ahead_flushes = memory.ahead_flushes.saturating_sub(1);
-        if memory.ahead_flushes == 0 {
-            memory.ahead = RowBuffer::default();
-        }
-        drop(memory);
-        self.store.flush()
-    }
-
-    fn read_ahead(&self, family: Family, mut keys: Vec<Vec<u8>>) -> Result<(), Fault> {
-        keys.sort_unstable();
-        keys.dedup();
-        for keys in keys.chunks(READ_AHEAD_KEYS) {
-            let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-            // The disk is read without the lock, so that the state machine does not wait for it.
-            let version = self.memory.read().version;
-            if !self.keep_ahead(version, family, &keys, self.store.rows(family, &keys)?) {
-                break;
-            }
+        if is_full {
+            self.seal(&mut self.writer.lock())?;
+            (self.on_sealed)();
         }
         Ok(())
     }
 
+    fn flush(&self) -> Result<(), Fault> {
+        self.drain(&mut self.writer.lock())?;
+        self.memory.write().ahead.expire();
+        self.store.flush()
+    }
+
+    fn read_ahead(&self, family: Family, keys: Vec<Vec<u8>>, total: usize) -> Result<bool, Fault> {
+        self.fill_ahead(family, keys, total)
+    }
+
+    fn rows_to_apply(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
+        let read = self.read_unlocked(family, keys, true)?;
+        self.keep_in_buffer(family, &read);
+        Ok(read.rows)
+    }
+
     fn snapshot(&self) -> Arc<dyn View> {
         let memory = self.memory.read();
-        Arc::new(Snapshot {
-            memory: memory.clone(),
-            store: self.store.snapshot(),
-        })
+        let over = |store, rows: &RowBuffer| -> Arc<dyn View> {
+            let rows = rows.clone();
+            Arc::new(Snapshot { rows, store })
+        };
+        let mut store = self.store.snapshot();
+        if memory.is_unwritten {
+            store = over(store, &memory.sealed);
+        }
+        over(store, &memory.buffer)
     }
 
     fn checkpoint(&self) -> Result<Arc<dyn Checkpoint>, Fault> {
         if !planted("checkpoint_without_drain") {
-            self.drain()?;
+            self.drain(&mut self.writer.lock())?;
         }
         self.store.checkpoint()
     }
@@ -253,10 +314,11 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
     }
 
     fn install(&self, staged: Box<dyn StagingArea>) -> Result<(), Fault> {
-        let mut memory = self.memory.write();
-        // Write the buffer first. A failed install may leave the old or the new content, and the buffered rows belong
+        let mut writer = self.writer.lock();
+        // Write the buffers first. A failed install may leave the old or the new content, and the buffered rows belong
         // only to the old content.
-        self.store.write(memory.buffer.to_batch())?;
+        self.drain(&mut writer)?;
+        let mut memory = self.memory.write();
         *memory = CachedRows {
             version: memory.version + 1,
             ..CachedRows::default()
@@ -269,14 +331,15 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
     }
 }
 
+/// A buffer's rows over an older view.
 struct Snapshot {
-    memory: CachedRows,
+    rows: RowBuffer,
     store: Arc<dyn View>,
 }
 
 impl View for Snapshot {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
-        match self.memory.get(family, key) {
+        match self.rows.get(family, &InlineKey::new(key)) {
             Some(row) => row.map(Row::to_vec).transpose(),
             None => self.store.get(family, key),
         }
@@ -288,7 +351,7 @@ impl View for Snapshot {
 
     fn rows(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Row>>, Fault> {
         overlay::rows(&*self.store, family, keys, |key| {
-            self.memory.get(family, key)
+            self.rows.get(family, &InlineKey::new(key))
         })
     }
 
@@ -302,7 +365,7 @@ impl View for Snapshot {
         if range.is_empty() {
             return Ok(());
         }
-        let rows = self.memory.buffer.changes(family, range);
+        let rows = self.rows.changes(family, range);
         overlay::scan(&*self.store, family, range, direction, rows, visit)
     }
 }

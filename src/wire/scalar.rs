@@ -49,7 +49,7 @@ impl FromStr for Instant {
 
 impl Serialize for Instant {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&self.0)
+        serializer.serialize_str(&self.0.to_rfc3339())
     }
 }
 
@@ -140,13 +140,13 @@ impl ToSchema for Span {}
 
 /// Any JSON value, kept as the text that was sent: numbers and member order are not touched.
 #[derive(Clone)]
-pub struct Json(Box<RawValue>);
+pub struct Json(Cow<'static, RawValue>);
 
 impl Json {
     /// The JSON value `null`.
     #[must_use]
     pub fn null() -> Self {
-        Self(RawValue::NULL.to_owned())
+        Self(Cow::Borrowed(RawValue::NULL))
     }
 
     /// Wraps JSON text.
@@ -154,7 +154,7 @@ impl Json {
     /// # Errors
     /// If the text is not exactly one valid JSON value.
     pub fn from_text(text: String) -> Result<Self, serde_json::Error> {
-        RawValue::from_string(text).map(Self)
+        RawValue::from_string(text).map(Cow::Owned).map(Self)
     }
 
     /// Serialises `value` to JSON.
@@ -162,7 +162,9 @@ impl Json {
     /// # Errors
     /// If the value cannot be serialised.
     pub fn from_value<T: Serialize + ?Sized>(value: &T) -> Result<Self, serde_json::Error> {
-        serde_json::value::to_raw_value(value).map(Self)
+        serde_json::value::to_raw_value(value)
+            .map(Cow::Owned)
+            .map(Self)
     }
 
     /// Wraps JSON text from the store. Empty input gives `null`, and so does invalid JSON, which is never stored.
@@ -172,7 +174,7 @@ impl Json {
             return Self::null();
         }
         match serde_json::from_slice::<Box<RawValue>>(bytes) {
-            Ok(raw) => Self(raw),
+            Ok(raw) => Self(Cow::Owned(raw)),
             Err(_) => Self::null(),
         }
     }
@@ -224,7 +226,9 @@ impl Serialize for Json {
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Box::<RawValue>::deserialize(deserializer).map(Self)
+        Box::<RawValue>::deserialize(deserializer)
+            .map(Cow::Owned)
+            .map(Self)
     }
 }
 

@@ -29,10 +29,10 @@ pub async fn administer(
 
 /// The default job settings of `queue`, or of the default queue if none is named.
 pub(crate) fn defaults_of(api: &Api, queue: Option<&str>) -> Option<wire::QueueDefaults> {
-    api.replica
-        .defaults_of(queue.unwrap_or("default"))
-        .as_deref()
-        .map(defaults_out)
+    let state = api.replica.published();
+    Some(defaults_out(
+        state.queue_defaults.get(queue.unwrap_or("default"))?,
+    ))
 }
 
 /// How a pause ends.

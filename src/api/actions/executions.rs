@@ -224,10 +224,10 @@ pub async fn replay_execution(
 /// The offset between the cluster's internal time and the wall clock. It is stored with a due time that was given as a
 /// date and time, rather than as a delay. `None` until all nodes support clock corrections.
 pub fn due_offset(api: &Api) -> Option<i64> {
-    let cluster = &api.replica.memory().cluster;
-    cluster
-        .has(feature::CLOCK_CORRECTIONS)
-        .then(|| cluster.corrections.offset())
+    let state = api.replica.published();
+    feature::CLOCK_CORRECTIONS
+        .is_in(state.level)
+        .then_some(state.clock_offset)
 }
 
 /// Changes an execution's due time. A `due_at` of `None` means now.

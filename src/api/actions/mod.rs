@@ -28,6 +28,7 @@ use punctual_leader::{CommittedOutcome, feature_level, row_weight};
 use punctual_model::command::codec::Frame;
 use punctual_model::command::control::{ForceWrite, ObjectWrite};
 use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::command::{Command, Envelope, Idempotency};
 use punctual_state::reader::StateReader;
 use punctual_state::replica::CommandBatchResult;
@@ -167,7 +168,12 @@ impl Api {
     ) -> Result<Vec<Result<WriteResult, Refusal>>, Error> {
         let answers = match &call.dry_run {
             None => {
-                let _paced = self.shares.writes.pace(call, commands.len()).await?;
+                let items = commands.iter().map(|envelope| match &envelope.command {
+                    Command::Schedule(ScheduleCommand::Create(many)) => many.items().count(),
+                    _ => 1,
+                });
+                let items = items.sum();
+                let _paced = self.shares.writes.pace(call, items).await?;
                 self.leader.submit(commands).await?
             }
             Some(copy) => {

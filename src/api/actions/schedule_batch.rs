@@ -1,5 +1,7 @@
 //! Creates or replaces many schedules in one request. Each item behaves like a separate `PUT`.
 
+mod bulk_creation;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -32,28 +34,63 @@ pub struct BatchContext<'a> {
 type ItemResult = Result<(Written, Revision), Error>;
 
 /// Creates or replaces schedules, and returns one result per item, in order. New schedules are submitted together, and
-/// existing ones individually.
+/// existing ones individually. `items` must come from the request's body.
 ///
 /// # Errors
 /// Only if the whole request fails. An item's error is in its result.
 pub async fn put_schedules(
     api: &Arc<Api>,
     batch: &BatchContext<'_>,
-    items: Vec<v1::Schedule>,
+    mut items: Vec<v1::Schedule>,
 ) -> Result<Vec<wire::ScheduleResult>, Error> {
     let ids: Vec<Option<String>> = items.iter().map(|i| i.schedule_id.clone()).collect();
-    let together: Arc<BTreeSet<String>> = Arc::new(ids.iter().flatten().cloned().collect());
-    let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
+    let mut results: Vec<Option<ItemResult>> = ids.iter().map(|_| None).collect();
+    if let Some(no) = bulk_creation::suitable_tenant(api, batch, &items)
+        && ids.iter().collect::<BTreeSet<_>>().len() == ids.len()
+    {
+        for (i, revision) in bulk_creation::create(api, batch, no, items).await? {
+            set(&mut results, i, Ok((Written::Created, revision)));
+        }
+        // Items are seldom left over, so parsing them again costs less than keeping a copy.
+        items = match results.iter().all(Option::is_some) {
+            true => Vec::new(),
+            false => batch.call.body::<v1::ScheduleBatch>()?.items,
+        };
+    }
+    if let Err(error) = put_remaining(api, batch, items, &mut results).await {
+        // An error for the whole request would hide the schedules that were created.
+        if !results.iter().flatten().any(Result::is_ok) {
+            return Err(error);
+        }
+        for result in &mut results {
+            result.get_or_insert_with(|| Err(error.clone()));
+        }
+    }
+    let shown = ids.into_iter().zip(results);
+    Ok(shown.map(|(id, result)| shown_result(id, result)).collect())
+}
+
+/// Writes each item that has no result yet with its own command.
+async fn put_remaining(
+    api: &Arc<Api>,
+    batch: &BatchContext<'_>,
+    items: Vec<v1::Schedule>,
+    results: &mut [Option<ItemResult>],
+) -> Result<(), Error> {
+    let together: Arc<BTreeSet<String>> =
+        Arc::new(items.iter().filter_map(|i| i.schedule_id.clone()).collect());
     let mut fresh: Vec<(usize, PutRequest)> = Vec::with_capacity(items.len());
     let mut envelopes = Vec::with_capacity(items.len());
     let mut single: Vec<(usize, PutRequest)> = Vec::new();
     let (mut names, mut replaced_bytes) = (BTreeSet::new(), 0);
     for (i, item) in items.into_iter().enumerate() {
-        results.push(None);
+        if matches!(results.get(i), Some(Some(_))) {
+            continue;
+        }
         let put = match put_of_item(batch, i, item, &together) {
             Ok(put) => put,
             Err(error) => {
-                set(&mut results, i, Err(error));
+                set(results, i, Err(error));
                 continue;
             }
         };
@@ -75,18 +112,16 @@ pub async fn put_schedules(
                 fresh.push((i, put));
             }
             Ok(None) => single.push((i, put)),
-            Err(error) => set(&mut results, i, Err(error)),
+            Err(error) => set(results, i, Err(error)),
         }
     }
     // The request's own memory covers old payloads that are as large as the new ones.
     let excess = replaced_bytes.saturating_sub(batch.call.request.body.len());
     let _rows = api.memory_for_dry_run(batch.call, excess).await?;
-    let again = create_together(api, batch.call, fresh, envelopes, &mut results);
+    let again = create_together(api, batch.call, fresh, envelopes, results);
     single.extend(again.await?);
     single.sort_by_key(|(i, _)| *i);
-    put_singly(api, batch, single, &mut results).await?;
-    let shown = ids.into_iter().zip(results);
-    Ok(shown.map(|(id, result)| shown_result(id, result)).collect())
+    put_singly(api, batch, single, results).await
 }
 
 fn put_of_item(

@@ -155,7 +155,7 @@ pub(super) fn plan_over(
     let calendars = Arc::clone(&api.state(call).calendar_data);
     let definition = define(
         api,
-        put,
+        (&put.tenant, &put.id),
         TenantCalendars {
             calendars: &calendars,
             no,
@@ -194,6 +194,14 @@ pub(super) fn plan_over(
     build_command(api, call, put, Draft { definition, basis }, present, now).map(Some)
 }
 
+pub(super) fn check_queues(call: &Call, definition: &ValidatedSchedule) -> Result<(), Error> {
+    call.check_queue(&definition.queue)?;
+    if let Some(notify) = &definition.spec.template.notify {
+        call.check_queue(&notify.queue)?;
+    }
+    Ok(())
+}
+
 /// Checks the queues and parent schedules (`after_schedules`) that a schedule's definition names.
 fn check_references(
     api: &Api,
@@ -203,10 +211,7 @@ fn check_references(
     definition: &ValidatedSchedule,
     former: Option<&Schedule>,
 ) -> Result<(), Error> {
-    call.check_queue(&definition.queue)?;
-    if let Some(notify) = &definition.spec.template.notify {
-        call.check_queue(&notify.queue)?;
-    }
+    check_queues(call, definition)?;
     if definition.spec.rule.parents().is_none() {
         return Ok(());
     }
@@ -224,14 +229,14 @@ fn check_references(
 
 /// The calendar data, and the tenant whose calendars a rule may name.
 #[derive(Clone, Copy)]
-struct TenantCalendars<'a> {
-    calendars: &'a CalendarData,
-    no: TenantNo,
+pub(super) struct TenantCalendars<'a> {
+    pub(super) calendars: &'a CalendarData,
+    pub(super) no: TenantNo,
 }
 
-fn define(
+pub(super) fn define(
     api: &Api,
-    PutRequest { tenant, id, .. }: &PutRequest,
+    (tenant, id): (&TenantId, &ScheduleId),
     TenantCalendars { calendars, no }: TenantCalendars<'_>,
     mut body: v1::Schedule,
     present: Option<&(Schedule, ScheduleStatus)>,

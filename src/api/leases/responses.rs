@@ -61,14 +61,14 @@ fn lease_out(
         labels.insert(DELIVERY_ID_LABEL.to_owned(), id.to_string());
     }
     wire::Fields::<v1::Lease> {
-        execution_id: row.id.to_string(),
+        execution_id: row.id.as_str().to_owned(),
         attempt: lease.attempt,
         fencing_token: lease.fencing_token,
-        schedule_id: occurrence.map(|o| o.schedule.to_string()),
+        schedule_id: occurrence.map(|o| o.schedule.as_str().to_owned()),
         generation: occurrence.map(|o| o.generation),
         tenant: tenant_name(memory, row.tenant),
         queue: queue_name_of(memory, row.queue),
-        kind: template.kind.to_string(),
+        kind: template.kind.as_str().to_owned(),
         cause: row.cause,
         needs_confirmation: lease.confirm_by_at.is_some(),
         payload: Json::from_stored(body.unwrap_or(&template.payload)),
@@ -100,14 +100,14 @@ fn lease_out(
 #[must_use]
 pub fn tenant_name(memory: &MemoryState, no: TenantNo) -> String {
     let row = memory.tenants.get(&no);
-    row.map_or_else(|| no.0.to_string(), |t| t.id.to_string())
+    row.map_or_else(|| no.0.to_string(), |t| t.id.as_str().to_owned())
 }
 
 /// A queue's name, or its number if the name is no longer stored.
 #[must_use]
 pub fn queue_name_of(memory: &MemoryState, no: QueueNo) -> String {
     let name = memory.queue_name(no);
-    name.map_or_else(|| no.0.to_string(), ToString::to_string)
+    name.map_or_else(|| no.0.to_string(), |id| id.as_str().to_owned())
 }
 
 /// Converts the results of a report's items, in request order.
@@ -125,7 +125,7 @@ pub fn results_out(items: &[LeaseRef], results: &[ReportResult]) -> Vec<wire::Re
 
 fn result_out(item: &LeaseRef, result: &ReportResult) -> wire::ReportResult {
     let base = wire::ReportResult {
-        execution_id: item.execution.to_string(),
+        execution_id: item.execution.as_str().to_owned(),
         attempt: item.attempt,
         fencing_token: item.fencing_token,
         ..wire::ReportResult::default()

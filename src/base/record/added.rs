@@ -526,6 +526,10 @@ pub const ADDED: &[Added] = &[
     row("SetMute", "", 0, 4),
     row("MuteTarget", "Schedule", 0, 4),
     row("MuteTarget", "Channel", 0, 4),
+    row("CreateSchedules", "", 0, 4),
+    row("SimilarSchedules", "", 0, 4),
+    row("NewSchedule", "", 0, 4),
+    row("Outcome", "SchedulesCreated", 0, 4),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -148,7 +148,7 @@ pub(super) async fn days(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let today = DayTally::day_of(api.leader.now().shown());
     let (_, status) = schedule_rows(&api.replica.read(), &call.tenant()?, &call.schedule()?)?;
     let one = |day: i64| {
-        let tally = status.days.get(&day).copied().unwrap_or_default();
+        let tally = status.days.get(day);
         let (year, month, day) = civil_from_days(day);
         wire::ScheduleDay {
             date: format!("{year:04}-{month:02}-{day:02}"),

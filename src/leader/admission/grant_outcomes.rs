@@ -104,7 +104,8 @@ impl Admission {
         });
     }
 
-    /// Records that a lease with concurrency key `key` ended. Returns the queues that may have jobs to grant again.
+    /// Records that a lease with concurrency key `key` ended. Returns the queues that may have jobs to grant again,
+    /// besides its own.
     pub fn freed(
         &mut self,
         queue: QueueNo,
@@ -115,9 +116,11 @@ impl Admission {
         self.with(queue, tenant, |s| {
             s.leased = s.leased.saturating_sub(1);
             s.ending.remove(execution);
+            if s.ending.is_empty() {
+                s.ending.shrink_to_fit();
+            }
         });
         let mut queues = self.unblock_tenant(tenant);
-        queues.insert(queue);
         queues.append(&mut self.behind_cluster);
         if let Some(key) = key {
             let held = self.key_holds.remove(&(tenant, key.to_owned()));

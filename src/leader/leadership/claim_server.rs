@@ -140,6 +140,11 @@ impl ClaimServer {
     /// Informs [`Admission`] of the leases that a new claim reports as ended.
     fn note_endings(&mut self, term: &TermContext, claim: u64) {
         let memory = term.shared.replica.memory();
+        // They only affect which tenant is served next.
+        if memory.tenants.len() < 2 {
+            return;
+        }
+
         let over = self
             .claims
             .get(claim)

@@ -485,3 +485,36 @@ async fn an_after_end_rule_fires_so_long_after_each_end() {
     assert!(end.skipped.is_empty());
     cluster.check();
 }
+
+#[tokio::test(start_paused = true)]
+async fn schedules_share_a_compiled_rule_unless_their_names_affect_it() {
+    let cluster = FakeCluster::one(20).await;
+    let (leader, replica) = (cluster.leader().await, cluster.replica());
+    let cache = crate::rule_cache::RuleCache::default();
+    for (cron, jitter, is_shared) in [
+        ("0 9 * * *", 0, true),
+        ("0 9 * * *", 60, false),
+        ("H 9 * * *", 0, false),
+    ] {
+        let mut spec = schedule_spec(RuleSpec::new(When::Cron(cron.into())));
+        spec.rule.jitter = Millis::secs(jitter);
+        let mut rules = Vec::new();
+        for name in ["a", "b"] {
+            put(&leader, &cluster, name, spec.clone()).await;
+            let (state, id) = (replica.read(), ScheduleId::new(name).unwrap());
+            let (row, status) = state.schedule(TenantNo::DEFAULT, &id).unwrap().unwrap();
+            let rule = cache.compiled(
+                &state.calendar_data,
+                &TenantId::default_tenant(),
+                &row,
+                status.basis,
+            );
+            rules.push(rule.unwrap());
+        }
+        assert_eq!(
+            Arc::ptr_eq(&rules[0], &rules[1]),
+            is_shared,
+            "{cron} {jitter}"
+        );
+    }
+}

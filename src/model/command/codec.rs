@@ -246,6 +246,7 @@ macro_rules! commands {
             181, 1: Admin(AdminCommand::PutSubscription(PutSubscription));
             252, 1: Admin(AdminCommand::SetMute(SetMute));
             20, 1: Schedule(ScheduleCommand::Put(PutSchedule));
+            280, 1: Schedule(ScheduleCommand::Create(CreateSchedules));
             21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule));
             22, 1: Schedule(ScheduleCommand::Pause(PauseSchedule));
             23, 1: Schedule(ScheduleCommand::Resume(ResumeSchedule));

@@ -80,6 +80,8 @@ pub enum Outcome {
     Refused(Refusal),
     /// The stored outcome of an earlier command with the same idempotency key.
     Replayed(Box<Outcome>),
+    /// The first `count` schedules of the command were created, all with this revision.
+    SchedulesCreated { count: u32, revision: Revision },
 }
 
 /// The stored outcome of a command with an idempotency key.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::Expect;
 use crate::command::executions::CancelMode;
+use crate::command::{Expect, Idempotency};
 use crate::execution::Cause;
 use crate::policy::Overlap;
 use crate::schedule::{CatchingUp, Planned, ScheduleSpec, SkipRecord};
 use punctual_base::ids::{CalendarId, QueueId, Revision, ScheduleId, TenantId, TenantNo};
-use punctual_base::rule::{CalendarSpec, ZoneRelease};
+use punctual_base::rule::{CalendarSpec, When, ZoneRelease};
 use punctual_base::time::Timestamp;
 
 /// Maximum number of occurrences and skip records in one [`FireOccurrences`].
@@ -21,6 +21,8 @@ pub const STEPS_MAX: usize = 100;
 pub enum ScheduleCommand {
     /// Creates or replaces a schedule.
     Put(Box<PutSchedule>),
+    /// Creates many schedules.
+    Create(CreateSchedules),
     /// Deletes a schedule. Its open executions stay unless `cancel_open` is set.
     Delete(DeleteSchedule),
     /// Stops firing until resumed.
@@ -89,6 +91,43 @@ pub struct PutSchedule {
     /// The revision of the calendars and time zone data used for `plan`: the latest, or the revision that the schedule
     /// already uses if the rule is unchanged.
     pub basis: Revision,
+}
+
+/// Creates schedules in order, each as a [`PutSchedule`] would. It stops before the first that exists, would be
+/// rejected, or has an idempotency key that was used. The sender writes the remaining ones individually.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateSchedules {
+    pub tenant: TenantId,
+    pub groups: Vec<SimilarSchedules>,
+}
+
+impl CreateSchedules {
+    pub fn items(&self) -> impl Iterator<Item = &NewSchedule> {
+        self.groups.iter().flat_map(|group| &group.items)
+    }
+}
+
+/// Consecutive new schedules that differ only in their names, payloads and times.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SimilarSchedules {
+    pub queue: QueueId,
+    /// The shared definition. Its payload is not used.
+    pub spec: ScheduleSpec,
+    /// See [`PutSchedule::basis`].
+    pub basis: Revision,
+    pub items: Vec<NewSchedule>,
+}
+
+/// One schedule of a [`SimilarSchedules`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewSchedule {
+    pub id: ScheduleId,
+    #[serde(with = "serde_bytes")]
+    pub payload: Vec<u8>,
+    pub plan: Plan,
+    /// The rule's times, if they differ from the shared definition's.
+    pub when: Option<When>,
+    pub idempotency: Option<Idempotency>,
 }
 
 /// Deletes a schedule. Returns `Superseded` if the same log entry created the schedule, because schedules with the same

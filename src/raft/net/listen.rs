@@ -25,6 +25,7 @@ use super::handshake::HandshakeHello;
 use super::peer_identity::LocalPeer;
 use super::stream::{Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime, TaskHandle};
+use punctual_base::width::to_usize;
 
 /// Maximum number of open connections. Each peer needs four, and the rest allows for reconnects.
 pub const CONNECTIONS_MAX: u16 = 256;
@@ -40,14 +41,16 @@ const fn requests_max(priority: ConnectionKind) -> usize {
     }
 }
 /// Memory limit in KiB for requests in progress on all connections of a kind. One connection may use half. Reading
-/// pauses at the limit.
-const fn kib_max(priority: ConnectionKind) -> u32 {
-    match priority {
-        ConnectionKind::Control => 8 * 1_024,
-        ConnectionKind::Log => 64 * 1_024,
-        ConnectionKind::Snapshot => 32 * 1_024,
-        ConnectionKind::Forward => 128 * 1_024,
-    }
+/// pauses at the limit. It shrinks with a `memory_limit` below 1 GiB, but the largest frame always fits.
+fn kib_max(priority: ConnectionKind, memory_limit: Option<u64>) -> usize {
+    let mib = memory_limit.map_or(1_024, |bytes| to_usize(bytes >> 20).clamp(256, 1_024));
+    let kib_per_mib = match priority {
+        ConnectionKind::Control => 8,
+        ConnectionKind::Log => 64,
+        ConnectionKind::Snapshot => 32,
+        ConnectionKind::Forward => 128,
+    };
+    (kib_per_mib * mib).max(2 * (body_max(priority) / 1_024 + 1))
 }
 
 /// The dependencies of a peer listener.
@@ -58,6 +61,8 @@ pub struct ListenerDependencies {
     pub rt: Arc<dyn Runtime>,
     /// The runtime for forwarded API requests. It is separate so that they never delay a heartbeat.
     pub forward_rt: Arc<dyn Runtime>,
+    /// The node's memory limit in bytes.
+    pub memory_limit: Option<u64>,
 }
 
 struct Listener {
@@ -69,8 +74,8 @@ struct Listener {
     unproven: Mutex<BTreeSet<u64>>,
 }
 
-fn kib(count: u32) -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(count as usize))
+fn kib(count: usize) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(count))
 }
 
 /// Serves peers on `socket` until the returned task is aborted or dropped, which closes every connection.
@@ -78,10 +83,10 @@ fn kib(count: u32) -> Arc<Semaphore> {
 pub fn listen(socket: TcpListener, parts: ListenerDependencies) -> TaskHandle {
     let rt = Arc::clone(&parts.rt);
     let listener = Arc::new(Listener {
-        parts,
         kib: ConnectionKind::ALL
-            .map(|priority| (priority, kib(kib_max(priority))))
+            .map(|priority| (priority, kib(kib_max(priority, parts.memory_limit))))
             .into(),
+        parts,
         unproven: Mutex::default(),
     });
     rt.spawn("peer listener", Box::pin(accept(socket, listener)))
@@ -147,7 +152,10 @@ async fn serve(stream: TcpStream, number: u64, listener: &Listener, _permit: Own
     let own = &parts.local;
     let met = own.check_directory_id(parts.rt.as_ref(), hello.from, hello.from_directory_id);
     if met.await {
-        let slots = [kib(kib_max(hello.kind) / 2), Arc::clone(priority)];
+        let slots = [
+            kib(kib_max(hello.kind, parts.memory_limit) / 2),
+            Arc::clone(priority),
+        ];
         let rt = match hello.kind {
             ConnectionKind::Forward => &parts.forward_rt,
             _ => &parts.rt,

@@ -112,6 +112,7 @@ async fn pair_of(server_cluster: &str, server_id: u64) -> PeerPair {
     let echo = Arc::new(EchoHandler::default());
     let told = Arc::default();
     let parts = ListenerDependencies {
+        memory_limit: Some(256 << 20),
         local: local_peer(server_cluster, server_id, 2_000, &told),
         handler: Arc::clone(&echo) as Arc<dyn PeerHandler>,
         rt: Arc::clone(&rt),
@@ -243,6 +244,7 @@ async fn serve_as(pair: &mut PeerPair, presence: LocalPeer) {
     };
     let socket = within(LONG, bound).await.expect("the same port");
     let parts = ListenerDependencies {
+        memory_limit: Some(256 << 20),
         local: presence,
         handler: Arc::clone(&pair.echo) as Arc<dyn PeerHandler>,
         rt: Arc::clone(&pair.rt),

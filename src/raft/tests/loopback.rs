@@ -198,6 +198,7 @@ impl LoopbackCluster {
         })
         .await?;
         let parts = ListenerDependencies {
+            memory_limit: Some(256 << 20),
             local: presence,
             handler,
             forward_rt: Arc::clone(&self.rt),

@@ -102,10 +102,6 @@ impl Apply for PutQueue {
             row.spec = self.spec.clone();
             row.revision = revision;
         }
-        match self.spec.defaults {
-            Some(_) => context.state.with_defaults.insert(no),
-            None => context.state.with_defaults.remove(&no),
-        };
         context.audit(NO_TENANT, "queue.put", self.queue.to_string())?;
         request_admission_review(context);
         Ok(written(did, revision))

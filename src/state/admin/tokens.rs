@@ -100,8 +100,8 @@ fn check_token(
             within_share_of(
                 Quota::Tokens,
                 TOKENS_MAX as u64,
-                parent.and_then(tenants_of),
-                live().map(tenants_of),
+                parent.and_then(|row| tenants_of(row)),
+                live().map(|row| tenants_of(row)),
             )?;
         }
     }
@@ -135,7 +135,11 @@ impl Apply for RevokeToken {
             return Err(Refusal::RevisionMismatch { current }.into());
         }
         let is_child = |row: &&Token| row.spec.parent.as_ref() == Some(&self.token);
-        let children = tokens.values().filter(is_child).map(|row| row.id.clone());
+        let children = tokens
+            .values()
+            .map(|row| &**row)
+            .filter(is_child)
+            .map(|row| row.id.clone());
         let children: Vec<TokenId> = children.collect();
         for id in children.iter().chain([&self.token]) {
             context.remove_token(id);
@@ -159,7 +163,7 @@ impl Apply for NoteAccess {
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         for id in self.used.iter().take(NOTES_MAX) {
-            if let Some(row) = context.state.tokens.get(id).cloned() {
+            if let Some(row) = context.state.tokens.get(id).map(|row| Token::clone(row)) {
                 let last_used_at = Some(context.now);
                 context.put_token(Token {
                     last_used_at,

@@ -140,7 +140,6 @@ impl Context<'_> {
         }
         self.remove_breaker(&BrakeScope::Queue(row.id.clone()));
         self.remove_throttle(&PauseScope::Queue(row.id.clone()));
-        self.state.with_defaults.remove(&no);
         let left = DeletedQueue {
             id: row.id,
             deleted_at: self.now,
@@ -285,7 +284,7 @@ impl Context<'_> {
             write_or_delete(&mut self.txn, keys::deleted_queue(no), row)?;
         }
         for id in dirty.tokens {
-            let row = self.state.tokens.get(&id);
+            let row = self.state.tokens.get(&id).map(|row| &**row);
             write_or_delete(&mut self.txn, keys::token(&id), row)?;
         }
         for scope in dirty.brakes {

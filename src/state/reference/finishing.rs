@@ -240,7 +240,7 @@ impl super::ModelSchedule {
         }
         let [due, today] = [row.due_at, done.finished_at]
             .map(|at| (at.millis() - status.offset).div_euclid(86_400_000));
-        let day = status.days.entry(due.min(today)).or_default();
+        let day = status.days.get_or_insert(due.min(today));
         let late = row.started_at.unwrap_or(row.due_at).since(row.due_at);
         day.worst_lateness = day.worst_lateness.max(late);
         match row.state {
@@ -251,8 +251,7 @@ impl super::ModelSchedule {
             ExecutionState::Cancelled => day.cancelled += 1,
             _ => day.failed += 1,
         }
-        status.days = status.days.split_off(&(today - 34));
-        status.days.retain(|day, _| *day <= today);
+        status.days.retain(|day| today - 34 <= day && day <= today);
     }
 }
 

@@ -179,11 +179,15 @@ fn envelope(command: Command, now: Timestamp, dice: &mut TestRng) -> Envelope {
             1 => None,
             _ => Some(now.minus(late)),
         },
-        idempotency: dice.once_in(6).then(|| Idempotency {
-            hash: [u8::try_from(dice.below(6)).expect("fits"); 16],
-            fingerprint: dice.below(8).min(1) as u64,
-        }),
+        idempotency: dice.once_in(6).then(|| idempotency(dice)),
         command,
+    }
+}
+
+fn idempotency(dice: &mut TestRng) -> Idempotency {
+    Idempotency {
+        hash: [u8::try_from(dice.below(6)).expect("fits"); 16],
+        fingerprint: dice.below(8).min(1) as u64,
     }
 }
 

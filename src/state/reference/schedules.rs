@@ -8,7 +8,8 @@ use punctual_model::command::Expect;
 use punctual_model::command::executions::CancelExecution;
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::command::schedules::{
-    DeleteSchedule, PauseSchedule, Plan, PutSchedule, RemoveSchedule, ResumeSchedule, Seen, Step,
+    CreateSchedules, DeleteSchedule, PauseSchedule, Plan, PutSchedule, RemoveSchedule,
+    ResumeSchedule, Seen, Step,
 };
 use punctual_model::execution::{Cause, ExecutionState, FinalReason};
 use punctual_model::policy::{Overlap, PauseInfo};
@@ -61,6 +62,38 @@ pub(super) fn goes_forward(plan: &Plan, seen: Option<Seen>) -> bool {
 }
 
 impl Model {
+    pub(super) fn create_schedules(&mut self, command: &CreateSchedules) -> CommandResult {
+        self.tenant(&command.tenant)?;
+        let mut count = 0;
+        'all: for group in &command.groups {
+            for item in group.items.iter().cloned() {
+                let mut spec = group.spec.clone();
+                spec.template.payload = item.payload;
+                spec.rule.when = item.when.unwrap_or(spec.rule.when);
+                let put = PutSchedule {
+                    tenant: command.tenant.clone(),
+                    id: item.id,
+                    queue: group.queue.clone(),
+                    spec,
+                    plan: item.plan,
+                    seen: None,
+                    expect: punctual_model::command::Expect::Absent,
+                    dropped: Vec::new(),
+                    kept: None,
+                    basis: group.basis,
+                };
+                match self.keyed(&put.into(), item.idempotency) {
+                    Outcome::Schedule { .. } => count += 1,
+                    _ => break 'all,
+                }
+            }
+        }
+        Ok(Outcome::SchedulesCreated {
+            count,
+            revision: self.revision(),
+        })
+    }
+
     pub(super) fn put(&mut self, command: &PutSchedule) -> CommandResult {
         let tenant = self.tenant(&command.tenant)?;
         let name = (tenant, command.id.to_string());

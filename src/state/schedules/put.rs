@@ -47,40 +47,50 @@ impl Apply for PutSchedule {
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let tenant = context.tenant(&self.tenant)?;
         let present = load(context, tenant, &self.id)?;
-        let revision = present.as_ref().map(|(schedule, _)| schedule.revision);
-        preconditions::expect(self.expect, revision)?;
-        if let Some((schedule, _)) = &present
-            && context.queue(&self.queue) == Some(schedule.queue)
-            && schedule.spec == self.spec
-        {
-            return Ok(schedule_outcome(Written::Unchanged, schedule));
-        }
-        let read = present
-            .as_ref()
-            .map(|(schedule, status)| seen(schedule, status));
-        let kept = kept(self);
-        let sound = moves_forward(&self.plan, read)
-            && calendars::is_valid_basis(
-                &context.state.calendar_data,
-                tenant,
-                self,
-                present.as_ref(),
-            )
-            && self.dropped.len() <= STEPS_MAX
-            && (kept.is_empty() || may_still_create(present.as_ref(), &kept, self));
-        if self.seen != read || !sound {
-            return Err(Refusal::Superseded.into());
-        }
-        check_quota(context, tenant, self, present.is_none())?;
-        followers::check(context.state, tenant, &self.id, &self.spec.rule)?;
-        if present.is_none() {
-            let name = crate::control::schedule(&self.tenant, &self.id);
-            crate::control::check_schedule_quota(context, &name)??;
-        }
-        match present {
-            None => create(context, tenant, self),
-            Some((schedule, status)) => replace(context, self, &schedule, status, &kept),
-        }
+        write(context, tenant, self, present)
+    }
+}
+
+/// Applies `command` to the stored schedule `present`, which the caller has read.
+pub(super) fn write(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    command: &PutSchedule,
+    present: Option<(Schedule, ScheduleStatus)>,
+) -> ApplyResult {
+    let revision = present.as_ref().map(|(schedule, _)| schedule.revision);
+    preconditions::expect(command.expect, revision)?;
+    if let Some((schedule, _)) = &present
+        && context.queue(&command.queue) == Some(schedule.queue)
+        && schedule.spec == command.spec
+    {
+        return Ok(schedule_outcome(Written::Unchanged, schedule));
+    }
+    let read = present
+        .as_ref()
+        .map(|(schedule, status)| seen(schedule, status));
+    let kept = kept(command);
+    let sound = moves_forward(&command.plan, read)
+        && calendars::is_valid_basis(
+            &context.state.calendar_data,
+            tenant,
+            command,
+            present.as_ref(),
+        )
+        && command.dropped.len() <= STEPS_MAX
+        && (kept.is_empty() || may_still_create(present.as_ref(), &kept, command));
+    if command.seen != read || !sound {
+        return Err(Refusal::Superseded.into());
+    }
+    check_quota(context, tenant, command, present.is_none())?;
+    followers::check(context.state, tenant, &command.id, &command.spec.rule)?;
+    if present.is_none() && schedules_max(context, tenant).is_some() {
+        let name = crate::control::schedule(&command.tenant, &command.id);
+        crate::control::check_schedule_quota(context, &name)??;
+    }
+    match present {
+        None => create(context, tenant, command),
+        Some((schedule, status)) => replace(context, command, &schedule, status, &kept),
     }
 }
 
@@ -157,6 +167,10 @@ fn kept(command: &PutSchedule) -> Vec<Step> {
     command.kept.map(create).into_iter().collect()
 }
 
+fn schedules_max(context: &Context<'_>, tenant: TenantNo) -> Option<u64> {
+    context.state.tenants.get(&tenant)?.spec.schedules_max
+}
+
 fn check_quota(
     context: &Context<'_>,
     tenant: TenantNo,
@@ -164,10 +178,7 @@ fn check_quota(
     is_new: bool,
 ) -> Result<(), Refusal> {
     context.check_queue_access(&command.queue, tenant)?;
-    let row = context.state.tenants.get(&tenant);
-    let limit = row
-        .and_then(|row| row.spec.schedules_max)
-        .filter(|_| is_new);
+    let limit = schedules_max(context, tenant).filter(|_| is_new);
     let current = context
         .state
         .usage

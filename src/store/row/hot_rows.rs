@@ -105,7 +105,7 @@ impl HotRow for ScheduleStatus {
         let is_plain = *state == ScheduleState::Active && last_skip.is_none() && evidence.is_none();
         let names = texts(recent.iter().map(|it| Some(execution_name(it))));
         let lists = size_of_val(&**recent) + size_of_val(&**ran);
-        let maps = nodes(skipped) + nodes(told) + nodes(days);
+        let maps = nodes(skipped) + nodes(told) + days.heap_bytes();
         is_plain.then_some(ids(open) + ids(buffered) + names + lists + maps)
     }
 }

@@ -1,5 +1,6 @@
 //! Tests the reads and writes of a [`Txn`] by comparing them with plain maps.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -211,8 +212,8 @@ fn the_batch_holds_the_final_value_of_each_key_in_order() {
     assert_eq!(txn.touched_count(), 4);
     let mut expected = WriteBatch::default();
     expected.put(Family::Meta, b"m".to_vec(), b"1".to_vec());
-    expected.delete(Family::Live, b"a".to_vec());
     expected.put(Family::Live, b"b".to_vec(), b"2".to_vec());
+    expected.delete(Family::Live, b"a".to_vec());
     expected.put(Family::Keys, b"k".to_vec(), b"1".to_vec());
     assert_eq!(txn.into_batch(), expected);
 }

@@ -39,7 +39,7 @@ pub(super) struct RowBuffer {
 impl RowBuffer {
     pub(super) fn write(&mut self, batch: WriteBatch) {
         for (family, key, row) in batch.unchanged {
-            self.keep(family, key, row);
+            self.keep(family, &key, row);
         }
         let mut new_keys = batch.new_keys.into_iter().peekable();
         for (position, (family, key, row)) in batch.ops.into_iter().enumerate() {
@@ -47,44 +47,34 @@ impl RowBuffer {
                 Some(_) => StoredKeyState::Nothing,
                 None => StoredKeyState::Unknown,
             };
-            self.set(family, key, BufferedRow { row, in_store });
+            self.set(family, &key, BufferedRow { row, in_store });
         }
     }
 
     /// Caches `row` without marking it as changed. It must be the current value of `key`.
-    pub(super) fn keep(&mut self, family: Family, key: InlineKey, row: Row) {
+    pub(super) fn keep(&mut self, family: Family, key: &InlineKey, row: Row) {
         let (row, in_store) = (Some(row), StoredKeyState::Same);
         self.set(family, key, BufferedRow { row, in_store });
     }
 
-    fn set(&mut self, family: Family, key: InlineKey, mut slot: BufferedRow) {
+    fn set(&mut self, family: Family, key: &InlineKey, slot: BufferedRow) {
         let slots = self.slots.get_mut(family);
-        if let Some(old) = slots.get(&key) {
-            self.bytes -= memory(&key, old.row.as_ref());
-            if old.in_store != StoredKeyState::Same {
-                slot.in_store = old.in_store;
-            }
-        }
-        if slot.in_store == StoredKeyState::Nothing && slot.row.is_none() {
-            slots.remove(&key);
-        } else {
-            self.bytes += memory(&key, slot.row.as_ref());
-            slots.insert(key, slot);
-        }
-    }
-
-    /// Forgets every key that `other` has.
-    pub(super) fn subtract(&mut self, other: &Self) {
-        for (family, theirs) in other.slots.iter() {
-            let slots = self.slots.get_mut(family);
-            if slots.is_empty() {
-                continue;
-            }
-            for key in theirs.keys() {
-                if let Some(old) = slots.remove(key) {
-                    self.bytes -= memory(key, old.row.as_ref());
-                }
-            }
+        let (assumed, is_delete) = (slot.in_store, slot.row.is_none());
+        self.bytes += memory(key, slot.row.as_ref());
+        // Most writes need no correction, so inserting first saves a search.
+        let old = slots.insert(key.clone(), slot);
+        self.bytes -= old.as_ref().map_or(0, |old| memory(key, old.row.as_ref()));
+        let known = old
+            .map(|old| old.in_store)
+            .filter(|state| *state != StoredKeyState::Same);
+        let in_store = known.unwrap_or(assumed);
+        if in_store == StoredKeyState::Nothing && is_delete {
+            slots.remove(key);
+            self.bytes -= memory(key, None);
+        } else if in_store != assumed
+            && let Some(slot) = slots.get_mut(key)
+        {
+            slot.in_store = in_store;
         }
     }
 

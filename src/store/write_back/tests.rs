@@ -3,6 +3,7 @@
 
 use proptest::prelude::*;
 
+use super::read_ahead::READ_AHEAD_FLUSHES;
 use super::*;
 use crate::conformance::{StoreFixture, contents, puts, scan};
 use crate::{MemStore, Txn, conformance_suite, value};
@@ -49,23 +50,99 @@ fn a_row_that_is_created_changed_and_deleted_never_reaches_the_store() {
         change(&store, |txn| txn.put(Family::Live, vec![key], vec![2; 99])).unwrap();
         change(&store, |txn| txn.delete(Family::Live, vec![key])).unwrap();
     }
-    store.drain().unwrap();
+    store.drain(&mut store.writer.lock()).unwrap();
     assert_eq!(store.store.unflushed(), 0);
 }
 
 #[test]
-fn a_full_buffer_goes_to_the_store_in_one_batch() {
-    let store = buffered(4_096);
+fn a_full_buffer_stays_readable_until_another_thread_writes_it_in_one_batch() {
+    let (wake, woken) = std::sync::mpsc::channel();
+    let store = buffered(4_096).on_sealed(move || wake.send(()).unwrap());
     store.write(puts(Family::Meta, &[(b"a", b"1")])).unwrap();
-    assert_eq!(store.store.unflushed(), 0);
     store
         .write(puts(Family::Body, &[(b"b", &[0; 4_096])]))
         .unwrap();
+    store.write(puts(Family::Meta, &[(b"c", b"2")])).unwrap();
+    assert_eq!((woken.try_iter().count(), store.store.unflushed()), (1, 0));
+    assert_eq!(contents(&store).len(), 3);
+    store.write_sealed().unwrap();
+    store.write_sealed().unwrap();
     assert_eq!(
-        (store.store.unflushed(), store.memory.read().buffer.bytes),
-        (1, 0)
+        (store.store.unflushed(), contents(&*store.store).len()),
+        (1, 2)
     );
-    assert_eq!(contents(&*store.store).len(), 2);
+    assert_eq!(contents(&store).len(), 3);
+}
+
+#[test]
+fn readers_see_whole_writes_in_order_while_other_threads_write_and_cache_rows() {
+    let store = buffered(2_000).with_bulk_rows(4);
+    let keys: [&[u8]; 2] = [b"a", b"b"];
+    std::thread::scope(|scope| {
+        let writing = scope.spawn(|| {
+            for number in 0..3_000_u16 {
+                let (value, filler) =
+                    (number.to_be_bytes(), vec![0; usize::from(number % 7) * 300]);
+                let rows: [(&[u8], &[u8]); 4] =
+                    [(b"a", &value), (b"b", &value), (b"c", &filler), (b"d", b"")];
+                let count = if number % 5 == 0 { 4 } else { 3 };
+                store.write(puts(Family::Live, &rows[..count])).unwrap();
+                assert_eq!(store.get(Family::Live, b"a").unwrap().unwrap(), value);
+            }
+        });
+        let mut newest = None;
+        for round in (0..).take_while(|_| !writing.is_finished()) {
+            match round % 3 {
+                0 => store.write_sealed().unwrap(),
+                1 => {
+                    _ = store
+                        .read_ahead(Family::Live, vec![b"a".into()], 1)
+                        .unwrap()
+                }
+                _ => store.flush().unwrap(),
+            }
+            let prepared = overlay::encode_all(&store.rows_to_apply(Family::Live, &keys).unwrap());
+            for pair in [prepared, store.snapshot().multi_get(Family::Live, &keys)] {
+                let pair = pair.unwrap();
+                assert!(
+                    pair[0] == pair[1] && pair[0] >= newest,
+                    "{pair:?} after {newest:?}"
+                );
+                newest.clone_from(&pair[0]);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_row_that_was_planned_with_is_applied_without_decoding_and_frees_its_read_ahead_memory() {
+    let store = buffered(4_096);
+    store
+        .write(puts(
+            Family::Live,
+            &[(&[1], &value::encode(&*status(7)).unwrap())],
+        ))
+        .unwrap();
+    store.flush().unwrap();
+    assert!(
+        store
+            .read_ahead(Family::Live, vec![vec![1]], 1_000)
+            .unwrap()
+    );
+    let planned = store
+        .rows_to_apply(Family::Live, &[&[1]])
+        .unwrap()
+        .remove(0)
+        .unwrap();
+    assert_eq!(store.memory.read().ahead.bytes, 0);
+    store
+        .write(puts(Family::Body, &[(b"b", &[0; 4_096])]))
+        .unwrap();
+    store.write_sealed().unwrap();
+    assert!(Arc::ptr_eq(
+        &shared(&store, 1).unwrap(),
+        &planned.share().unwrap()
+    ));
 }
 
 #[test]
@@ -92,7 +169,9 @@ fn test_builds_reject_an_insert_of_a_buffered_or_stored_key() {
 fn a_row_that_changes_after_it_was_read_ahead_stays_changed() {
     let store = buffered(4_096);
     bulk_load(&store, 1);
-    store.read_ahead(Family::Live, vec![b"a".into()]).unwrap();
+    store
+        .read_ahead(Family::Live, vec![b"a".into()], 1)
+        .unwrap();
     store.write(puts(Family::Live, &[(b"a", &[2])])).unwrap();
     store.flush().unwrap();
     assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![2]));
@@ -144,7 +223,9 @@ fn a_bulk_load_bypasses_the_buffer_and_replaces_rows_in_memory() {
     bulk_load(&store, 1);
     assert_eq!(contents(&*store.store).len(), BULK_ROWS);
     assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![1]));
-    store.read_ahead(Family::Live, vec![b"a".into()]).unwrap();
+    store
+        .read_ahead(Family::Live, vec![b"a".into()], 1)
+        .unwrap();
     bulk_load(&store, 2);
     assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![2]));
 }
@@ -155,7 +236,7 @@ fn rows_that_are_read_ahead_come_from_memory_within_its_limits() {
     bulk_load(&store, 1);
     let keys = || (0..=u8::MAX).map(|key| vec![key]);
     store
-        .read_ahead(Family::Live, keys().rev().collect())
+        .read_ahead(Family::Live, keys().rev().collect(), 256)
         .unwrap();
     // Change the underlying store directly, to see which reads reach it.
     bulk_load(&*store.store, 2);
@@ -171,16 +252,18 @@ fn rows_that_are_read_ahead_come_from_memory_within_its_limits() {
 
 #[test]
 fn a_row_that_changes_while_it_is_read_ahead_is_not_kept() {
-    for is_bulk in [false, true] {
-        let store = buffered(0).with_read_ahead(4_096);
+    for (is_bulk, limit) in [(false, 0), (false, 4_096), (true, 0)] {
+        let store = buffered(limit).with_read_ahead(4_096);
         bulk_load(&store, 1);
-        let version = store.memory.read().version;
-        let outdated = store.rows(Family::Live, &[b"a"]).unwrap();
+        let outdated = store.read_unlocked(Family::Live, &[b"a"], false).unwrap();
         match is_bulk {
             true => bulk_load(&store, 2),
             false => store.write(puts(Family::Live, &[(b"a", &[2])])).unwrap(),
         }
-        store.keep_ahead(version, Family::Live, &[b"a"], outdated);
+        store.keep_in_buffer(Family::Live, &outdated);
+        store.keep_ahead(Family::Live, &outdated);
+        assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![2]));
+        store.flush().unwrap();
         assert_eq!(store.get(Family::Live, b"a").unwrap(), Some(vec![2]));
     }
 }
@@ -191,7 +274,7 @@ proptest! {
     #[test]
     fn decoded_rows_and_rows_that_are_read_ahead_change_no_result(
         limit in 0_usize..10_000,
-        writes in prop::collection::vec(prop::collection::vec((0..7, 0_u8..8, any::<u8>()), 1..6), 1..60),
+        writes in prop::collection::vec(prop::collection::vec((0..9, 0_u8..8, any::<u8>()), 1..6), 1..60),
     ) {
         let (store, plain) = (buffered(limit), MemStore::new());
         let keys: [&[u8]; 8] = [&[0], &[1], &[2], &[3], &[4], &[5], &[6], &[7]];
@@ -204,7 +287,9 @@ proptest! {
                         0 => txn.put(Family::Live, key, value::encode(&*row).unwrap()),
                         1 => txn.put(Family::Live, key, Row::hot(row).unwrap()),
                         2 => txn.delete(Family::Live, key),
-                        3 => store.read_ahead(Family::Live, vec![key]).unwrap(),
+                        3 => _ = store.read_ahead(Family::Live, vec![key], usize::from(number % 4)).unwrap(),
+                        5 => drop(store.rows_to_apply(Family::Live, &[&key]).unwrap()),
+                        6 => store.write_sealed().unwrap(),
                         // Another thread flushes while an entry is applied.
                         4 if number < 64 => store.flush().unwrap(),
                         _ => drop(txn.share::<ScheduleStatus>(Family::Live, &key).unwrap()),
@@ -248,4 +333,18 @@ proptest! {
         store.flush().unwrap();
         prop_assert_eq!(contents(&*store.store), contents(&plain));
     }
+}
+
+#[test]
+fn a_row_that_was_only_read_stays_in_memory_until_its_job_changes() {
+    let (store, key) = (buffered(0).with_read_ahead(1 << 20), [keys::EXECUTION, 1]);
+    let mut batch = WriteBatch::default();
+    batch
+        .unchanged
+        .push((Family::Live, InlineKey::new(&key), vec![1].into()));
+    store.write(batch).unwrap();
+    store.flush().unwrap();
+    assert_eq!(store.get(Family::Live, &key).unwrap(), Some(vec![1]));
+    store.write(puts(Family::Live, &[(&key, &[2])])).unwrap();
+    assert_eq!(store.get(Family::Live, &key).unwrap(), Some(vec![2]));
 }

@@ -49,6 +49,7 @@ impl ClaimServer {
             } => {
                 let key = concurrency_key.as_deref();
                 let freed = self.admission.freed(queue, tenant, &execution, key);
+                self.dirty.insert(queue);
                 self.dirty.extend(freed);
                 if let Some(key) = concurrency_key {
                     self.free_slots.freed(memory, tenant, key);

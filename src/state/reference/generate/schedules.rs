@@ -8,9 +8,9 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::executions::CancelMode;
 use punctual_model::command::operations::BackfillOccurrence;
 use punctual_model::command::schedules::{
-    DeleteSchedule, FireOccurrences, PauseSchedule, Plan, PutCalendar, PutSchedule, PutZones,
-    RemoveSchedule, Replan, ReplanSchedules, ResumeSchedule, ScheduleCommand, Seen, Step,
-    TriggerSchedule,
+    CreateSchedules, DeleteSchedule, FireOccurrences, NewSchedule, PauseSchedule, Plan,
+    PutCalendar, PutSchedule, PutZones, RemoveSchedule, Replan, ReplanSchedules, ResumeSchedule,
+    ScheduleCommand, Seen, SimilarSchedules, Step, TriggerSchedule,
 };
 use punctual_model::execution::Cause;
 use punctual_model::policy::{MisfirePolicy, Overlap, OverlapPolicy, PastPolicy};
@@ -56,7 +56,8 @@ pub(super) fn command(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
     match dice.below(24) {
         20 | 21 => calendar_command(model, dice),
         22 | 23 => replan(model, dice),
-        0..=5 => put(model, dice),
+        5 if model.cluster.has(punctual_base::feature::BULK_CREATION) => create(model, dice),
+        0..=5 => ScheduleCommand::Put(put(model, dice)),
         6 => {
             let target = known_target(model, dice);
             ScheduleCommand::Delete(DeleteSchedule {
@@ -193,7 +194,36 @@ fn overlap(dice: &mut TestRng) -> Overlap {
     ])
 }
 
-fn put(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
+fn create(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
+    let item = |dice: &mut TestRng| {
+        let put = put(model, dice);
+        NewSchedule {
+            id: put.id,
+            payload: put.spec.template.payload,
+            plan: put.plan,
+            when: dice.once_in(2).then_some(put.spec.rule.when),
+            idempotency: dice.maybe(super::idempotency),
+        }
+    };
+    let groups = (0..=dice.below(2)).map(|_| {
+        let PutSchedule {
+            queue, spec, basis, ..
+        } = *put(model, dice);
+        let items = (0..dice.below(4)).map(|_| item(dice)).collect();
+        SimilarSchedules {
+            queue,
+            spec,
+            basis,
+            items,
+        }
+    });
+    ScheduleCommand::Create(CreateSchedules {
+        groups: groups.collect(),
+        tenant: tenant(dice),
+    })
+}
+
+fn put(model: &Model, dice: &mut TestRng) -> Box<PutSchedule> {
     let target = target(model, dice);
     let mut wanted = spec(dice);
     if let Some(known) = target.known.filter(|_| dice.once_in(2)) {
@@ -229,7 +259,7 @@ fn put(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
         nominal_at: from,
         due_at: from.plus(Millis(dice.below(120_000) as u64)),
     });
-    ScheduleCommand::Put(Box::new(PutSchedule {
+    Box::new(PutSchedule {
         queue: queue(dice),
         plan: plan(from, dice),
         seen,
@@ -240,7 +270,7 @@ fn put(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
         dropped,
         kept,
         basis,
-    }))
+    })
 }
 
 pub(super) fn skip(

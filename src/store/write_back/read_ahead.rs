@@ -1,0 +1,196 @@
+//! Reads rows on other threads before the state machine needs them.
+//!
+//! Invariant: a cached row is the current value of its key. The disk is read without the lock, so a row is dropped if
+//! it may have changed meanwhile.
+
+use std::sync::atomic::Ordering;
+
+use super::{CachedRows, WriteBackStore};
+use crate::{Family, InlineKey, PerColumnFamily, Row, StateStore, WriteBatch};
+use punctual_base::canary::planted;
+use punctual_base::fault::Fault;
+
+/// Maximum number of keys that read-ahead fetches from the store at once. Each row may hold a large payload.
+const READ_AHEAD_KEYS: usize = 16;
+/// Number of flushes until an unused row is dropped.
+pub(super) const READ_AHEAD_FLUSHES: u8 = 30;
+/// The usual memory of a decoded row, which is about three times that of an encoded one.
+const DECODED_ROW_BYTES: usize = 2_560;
+
+struct AheadRow {
+    row: Row,
+    flushes_left: u8,
+}
+
+/// Rows that wait for their timers, or for the end of their leases. Each is removed when it is used or changed.
+#[derive(Default)]
+pub(super) struct ReadAheadCache {
+    rows: PerColumnFamily<foldhash::HashMap<InlineKey, AheadRow>>,
+    pub(super) bytes: usize,
+}
+
+/// Assumes that the table is half full.
+fn memory(key: &InlineKey, row: &Row) -> usize {
+    2 * size_of::<(InlineKey, AheadRow)>() + key.heap_bytes() + row.memory()
+}
+
+impl ReadAheadCache {
+    pub(super) fn get(&self, family: Family, key: &InlineKey) -> Option<&Row> {
+        self.rows.get(family).get(key).map(|ahead| &ahead.row)
+    }
+
+    pub(super) fn insert(&mut self, family: Family, key: InlineKey, row: Row) {
+        self.remove(family, &key);
+        self.bytes += memory(&key, &row);
+        let flushes_left = READ_AHEAD_FLUSHES;
+        self.rows
+            .get_mut(family)
+            .insert(key, AheadRow { row, flushes_left });
+    }
+
+    pub(super) fn remove_written(&mut self, batch: &WriteBatch) {
+        for (family, key, _) in &batch.ops {
+            self.remove(*family, key);
+        }
+    }
+
+    fn remove(&mut self, family: Family, key: &InlineKey) {
+        let rows = self.rows.get_mut(family);
+        if !rows.is_empty()
+            && let Some(old) = rows.remove(key)
+        {
+            self.bytes -= memory(key, &old.row);
+        }
+    }
+
+    /// Counts a flush, and drops the rows that stayed unused for too long.
+    pub(super) fn expire(&mut self) {
+        for family in Family::ALL {
+            self.rows.get_mut(family).retain(|key, ahead| {
+                ahead.flushes_left -= 1;
+                if ahead.flushes_left == 0 {
+                    self.bytes -= memory(key, &ahead.row);
+                }
+                ahead.flushes_left > 0
+            });
+            self.rows.get_mut(family).shrink_to_fit();
+        }
+    }
+}
+
+/// The values that some keys had at one moment.
+pub(super) struct RowsAtVersion {
+    version: u64,
+    pub(super) rows: Vec<Option<Row>>,
+    /// The keys that were not in the buffer, with their positions in `rows`.
+    unbuffered: Vec<(usize, InlineKey)>,
+}
+
+impl RowsAtVersion {
+    /// Returns an unbuffered row, unless it may have changed since it was read.
+    fn current(
+        &self,
+        memory: &CachedRows,
+        family: Family,
+        (at, key): &(usize, InlineKey),
+    ) -> Option<&Row> {
+        let is_current = memory.version == self.version && memory.buffer.get(family, key).is_none();
+        let row = self.rows.get(*at)?.as_ref();
+        row.filter(|_| is_current || planted("outdated_read_ahead_kept"))
+    }
+}
+
+impl<S: StateStore> WriteBackStore<S> {
+    /// Reads `keys` at one moment, without making the state machine wait for the disk.
+    pub(super) fn read_unlocked(
+        &self,
+        family: Family,
+        keys: &[&[u8]],
+        decode: bool,
+    ) -> Result<RowsAtVersion, Fault> {
+        let (mut rows, mut unbuffered) = (Vec::with_capacity(keys.len()), Vec::new());
+        let (mut positions, mut missing) = (Vec::new(), Vec::new());
+        let memory = self.memory.read();
+        for (at, bytes) in keys.iter().enumerate() {
+            let key = InlineKey::new(bytes);
+            let known = memory.buffer.get(family, &key).or_else(|| {
+                let known = memory.below_buffer(family, &key);
+                unbuffered.push((at, key));
+                known
+            });
+            if known.is_none() {
+                positions.push(at);
+                missing.push(*bytes);
+            }
+            rows.push(known.flatten().cloned());
+        }
+        let stored = (!missing.is_empty()).then(|| self.store.snapshot());
+        let version = memory.version;
+        drop(memory);
+        if let Some(stored) = stored {
+            for (at, row) in positions.into_iter().zip(stored.rows(family, &missing)?) {
+                rows[at] = row;
+            }
+        }
+        if decode {
+            rows.iter_mut().flatten().for_each(Row::decode_in_place);
+        }
+        Ok(RowsAtVersion {
+            version,
+            rows,
+            unbuffered,
+        })
+    }
+
+    /// Implements [`StateStore::read_ahead`].
+    pub(super) fn fill_ahead(
+        &self,
+        family: Family,
+        mut keys: Vec<Vec<u8>>,
+        total: usize,
+    ) -> Result<bool, Fault> {
+        keys.sort_unstable();
+        keys.dedup();
+        // Reading a row takes longer than decoding it, so scarce memory holds more rows rather than decoded ones.
+        let decode = total.saturating_mul(DECODED_ROW_BYTES) <= self.ahead_limit;
+        for keys in keys.chunks(READ_AHEAD_KEYS) {
+            let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
+            if !self.keep_ahead(family, &self.read_unlocked(family, &keys, decode)?) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether there is space for more rows.
+    pub(super) fn keep_ahead(&self, family: Family, read: &RowsAtVersion) -> bool {
+        let mut memory = self.memory.write();
+        for one in &read.unbuffered {
+            if memory.ahead.bytes >= self.ahead_limit {
+                return false;
+            }
+            if let Some(row) = read.current(&memory, family, one) {
+                memory.ahead.insert(family, one.1.clone(), row.clone());
+                self.rows_read_ahead.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        true
+    }
+
+    /// Moves rows to the buffer, where the state machine looks first.
+    pub(super) fn keep_in_buffer(&self, family: Family, read: &RowsAtVersion) {
+        if read.unbuffered.is_empty() {
+            return;
+        }
+        let mut memory = self.memory.write();
+        for one in &read.unbuffered {
+            memory.ahead.remove(family, &one.1);
+            // Only a write seals a full buffer, so allow for the rows that arrive before the next one.
+            if memory.buffer.bytes <= self.limit + self.limit / 4
+                && let Some(row) = read.current(&memory, family, one)
+            {
+                memory.buffer.keep(family, &one.1, row.clone());
+            }
+        }
+    }
+}
