@@ -32,7 +32,7 @@ async fn each_item_behaves_like_its_own_request() {
     let mut items = items(160);
     items[3]["rule"] = json!({"cron": "61 * * * *"});
     items[5]["payload"] = json!("x".repeat(20_000));
-    items[7]["rule"] = json!({"at": "2001-01-01T00:00:00Z"});
+    items[7]["rule"] = json!({"at": "2031-01-01T00:00:00Z"});
     items[9]["labels"] = json!({"team": "a"});
     items[11]["rule"]["time_zone"] = json!("Asia/Tokyo");
     items[13]["payload"] = Value::Null;
