@@ -114,6 +114,18 @@ def cancellations(client: Client) -> None:
         client.send("POST", f"{client.home}/batches/{batch['batch_id']}:cancel", {})
 
 
+def open_runs(client: Client) -> None:
+    """Small requests cancel the large runs of a schedule: a trigger that replaces a hundred, then the deletion."""
+    path, overlap = f"{client.home}/schedules/{text(16)}", {"policy": "allow", "max_open": 1000}
+    schedule = {"rule": {"cron": "0 3 1 1 *"}, "queue": "runs", "payload": text(262_000), "overlap": overlap}
+    if client.send("PUT", path, schedule):
+        for _ in range(999):
+            if not client.stop.is_set():
+                client.send("POST", path + ":trigger", {})
+        client.send("POST", path + ":trigger", {"overlap": "cancel_running"})
+        client.send("DELETE", path + "?cancel_open=now")
+
+
 def keyed_classes(client: Client) -> None:
     """Distinct jobs wait behind a limited key, behind one full key, and behind many full keys."""
     client.send("PUT", client.home + "/keys/limited", {"max_leased": 1})
@@ -146,5 +158,5 @@ def downloads(client: Client) -> None:
 Kind = Callable[[Client], None]
 READS: tuple[Kind, ...] = (lists, unread, claims, streams, waiting)
 WRITES: tuple[Kind, ...] = (dense_json, ready_classes, long_errors, timers, schedules, plans, definitions, leases)
-STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, keyed_classes)
+STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, open_runs, keyed_classes)
 KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *STORED, http_jobs, downloads)}

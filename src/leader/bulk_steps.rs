@@ -290,6 +290,15 @@ pub fn next_step(
     let mut rows = 0;
     for thing in &page.items {
         rows += thing.rows(row.spec.action);
+        if let (OperationAction::DeleteSchedules, MatchedObject::Schedule(found)) =
+            (row.spec.action, thing)
+        {
+            rows += crate::row_weight::of_runs(
+                replica.store().as_ref(),
+                row.tenant,
+                &found.1.buffered,
+            )?;
+        }
         match making.item(thing) {
             Some(item) if items.is_empty() || rows <= STEP_ROWS => items.push(item),
             _ => break,

@@ -13,7 +13,7 @@ use crate::command_queues::{API_WEIGHT, EncodedCommand, WEIGHT_MAX};
 use crate::fair_queue::FairQueue;
 use crate::inbox::Reply;
 use crate::replanning::replan;
-use crate::row_weight::UNIT_BYTES;
+use crate::row_weight::{UNIT_BYTES, displaced, of_runs};
 use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -293,12 +293,16 @@ fn plan_together(
     let context = FiringContext::read(replica, now, tasks);
     let mut plotted = Vec::with_capacity(tasks.len());
     for (task, (definition, status)) in tasks.iter().cloned().zip(rows) {
-        let mut command = None;
+        let (mut command, mut cancelled) = (None, 0);
         let bytes = definition.as_ref().map_or(0, Row::memory);
         if let (Some(definition), Some(status)) = (definition, status) {
             let schedule = definition.share()?;
             let status = status.share()?;
             command = context.command(rules, now, &task, &schedule, &status);
+            if let Some(ScheduleCommand::Fire(fire)) = command.as_ref().filter(|_| is_limited) {
+                let runs = displaced(schedule.spec.overlap, &status, fire.steps.len());
+                cancelled = of_runs(replica.store().as_ref(), schedule.tenant, runs)?;
+            }
         }
         let mut encoded = command.and_then(|command| {
             let envelope = Envelope::leader(Command::Schedule(command));
@@ -308,7 +312,7 @@ fn plan_together(
         });
         if let Some(encoded) = encoded.as_mut().filter(|_| is_limited) {
             // The weight counts the schedule and its runs, and each run copies the payload.
-            let weight = encoded.weight * (1 + bytes / UNIT_BYTES);
+            let weight = encoded.weight * (1 + bytes / UNIT_BYTES) + cancelled;
             encoded.weight = weight.min(WEIGHT_MAX - API_WEIGHT);
         }
         plotted.push(PlannedFiring {

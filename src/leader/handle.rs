@@ -133,6 +133,8 @@ pub(super) struct SharedLeaderState {
     pub(super) workers: Mutex<WorkerRegistry>,
     pub(super) finals: CompletionWaiters,
     pub(super) is_leading: AtomicBool,
+    /// Held while a command is applied whose rows exceed a full entry, so that no entry has two of them.
+    oversized: tokio::sync::Mutex<()>,
     /// When the latest known burst should be over.
     pub(super) burst_end: Mutex<Timestamp>,
     pub(super) budget: Option<MemoryBudget>,
@@ -219,6 +221,7 @@ impl Leader {
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
             corrections: Mutex::new(None),
+            oversized: tokio::sync::Mutex::default(),
             burst_end: Mutex::default(),
             time_store: parts.time_store,
             on_unfit: parts.on_unfit,
@@ -276,12 +279,16 @@ impl Leader {
     ) -> Result<Vec<CommittedOutcome>, Unavailable> {
         // Consume the commands here, so that each is freed while it is still in the CPU cache.
         let mut encoded_commands = Vec::with_capacity(commands.len());
+        let mut turn = None;
         for envelope in commands {
             let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
             if let Some(budget) = &self.shared.budget {
                 budget.heavy_leases.note_command(&envelope.command);
                 let rows =
                     crate::row_weight::of_request(&self.shared.replica, &envelope.command).await;
+                if rows > crate::command_queues::WEIGHT_MAX && turn.is_none() {
+                    turn = Some(self.shared.oversized.lock().await);
+                }
                 // A heavier command would wait until no urgent command is queued.
                 encoded.weight = encoded
                     .weight

@@ -19,6 +19,8 @@ use punctual_model::command::schedules::ScheduleCommand;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{Execution, StoredPayload};
 use punctual_model::history::UniqueHolder;
+use punctual_model::policy::{Overlap, OverlapPolicy};
+use punctual_model::schedule::ScheduleStatus;
 use punctual_state::reader::StoredExecution;
 use punctual_state::replica::Replica;
 use punctual_store::{Family, View, keys, value};
@@ -141,6 +143,48 @@ fn of_schedule(view: &dyn View, tenant: TenantNo, id: &ScheduleId) -> Result<usi
     Ok(row.map_or(0, |row| rewritten(row.memory())))
 }
 
+/// The weight of cancelling these executions.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`].
+pub fn of_runs(view: &dyn View, tenant: TenantNo, ids: &[ExecutionId]) -> Result<usize, Fault> {
+    ids.iter().map(|id| of_execution(view, tenant, id)).sum()
+}
+
+/// The open runs that `new` more runs may cancel under `policy`.
+pub(crate) fn displaced(
+    policy: OverlapPolicy,
+    status: &ScheduleStatus,
+    new: usize,
+) -> &[ExecutionId] {
+    match policy.policy {
+        Overlap::CancelRunning => &status.open,
+        Overlap::Buffer if policy.drops_oldest => {
+            let excess =
+                (status.buffered.len() + new).saturating_sub(width::to_usize(policy.buffer.into()));
+            status.buffered.get(..excess).unwrap_or(&status.buffered)
+        }
+        _ => &[],
+    }
+}
+
+/// The weight of a schedule, and of those of its runs that a command cancels.
+fn with_runs(
+    replica: &Replica,
+    tenant: &TenantId,
+    id: &ScheduleId,
+    cancelled: impl Fn(OverlapPolicy, &ScheduleStatus) -> &[ExecutionId],
+) -> Result<usize, Fault> {
+    let Some(no) = tenant_no(replica, tenant) else {
+        return Ok(0);
+    };
+    let Some((row, status)) = replica.read().schedule(no, id)? else {
+        return Ok(0);
+    };
+    let view = replica.store().as_ref() as &dyn View;
+    Ok(of_schedule(view, no, id)? + of_runs(view, no, cancelled(row.spec.overlap, &status))?)
+}
+
 fn of_timer(view: &dyn View, timer: &DueEntry) -> Result<usize, Fault> {
     let (tenant, id) = (timer.tenant, &timer.id);
     match timer.kind {
@@ -229,10 +273,22 @@ fn of_command(replica: &Replica, command: &Command) -> Result<usize, Fault> {
         Command::Schedule(ScheduleCommand::Put(it)) if it.seen.is_some() => {
             schedule(&it.tenant, &it.id)
         }
-        Command::Schedule(ScheduleCommand::Delete(it)) => schedule(&it.tenant, &it.id),
+        Command::Schedule(ScheduleCommand::Delete(it)) => {
+            with_runs(replica, &it.tenant, &it.id, |_, status| {
+                match it.cancel_open {
+                    Some(_) => &status.open,
+                    None => &status.buffered,
+                }
+            })
+        }
         Command::Schedule(ScheduleCommand::Pause(it)) => schedule(&it.tenant, &it.id),
         Command::Schedule(ScheduleCommand::Resume(it)) => schedule(&it.tenant, &it.id),
-        Command::Schedule(ScheduleCommand::Trigger(it)) => schedule(&it.tenant, &it.id),
+        Command::Schedule(ScheduleCommand::Trigger(it)) => {
+            with_runs(replica, &it.tenant, &it.id, |own, status| {
+                let policy = it.overlap.unwrap_or(own.policy);
+                displaced(OverlapPolicy { policy, ..own }, status, 1)
+            })
+        }
         _ => Ok(0),
     }
 }

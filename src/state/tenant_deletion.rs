@@ -172,6 +172,9 @@ pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantI
             break;
         }
         done += 1;
+        if context.is_entry_full() {
+            break;
+        }
     }
     row.steps += 1;
     row.done += u64::from(done);

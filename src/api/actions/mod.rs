@@ -183,7 +183,7 @@ impl Api {
                     .map(|frame| frame.level());
                 feature_level::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
                 let mut weight = 0;
-                if commands.len() > 1 && self.leader.budget().is_some() {
+                if self.leader.budget().is_some() {
                     for envelope in &commands {
                         weight += row_weight::of_request(&self.replica, &envelope.command).await;
                     }

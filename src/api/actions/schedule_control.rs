@@ -3,23 +3,28 @@
 use std::sync::Arc;
 
 use crate::actions::schedules::{self, in_the_past, is_due, lock_schedule};
-use crate::actions::{ROUNDS, WriteContext, WriteResult};
+use crate::actions::{ROUNDS, WriteContext, WriteResult, forced};
 use crate::request::Call;
 use crate::{Api, reads};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_calendar::planner::{self, CatchUp, FiringDecision};
-use punctual_model::command::Command;
-use punctual_model::command::outcome::Refusal;
+use punctual_leader::{command_queues::WEIGHT_MAX, row_weight};
+use punctual_model::command::executions::CancelExecution;
+use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::schedules::{
     DeleteSchedule, PauseSchedule, Plan, ResumeSchedule, ScheduleCommand, TriggerSchedule,
 };
+use punctual_model::command::{Command, Expect};
 use punctual_model::schedule::ScheduleState;
 use punctual_validate::convert::json::stored_json;
 use punctual_validate::convert::policy::overlap_kind;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, limits};
+
+/// Other tenants' requests may wait for this many large runs to be cancelled.
+const CANCELLED_AT_ONCE: usize = 8;
 
 pub async fn delete_schedule(
     api: &Arc<Api>,
@@ -89,7 +94,62 @@ async fn stop_schedule(
     if present.is_some_and(|(_, status)| is_due(call, &status, now)) {
         api.leader.settle(no, id).await?;
     }
+    if let Command::Schedule(ScheduleCommand::Delete(delete)) = &command
+        && call.dry_run.is_none()
+        && api.leader.budget().is_some()
+    {
+        Box::pin(cancel_large_runs(api, call, purpose, delete)).await?;
+    }
     api.submit_or_fail(call, purpose, command).await
+}
+
+/// Cancels a schedule's runs with separate commands if deleting it would move too many payloads to the history at once.
+/// The schedule is deleted afterwards, so an interrupted request can be repeated.
+async fn cancel_large_runs(
+    api: &Arc<Api>,
+    call: &Call,
+    purpose: &WriteContext,
+    delete: &DeleteSchedule,
+) -> Result<(), Error> {
+    let (no, present) = schedules::read_existing(api, call, &delete.tenant, &delete.id)?;
+    let Some((mode, (_, status))) = delete.cancel_open.zip(present) else {
+        return Ok(());
+    };
+    if row_weight::of_runs(api.replica.store().as_ref(), no, &status.open)? <= WEIGHT_MAX {
+        return Ok(());
+    }
+    // Cancel nothing if the deletion would be rejected.
+    let purpose = purpose.with_key(None);
+    let plain = DeleteSchedule {
+        cancel_open: None,
+        ..delete.clone()
+    };
+    let (trial, now) = (
+        api.envelope(call, &purpose, forced(call, plain.into())?),
+        api.leader.now(),
+    );
+    let tried = api.long_read(move |api| Ok(api.replica.dry_run()?.apply(vec![trial], now)?));
+    if let Some(Outcome::Refused(refusal)) = tried.await?.outcomes.pop() {
+        return Err(refusal.into());
+    }
+    // Newest first, so that no cancellation starts a run that the overlap policy held back.
+    for some in status.open.rchunks(CANCELLED_AT_ONCE) {
+        let commands = some
+            .iter()
+            .rev()
+            .map(|id| {
+                let cancel = CancelExecution {
+                    tenant: delete.tenant.clone(),
+                    id: id.clone(),
+                    mode,
+                    expect: Expect::Any,
+                };
+                api.envelope(call, &purpose, cancel.into())
+            })
+            .collect();
+        api.submit_all(call, commands).await?;
+    }
+    Ok(())
 }
 
 pub async fn resume_schedule(

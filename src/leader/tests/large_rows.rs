@@ -151,3 +151,24 @@ async fn completing_jobs_with_large_payloads_or_dependents_takes_several_entries
     assert!(entries(large(), 0).await > 1);
     assert!(entries(template(), 32).await > 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_schedules_that_cancel_large_runs_take_several_entries() {
+    let (cluster, leader) = limited().await;
+    let mut spec = schedule_spec(RuleSpec::new(When::At(START.plus(Millis::secs(3)))));
+    spec.overlap.policy = punctual_model::policy::Overlap::CancelRunning;
+    for name in (0..JOBS).map(|n| format!("s{n}")) {
+        put_schedule(&leader, &cluster, &name, spec.clone())
+            .await
+            .unwrap();
+        let trigger = punctual_model::command::schedules::TriggerSchedule {
+            tenant: TenantId::default_tenant(),
+            id: ScheduleId::new(&name).unwrap(),
+            payload: Some(large().payload),
+            overlap: None,
+            traceparent: None,
+        };
+        leader.submit(vec![envelope(trigger.into())]).await.unwrap();
+    }
+    assert_spread(&cluster, &leader).await;
+}

@@ -5,11 +5,15 @@ use std::sync::Arc;
 use super::Context;
 use crate::history;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::execution::FinalExecution;
 use punctual_model::retention::RetentionClass;
 use punctual_store::value::{self, StoredRow};
 use punctual_store::{Family, HotRow, Row, View};
+
+/// Part of the replicated behaviour.
+const FULL_ENTRY_BYTES: usize = 4 << 20;
 
 impl Context<'_> {
     /// Reads and decodes a row, including the changes that this entry has made so far.
@@ -82,6 +86,12 @@ impl Context<'_> {
     ) -> Result<(), Fault> {
         self.txn.insert(family, key, value::encode(row)?);
         Ok(())
+    }
+
+    /// Whether a step should leave its remaining work to a later entry, because every node holds an entry's rows in
+    /// memory.
+    pub(crate) fn is_entry_full(&self) -> bool {
+        self.txn.large_bytes() >= FULL_ENTRY_BYTES && self.has(feature::SIZED_STEPS)
     }
 
     pub fn delete(&mut self, family: Family, key: Vec<u8>) {

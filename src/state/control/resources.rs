@@ -67,6 +67,9 @@ impl Apply for StepPlan {
                 Err(refusal) if plan.applied == self.seen => return Err(refusal.into()),
                 Ok(false) | Err(_) => break,
             }
+            if context.is_entry_full() {
+                break;
+            }
         }
         context.put(Family::Live, vec![keys::STATE], &state)?;
         plans::store(context, &plan, "plan.apply")?;
@@ -351,6 +354,10 @@ impl Apply for EndHolds {
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         let (mut state, mut done) = (ResourceRegistry(&context.txn).state()?, 0);
         for name in self.names.iter().take(PART_CHANGES) {
+            if context.is_entry_full() {
+                // The leader's next check finds the rest.
+                break;
+            }
             let is_over =
                 |row: &ResourceSpec| row.cleanup_at().is_some_and(|until| until <= context.now);
             let Some(row) = ResourceRegistry(&context.txn)

@@ -66,3 +66,74 @@ async fn a_collection_that_is_too_large_to_prune_can_be_made_smaller_first() {
     apply(0..10, 1).await;
     post(&node, "/v1/plans", prune, 201).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleting_a_schedule_cancels_large_runs_in_several_entries_or_not_at_all() {
+    let (node, path) = (
+        TestNode::with_memory_limit(),
+        "/v1/tenants/default/schedules/s",
+    );
+    node.cluster.leader().await;
+    let schedule = json!({"rule": {"cron": "0 3 1 1 *"}, "payload": "x".repeat(260_000), "overlap": {"policy": "allow"}});
+    node.ask("PUT", path, &schedule.to_string()).await.must(201);
+    for _ in 0..40 {
+        assert!(
+            node.ask("POST", &format!("{path}:trigger"), "{}")
+                .await
+                .status
+                < 300
+        );
+    }
+    let open = || {
+        node.api
+            .replica
+            .memory()
+            .usage
+            .values()
+            .map(|it| it.open)
+            .sum::<u64>()
+    };
+    let delete = format!("{path}?cancel_open=now");
+    node.ask("DELETE", &format!("{delete}&dry_run"), "")
+        .await
+        .must(400);
+    node.ask_with("DELETE", &delete, "", &[("if-match", "\"1.0\"")])
+        .await
+        .must(412);
+    assert_eq!(open(), 40);
+    let before = node.api.replica.view().2;
+    node.ask("DELETE", &delete, "").await.must(204);
+    assert!(node.api.replica.view().2 - before >= 5);
+    assert_eq!(open(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_a_tenant_cancels_large_jobs_in_several_steps() {
+    let node = TestNode::with_memory_limit();
+    node.cluster.leader().await;
+    node.ask("PUT", "/v1/tenants/t", "{}").await.must(201);
+    for _ in 0..40 {
+        post(
+            &node,
+            "/v1/tenants/t/executions",
+            json!({"kind": "k", "payload": "x".repeat(260_000)}),
+            201,
+        )
+        .await;
+    }
+    node.ask("DELETE", "/v1/tenants/t?hold=0s", "")
+        .await
+        .must(202);
+    node.cluster.pass(10_000).await;
+    node.ask("GET", "/v1/tenants/t", "").await.must(404);
+    assert_eq!(
+        node.api
+            .replica
+            .memory()
+            .operations
+            .values()
+            .map(|it| it.steps)
+            .max(),
+        Some(3)
+    );
+}
