@@ -10,6 +10,7 @@ import argparse
 import os
 import shutil
 import statistics
+import sys
 import tempfile
 from pathlib import Path
 
@@ -80,7 +81,7 @@ def main() -> None:
                 values.append(result["burst_lateness_ms"]["p95"] if row == "burst" else result["server_cpu_us_per_item"])
                 log(f"round {number + 1}, {row}, {binary}: {result}")
         lines.append([ROWS[row], *(f"{statistics.median(side):,.1f}" for side in (ours, theirs)), ratio(ours, theirs)])
-    print(table(["Work", "This build", "Baseline", "Ratio (range)"], lines))
+    sys.stdout.write(table(["Work", "This build", "Baseline", "Ratio (range)"], lines) + "\n")
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ Result = dict[str, Any]
 
 
 def log(message: str) -> None:
-    print(time.strftime("%T"), message, file=sys.stderr)
+    sys.stderr.write(f"{time.strftime('%T')} {message}\n")
 
 
 def exit_on_sigterm() -> None:

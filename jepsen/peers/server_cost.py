@@ -13,6 +13,7 @@ import shutil
 import signal
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -137,7 +138,7 @@ def main() -> None:
         for workload in reversed(WORKLOADS) if number % 2 else WORKLOADS:
             rounds[workload].append(measure(workload, options.installed, options.seconds))
             log(f"round {number + 1}, {workload}: {rounds[workload][-1]}")
-    print(summary(rounds))
+    sys.stdout.write(summary(rounds) + "\n")
 
 
 if __name__ == "__main__":
