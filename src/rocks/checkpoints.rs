@@ -47,7 +47,7 @@ impl RocksCheckpoint {
         memory: &RocksResourceLimits,
     ) -> Result<Self, Fault> {
         let path = directory.path();
-        // Even an empty flush waits until compaction has caught up, which can take a minute after a large load. Raft
+        // Even an empty flush waits until compaction has caught up, which takes long after a large load. Raft
         // takes a checkpoint during every start, so skip the flush if there is nothing to write.
         let flush_above = if instance.is_unchanged() { u64::MAX } else { 0 };
         rocksdb::checkpoint::Checkpoint::new(instance.db())

@@ -29,7 +29,7 @@ const MARKER_FAMILY: &str = "default";
 const MARKER_KEY: &[u8] = b"punctual";
 const MARKER_HEAD: &[u8] = b"state ";
 const MARKER: &[u8] = b"state 1";
-/// The fewest adjacent rows for which a scan is faster than lookups.
+/// Fewer adjacent rows are looked up, because starting a scan costs more than one lookup.
 const RUN_MIN: usize = 16;
 
 /// An open RocksDB database. Dropping it flushes and closes it, then deletes its directory if that is marked for

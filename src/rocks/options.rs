@@ -19,6 +19,8 @@ const TINY_FILE_BYTES: usize = 8 * MIB;
 /// Minimum size of a shard of the block cache. A shard must hold the largest block even after the cache has shrunk, or
 /// every lookup near a large payload would read and decompress that payload again.
 const SHARD_BYTES: usize = 8 * MIB;
+/// Rows are written in key order, so each insert starts its search at the previous one. This option has no setter.
+const INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1";
 
 /// The memory budgets that a process's RocksDB instances share, and each instance's limit on open files.
 ///
@@ -179,10 +181,8 @@ pub(super) fn size_files(options: &mut Options, file_bytes: usize) {
 
 fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
     let kind = access_pattern(family);
-    // Rows are written in key order, so each insert starts its search at the previous one. This option has no setter.
-    let hinted = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1";
     let mut options = Options::default()
-        .get_options_from_string(hinted)
+        .get_options_from_string(INSERT_HINT)
         .unwrap_or_default();
     size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
@@ -194,7 +194,7 @@ fn of_family(family: Family, memory: &RocksResourceLimits) -> Options {
     options.set_arena_block_size(256 * 1024);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_compression_type(DBCompressionType::Lz4);
-    // Compaction rewrites the last level often, and Zstandard's default level takes longer for files of the same size.
+    // Compaction rewrites the last level often, so use a fast level of Zstandard.
     options.set_bottommost_compression_options(-14, 1, 0, 0, true);
     match kind {
         AccessPattern::Tiny => {}
@@ -280,4 +280,18 @@ pub(super) fn scan(range: &KeyRange) -> ReadOptions {
         options.set_iterate_upper_bound(to.as_slice());
     }
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rocksdb_accepts_the_insert_hint() {
+        assert!(
+            Options::default()
+                .get_options_from_string(INSERT_HINT)
+                .is_ok()
+        );
+    }
 }

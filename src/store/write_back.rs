@@ -18,7 +18,9 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
+use parking_lot::{
+    Condvar, Mutex, MutexGuard, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard,
+};
 
 use crate::{
     Checkpoint, Direction, Family, InlineKey, KeyRange, Row, ScanVisitor, StagingArea, StateStore,
@@ -75,7 +77,8 @@ pub struct WriteBackStore<S> {
     store: Arc<S>,
     memory: RwLock<CachedRows>,
     writer: Mutex<StoreWriter>,
-    on_sealed: Box<dyn Fn() + Send + Sync>,
+    on_sealed: Option<Box<dyn Fn() + Send + Sync>>,
+    written: Condvar,
     limit: usize,
     ahead_limit: usize,
     bulk_rows: usize,
@@ -90,7 +93,8 @@ impl<S: StateStore> WriteBackStore<S> {
             store,
             memory: RwLock::default(),
             writer: Mutex::default(),
-            on_sealed: Box::new(|| ()),
+            on_sealed: None,
+            written: Condvar::new(),
             limit,
             ahead_limit: limit,
             bulk_rows: BULK_ROWS,
@@ -103,7 +107,7 @@ impl<S: StateStore> WriteBackStore<S> {
     /// written when the next one is full.
     #[must_use]
     pub fn on_sealed(mut self, wake: impl Fn() + Send + Sync + 'static) -> Self {
-        self.on_sealed = Box::new(wake);
+        self.on_sealed = Some(Box::new(wake));
         self
     }
 
@@ -135,7 +139,23 @@ impl<S: StateStore> WriteBackStore<S> {
     /// # Errors
     /// [`Fault::Storage`]. The buffer keeps its rows.
     pub fn write_sealed(&self) -> Result<(), Fault> {
-        self.write_sealed_as(&mut self.writer.lock())
+        let result = self.write_sealed_as(&mut self.writer.lock());
+        self.written.notify_all();
+        result
+    }
+
+    /// Locks the writer after the writing thread has taken its turn. If that failed, the caller's own attempt reports it.
+    fn wait_for_writer(&self) -> MutexGuard<'_, StoreWriter> {
+        let mut writer = self.writer.lock();
+        if let Some(wake) = self
+            .on_sealed
+            .as_ref()
+            .filter(|_| self.memory.read().is_unwritten)
+        {
+            wake();
+            self.written.wait(&mut writer);
+        }
+        writer
     }
 
     fn write_sealed_as(&self, writer: &mut StoreWriter) -> Result<(), Fault> {
@@ -173,7 +193,7 @@ impl<S: StateStore> WriteBackStore<S> {
         if self.memory.read().buffer.bytes > BULK_DRAIN_BYTES {
             return Ok(Some(batch));
         }
-        let mut writer = self.writer.lock();
+        let mut writer = self.wait_for_writer();
         if !planted("bulk_load_without_drain") {
             self.drain(&mut writer)?;
         }
@@ -267,8 +287,10 @@ impl<S: StateStore> StateStore for WriteBackStore<S> {
         let is_full = memory.buffer.bytes > self.limit;
         drop(memory);
         if is_full {
-            self.seal(&mut self.writer.lock())?;
-            (self.on_sealed)();
+            self.seal(&mut self.wait_for_writer())?;
+            if let Some(wake) = &self.on_sealed {
+                wake();
+            }
         }
         Ok(())
     }

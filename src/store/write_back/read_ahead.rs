@@ -177,7 +177,7 @@ impl<S: StateStore> WriteBackStore<S> {
         true
     }
 
-    /// Moves rows to the buffer, where the state machine looks first.
+    /// Moves rows that are about to be applied to the buffer, which frees space for reading further ahead.
     pub(super) fn keep_in_buffer(&self, family: Family, read: &RowsAtVersion) {
         if read.unbuffered.is_empty() {
             return;

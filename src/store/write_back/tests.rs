@@ -55,6 +55,25 @@ fn a_row_that_is_created_changed_and_deleted_never_reaches_the_store() {
 }
 
 #[test]
+fn a_second_full_buffer_waits_for_the_writing_thread() {
+    let (wake, woken) = std::sync::mpsc::channel();
+    let store = buffered(4_096).on_sealed(move || wake.send(()).unwrap());
+    let fill = |key: &[u8]| {
+        store
+            .write(puts(Family::Body, &[(key, &[0; 4_096])]))
+            .unwrap()
+    };
+    fill(b"a");
+    std::thread::scope(|scope| {
+        scope.spawn(|| fill(b"b"));
+        woken.iter().take(2).for_each(drop);
+        assert_eq!(store.store.unflushed(), 0);
+        store.write_sealed().unwrap();
+    });
+    assert_eq!((store.store.unflushed(), contents(&store).len()), (1, 2));
+}
+
+#[test]
 fn a_full_buffer_stays_readable_until_another_thread_writes_it_in_one_batch() {
     let (wake, woken) = std::sync::mpsc::channel();
     let store = buffered(4_096).on_sealed(move || wake.send(()).unwrap());
