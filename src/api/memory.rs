@@ -225,7 +225,7 @@ impl Api {
             bytes += PAGE_MEMORY;
         }
         let checks_plan = matches!(route.id, "approvePlan" | "applyPlan");
-        if checks_plan {
+        if checks_plan || route.id == "testPolicy" {
             bytes += self.plan_bytes(call)?;
         }
         // These work on a copy of the in-memory state.
@@ -241,12 +241,15 @@ impl Api {
         Ok(bytes)
     }
 
-    /// Memory for all changes of the stored plan that the request names.
+    /// Memory for all changes of the stored plan that the request names, or else of the largest one.
     fn plan_bytes(&self, call: &Call) -> Result<usize, Error> {
-        let plan = self.replica.read().registry().plan(call.part("plan"))?;
-        Ok(plan.map_or(0, |plan| {
-            (plan.frozen.parts.len() * PLAN_PART_BYTES).min(limits::PLAN_BYTES.longest())
-        }))
+        let reader = self.replica.read();
+        let plans = match call.part("plan") {
+            "" => reader.registry().plans()?,
+            id => Vec::from_iter(reader.registry().plan(id)?),
+        };
+        let parts = plans.iter().map(|plan| plan.frozen.parts.len()).max();
+        Ok((parts.unwrap_or(0) * PLAN_PART_BYTES).min(limits::PLAN_BYTES.longest()))
     }
 
     fn admit_definition(&self, budget: &MemoryBudget, call: &Call) -> Result<(), Error> {

@@ -194,7 +194,7 @@ impl HealthReader<'_> {
 
     /// Why an external scheduler whose manifest was removed cannot be deleted yet, if it still has managed jobs.
     fn in_use(&self, provider: &str) -> Result<Option<String>, Error> {
-        let names = self.reader.registry().externals(provider)?;
+        let names = self.reader.registry().external_names(provider)?;
         let count = names.iter().filter(|it| it.resource.is_some()).count();
         Ok((count > 0).then(|| {
             format!(

@@ -272,7 +272,7 @@ impl ValidatedPlanRequest {
         mut allowance: SpecAllowance,
     ) -> Result<CurrentResources, Error> {
         let registry = reader.registry();
-        let mut present = CurrentResources::default();
+        let (mut present, mut kept) = (CurrentResources::default(), 0);
         let wanted = self.request.wanted.values().flatten();
         let external_names: BTreeSet<_> = wanted
             .filter_map(|it| Some(&it.foreign.as_ref()?.external_name))
@@ -294,9 +294,19 @@ impl ValidatedPlanRequest {
             let may_change =
                 self.request.wanted.contains_key(&row.name) || (may_go && row.held_until.is_none());
             if !may_change {
+                if row.held_until.is_some() {
+                    continue;
+                }
+                // The response lists only the first of them.
+                kept += 1;
+                if kept > limits::PAGE_SIZE.longest() {
+                    present.omitted += 1;
+                    continue;
+                }
                 row.desired.spec = String::new();
             }
             allowance.count(&row.desired.spec)?;
+            row.updated = Signed::default();
             present.resources.insert(row.name.clone(), row);
         }
         for (name, wanted) in &self.request.wanted {

@@ -217,13 +217,14 @@ fn compare(
         lease.granted_at.minus(settings.settle)
     });
     let (mut known, mut found, mut unmanaged) = (0, 0, 0);
-    for entry in registry.externals(provider)? {
+    for entry in registry.external_names(provider)? {
         let job = listing.jobs.remove(&entry.name);
         let Some(name) = entry.resource else {
             let job = job.map(without_times);
+            let stored = registry.unmanaged_job(provider, &entry.name)?;
             unmanaged += u64::from(job.is_some());
             scan.unmanaged
-                .extend((job != entry.unmanaged).then_some((entry.name, job)));
+                .extend((job != stored).then_some((entry.name, job)));
             continue;
         };
         let row = registry.reconciliation(&name)?.unwrap_or_default();

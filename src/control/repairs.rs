@@ -20,12 +20,12 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_manifest::ManifestChecker;
 use punctual_model::command::control::{PlanReview, ReviewPlan};
 use punctual_model::control::{
-    ChangeAction, ChangePlan, ControlState, Evaluation, PlannedChange, ResourceName, ResourceSpec,
-    RuleEffect,
+    ChangeAction, ChangePlan, ControlState, Evaluation, PlannedChange, ResourceName, RuleEffect,
 };
 use punctual_model::provider::{BlockedBy, Reconciliation, StepPurpose, StepStatus};
 use punctual_state::control::ResourceRegistry;
 use punctual_state::desired_state::plan::PlannerInput;
+use punctual_state::desired_state::scope_counts::ScopeCounts;
 use punctual_state::desired_state::steps::{self, AUTOMATIC};
 use punctual_state::desired_state::{evaluation_summary, plan_status};
 use punctual_validate::problem::Error;
@@ -74,10 +74,14 @@ fn changes_of(
 
 fn rows_of<'a>(
     registry: ResourceRegistry<'a>,
-    members: &'a [ResourceSpec],
+    collection: &'a str,
 ) -> impl Iterator<Item = Result<Reconciliation, Fault>> + 'a {
-    let external = members.iter().filter(|it| it.desired.foreign.is_some());
-    external.filter_map(move |it| registry.reconciliation(&it.name).transpose())
+    stored_resources::each(registry, Some(collection), None).filter_map(move |row| match row {
+        Ok(row) if row.desired.foreign.is_none() => None,
+        row => row
+            .and_then(|it| registry.reconciliation(&it.name))
+            .transpose(),
+    })
 }
 
 fn limits_blast_radius(policies: &ControlState) -> bool {
@@ -115,9 +119,7 @@ pub(super) fn request(
             .as_ref()
             .is_none_or(|name| *name == row.desired.provider);
         if is_there && row.held_until.is_none() && grants::can_access_resource(rights, &row) {
-            if is_native {
-                allowance.count(&row.desired.spec)?;
-            }
+            allowance.count(&row.desired.spec)?;
             wanted.insert(row.name, Some(row.desired));
         }
     }
@@ -135,9 +137,8 @@ pub(super) fn request_held(
     collection: &str,
     mut allowance: SpecAllowance,
 ) -> Result<PlannerInput, Error> {
-    let members = stored_resources::outlines(registry, collection)?;
     let mut wanted = BTreeMap::new();
-    for row in rows_of(registry, &members) {
+    for row in rows_of(registry, collection) {
         let row = row?;
         if is_held_automatic(&row) {
             allowance.count(&row.site.desired.spec)?;
@@ -263,28 +264,29 @@ pub(crate) async fn evaluate_operation(
         (row, policies, changes)
     };
     if row.operation.repair_at.is_none() || !limits_blast_radius(&policies) {
-        let evaluation = checker.evaluate_policies(&policies, &row.collection, &changes, &[], &[]);
+        let evaluation =
+            checker.evaluate_policies(&policies, &row.collection, &changes, |_| Ok(()))?;
         return Ok(Some((row, evaluation)));
     }
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        let (registry, mut recent) = (ResourceRegistry(view.as_ref()), Vec::new());
-        let members = stored_resources::outlines(registry, &row.collection)?;
-        for other in rows_of(registry, &members) {
-            let other = other?;
-            let counts = |at| other.step().is_some() || checker.now.since(at) < REPAIR_COUNT_WINDOW;
-            if other.name != row.name
-                && other.operation.author == row.operation.author
-                && other.operation.repair_at.is_some_and(counts)
-            {
-                let mut change = change_of(registry, &other)?;
-                let sides = change.before.iter_mut().chain(&mut change.after);
-                sides.for_each(stored_resources::shorten);
-                recent.push(change);
-            }
-        }
+        let registry = ResourceRegistry(view.as_ref());
         let evaluation =
-            checker.evaluate_policies(&policies, &row.collection, &changes, &recent, &members);
+            checker.evaluate_policies(&policies, &row.collection, &changes, |counts| {
+                count_members(registry, &row.collection, counts)?;
+                for other in rows_of(registry, &row.collection) {
+                    let other = other?;
+                    let is_recent =
+                        |at| other.step().is_some() || checker.now.since(at) < REPAIR_COUNT_WINDOW;
+                    if other.name != row.name
+                        && other.operation.author == row.operation.author
+                        && other.operation.repair_at.is_some_and(is_recent)
+                    {
+                        counts.add_recent(&change_of(registry, &other)?);
+                    }
+                }
+                Ok(())
+            })?;
         Ok(Some((row, evaluation)))
     })
     .await
@@ -377,7 +379,7 @@ impl RepairPlanTrigger {
         };
         let mut found = BTreeSet::new();
         for name in registry
-            .externals(&provider)?
+            .external_names(&provider)?
             .into_iter()
             .filter_map(|it| it.resource)
         {
@@ -416,7 +418,7 @@ impl RepairPlanStatus {
     fn of(api: &Api, registry: ResourceRegistry<'_>, collection: &str) -> Result<Self, Error> {
         let (now, policies) = (api.leader.now(), registry.state()?);
         let (mut held, mut has_unevaluated) = (Vec::new(), false);
-        for row in rows_of(registry, &stored_resources::outlines(registry, collection)?) {
+        for row in rows_of(registry, collection) {
             let row = row?;
             has_unevaluated |= row.step().is_some()
                 && row.operation.author == AUTOMATIC
@@ -438,7 +440,15 @@ impl RepairPlanStatus {
             if !(is_untouched(&plan, now) || (stands && is_same_size)) {
                 continue;
             }
-            let changes = registry.changes(&plan)?;
+            // The definitions are not compared, and can have 32 MiB.
+            let outline = |change| PlannedChange {
+                before: None,
+                after: None,
+                ..change
+            };
+            let changes: Vec<_> = stored_resources::changes(registry, &plan, 0)
+                .map(|it| it.map(outline))
+                .collect::<Result<_, _>>()?;
             let is_same = changes.iter().all(|it| it.is_repair)
                 && changes.iter().map(|it| &it.name).eq(&held);
             if is_same
@@ -465,11 +475,20 @@ pub(crate) fn evaluate(
     collection: &str,
     changes: &[PlannedChange],
 ) -> Result<Evaluation, Error> {
-    let members = match state.policies.is_empty() || changes.is_empty() {
-        true => Vec::new(),
-        false => stored_resources::outlines(registry, collection)?,
-    };
-    let mut evaluation = checker.evaluate_policies(state, collection, changes, &[], &members);
+    let mut evaluation = checker.evaluate_policies(state, collection, changes, |counts| {
+        count_members(registry, collection, counts)
+    })?;
     inherit_approvers(registry, changes, &mut evaluation)?;
     Ok(evaluation)
+}
+
+fn count_members(
+    registry: ResourceRegistry<'_>,
+    collection: &str,
+    counts: &mut ScopeCounts<'_>,
+) -> Result<(), Error> {
+    for row in stored_resources::outlines(registry, collection) {
+        counts.add_member(&row?);
+    }
+    Ok(())
 }

@@ -17,6 +17,8 @@ use punctual_validate::problem::Error;
 const PAGE: usize = 32;
 /// [`shorten`] leaves a definition of this size as it is.
 const SMALL_SPEC_BYTES: usize = 512;
+/// A small definition counts as this much, because its row takes memory too. The largest plan of them still fits.
+const COUNTED_BYTES_MIN: usize = 300;
 
 /// The resources that sort after `after`, optionally of one collection.
 pub(crate) fn each<'a>(
@@ -58,7 +60,7 @@ pub(crate) fn changes<'a>(
 }
 
 /// Reduces a large definition to its labels, by which policies count resources.
-pub(crate) fn shorten(state: &mut DesiredState) {
+fn shorten(state: &mut DesiredState) {
     if state.spec.len() > SMALL_SPEC_BYTES
         && let Ok(Value::Object(spec)) = serde_json::from_str(&state.spec)
     {
@@ -67,17 +69,15 @@ pub(crate) fn shorten(state: &mut DesiredState) {
 }
 
 /// The resources of a collection, with [shortened](shorten) definitions.
-pub(crate) fn outlines(
-    registry: ResourceRegistry<'_>,
-    collection: &str,
-) -> Result<Vec<ResourceSpec>, Fault> {
+pub(crate) fn outlines<'a>(
+    registry: ResourceRegistry<'a>,
+    collection: &'a str,
+) -> impl Iterator<Item = Result<ResourceSpec, Fault>> + 'a {
     let outline = |mut row: ResourceSpec| {
         shorten(&mut row.desired);
         row
     };
-    each(registry, Some(collection), None)
-        .map(|row| row.map(outline))
-        .collect()
+    each(registry, Some(collection), None).map(move |row| row.map(outline))
 }
 
 /// Limits the stored definitions that one plan loads, on a node with a memory limit.
@@ -102,7 +102,9 @@ impl SpecAllowance {
     }
 
     pub(crate) fn count(&mut self, spec: &str) -> Result<(), Error> {
-        self.used += spec.len();
+        self.used += spec
+            .len()
+            .max(COUNTED_BYTES_MIN * usize::from(!spec.is_empty()));
         let Some(max) = self.max.filter(|max| self.used > *max) else {
             return Ok(());
         };

@@ -9,9 +9,10 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{CompiledRule, ZoneData};
 use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
-    PolicyVersion, ResourceName, ResourceSpec, StepPurpose, Waves,
+    PolicyVersion, ResourceName, StepPurpose, Waves,
 };
 use punctual_state::desired_state::rules::{self, PolicyInput, PolicyTimeCalculator};
+use punctual_state::desired_state::scope_counts::ScopeCounts;
 use punctual_state::desired_state::steps::DIMENSIONS;
 use punctual_validate::convert::labels;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
@@ -302,26 +303,30 @@ impl PolicyTimeCalculator for RuleTimeCalculator<'_> {
 }
 
 impl ManifestChecker {
-    /// Evaluates the policies for `changes`. The `recent` changes count only towards the limits on the number of
-    /// changes.
+    /// Evaluates the policies for `changes`. `count_others` adds the rest of the collection, if that is needed.
+    ///
+    /// # Errors
+    /// The error of `count_others`.
     pub fn evaluate_policies(
         &self,
         state: &ControlState,
         collection: &str,
         changes: &[PlannedChange],
-        recent: &[PlannedChange],
-        members: &[ResourceSpec],
-    ) -> Evaluation {
+        count_others: impl FnOnce(&mut ScopeCounts<'_>) -> Result<(), Error>,
+    ) -> Result<Evaluation, Error> {
         let subject = PolicyInput {
             collection,
             changes,
-            members,
             now: self.now,
         };
-        let mut evaluation = rules::evaluate_among(
+        let mut others = ScopeCounts::new(state, subject);
+        if !state.policies.is_empty() && !changes.is_empty() {
+            count_others(&mut others)?;
+        }
+        let mut evaluation = rules::evaluate(
             state,
             subject,
-            recent,
+            &others,
             &mut RuleTimeCalculator {
                 checker: self,
                 intervals: BTreeMap::new(),
@@ -330,6 +335,6 @@ impl ManifestChecker {
         evaluation
             .allowed_by
             .retain(|_| feature::POLICY_EVIDENCE.is_in(self.level));
-        evaluation
+        Ok(evaluation)
     }
 }

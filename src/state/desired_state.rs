@@ -13,6 +13,7 @@ pub mod plan_hash;
 pub mod plan_status;
 mod policy_scope;
 pub mod rules;
+pub mod scope_counts;
 pub mod steps;
 
 #[cfg(test)]

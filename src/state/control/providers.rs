@@ -17,7 +17,7 @@ use punctual_model::control::{
     ChangeAction, ChangeBase, DesiredState, PART_CHANGES, PlannedChange, ResourceName,
 };
 use punctual_model::provider::{
-    ExternalName, ProviderInstance, ProviderSettings, Reconciliation, StepStatus,
+    ExternalName, ObservedJob, ProviderInstance, ProviderSettings, Reconciliation, StepStatus,
 };
 use punctual_model::schedule::{ScheduleState, ScheduleStatus};
 use punctual_store::keys::control as keys;
@@ -46,6 +46,23 @@ impl ResourceRegistry<'_> {
             usize::MAX,
             |_, bytes| value::decode(bytes),
         )
+    }
+
+    /// Like [`Self::externals`], without the definitions of unmanaged jobs.
+    pub fn external_names(self, provider: &str) -> Result<Vec<ExternalName>, Fault> {
+        let range = KeyRange::prefix(&keys::external(provider, ""));
+        self.scan(&range, usize::MAX, |_, bytes| {
+            Ok(ExternalName {
+                unmanaged: None,
+                ..value::decode(bytes)?
+            })
+        })
+    }
+
+    pub fn unmanaged_job(self, provider: &str, name: &str) -> Result<Option<ObservedJob>, Fault> {
+        let entry: Option<ExternalName> =
+            read(self.0, Family::Live, &keys::external(provider, name))?;
+        Ok(entry.and_then(|it| it.unmanaged))
     }
 
     /// Looks up the resource or unmanaged job that uses the external name in `desired`.
@@ -188,7 +205,10 @@ pub(super) fn put(
 
 /// Removes a provider. Returns `false` if it still has resources, or if more calls are needed to delete all its rows.
 pub(super) fn remove(context: &mut Context<'_>, name: &str) -> Result<bool, Fault> {
-    let (names, expect) = (ResourceRegistry(&context.txn).externals(name)?, Expect::Any);
+    let (names, expect) = (
+        ResourceRegistry(&context.txn).external_names(name)?,
+        Expect::Any,
+    );
     if names.iter().any(|entry| entry.resource.is_some()) {
         return Ok(false);
     }

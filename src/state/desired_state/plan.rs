@@ -38,6 +38,8 @@ pub struct PlannerInput {
 pub struct CurrentResources {
     /// The managed resources that are in the collection or named in the request.
     pub resources: BTreeMap<ResourceName, ResourceSpec>,
+    /// The number of further resources in the collection, which the request cannot change.
+    pub omitted: usize,
     /// Revision and canonical definition of the wanted objects that are unmanaged or have drifted.
     pub observed: BTreeMap<ResourceName, (Revision, String)>,
 }
@@ -86,7 +88,7 @@ pub fn plan(
     // Pruning most of a collection usually means that the manifest directory is empty, incomplete or the wrong one.
     let (count, of) = (
         missing.clone().filter(|row| !row.desired.protect).count(),
-        members.count(),
+        members.count() + present.omitted,
     );
     if request.prune && !request.allow_mass_prune && (count * 2 > of || request.wanted.is_empty()) {
         return Err(PlanError::MassPrune { missing: count, of });

@@ -5,13 +5,12 @@
 //! 2. A change to a policy may need approval but is never denied, so no policy can prevent its own replacement.
 //! 3. The result does not depend on how much of the plan has been applied.
 
-use std::collections::BTreeSet;
-
 use serde_json::Value;
 
 use crate::desired_state::policy_scope::{
     allows, covers, is_itself, leaves, pauses, selects, selects_deletions,
 };
+use crate::desired_state::scope_counts::{Counts, ScopeCounts};
 use crate::desired_state::{document, evaluation_summary};
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp, duration};
@@ -47,8 +46,6 @@ pub trait PolicyTimeCalculator {
 pub struct PolicyInput<'a> {
     pub collection: &'a str,
     pub changes: &'a [PlannedChange],
-    /// The resources of the collection.
-    pub members: &'a [ResourceSpec],
     pub now: Timestamp,
 }
 
@@ -73,20 +70,11 @@ pub(crate) fn guarding_pause<'a>(
         })
 }
 
+/// Evaluates a plan. `others` counts the rest of its collection.
 pub fn evaluate(
     state: &ControlState,
     subject: PolicyInput<'_>,
-    times: &mut dyn PolicyTimeCalculator,
-) -> Evaluation {
-    evaluate_among(state, subject, &[], times)
-}
-
-/// Like [`evaluate`], but `recent` changes to other resources also count towards the limit on how much may change at
-/// once (the blast radius). Other rules ignore them.
-pub fn evaluate_among(
-    state: &ControlState,
-    subject: PolicyInput<'_>,
-    recent: &[PlannedChange],
+    others: &ScopeCounts<'_>,
     times: &mut dyn PolicyTimeCalculator,
 ) -> Evaluation {
     let coming = state
@@ -108,7 +96,7 @@ pub fn evaluate_among(
             PolicyEvaluator {
                 policy,
                 subject,
-                recent,
+                others: others.of(&policy.policy_id),
                 has_findings: false,
                 evaluation: &mut evaluation,
             }
@@ -121,7 +109,7 @@ pub fn evaluate_among(
 struct PolicyEvaluator<'a> {
     policy: &'a PolicyVersion,
     subject: PolicyInput<'a>,
-    recent: &'a [PlannedChange],
+    others: Counts,
     has_findings: bool,
     evaluation: &'a mut Evaluation,
 }
@@ -241,21 +229,13 @@ impl PolicyEvaluator<'_> {
         let PolicyInput {
             collection,
             changes,
-            members,
             ..
         } = self.subject;
         let count = |name: &ResourceName, state: Option<&DesiredState>| {
             let is_selected = |state| selects(&self.policy.scope, collection, name, state);
             u64::from(name.kind != ResourceKind::Policy && state.is_some_and(is_selected))
         };
-        let changed: BTreeSet<_> = changes
-            .iter()
-            .map(|change| change.renamed_from.as_ref().unwrap_or(&change.name))
-            .collect();
-        let others = members
-            .iter()
-            .filter(|row| row.held_until.is_none() && !changed.contains(&row.name));
-        let others: u64 = others.map(|row| count(&row.name, Some(&row.desired))).sum();
+        let others = self.others.unchanged;
         changes
             .iter()
             .fold((others, others), |(before, after), change| {
@@ -279,21 +259,13 @@ impl PolicyEvaluator<'_> {
             );
             self.add_finding(RuleEffect::Deny, "max_resources", None, detail);
         }
-        let count = |is: fn(&PlannedChange) -> bool| {
-            let recent = self
-                .recent
-                .iter()
-                .filter(|change| covers(&self.policy.scope, self.subject.collection, change));
-            changes
-                .iter()
-                .copied()
-                .chain(recent)
-                .filter(|change| is(change))
-                .count() as u64
-        };
+        let mut counts = self.others;
+        for change in changes {
+            counts.add_change(change);
+        }
         let percent = match before < PERCENT_FROM {
             true => 0,
-            false => (count(is_of_member) * 100).div_ceil(before).min(100),
+            false => (counts.member_changes * 100).div_ceil(before).min(100),
         };
         let effect = match &rules.approvers {
             Some(approvers) if approvers.only_over_limits => RuleEffect::Approval,
@@ -302,16 +274,11 @@ impl PolicyEvaluator<'_> {
         };
         let mut is_over = false;
         for (rule, max, found, what) in [
-            (
-                "max_changes",
-                rules.max_changes,
-                count(|_| true),
-                " changes",
-            ),
+            ("max_changes", rules.max_changes, counts.changes, " changes"),
             (
                 "max_deletes",
                 rules.max_deletes,
-                count(|change| change.after.is_none()),
+                counts.deletions,
                 " deletions",
             ),
             (
@@ -366,7 +333,7 @@ fn are_repairs(changes: &[&PlannedChange]) -> bool {
         .all(|change| change.purpose() == StepPurpose::Repair)
 }
 
-const fn is_of_member(change: &PlannedChange) -> bool {
+pub(super) const fn is_of_member(change: &PlannedChange) -> bool {
     matches!(
         change.action,
         ChangeAction::Update | ChangeAction::Delete | ChangeAction::Release

@@ -232,7 +232,6 @@ fn evaluate_with(changes: &[PlannedChange], edit: impl Fn(&mut PolicyVersion)) -
     let subject = PolicyInput {
         collection: "c",
         changes,
-        members: &[],
         now: Timestamp::EPOCH,
     };
     evaluate(
@@ -241,6 +240,7 @@ fn evaluate_with(changes: &[PlannedChange], edit: impl Fn(&mut PolicyVersion)) -
             ..ControlState::default()
         },
         subject,
+        &Default::default(),
         &mut MissingTimeZone,
     )
 }
@@ -297,4 +297,21 @@ fn dropping_a_class_does_not_escape_its_policy() {
         (p.scope.classes, p.rules.max_changes) = (vec!["prod".into()], Some(0))
     });
     assert!(plan_status::has_effect(&evaluation, RuleEffect::Deny));
+}
+
+#[test]
+fn resources_that_were_not_loaded_count_towards_the_size_of_a_collection() {
+    let present = CurrentResources {
+        omitted: 5,
+        ..present(&["Schedule/t/a"])
+    };
+    let request = PlannerInput {
+        collection: "c".into(),
+        prune: true,
+        ..PlannerInput::default()
+    };
+    assert_eq!(
+        plan(&request, &present),
+        Err(PlanError::MassPrune { missing: 1, of: 6 })
+    );
 }
