@@ -126,6 +126,18 @@ def open_runs(client: Client) -> None:
         client.send("DELETE", path + "?cancel_open=now")
 
 
+def buffered_runs(client: Client) -> None:
+    """Deleting a schedule cancels a hundred large runs that wait for their turn."""
+    path, overlap = f"{client.home}/schedules/{text(16)}", {"policy": "buffer", "buffer": 100}
+    if client.send(
+        "PUT", path, {"rule": {"cron": "0 3 1 1 *"}, "queue": "runs", "payload": text(262_000), "overlap": overlap}
+    ):
+        for _ in range(100):
+            if not client.stop.is_set():
+                client.send("POST", path + ":trigger", {})
+        client.send("DELETE", path)
+
+
 def keyed_classes(client: Client) -> None:
     """Distinct jobs wait behind a limited key, behind one full key, and behind many full keys."""
     client.send("PUT", client.home + "/keys/limited", {"max_leased": 1})
@@ -158,5 +170,5 @@ def downloads(client: Client) -> None:
 Kind = Callable[[Client], None]
 READS: tuple[Kind, ...] = (lists, unread, claims, streams, waiting)
 WRITES: tuple[Kind, ...] = (dense_json, ready_classes, long_errors, timers, schedules, plans, definitions, leases)
-STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, open_runs, keyed_classes)
+STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, open_runs, buffered_runs, keyed_classes)
 KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *STORED, http_jobs, downloads)}

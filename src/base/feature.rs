@@ -130,5 +130,6 @@ pub const PROBLEM_INDEX: Feature = Feature(4);
 pub const COMBINED_GROUPS: Feature = Feature(4);
 /// One command can create many schedules.
 pub const BULK_CREATION: Feature = Feature(4);
-/// Steps that delete tenants or change managed resources end early once they have written many large rows.
+/// Deleting a tenant, changing managed resources and cancelling a schedule's runs continue in a later log entry once
+/// they have written many large rows.
 pub const SIZED_STEPS: Feature = Feature(4);

@@ -7,7 +7,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::budget::MemoryBudget;
 use crate::chain_backfill::ChainReader;
+use crate::row_weight;
 use crate::rule_cache::RuleCache;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
@@ -270,6 +272,7 @@ pub fn next_step(
     rules: &RuleCache,
     now: Timestamp,
     row: &Operation,
+    budget: Option<&MemoryBudget>,
 ) -> Result<Option<StepOperation>, Fault> {
     let making = BulkStepBuilder::new(replica, rules, now, row)?;
     if row.deletion.is_some() {
@@ -293,13 +296,22 @@ pub fn next_step(
         if let (OperationAction::DeleteSchedules, MatchedObject::Schedule(found)) =
             (row.spec.action, thing)
         {
-            rows += crate::row_weight::of_runs(
-                replica.store().as_ref(),
-                row.tenant,
-                &found.1.buffered,
-            )?;
+            rows += row_weight::of_runs(replica.store().as_ref(), row.tenant, &found.1.buffered)?;
         }
-        match making.item(thing) {
+        let mut item = making.item(thing);
+        if let (Some(OperationItem::Update(update)), MatchedObject::Schedule(found), Some(budget)) =
+            (&mut item, thing, budget)
+            && let Some(queue) = row.spec.changes.as_ref().and_then(|it| it.queue.as_ref())
+        {
+            let weight = row_weight::of_move(replica, (&found.0, &found.1), queue)?;
+            rows += weight;
+            if let Some(why) = row_weight::move_rejection(budget, weight) {
+                tracing::warn!(operation = %row.id, schedule = %update.id, "{why}");
+                // The failed precondition makes the operation count the schedule as not updated.
+                update.expect = Expect::Absent;
+            }
+        }
+        match item {
             Some(item) if items.is_empty() || rows <= STEP_ROWS => items.push(item),
             _ => break,
         }

@@ -1,26 +1,27 @@
 //! Weighs commands by the stored rows that they load and copy. A command of a few bytes can name a job of 600 kB, and
 //! every node holds all rows of a log entry in memory while it applies the entry.
 //!
-//! Only a leader with a memory limit uses these weights. They decide which commands share an entry, never an outcome.
+//! Only a leader with a memory limit uses these weights. They decide which commands share an entry, and which are too
+//! large to propose.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::budget::MemoryBudget;
+use crate::budget::{MemoryBudget, Part};
 use crate::command_queues::WEIGHT_MAX;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueId, ScheduleId, TenantId, TenantNo};
 use punctual_base::width;
 use punctual_model::chain::Join;
 use punctual_model::command::Command;
 use punctual_model::command::executions::{ExecutionCommand, OnConflict, SubmitExecution};
 use punctual_model::command::leases::LeaseRef;
-use punctual_model::command::schedules::ScheduleCommand;
+use punctual_model::command::schedules::{PutSchedule, ScheduleCommand};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{Execution, StoredPayload};
 use punctual_model::history::UniqueHolder;
 use punctual_model::policy::{Overlap, OverlapPolicy};
-use punctual_model::schedule::ScheduleStatus;
+use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::reader::StoredExecution;
 use punctual_state::replica::Replica;
 use punctual_store::{Family, View, keys, value};
@@ -151,6 +152,46 @@ pub fn of_runs(view: &dyn View, tenant: TenantNo, ids: &[ExecutionId]) -> Result
     ids.iter().map(|id| of_execution(view, tenant, id)).sum()
 }
 
+/// The weight of moving a schedule's open runs to `queue`. Their payloads stay where they are.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`].
+pub fn of_move(
+    replica: &Replica,
+    (row, status): (&Schedule, &ScheduleStatus),
+    queue: &QueueId,
+) -> Result<usize, Fault> {
+    if replica.memory().queue_name(row.queue) == Some(queue) {
+        return Ok(0);
+    }
+    let weigh = |id| {
+        let run = replica
+            .store()
+            .row(Family::Live, &keys::execution(row.tenant, id))?;
+        Ok(run.map_or(0, |run| rewritten(run.memory())))
+    };
+    status.open.iter().map(weigh).sum()
+}
+
+/// Explains why a move of this weight does not fit in memory, if it does not.
+#[must_use]
+pub fn move_rejection(budget: &MemoryBudget, weight: usize) -> Option<&'static str> {
+    let text = "the schedule's open runs are too large to move to another queue within this node's memory; \
+                cancel some of them, wait until they end, or raise memory_limit";
+    (weight * UNIT_BYTES > budget.pool(Part::Requests).size() / 2).then_some(text)
+}
+
+fn of_edit(replica: &Replica, put: &PutSchedule) -> Result<usize, Fault> {
+    let Some(no) = tenant_no(replica, &put.tenant) else {
+        return Ok(0);
+    };
+    let Some((row, status)) = replica.read().schedule(no, &put.id)? else {
+        return Ok(0);
+    };
+    Ok(of_schedule(replica.store().as_ref(), no, &put.id)?
+        + of_move(replica, (&row, &status), &put.queue)?)
+}
+
 /// The open runs that `new` more runs may cancel under `policy`.
 pub(crate) fn displaced(
     policy: OverlapPolicy,
@@ -270,9 +311,7 @@ fn of_command(replica: &Replica, command: &Command) -> Result<usize, Fault> {
         Command::Execution(ExecutionCommand::Replay(it)) => {
             tenant_no(replica, &it.tenant).map_or(Ok(0), |no| of_replay(replica, no, &it.id))
         }
-        Command::Schedule(ScheduleCommand::Put(it)) if it.seen.is_some() => {
-            schedule(&it.tenant, &it.id)
-        }
+        Command::Schedule(ScheduleCommand::Put(it)) if it.seen.is_some() => of_edit(replica, it),
         Command::Schedule(ScheduleCommand::Delete(it)) => {
             with_runs(replica, &it.tenant, &it.id, |_, status| {
                 match it.cancel_open {

@@ -5,6 +5,8 @@
 //! 2. A cancellation request is recorded only once.
 //! 3. A finished execution does not change.
 
+pub(crate) mod postponed;
+
 use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_runs;
 use crate::context::Context;

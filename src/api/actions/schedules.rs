@@ -17,6 +17,7 @@ use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::CompiledRule;
 use punctual_calendar::planner::{self, identity};
+use punctual_leader::row_weight;
 use punctual_model::calendars::CalendarData;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{Plan, PutSchedule, ScheduleCommand};
@@ -181,17 +182,30 @@ pub(super) fn plan_over(
     let Some((row, status)) = &present else {
         return build_command(api, call, put, Draft { definition, basis }, None, now).map(Some);
     };
-    let queue = api
-        .state(call)
-        .queue_numbers
-        .get(&definition.queue)
-        .copied();
-    let is_same = row.spec == definition.spec && queue == Some(row.queue);
+    let is_same = row.spec == definition.spec
+        && api.state(call).queue_name(row.queue) == Some(&definition.queue);
     if !is_same && !put.drops_pending && is_due(call, status, now) {
         return Ok(None);
     }
+    check_move(api, (row, status), &definition)?;
     let present = Some((row, status, is_same));
     build_command(api, call, put, Draft { definition, basis }, present, now).map(Some)
+}
+
+/// Rejects a change of queue if the runs that move with the schedule exceed the memory budget.
+fn check_move(
+    api: &Api,
+    stored: (&Schedule, &ScheduleStatus),
+    definition: &ValidatedSchedule,
+) -> Result<(), Error> {
+    let mut issues = ValidationErrors::default();
+    if let Some(budget) = api.leader.budget() {
+        let weight = row_weight::of_move(&api.replica, stored, &definition.queue)?;
+        if let Some(why) = row_weight::move_rejection(budget, weight) {
+            issues.add(&FieldPath::Root.key("queue"), "invalid", why);
+        }
+    }
+    issues.finish()
 }
 
 pub(super) fn check_queues(call: &Call, definition: &ValidatedSchedule) -> Result<(), Error> {

@@ -96,10 +96,16 @@ impl BulkOperations {
         let row = row.clone();
         drop(memory);
         self.busy = true;
-        let rules = Arc::clone(&term.shared.rules);
+        let shared = Arc::clone(&term.shared);
         let timestamp = term.now;
         term.spawn_job(move || {
-            let step = bulk_steps::next_step(&replica, &rules, timestamp, &row)?;
+            let step = bulk_steps::next_step(
+                &replica,
+                &shared.rules,
+                timestamp,
+                &row,
+                shared.budget.as_ref(),
+            )?;
             Ok(Message::Step(row.id, step))
         });
     }

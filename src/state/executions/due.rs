@@ -3,6 +3,7 @@
 
 use crate::apply::{Apply, ApplyResult};
 use crate::batches::host_deadlines;
+use crate::cancel::postponed;
 use crate::context::{Context, QueueCounterKind};
 use crate::finishing::{self, FinalOutcome};
 use crate::memory::MemoryState;
@@ -86,6 +87,9 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
         return Ok(false);
     }
     match (execution.state, entry.kind) {
+        (_, DueKind::Execution) if postponed::is_pending(context, &execution) => {
+            postponed::finish(context, execution)?
+        }
         (ExecutionState::Waiting, DueKind::Execution) if execution.buffered => {
             finishing::finish(context, execution, not_started())?;
         }

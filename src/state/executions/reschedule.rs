@@ -1,6 +1,7 @@
 //! Changes the time at which an unleased execution may run.
 
 use crate::apply::{Apply, ApplyResult};
+use crate::cancel::postponed;
 use crate::context::Context;
 use crate::firing::overlap;
 use crate::memory::MemoryState;
@@ -47,6 +48,10 @@ impl Apply for RescheduleExecution {
             .cloned()
         {
             return Err(Refusal::DependencyUnmet { blocker }.into());
+        }
+        if postponed::is_pending(context, &execution) {
+            let state = ExecutionState::Cancelled;
+            return Err(Refusal::AlreadyFinal { state }.into());
         }
         if execution.buffered {
             let blocker = overlap::blocker_of(context, &execution)?;

@@ -10,6 +10,7 @@
 
 use super::skips;
 use crate::batches::host_runs;
+use crate::cancel::postponed;
 use crate::context::Context;
 use crate::finishing::{self, FinalOutcome};
 use crate::{cancel, executions, schedules};
@@ -24,6 +25,8 @@ use punctual_store::{Family, keys};
 
 /// Maximum number of running executions that one occurrence cancels. Later occurrences cancel the rest.
 const STOPPED_AT_ONCE: usize = 100;
+/// The same limit in bytes written. Only runs with many long errors reach it, because payloads are [`postponed`].
+const STOPPED_BYTES_AT_ONCE: usize = 8 << 20;
 /// The author recorded for a cancellation by the overlap policy.
 pub(crate) const CANCELLED_BY_POLICY: &str = "schedule";
 
@@ -99,7 +102,11 @@ fn stop_running(
     };
     let wanted = running(status).filter(|id| !is_asked(id));
     let wanted: Vec<ExecutionId> = wanted.take(STOPPED_AT_ONCE).cloned().collect();
+    let full_at = context.txn.large_bytes() + STOPPED_BYTES_AT_ONCE;
     for id in wanted {
+        if context.txn.large_bytes() >= full_at && context.is_entry_full() {
+            break;
+        }
         let mut execution = row(context, tenant, &id)?;
         execution.cancel.get_or_insert_with(|| request(context));
         if context.state.lease(tenant, &id).is_some() {
@@ -111,8 +118,7 @@ fn stop_running(
     Ok(())
 }
 
-/// Cancels an unleased execution in favour of a newer one. An occurrence that never ran is recorded as skipped, so that
-/// each scheduled time has one outcome.
+/// Cancels an unleased execution in favour of a newer one.
 fn displace(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -121,10 +127,24 @@ fn displace(
 ) -> Result<(), Fault> {
     let mut execution = row(context, schedule.tenant, id)?;
     execution.cancel.get_or_insert_with(|| request(context));
+    status.buffered.retain(|buffered| buffered != id);
+    match postponed::is_needed(context, &execution) {
+        true => postponed::begin(context, execution),
+        false => end_displaced(context, schedule, status, execution),
+    }
+}
+
+/// Moves a displaced execution to the history. An occurrence that never ran is recorded as skipped, so that each
+/// scheduled time has one outcome. The caller writes `status`.
+pub(crate) fn end_displaced(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    execution: Execution,
+) -> Result<(), Fault> {
     let end = FinalOutcome::plain(ExecutionState::Cancelled, FinalReason::CancelRequested);
     let ended = finishing::move_to_history(context, execution, end)?;
-    status.open.retain(|open| open != id);
-    status.buffered.retain(|buffered| buffered != id);
+    status.open.retain(|open| *open != ended.done.execution.id);
     if let Some(nominal_at) = never_ran(&ended.done.execution) {
         let blocker = running(status).next().or(status.open.last()).cloned();
         let record = SkipRecord::single(nominal_at, SkipReason::Overlap, blocker);

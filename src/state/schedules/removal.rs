@@ -3,6 +3,7 @@
 use super::{disarm, load, schedule_outcome, store_status, target};
 use crate::apply::{Apply, ApplyResult};
 use crate::calendars;
+use crate::cancel::postponed;
 use crate::chains::followers;
 use crate::context::Context;
 use crate::control::{self, ResourceRegistry};
@@ -161,7 +162,10 @@ fn erase(
         let row = keys::execution(tenant, waiting);
         if let Some(execution) = context.get(Family::Live, &row)? {
             let end = FinalOutcome::plain(ExecutionState::Cancelled, FinalReason::Removed);
-            finishing::finish(context, execution, end)?;
+            match postponed::is_needed(context, &execution) {
+                true => postponed::begin(context, execution)?,
+                false => finishing::finish(context, execution, end)?,
+            }
         }
     }
     context.count_schedule(schedule.queue, tenant, -1)

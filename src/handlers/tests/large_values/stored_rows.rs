@@ -137,3 +137,33 @@ async fn deleting_a_tenant_cancels_large_jobs_in_several_steps() {
         Some(3)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_keeps_its_queue_while_its_runs_are_too_large_to_move() {
+    let (node, path) = (
+        TestNode::with_memory_limit(),
+        "/v1/tenants/default/schedules/s",
+    );
+    node.cluster.leader().await;
+    let labels: Value = (0..32)
+        .map(|n| (format!("l{n}"), "x".repeat(254)))
+        .collect();
+    let schedule = json!({"rule": {"cron": "0 3 1 1 *"}, "labels": labels, "requires": labels});
+    node.ask("PUT", path, &schedule.to_string()).await.must(201);
+    for (queue, status) in [("a", 200), ("b", 422)] {
+        for _ in 0..if status == 200 { 10 } else { 600 } {
+            assert!(
+                node.ask("POST", &format!("{path}:trigger"), "{}")
+                    .await
+                    .status
+                    < 300
+            );
+        }
+        node.ask("PATCH", path, &json!({"queue": queue}).to_string())
+            .await
+            .must(status);
+    }
+    node.ask("PATCH", path, r#"{"priority": 7}"#)
+        .await
+        .must(200);
+}

@@ -2,11 +2,12 @@
 
 use super::*;
 use crate::testkit::{StateFixture, a_put, complete, fail, minute, plan, renew};
+use punctual_base::ids::TenantId;
 use punctual_base::time::Millis;
-use punctual_model::command::Command;
-use punctual_model::command::executions::CancelMode;
+use punctual_model::command::executions::{CancelMode, RescheduleExecution};
 use punctual_model::command::outcome::{Outcome, Refusal, ReportResult};
 use punctual_model::command::schedules::{ScheduleCommand, Step};
+use punctual_model::command::{Command, Expect};
 use punctual_model::lease::Lease;
 use punctual_model::schedule::Planned;
 
@@ -249,4 +250,64 @@ fn a_manual_run_is_buffered_or_rejected() {
     let lease = world.grant("w", &beside).lease;
     world.report("w", &lease, complete());
     world.grant("w", &execution);
+}
+
+/// Creates a schedule with 20 open runs, whose payloads exceed one log entry.
+fn large_runs(policy: Overlap) -> (StateFixture, Vec<ExecutionId>) {
+    let (mut world, mut put) = (StateFixture::new(), a_put("s"));
+    world.raise_level(4);
+    put.spec.overlap = OverlapPolicy {
+        policy,
+        buffer: 100,
+        ..OverlapPolicy::default()
+    };
+    put.spec.template.payload = vec![b'1'; 256 << 10];
+    world.put_seen(put);
+    let runs = (1..=20).map(|n| tick(&mut world, n).unwrap()).collect();
+    (world, runs)
+}
+
+#[test]
+fn replacing_large_runs_takes_several_entries_and_none_can_start() {
+    for policy in [Overlap::Allow, Overlap::Buffer] {
+        let (mut world, runs) = large_runs(policy);
+        let mut trigger = StateFixture::a_trigger("s");
+        trigger.overlap = Some(Overlap::CancelRunning);
+        world.one(trigger.into());
+        assert_eq!(world.status("s").open.len(), 5);
+        assert_eq!(ready(&world), None);
+        let retry = RescheduleExecution {
+            tenant: TenantId::default_tenant(),
+            id: runs[19].clone(),
+            due_at: None,
+            due_offset: None,
+            expect: Expect::Any,
+        };
+        assert!(matches!(
+            world.one(retry.into()),
+            Outcome::Refused(Refusal::AlreadyFinal { .. })
+        ));
+        world.process_due();
+        assert_eq!(minutes(&world), (vec![], (1..=20).collect()));
+        let open = world.status("s").open;
+        assert_eq!(open.len(), 1);
+        world.grant("w", &open[0]);
+    }
+}
+
+#[test]
+fn deleting_a_schedule_ends_large_buffered_runs_in_several_entries() {
+    let (mut world, runs) = large_runs(Overlap::Buffer);
+    world.delete_schedule("s");
+    world.put_seen(a_put("s"));
+    assert_eq!(world.process_due(), 3);
+    for id in &runs[1..] {
+        let done = world.must_have_ended(id);
+        assert_eq!(
+            (done.reason, done.execution.cancel),
+            (FinalReason::Removed, None)
+        );
+        assert_eq!(done.execution.template.payload.len(), 256 << 10);
+    }
+    assert_eq!(world.status("s").cancelled, 0);
 }
