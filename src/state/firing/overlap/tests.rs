@@ -274,7 +274,8 @@ fn replacing_large_runs_takes_several_entries_and_none_can_start() {
         let mut trigger = StateFixture::a_trigger("s");
         trigger.overlap = Some(Overlap::CancelRunning);
         world.one(trigger.into());
-        assert_eq!(world.status("s").open.len(), 5);
+        // The entry is full with the payloads of the new run and of 15 others.
+        assert_eq!(world.status("s").open.len(), 6);
         assert_eq!(ready(&world), None);
         let retry = RescheduleExecution {
             tenant: TenantId::default_tenant(),
