@@ -224,7 +224,7 @@ impl Api {
         let pool = budget.pool(Part::Requests);
         if bytes > pool.size() / 2 {
             let detail = "the stored jobs or schedules that this dry run changes are too large for this node's memory; \
-                          send fewer items at a time, or raise memory_limit";
+                          send the request without dry_run, change fewer jobs at a time, or raise memory_limit";
             return Err(Error::parameter("query:dry_run", detail.to_owned()));
         }
         let taking = briefly(Part::Requests, pool.take(&call.rights.share, bytes));

@@ -17,6 +17,7 @@ use punctual_model::command::schedules::{
 };
 use punctual_model::command::{Command, Expect};
 use punctual_model::schedule::ScheduleState;
+use punctual_state::overlap;
 use punctual_validate::convert::json::stored_json;
 use punctual_validate::convert::policy::overlap_kind;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
@@ -115,7 +116,9 @@ async fn cancel_large_runs(
     let Some((mode, (_, status))) = delete.cancel_open.zip(present) else {
         return Ok(());
     };
-    if row_weight::of_runs(api.replica.store().as_ref(), no, &status.open)? <= WEIGHT_MAX {
+    // Leave one run to the deletion, because ending the last would start a run that the overlap policy holds back.
+    let runs: Vec<_> = overlap::running(&status).skip(1).cloned().collect();
+    if row_weight::of_runs(api.replica.store().as_ref(), no, &runs)? <= WEIGHT_MAX {
         return Ok(());
     }
     // Cancel nothing if the deletion would be rejected.
@@ -132,11 +135,9 @@ async fn cancel_large_runs(
     if let Some(Outcome::Refused(refusal)) = tried.await?.outcomes.pop() {
         return Err(refusal.into());
     }
-    // Newest first, so that no cancellation starts a run that the overlap policy held back.
-    for some in status.open.rchunks(CANCELLED_AT_ONCE) {
+    for some in runs.chunks(CANCELLED_AT_ONCE) {
         let commands = some
             .iter()
-            .rev()
             .map(|id| {
                 let cancel = CancelExecution {
                     tenant: delete.tenant.clone(),

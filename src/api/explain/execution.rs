@@ -85,6 +85,12 @@ impl Explainer<'_> {
     }
 
     fn due(&self, execution: &Execution) -> wire::ExplainedGate {
+        if execution.cancel.is_some() && !execution.is_host_run() {
+            return failing(
+                "due",
+                "it is being cancelled, and will not start".to_owned(),
+            );
+        }
         let next = execution.next_attempt_at.unwrap_or(execution.due_at);
         let is_early = execution.state == ExecutionState::Waiting && !execution.buffered;
         if !is_early || next <= self.now {

@@ -138,6 +138,7 @@ fn remarks(plan: &Plan) -> impl Iterator<Item = String> {
 }
 
 fn changes(plan: &Plan) -> impl Iterator<Item = String> {
+    let is_cut = plan.kept.len() >= punctual_wire::limits::PAGE_SIZE.longest();
     let kept = plan.kept.iter().map(|name| {
         format!("# {name} has no manifest but is kept: it is protected, or --prune was not given")
     });
@@ -145,6 +146,7 @@ fn changes(plan: &Plan) -> impl Iterator<Item = String> {
         .iter()
         .flat_map(|one| change(plan, one))
         .chain(kept)
+        .chain(is_cut.then(|| "# more resources may be kept; only the first are listed".to_owned()))
 }
 
 fn summary(plan: &Plan) -> String {

@@ -192,6 +192,11 @@ pub(super) async fn set(
     let displaced = set.fields.rule.replaced_fields();
     let by_call = set.fields.http.replaced_fields();
     let (gains_parents, gains_times) = (set.fields.chain.has_parents(), set.fields.rule.has_kind());
+    clear_policy_options(
+        &mut patch,
+        set.fields.overlap.as_deref(),
+        set.fields.misfire.as_deref(),
+    );
     set.fields.apply_to(&mut patch)?;
     if gains_parents && !patch.has("rule") {
         patch.set("rule", Some(Value::Null));
@@ -227,6 +232,25 @@ pub(super) async fn set(
         .map_err(|error| missing(&set.schedule, error))?;
     show_written(before.as_ref(), &answer, set.dry_run, output);
     Ok(())
+}
+
+/// Removes the stored options that a new overlap or misfire policy does not accept.
+fn clear_policy_options(patch: &mut Body, overlap: Option<&str>, misfire: Option<&str>) {
+    for (field, policy, owner, options) in [
+        ("overlap", overlap, "buffer", ["buffer", "drop"]),
+        (
+            "misfire",
+            misfire,
+            "fire_all",
+            ["catch_up_max", "catch_up_rate"],
+        ),
+    ] {
+        if policy.is_some_and(|it| it != owner) && !patch.has(field) {
+            for option in options {
+                patch.set_in(field, option, Some(Value::Null));
+            }
+        }
+    }
 }
 
 /// Reads the schedule before a write, so that the changes can be shown afterwards.

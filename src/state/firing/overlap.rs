@@ -83,9 +83,27 @@ pub(crate) fn buffer_newest(
     }
     if policy.policy == Overlap::CancelRunning {
         stop_running(context, schedule, status)?;
-        start_next(context, schedule.tenant, status)?;
+        if all_stopped(context, schedule.tenant, status)? {
+            start(context, schedule.tenant, status)?;
+        }
     }
     Ok(())
+}
+
+/// Whether none of the unbuffered runs can still execute.
+fn all_stopped(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    status: &ScheduleStatus,
+) -> Result<bool, Fault> {
+    for id in running(status) {
+        if context.state.lease(tenant, id).is_some()
+            || !postponed::is_pending(context, &row(context, tenant, id)?)
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Cancels the schedule's unleased executions, and asks the workers of leased ones to stop. Executions that wait for an

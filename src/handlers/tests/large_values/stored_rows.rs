@@ -167,3 +167,38 @@ async fn a_schedule_keeps_its_queue_while_its_runs_are_too_large_to_move() {
         .await
         .must(200);
 }
+
+#[tokio::test(start_paused = true)]
+async fn large_buffered_runs_end_as_removed_also_with_cancel_open() {
+    let (node, path) = (
+        TestNode::with_memory_limit(),
+        "/v1/tenants/default/schedules/s",
+    );
+    node.cluster.leader().await;
+    let overlap = json!({"policy": "buffer", "buffer": 50});
+    let schedule =
+        json!({"rule": {"cron": "0 3 1 1 *"}, "payload": "x".repeat(260_000), "overlap": overlap});
+    node.ask("PUT", path, &schedule.to_string()).await.must(201);
+    for _ in 0..20 {
+        assert!(
+            node.ask("POST", &format!("{path}:trigger"), "{}")
+                .await
+                .status
+                < 300
+        );
+    }
+    node.ask("DELETE", &format!("{path}?cancel_open=now"), "")
+        .await
+        .must(204);
+    node.cluster.pass(1_000).await;
+    let list = node
+        .ask("GET", "/v1/tenants/default/executions?view=basic", "")
+        .await
+        .must(200);
+    let runs = list.body["items"].as_array().unwrap().iter();
+    assert_eq!(
+        runs.filter(|run| run.to_string().contains("\"removed\""))
+            .count(),
+        19
+    );
+}

@@ -276,7 +276,17 @@ fn replacing_large_runs_takes_several_entries_and_none_can_start() {
         world.one(trigger.into());
         // The entry is full with the payloads of the new run and of 15 others.
         assert_eq!(world.status("s").open.len(), 6);
-        assert_eq!(ready(&world), None);
+        let states = Vec::from_iter(
+            world
+                .status("s")
+                .open
+                .iter()
+                .map(|id| world.must_open(id).state),
+        );
+        assert_eq!(
+            (&states[..5], states[5]),
+            (&[ExecutionState::Waiting; 5][..], ExecutionState::Ready)
+        );
         let retry = RescheduleExecution {
             tenant: TenantId::default_tenant(),
             id: runs[19].clone(),
