@@ -336,3 +336,16 @@ fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {
         output.note("this request had already been applied");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_policy_removes_only_the_options_of_other_policies() {
+        let mut patch = Body::default();
+        clear_policy_options(&mut patch, Some("skip"), Some("fire_all"));
+        let expected = serde_json::json!({"overlap": {"buffer": null, "drop": null}});
+        assert_eq!(serde_json::to_value(&patch).unwrap(), expected);
+    }
+}
