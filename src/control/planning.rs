@@ -285,12 +285,9 @@ impl ValidatedPlanRequest {
                 continue;
             }
             // An external job can be renamed by a manifest with another name.
+            let foreign = row.desired.foreign.as_ref();
             let may_go = (self.request.prune && !row.desired.protect)
-                || row
-                    .desired
-                    .foreign
-                    .as_ref()
-                    .is_some_and(|it| external_names.contains(&it.external_name));
+                || foreign.is_some_and(|it| external_names.contains(&it.external_name));
             let may_change =
                 self.request.wanted.contains_key(&row.name) || (may_go && row.held_until.is_none());
             if !may_change {
