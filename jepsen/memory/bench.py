@@ -2,7 +2,8 @@
 
 Three tenants send each kind of traffic alone, then all kinds together. The same nodes serve all rounds of a limit, so their
 caches stay full. The run fails if peak anonymous memory exceeds the limit, an acknowledged job is lost, or a quiet tenant
-is not served. The round `backups` repeats `together` during scheduled backups. PUNCTUAL_BIN names the server.
+is not served. A round also fails if all of its traffic is rejected. The round `backups` repeats `together` during
+scheduled backups. PUNCTUAL_BIN names the server.
 """
 
 import argparse
@@ -25,7 +26,7 @@ from threading import Event
 from typing import Any
 
 from cluster import TENANTS, Client, Node
-from traffic import KINDS, Kind, payloads
+from traffic import KINDS, WITHOUT_STATUS, Kind, payloads
 
 
 def repeat(kind: Kind, client: Client) -> None:
@@ -59,6 +60,10 @@ def observe(nodes: set[Node], quiet: Client, patience: float, pipe: Connection) 
     pipe.send((peak, slowest.result(), sum(status != 200 for status in quiet.statuses), quiet.acknowledged))
 
 
+def was_served(clients: list[Client]) -> bool:
+    return any(status // 100 == 2 for client in clients for status in client.statuses)
+
+
 def run_round(noisy: list[Client], quiet: Client, kinds: list[Kind], seconds: float, patience: float) -> dict[str, Any]:
     stop = Event()
     for client in noisy:
@@ -70,6 +75,10 @@ def run_round(noisy: list[Client], quiet: Client, kinds: list[Kind], seconds: fl
     with ThreadPoolExecutor(len(noisy) * len(kinds)) as pool:
         try:
             senders = [pool.submit(repeat, kind, client) for kind in kinds for client in noisy]
+            # A node rejects large writes until it has compacted those of the previous round, so that time does not count.
+            deadline = time.monotonic() + 120
+            while not set(kinds) <= WITHOUT_STATUS and not was_served(noisy) and time.monotonic() < deadline:
+                time.sleep(0.05)
             time.sleep(seconds)
         finally:
             stop.set()
@@ -134,6 +143,7 @@ def run_limit(limit: int, size: int, names: list[str], seconds: float, patience:
             ok = result["peak_mib"] <= limit and result["quiet_slowest_s"] <= patience and not result["quiet_errors"]
             # A cache that never evicts can stay below the limit in a short round. The part `ready` is 1/32 of the limit.
             ok = ok and result["kept_mib"].get("ready", 0) <= limit / 16
+            ok = ok and (set(kinds) <= WITHOUT_STATUS or was_served(noisy))
             passed &= ok
             print(json.dumps({"limit_mib": limit, "kind": name, "ok": ok, **result}), flush=True)
         result = recover(nodes, [*noisy, quiet])

@@ -171,4 +171,6 @@ Kind = Callable[[Client], None]
 READS: tuple[Kind, ...] = (lists, unread, claims, streams, waiting)
 WRITES: tuple[Kind, ...] = (dense_json, ready_classes, long_errors, timers, schedules, plans, definitions, leases)
 STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, open_runs, buffered_runs, keyed_classes)
+# These kinds never read a response, so they record no status.
+WITHOUT_STATUS: set[Kind] = {unread, streams, waiting, downloads}
 KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *STORED, http_jobs, downloads)}
