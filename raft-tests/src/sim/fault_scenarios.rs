@@ -196,6 +196,11 @@ async fn upgrade(world: &World) {
         }
         wait_for_writes(world, 20).await;
     }
+    if level_rises(world).await {
+        return;
+    }
+    // A restarted follower may be copying a snapshot in tiny chunks, which has no time limit while messages are lost.
+    world.inner.network.heal_for_good();
     if !level_rises(world).await {
         world
             .observer()
