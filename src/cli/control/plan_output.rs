@@ -248,3 +248,21 @@ pub(super) fn print_with(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_list_of_kept_resources_says_that_there_may_be_more() {
+        let full = punctual_wire::limits::PAGE_SIZE.longest();
+        for (count, is_noted) in [(full - 1, false), (full, true)] {
+            let mut plan = Plan::default();
+            plan.kept = vec!["Queue/q".to_owned(); count];
+            assert_eq!(
+                changes(&plan).any(|line| line.contains("more resources")),
+                is_noted
+            );
+        }
+    }
+}

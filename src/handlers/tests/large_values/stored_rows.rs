@@ -163,9 +163,16 @@ async fn a_schedule_keeps_its_queue_while_its_runs_are_too_large_to_move() {
             .await
             .must(status);
     }
-    node.ask("PATCH", path, r#"{"priority": 7}"#)
-        .await
-        .must(200);
+    let bulk = json!({"action": "update_schedules", "filter": {}, "set": {"queue": "b"}});
+    let begun = node.ask("POST", "/v1/operations", &bulk.to_string()).await;
+    let operation = format!(
+        "/v1/operations/{}",
+        begun.body["operation"].as_str().unwrap()
+    );
+    node.cluster.pass(2_000).await;
+    assert_eq!(node.ask("GET", &operation, "").await.body["refused"], 1);
+    let patched = node.ask("PATCH", path, r#"{"priority": 7}"#).await;
+    assert_eq!(patched.must(200).body["queue"], "a");
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,4 +208,34 @@ async fn large_buffered_runs_end_as_removed_also_with_cancel_open() {
             .count(),
         19
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn explain_says_that_a_large_run_is_being_cancelled() {
+    let (node, path) = (
+        TestNode::with_memory_limit(),
+        "/v1/tenants/default/schedules/s",
+    );
+    node.cluster.leader().await;
+    let overlap = json!({"policy": "buffer", "buffer": 100});
+    let schedule =
+        json!({"rule": {"cron": "0 3 1 1 *"}, "payload": "x".repeat(260_000), "overlap": overlap});
+    node.ask("PUT", path, &schedule.to_string()).await.must(201);
+    let mut last = Value::Null;
+    for _ in 0..100 {
+        last = node
+            .ask("POST", &format!("{path}:trigger"), "{}")
+            .await
+            .body;
+    }
+    let id = last["execution_id"].as_str().unwrap();
+    node.ask("DELETE", path, "").await.must(204);
+    let target = format!("/v1/tenants/default/executions/{id}:explain");
+    let text = node
+        .ask("GET", &target, "")
+        .await
+        .must(200)
+        .body
+        .to_string();
+    assert!(text.contains("is being cancelled"), "{text}");
 }
