@@ -67,7 +67,6 @@ def resources(results: Results) -> str:
     middle, end = (duration(load["start_ms"][at]) for at in ("middle", "end"))
     cpu = f"{largest['server_cpu_us_per_item']:.0f} µs, {largest['raft_thread_us_per_item']:.0f} on the Raft thread"
     rows = [
-        ["Loading", f"{load['per_second']:,} per second; {load['server_cpu_us_per_item']:.0f} µs of server CPU each"],
         ["Disk", f"{load['disk_kib'] / 2**20:.1f} GiB"],
         ["Peak memory", f"{load['peak_mib']} MiB while ageing and loading; {peak} MiB in bursts"],
         ["Memory at rest, after a restart", f"{load['rest_mib']} MiB"],
