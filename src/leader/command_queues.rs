@@ -6,6 +6,8 @@
 //! 2. An entry holds at most [`COMMANDS_MAX`] commands, [`BYTES_SOFT`] bytes and [`WEIGHT_MAX`] items of work. A larger
 //!    command gets its own entry. A `glued` command always shares the previous command's entry.
 //! 3. Entries get their results in the order in which they were proposed.
+//! 4. Paced commands (timers and firings of large jobs) join the urgent queue a few at a time, so that grants
+//!    and reports do not wait for all of them.
 
 use std::collections::VecDeque;
 
@@ -65,6 +67,9 @@ pub struct QueuedCommand<O> {
 pub struct CommandQueues<O> {
     urgent: VecDeque<QueuedCommand<O>>,
     api: VecDeque<QueuedCommand<O>>,
+    paced: VecDeque<QueuedCommand<O>>,
+    /// Number of urgent commands up to the last one that came from `paced`.
+    until_paced: usize,
     bytes: usize,
     pub(crate) batch_delay: BatchDelay,
 }
@@ -74,6 +79,8 @@ impl<O> Default for CommandQueues<O> {
         Self {
             urgent: VecDeque::new(),
             api: VecDeque::new(),
+            paced: VecDeque::new(),
+            until_paced: 0,
             bytes: 0,
             batch_delay: BatchDelay::default(),
         }
@@ -101,6 +108,29 @@ impl<O> CommandQueues<O> {
         }
     }
 
+    /// Lets later urgent commands overtake the newest one, unless they are paced too.
+    pub(crate) fn pace_newest(&mut self) {
+        self.paced.extend(self.urgent.pop_back());
+    }
+
+    pub(crate) fn is_pacing(&self) -> bool {
+        !self.paced.is_empty()
+    }
+
+    fn release_paced(&mut self) {
+        if self.until_paced > 0 {
+            return;
+        }
+        let mut weight = 0;
+        while weight < WEIGHT_MAX / 2
+            && let Some(queued) = self.paced.pop_front()
+        {
+            weight += queued.command.weight;
+            self.urgent.push_back(queued);
+            self.until_paced = self.urgent.len();
+        }
+    }
+
     /// Queues a command at the lower priority of API requests.
     pub fn push_api(&mut self, queued: QueuedCommand<O>) {
         self.bytes += queued.command.frame.len();
@@ -122,12 +152,12 @@ impl<O> CommandQueues<O> {
 
     #[must_use]
     pub fn len(&self) -> usize {
-        self.urgent.len() + self.api.len()
+        self.urgent.len() + self.api.len() + self.paced.len()
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.urgent.is_empty() && self.api.is_empty()
+        self.len() == 0
     }
 
     /// Whether to propose an entry now, with `under_way` entries already in flight. With none in flight, one command is
@@ -138,15 +168,16 @@ impl<O> CommandQueues<O> {
             return false;
         }
         let enough = match under_way {
-            0 => 1,
+            0 => return true,
             1 => SECOND_ENTRY_MIN,
             _ => FURTHER_ENTRY_MIN,
         };
-        self.len() >= enough || self.bytes >= BYTES_SOFT / 2
+        self.len() - self.paced.len() >= enough || self.bytes >= BYTES_SOFT / 2
     }
 
     /// Takes the commands of the next entry.
     pub fn compose(&mut self) -> Vec<QueuedCommand<O>> {
+        self.release_paced();
         let mut entry = Vec::new();
         let all = LogEntryBudget {
             commands: COMMANDS_MAX,
@@ -160,6 +191,10 @@ impl<O> CommandQueues<O> {
             weight: all.weight - keep * API_WEIGHT,
         };
         let used = take(&mut self.urgent, urgent, &mut entry);
+        self.until_paced = self
+            .until_paced
+            .saturating_sub(used.commands)
+            .min(self.urgent.len());
         let space_left = LogEntryBudget {
             commands: all.commands.saturating_sub(used.commands),
             bytes: all.bytes.saturating_sub(used.bytes),
@@ -173,7 +208,8 @@ impl<O> CommandQueues<O> {
 
     /// Removes and returns all queued commands, so that they can be rejected.
     pub fn drain(&mut self) -> impl Iterator<Item = QueuedCommand<O>> + use<O> {
-        self.bytes = 0;
+        (self.bytes, self.until_paced) = (0, 0);
+        self.urgent.append(&mut self.paced);
         let urgent = std::mem::take(&mut self.urgent);
         urgent.into_iter().chain(std::mem::take(&mut self.api))
     }
@@ -299,6 +335,21 @@ mod tests {
             command_queues.push_urgent(heavy(n, 200));
         }
         assert_eq!(origins(&command_queues.compose()), [0, 1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn paced_commands_are_overtaken_but_keep_their_order_and_need_no_other_traffic() {
+        let mut command_queues = CommandQueues::default();
+        for n in 0..7 {
+            command_queues.push_urgent(small(n));
+            command_queues.add_urgent_weight(200);
+            command_queues.pace_newest();
+        }
+        assert!(command_queues.should_propose(0, 4) && !command_queues.should_propose(1, 4));
+        assert_eq!(origins(&command_queues.compose()), [0, 1, 2]);
+        command_queues.push_urgent(small(10));
+        assert_eq!(origins(&command_queues.compose()), [10, 3, 4, 5]);
+        assert_eq!(command_queues.drain().count(), 1);
     }
 
     #[test]

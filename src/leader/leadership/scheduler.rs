@@ -21,6 +21,8 @@ use punctual_state::memory::MemoryState;
 
 /// Maximum number of planning tasks that run at once.
 const PLAN_JOBS: usize = 2;
+/// The weight from which a node with a memory limit paces a firing or a group of timers.
+const PACED_WEIGHT: usize = 16;
 
 pub(super) struct Scheduler {
     due: DueIndex,
@@ -92,6 +94,10 @@ impl Scheduler {
             };
             term.push_urgent(command.into(), CommandOrigin::Due(items));
             term.commands.add_urgent_weight(weight);
+            // Timers keep their order, so small ones follow the paced ones.
+            if weight >= PACED_WEIGHT || term.commands.is_pacing() {
+                term.commands.pace_newest();
+            }
         }
     }
 
@@ -125,11 +131,17 @@ impl Scheduler {
             command: encoded,
         } = plotted;
         match encoded {
-            Some(encoded) => term.commands.push_urgent(QueuedCommand {
-                command: encoded,
-                origin: CommandOrigin::Fire(task),
-                glued: false,
-            }),
+            Some(encoded) => {
+                let is_large = term.shared.budget.is_some() && encoded.weight >= PACED_WEIGHT;
+                term.commands.push_urgent(QueuedCommand {
+                    command: encoded,
+                    origin: CommandOrigin::Fire(task),
+                    glued: false,
+                });
+                if is_large {
+                    term.commands.pace_newest();
+                }
+            }
             None => {
                 for entry in self.firing.decided(task, false) {
                     self.due.done(&entry);

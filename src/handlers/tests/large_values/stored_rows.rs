@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::TestNode;
+use crate::testing::{TestNode, request, schema_check::send_checked};
 use punctual_api::memory::Part;
 
 async fn post(node: &TestNode, target: &str, body: Value, status: u16) -> Value {
@@ -11,6 +11,12 @@ async fn post(node: &TestNode, target: &str, body: Value, status: u16) -> Value 
         .await
         .must(status)
         .body
+}
+
+/// Sends a request without waiting for the leader to finish its due work.
+async fn at_once(node: &TestNode, method: &str, target: &str, body: &str) -> Value {
+    let request = request(method, target, body.as_bytes(), &[]);
+    send_checked(&node.api, request).await.must(200).body
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,13 +235,73 @@ async fn explain_says_that_a_large_run_is_being_cancelled() {
             .body;
     }
     let id = last["execution_id"].as_str().unwrap();
+    node.cluster.commit_within(200);
     node.ask("DELETE", path, "").await.must(204);
     let target = format!("/v1/tenants/default/executions/{id}:explain");
-    let text = node
-        .ask("GET", &target, "")
-        .await
-        .must(200)
-        .body
-        .to_string();
+    let text = at_once(&node, "GET", &target, "").await.to_string();
     assert!(text.contains("is being cancelled"), "{text}");
+}
+
+/// Makes a hundred large jobs expire or fire at once, and claims a small job meanwhile.
+async fn claim_during(path: &str, mut large: Value) {
+    let (node, home) = (TestNode::with_memory_limit(), "/v1/tenants/default");
+    post(
+        &node,
+        &format!("{home}/executions"),
+        json!({"kind": "k", "queue": "small"}),
+        201,
+    )
+    .await;
+    node.cluster.commit_within(0);
+    large["payload"] = json!("x".repeat(260_000));
+    for n in 0..100 {
+        large[format!("{path}_id")] = json!(format!("n{n}"));
+        post(
+            &node,
+            &format!("{home}/{path}s:batch"),
+            json!({"items": [large]}),
+            200,
+        )
+        .await;
+    }
+    let open = || {
+        node.api
+            .replica
+            .memory()
+            .usage
+            .values()
+            .map(|it| it.open)
+            .sum::<u64>()
+    };
+    let before = open();
+    let done = || open().abs_diff(before);
+    node.cluster.commit_within(200);
+    for _ in (0..10_000).take_while(|_| done() < 15) {
+        node.cluster.pass(10).await;
+    }
+    let claim = at_once(
+        &node,
+        "POST",
+        "/v1/queues/small/leases:claim",
+        r#"{"worker_id": "w"}"#,
+    )
+    .await;
+    assert_eq!(claim["leases"].as_array().unwrap().len(), 1);
+    assert!((15..60).contains(&done()), "{}", done());
+    node.cluster.pass(10_000).await;
+    assert_eq!(done(), 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_does_not_wait_until_all_large_jobs_have_expired() {
+    claim_during(
+        "execution",
+        json!({"kind": "k", "timeouts": {"start": "10s"}}),
+    )
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_does_not_wait_until_all_large_schedules_have_fired() {
+    claim_during("schedule", json!({"rule": {"cron": "* * * * *"}})).await;
 }
