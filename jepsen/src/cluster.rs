@@ -323,7 +323,7 @@ impl Cluster {
     /// Waits until every running node is ready and one of them is leader. Returns the longest wait.
     ///
     /// # Errors
-    /// Fails on a timeout, with the last log lines of a node that is not ready.
+    /// Fails on an exit or a timeout, with the last log lines of a node that is not ready.
     pub async fn ready(&self, deadline: Duration) -> Result<Duration, String> {
         let api = self.api()?;
         let mut longest = Duration::ZERO;
@@ -334,12 +334,16 @@ impl Cluster {
             .filter(|(_, n)| n.process.pid().is_some())
         {
             let probe = || async {
+                if node.process.has_exited() {
+                    return Some(Err("its process has exited".to_owned()));
+                }
                 let answer = api.at(i, Method::GET, "/readyz", None).await.ok()?;
-                answer.ok().then_some(())
+                answer.ok().then_some(Ok(()))
             };
             let waited = wait::until("a node that is ready", deadline, probe).await;
-            let ((), took) =
-                waited.map_err(|e| format!("node {}: {e}\n{}", i + 1, node.process.log_tail()))?;
+            let took = waited
+                .and_then(|(ready, took)| ready.map(|()| took))
+                .map_err(|e| format!("node {}: {e}\n{}", i + 1, node.process.log_tail()))?;
             longest = longest.max(took);
         }
         // A leader may be known a moment before it can serve.

@@ -85,6 +85,13 @@ impl NodeProcess {
         }
     }
 
+    /// Whether the process has ended. Does not reap it, so its exit status stays available.
+    pub(crate) fn has_exited(&self) -> bool {
+        self.pid()
+            .and_then(|pid| fs::read_to_string(format!("/proc/{pid}/status")).ok())
+            .is_some_and(|status| status.contains("State:\tZ"))
+    }
+
     /// The exit status, if the process has ended since the last call.
     pub(crate) fn try_wait(&self) -> Option<ExitStatus> {
         let mut child = self.child();

@@ -1,6 +1,7 @@
 //! Combines the black-box tests into one program, so that they are linked only once.
 
 mod backup;
+mod bench_command;
 mod burst_edits;
 mod chaos;
 mod clocks;

@@ -94,11 +94,12 @@ impl Mission {
         if self.progress.batches == 0 {
             self.age().await?;
         }
+        let reused = 100 * self.progress.batches / self.plan.set.batches().max(1);
         self.load().await?;
         self.settle().await?;
         print((
             format!("Mission load: {}", self.plan.set),
-            self.load_metrics(),
+            self.load_metrics(reused),
         ));
         for round in 0..self.plan.rounds {
             if round > 0 {
@@ -221,7 +222,7 @@ impl Mission {
         Ok(())
     }
 
-    fn load_metrics(&self) -> Value {
+    fn load_metrics(&self, reused_percent: usize) -> Value {
         let (progress, items) = (&self.progress, self.plan.set.idle() as u64);
         let data = self
             .plan
@@ -229,7 +230,7 @@ impl Mission {
             .clone()
             .unwrap_or_else(|| self.nodes.cluster.data_dir(0));
         json!({
-            "schedules": self.plan.set.schedules,
+            "schedules": self.plan.set.schedules, "reused_percent": reused_percent,
             "items": items, "aged_days": progress.aged_days, "wall_ms": progress.wall_ms,
             "per_second": items * 1_000 / progress.wall_ms.max(1),
             "server_cpu_us_per_item": per_item(progress.server_cpu_ms * 1_000, items),

@@ -19,6 +19,7 @@ use jepsen::bench::{
 use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Settings added to each node's default configuration, except in the `mission` benchmark.
 const SETTINGS: &str = "[store]\ncache_bytes = \"64MiB\"\n";
@@ -62,7 +63,7 @@ struct Options {
     /// For `mission`: do not fail when a result misses its target.
     #[arg(long)]
     report_only: bool,
-    /// For `mission`: keep the data in this directory. A later run continues the load, or only measures bursts.
+    /// For `mission` on one node: keep the data here. A later run continues the load, or only measures bursts.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
     /// Extra node configuration, as TOML. Benchmarks w8 to w10 ignore it.
@@ -81,6 +82,17 @@ struct Options {
 }
 
 impl Options {
+    fn validate(&self) -> Result<(), &'static str> {
+        let runs = |name: &str| self.only.iter().any(|it| it == name);
+        if self.nodes == 0 || (self.nodes == 2 && runs("mission")) {
+            return Err("--nodes must be 1 or 3");
+        }
+        if self.failovers() == 0 && runs("w7") {
+            return Err("--rounds must be at least 1 for w7");
+        }
+        Ok(())
+    }
+
     /// The divisor for all benchmark sizes.
     const fn scale(&self) -> usize {
         if self.quick { 10 } else { 1 }
@@ -104,7 +116,7 @@ async fn main() -> ExitCode {
     }
     let done = match &options.check {
         Some(file) if !options.once => check(file),
-        _ => run(&options).await,
+        _ => run_until_interrupted(&options).await,
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -112,6 +124,18 @@ async fn main() -> ExitCode {
             eprintln!("bench: {error}");
             ExitCode::FAILURE
         }
+    }
+}
+
+/// Dropping the run kills its nodes and deletes their temporary directories.
+async fn run_until_interrupted(options: &Options) -> Result<(), String> {
+    options.validate()?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(|e| e.to_string())?;
+    tokio::select! {
+        biased;
+        _ = terminate.recv() => Err("interrupted".into()),
+        _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
+        done = Box::pin(run(options)) => done,
     }
 }
 
@@ -288,7 +312,11 @@ async fn measure_mission(
     let cluster = Cluster::start(options.nodes, &settings).await?;
     let mut missed = None;
     full_scale::run(cluster, plan, |(name, metrics)| {
-        if is_single && !options.report_only {
+        let reused = metrics["reused_percent"].as_u64().unwrap_or(0);
+        if reused > 0 {
+            eprintln!("bench: {reused}% of the load, with its restarts and memory, was measured by earlier runs and their builds");
+        }
+        if is_single && !options.report_only && reused < 100 {
             missed = missed.take().or(full_scale::check(&metrics).err());
         }
         print((name, metrics));
