@@ -1,7 +1,8 @@
 """Measures every figure of the performance page. Then it writes the page's tables, its chart and the README's figures.
 
 Each finished measurement is a file in the results directory. Run the command again to continue after an interruption, and
-delete a file to repeat its measurement. One directory holds the results of one build on one machine.
+delete a file to repeat its measurement. To repeat the load and its restarts, delete `mission/` too. One directory holds
+the results of one build on one machine.
 """
 
 from __future__ import annotations
@@ -54,6 +55,16 @@ def check_setup(directory: Path, setup: Result) -> None:
             sys.exit(f"error: {directory} has results for {key} {first.get(key)}, not {value}; give another directory")
 
 
+def check_commit(directory: Path, name: str) -> str:
+    command = ["git", "-C", str(REPOSITORY), "rev-parse", "--quiet", "--verify", "--short=8", name + "^{commit}"]
+    commit = subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+    if not commit:
+        sys.exit(f"error: --commit {name} is not a commit of this repository")
+    if (first := saved(directory, "commit", lambda: commit)) != commit:
+        sys.exit(f"error: {directory} has results for commit {first}, not {commit}; correct --commit, or delete commit.json")
+    return commit
+
+
 def steps(binary: str, options: argparse.Namespace) -> dict[str, Callable[[], object]]:
     """All measurements, in order. A name starts with its group, and ends with its round if it has rounds."""
     smoke, installed = options.smoke, options.installed
@@ -80,16 +91,17 @@ def main() -> None:
     parser.add_argument("directory", type=Path, help="for the results, and about 20 GB of data")
     parser.add_argument("--installed", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--only", nargs="+", choices=GROUPS, default=GROUPS, help="measure only these for now")
-    parser.add_argument("--commit", default="HEAD", help="the server's source, recorded by the first run (default: HEAD)")
+    parser.add_argument("--commit", required=True, help="the commit from which the server was built")
     parser.add_argument("--smoke", action="store_true", help="use tiny sizes, and write to copies in the directory")
     options = parser.parse_args()
     exit_on_sigterm()
     binary, directory = os.environ["PUNCTUAL_BIN"], options.directory
+    if not Path(binary).is_file():
+        parser.error(f"{binary} does not exist; build it with scripts/dist, or correct PUNCTUAL_BIN")
     directory.mkdir(parents=True, exist_ok=True)
     setup = {"build": digest(binary), "machine": machine(), "host": platform.node(), "--smoke": options.smoke}
     check_setup(directory, setup)
-    revision = ["git", "-C", str(REPOSITORY), "rev-parse", "--short=8", options.commit]
-    commit = saved(directory, "commit", lambda: subprocess.check_output(revision, text=True).strip())
+    commit = check_commit(directory, options.commit)
 
     results: page_text.Results = {}
     missing = []

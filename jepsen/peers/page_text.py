@@ -65,12 +65,14 @@ def resources(results: Results) -> str:
     load, *measured = results["mission"]
     largest, peak = measured[-1], max(burst["peak_mib"] for burst in measured)
     middle, end = (duration(load["start_ms"][at]) for at in ("middle", "end"))
-    cpu = f"{largest['server_cpu_us_per_item']:.0f} µs, {largest['raft_thread_us_per_item']:.0f} on the Raft thread"
+    cpu = f"{largest['server_cpu_us_per_item']:.0f} µs (Raft thread: {largest['raft_thread_us_per_item']:.0f} µs)"
+    cluster = results["cluster"][0]
     rows = [
         ["Disk", f"{load['disk_kib'] / 2**20:.1f} GiB"],
-        ["Peak memory", f"{load['peak_mib']} MiB while ageing and loading; {peak} MiB in bursts"],
+        ["Peak memory", f"{load['peak_mib']} MiB while loading; {peak} MiB in bursts"],
         ["Memory at rest, after a restart", f"{load['rest_mib']} MiB"],
         ["Start after `kill -9`", f"{middle} halfway through the load; {end} at its end"],
+        [f"Slowest start of three nodes together ({schedules(cluster)})", duration(max(cluster["start_ms"].values()))],
         ["Server CPU per job during the largest burst", cpu],
     ]
     return table([f"One node, {schedules(load)} schedules", "Result"], rows)
@@ -96,14 +98,12 @@ def headline(results: Results, machine: str) -> str:
     load, _, usual, *_, largest = results["mission"]
     peak = max(result["peak_mib"] for result in results["mission"])
     process, host = (duration(result["first_grant_ms"]["p50"]) for result in results["failover"])
-    ours, theirs = (median(rates(results, system, "run")) for system in LIBRARIES[0][1:])
     return (
         f"On {machine.split()[0]} cores, a release binary holds {schedules(load)} schedules in {load['rest_mib']} MiB at"
-        f" rest and {peak} MiB at peak. With {usual['items']:,} due at once, 95% start within"
+        f" rest and {peak} MiB at peak, excluding the file cache. With {usual['items']:,} due at once, 95% start within"
         f" {duration(usual['burst_lateness_ms']['p95'])}; with {largest['items']:,}, within"
         f" {duration(largest['burst_lateness_ms']['p95'])}. Median failover takes {process} for a dead process, and {host}"
-        f" for a dead machine. With synced writes, a TypeScript worker runs {round(ours, -2):,.0f} jobs per second."
-        f" BullMQ's, which does not batch or prefetch, runs {round(theirs, -2):,.0f}. See [Performance]({PAGE})."
+        f" for a dead machine. [Performance]({PAGE}) has comparisons with other queues."
     )
 
 

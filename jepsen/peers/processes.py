@@ -30,8 +30,8 @@ def log(message: str) -> None:
 
 
 def exit_on_sigterm() -> None:
-    """Turns SIGTERM and SIGHUP into an exception, so that they end the servers and drivers too."""
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    """Turns SIGINT, SIGTERM and SIGHUP into a quiet exit, so that they end the servers and drivers too."""
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, lambda received, _: sys.exit(128 + received))
 

@@ -30,6 +30,12 @@ class PageTest(unittest.TestCase):
             with self.assertRaisesRegex(SystemExit, f"{key} a, not b"):
                 page.check_setup(self.directory, {**setup, key: "b"})
 
+    def test_another_or_an_unknown_commit_is_rejected(self) -> None:
+        self.enterContext(mock.patch("subprocess.run", side_effect=[mock.Mock(stdout=found) for found in ("a", "b", "")]))
+        self.assertEqual(page.check_commit(self.directory, "a"), "a")
+        for message in ("commit a, not b", "not a commit"):
+            self.assertRaisesRegex(SystemExit, message, page.check_commit, self.directory, "b")
+
     def test_a_table_replaces_only_the_table_below_its_heading(self) -> None:
         text = "# A\n\nProse.\n\n## B\n\n{}\n\nMore.\n\n| other |\n"
         old = text.format("| old |\n|---|")
