@@ -20,7 +20,7 @@ fn bench(dir: &Path, arguments: &str) -> Command {
 }
 
 async fn expect(dir: &Path, arguments: &str, code: i32, message: &str) {
-    let output = bench(dir, arguments).output().await.unwrap();
+    let output = bench(dir, arguments).output().await.expect("it starts");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(
         output.status.code() == Some(code) && errors.contains(message),
