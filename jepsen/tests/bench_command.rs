@@ -1,5 +1,7 @@
 //! Tests how the load generator fails, stops and continues.
 
+#![allow(clippy::expect_used, reason = "a test fails by panicking")]
+
 use std::future::ready;
 use std::path::Path;
 

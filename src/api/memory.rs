@@ -12,6 +12,10 @@ use crate::routes::Route;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 pub use punctual_leader::budget::{MemoryBudget, MemoryPermit, MemoryPool, Part};
+use punctual_leader::row_weight;
+use punctual_model::command::executions::ExecutionCommand;
+use punctual_model::command::schedules::ScheduleCommand;
+use punctual_model::command::{Command, Envelope};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::limits;
 
@@ -151,6 +155,26 @@ impl Api {
                 .map_err(|_| compaction_behind())?;
         }
         self.memory_to_handle(budget, route, call).await
+    }
+
+    /// A trigger or replay has a small body but copies a stored job, so a large one waits for compaction too.
+    pub(crate) async fn admit_copy(&self, commands: &[Envelope]) -> Result<(), Error> {
+        let (Some(budget), [Envelope { command, .. }]) = (self.leader.budget(), commands) else {
+            return Ok(());
+        };
+        let is_copy = matches!(
+            command,
+            Command::Schedule(ScheduleCommand::Trigger(_))
+                | Command::Execution(ExecutionCommand::Replay(_))
+        );
+        // The weight counts each row twice: as read and as written.
+        let large = 2 * LARGE_WRITE_BYTES / row_weight::UNIT_BYTES;
+        if is_copy && row_weight::of_request(&self.replica, command).await > large {
+            Box::pin(briefly(Part::Store, budget.compaction_caught_up()))
+                .await
+                .map_err(|_| compaction_behind())?;
+        }
+        Ok(())
     }
 
     /// Takes the memory for handling a request that does not wait.

@@ -173,6 +173,7 @@ impl Api {
                     _ => 1,
                 });
                 let items = items.sum();
+                self.admit_copy(&commands).await?;
                 let _paced = self.shares.writes.pace(call, items).await?;
                 self.leader.submit(commands).await?
             }

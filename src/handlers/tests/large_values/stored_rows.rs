@@ -305,3 +305,28 @@ async fn a_claim_does_not_wait_until_all_large_jobs_have_expired() {
 async fn a_claim_does_not_wait_until_all_large_schedules_have_fired() {
     claim_during("schedule", json!({"rule": {"cron": "* * * * *"}})).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_large_triggers_wait_for_compaction() {
+    let (node, path) = (
+        TestNode::with_memory_limit(),
+        "/v1/tenants/default/schedules",
+    );
+    let budget = node.api.leader.budget().unwrap();
+    for (bytes, status) in [(100, 201), (200_000, 429)] {
+        let schedule = json!({"rule": {"cron": "0 3 1 1 *"}, "payload": "x".repeat(bytes)});
+        node.ask("PUT", &format!("{path}/s{bytes}"), &schedule.to_string())
+            .await
+            .must(201);
+        for (is_behind, status) in [(true, status), (false, 201)] {
+            budget.set_compaction_behind(is_behind);
+            post(
+                &node,
+                &format!("{path}/s{bytes}:trigger"),
+                json!({}),
+                status,
+            )
+            .await;
+        }
+    }
+}
