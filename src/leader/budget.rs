@@ -12,11 +12,12 @@ mod pool;
 mod state_usage;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::row_weight::HeavyLeases;
 pub use pool::{MemoryPermit, MemoryPool};
+use punctual_base::time::Millis;
 pub use state_usage::StateUsage;
 
 const MIB: usize = 1 << 20;
@@ -143,7 +144,8 @@ pub struct MemoryBudget {
     pub(crate) heavy_leases: HeavyLeases,
     /// The anonymous memory of this process, or 0 where the system does not report it.
     resident: AtomicUsize,
-    is_compaction_behind: AtomicBool,
+    /// The number of files by which compaction is behind.
+    compaction_backlog: AtomicU64,
 }
 
 impl MemoryBudget {
@@ -155,7 +157,7 @@ impl MemoryBudget {
             state: StateUsage::new(limit.size(Part::Leases), limit.size(Part::Definitions)),
             heavy_leases: HeavyLeases::all(),
             resident: AtomicUsize::new(0),
-            is_compaction_behind: AtomicBool::new(false),
+            compaction_backlog: AtomicU64::new(0),
         }
     }
 
@@ -170,15 +172,21 @@ impl MemoryBudget {
         self.pool(Part::Leases).used() + self.pool(Part::Definitions).used()
     }
 
-    pub fn set_compaction_behind(&self, is_behind: bool) {
-        self.is_compaction_behind
-            .store(is_behind, Ordering::Relaxed);
+    pub fn set_compaction_backlog(&self, files: u64) {
+        self.compaction_backlog.store(files, Ordering::Relaxed);
+    }
+
+    /// The delay after each MiB of large rows that the leader writes. RocksDB stalls all writes at a backlog of 45 files,
+    /// so the delay grows steeply before that.
+    pub(crate) fn large_write_delay(&self) -> Millis {
+        let files = self.compaction_backlog.load(Ordering::Relaxed);
+        Millis(files.min(45).pow(2) / 4)
     }
 
     /// Waits until the store can take large writes, without a timeout. Small write buffers make many small files, and
     /// RocksDB stalls all writes when too many of them wait for compaction.
     pub async fn compaction_caught_up(&self) {
-        while self.is_compaction_behind.load(Ordering::Relaxed) {
+        while self.compaction_backlog.load(Ordering::Relaxed) > 0 {
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     }

@@ -2,16 +2,21 @@
 //!
 //! Invariants:
 //! 1. Each queue is first in, first out. Urgent commands (firing, leases) go first, but a quarter of every entry is
-//!    reserved for waiting API commands, so that neither queue starves.
+//!    reserved for waiting API commands, so that neither queue starves. An API command that is too large for that quarter
+//!    goes first in the fourth entry.
 //! 2. An entry holds at most [`COMMANDS_MAX`] commands, [`BYTES_SOFT`] bytes and [`WEIGHT_MAX`] items of work. A larger
 //!    command gets its own entry. A `glued` command always shares the previous command's entry.
 //! 3. Entries get their results in the order in which they were proposed.
-//! 4. Paced commands (timers and firings of large jobs) join the urgent queue a few at a time, so that grants
-//!    and reports do not wait for all of them.
+//! 4. A paced command joins its queue only when the pacer releases it.
 
 use std::collections::VecDeque;
 
+use tokio::time::Instant;
+
 use crate::batch_delay::BatchDelay;
+use crate::fair_queue::FairQueue;
+use crate::pacing::{Pacer, PacingKey};
+use punctual_base::time::Millis;
 use punctual_model::command::Envelope;
 use punctual_model::command::codec::Frame;
 
@@ -38,6 +43,8 @@ pub struct EncodedCommand {
     pub frame: Frame,
     /// Estimated cost of applying the command, from [`punctual_state::apply::weight`] and [`crate::row_weight`].
     pub weight: usize,
+    /// Set if the command is paced.
+    pub(crate) pacing: Option<PacingKey>,
 }
 
 impl EncodedCommand {
@@ -50,6 +57,7 @@ impl EncodedCommand {
         Ok(Self {
             frame,
             weight: punctual_state::apply::weight(&envelope.command),
+            pacing: None,
         })
     }
 }
@@ -67,10 +75,13 @@ pub struct QueuedCommand<O> {
 pub struct CommandQueues<O> {
     urgent: VecDeque<QueuedCommand<O>>,
     api: VecDeque<QueuedCommand<O>>,
-    paced: VecDeque<QueuedCommand<O>>,
-    /// Number of urgent commands up to the last one that came from `paced`.
-    until_paced: usize,
+    urgent_pacer: Pacer<O>,
+    api_pacer: Pacer<O>,
+    /// Number of consecutive entries that had no room for the first API command.
+    api_skipped: usize,
     bytes: usize,
+    /// The part of `bytes` that the pacers hold back.
+    paced_bytes: usize,
     pub(crate) batch_delay: BatchDelay,
 }
 
@@ -79,15 +90,17 @@ impl<O> Default for CommandQueues<O> {
         Self {
             urgent: VecDeque::new(),
             api: VecDeque::new(),
-            paced: VecDeque::new(),
-            until_paced: 0,
+            urgent_pacer: Pacer::default(),
+            api_pacer: Pacer::default(),
+            api_skipped: 0,
             bytes: 0,
+            paced_bytes: 0,
             batch_delay: BatchDelay::default(),
         }
     }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct LogEntryBudget {
     commands: usize,
     bytes: usize,
@@ -97,48 +110,46 @@ struct LogEntryBudget {
 impl<O> CommandQueues<O> {
     /// Queues a command at high priority.
     pub fn push_urgent(&mut self, queued: QueuedCommand<O>) {
-        self.bytes += queued.command.frame.len();
-        self.urgent.push_back(queued);
-    }
-
-    /// Makes the newest urgent command heavier.
-    pub(crate) fn add_urgent_weight(&mut self, weight: usize) {
-        if let Some(queued) = self.urgent.back_mut() {
-            queued.command.weight += weight;
-        }
-    }
-
-    /// Lets later urgent commands overtake the newest one, unless they are paced too.
-    pub(crate) fn pace_newest(&mut self) {
-        self.paced.extend(self.urgent.pop_back());
-    }
-
-    pub(crate) fn is_pacing(&self) -> bool {
-        !self.paced.is_empty()
-    }
-
-    fn release_paced(&mut self) {
-        if self.until_paced > 0 {
-            return;
-        }
-        let mut weight = 0;
-        while weight < WEIGHT_MAX / 2
-            && let Some(queued) = self.paced.pop_front()
-        {
-            weight += queued.command.weight;
-            self.urgent.push_back(queued);
-            self.until_paced = self.urgent.len();
+        self.add_bytes(&queued.command);
+        match queued.command.pacing {
+            Some(key) => self.urgent_pacer.waiting.push(key, queued),
+            None => self.urgent.push_back(queued),
         }
     }
 
     /// Queues a command at the lower priority of API requests.
     pub fn push_api(&mut self, queued: QueuedCommand<O>) {
-        self.bytes += queued.command.frame.len();
-        self.api.push_back(queued);
+        self.add_bytes(&queued.command);
+        match queued.command.pacing {
+            Some(key) => self.api_pacer.waiting.push(key, queued),
+            None => self.api.push_back(queued),
+        }
+    }
+
+    fn add_bytes(&mut self, command: &EncodedCommand) {
+        self.bytes += command.frame.len();
+        self.paced_bytes += command.pacing.map_or(0, |_| command.frame.len());
+    }
+
+    /// The urgent commands that are held back.
+    pub(crate) const fn paced(&self) -> &FairQueue<QueuedCommand<O>, PacingKey> {
+        &self.urgent_pacer.waiting
+    }
+
+    pub(crate) fn release_paced(&mut self, delay_per_mib: Millis) {
+        self.paced_bytes -= self.urgent_pacer.release(&mut self.urgent, delay_per_mib)
+            + self.api_pacer.release(&mut self.api, delay_per_mib);
+    }
+
+    /// When [`Self::release_paced`] must be called again.
+    pub(crate) fn next_release(&self) -> Option<Instant> {
+        let pacers = [&self.urgent_pacer, &self.api_pacer];
+        pacers.into_iter().filter_map(Pacer::not_before).min()
     }
 
     /// Puts the commands of an entry that could not be appended back at the front of the queue.
     pub fn put_back(&mut self, entry: Vec<QueuedCommand<O>>) {
+        self.api_skipped = 0;
         for queued in entry.into_iter().rev() {
             self.bytes += queued.command.frame.len();
             self.urgent.push_front(queued);
@@ -152,7 +163,12 @@ impl<O> CommandQueues<O> {
 
     #[must_use]
     pub fn len(&self) -> usize {
-        self.urgent.len() + self.api.len() + self.paced.len()
+        self.ready_len() + self.urgent_pacer.waiting.len() + self.api_pacer.waiting.len()
+    }
+
+    /// The number of commands that are not held back.
+    pub(crate) fn ready_len(&self) -> usize {
+        self.urgent.len() + self.api.len()
     }
 
     #[must_use]
@@ -164,7 +180,7 @@ impl<O> CommandQueues<O> {
     /// enough. Otherwise waits until enough commands are queued, so that each Raft entry carries more under load.
     #[must_use]
     pub fn should_propose(&self, under_way: usize, max: usize) -> bool {
-        if self.is_empty() || under_way >= max {
+        if self.ready_len() == 0 || under_way >= max {
             return false;
         }
         let enough = match under_way {
@@ -172,12 +188,11 @@ impl<O> CommandQueues<O> {
             1 => SECOND_ENTRY_MIN,
             _ => FURTHER_ENTRY_MIN,
         };
-        self.len() - self.paced.len() >= enough || self.bytes >= BYTES_SOFT / 2
+        self.ready_len() >= enough || self.bytes - self.paced_bytes >= BYTES_SOFT / 2
     }
 
     /// Takes the commands of the next entry.
     pub fn compose(&mut self) -> Vec<QueuedCommand<O>> {
-        self.release_paced();
         let mut entry = Vec::new();
         let all = LogEntryBudget {
             commands: COMMANDS_MAX,
@@ -190,17 +205,23 @@ impl<O> CommandQueues<O> {
             bytes: all.bytes - keep * API_BYTES,
             weight: all.weight - keep * API_WEIGHT,
         };
-        let used = take(&mut self.urgent, urgent, &mut entry);
-        self.until_paced = self
-            .until_paced
-            .saturating_sub(used.commands)
-            .min(self.urgent.len());
+        let used = match self.api_skipped + 1 < API_SHARE {
+            true => take(&mut self.urgent, urgent, &mut entry),
+            false => LogEntryBudget::default(),
+        };
+        self.urgent_pacer.note_proposed(used.commands);
         let space_left = LogEntryBudget {
             commands: all.commands.saturating_sub(used.commands),
             bytes: all.bytes.saturating_sub(used.bytes),
             weight: all.weight.saturating_sub(used.weight),
         };
-        take(&mut self.api, space_left, &mut entry);
+        let taken = take(&mut self.api, space_left, &mut entry).commands;
+        self.api_pacer.note_proposed(taken);
+        self.api_skipped = if taken == 0 {
+            self.api_skipped + keep
+        } else {
+            0
+        };
         let bytes: usize = entry.iter().map(|q| q.command.frame.len()).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
         entry
@@ -208,10 +229,10 @@ impl<O> CommandQueues<O> {
 
     /// Removes and returns all queued commands, so that they can be rejected.
     pub fn drain(&mut self) -> impl Iterator<Item = QueuedCommand<O>> + use<O> {
-        (self.bytes, self.until_paced) = (0, 0);
-        self.urgent.append(&mut self.paced);
-        let urgent = std::mem::take(&mut self.urgent);
-        urgent.into_iter().chain(std::mem::take(&mut self.api))
+        let mut all = std::mem::take(self);
+        all.urgent.extend(all.urgent_pacer.waiting.take(usize::MAX));
+        all.api.extend(all.api_pacer.waiting.take(usize::MAX));
+        all.urgent.into_iter().chain(all.api)
     }
 }
 
@@ -221,11 +242,7 @@ fn take<O>(
     space_left: LogEntryBudget,
     entry: &mut Vec<QueuedCommand<O>>,
 ) -> LogEntryBudget {
-    let mut used = LogEntryBudget {
-        commands: 0,
-        bytes: 0,
-        weight: 0,
-    };
+    let mut used = LogEntryBudget::default();
     while let Some(first) = priority.front() {
         let mut group = LogEntryBudget {
             commands: 1,
@@ -338,18 +355,34 @@ mod tests {
     }
 
     #[test]
-    fn paced_commands_are_overtaken_but_keep_their_order_and_need_no_other_traffic() {
+    fn paced_commands_are_overtaken_and_their_tenants_take_turns() {
         let mut command_queues = CommandQueues::default();
-        for n in 0..7 {
-            command_queues.push_urgent(small(n));
-            command_queues.add_urgent_weight(200);
-            command_queues.pace_newest();
+        for n in (0..6).chain(20..22) {
+            let mut queued = small(n);
+            queued.command.weight = 200;
+            queued.command.pacing = Some(PacingKey::Timers(TenantNo(n / 10)));
+            command_queues.push_urgent(queued);
         }
-        assert!(command_queues.should_propose(0, 4) && !command_queues.should_propose(1, 4));
-        assert_eq!(origins(&command_queues.compose()), [0, 1, 2]);
+        assert!(!command_queues.should_propose(0, 4));
+        command_queues.release_paced(Millis(0));
+        command_queues.release_paced(Millis(0));
         command_queues.push_urgent(small(10));
-        assert_eq!(origins(&command_queues.compose()), [10, 3, 4, 5]);
-        assert_eq!(command_queues.drain().count(), 1);
+        assert_eq!(origins(&command_queues.compose()), [0, 20, 1, 10]);
+        command_queues.release_paced(Millis(0));
+        assert_eq!(origins(&command_queues.compose()), [21, 2, 3]);
+        assert_eq!(command_queues.drain().count(), 2);
+    }
+
+    #[test]
+    fn a_large_api_command_does_not_wait_until_urgent_commands_stop() {
+        let mut command_queues = CommandQueues::default();
+        command_queues.push_api(heavy(10, 1_500));
+        command_queues.push_api(small(11));
+        let entries = [0, 1, 2, 3, 4].map(|n| {
+            command_queues.push_urgent(small(n));
+            origins(&command_queues.compose())
+        });
+        assert_eq!(entries.concat(), [0, 1, 2, 10, 3, 4, 11]);
     }
 
     #[test]

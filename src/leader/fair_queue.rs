@@ -10,13 +10,13 @@ use punctual_base::ids::TenantNo;
 const TURN: usize = 10;
 
 #[derive(Debug)]
-pub struct FairQueue<T> {
-    by_tenant: BTreeMap<TenantNo, VecDeque<T>>,
-    ring: VecDeque<TenantNo>,
+pub struct FairQueue<T, K = TenantNo> {
+    by_tenant: BTreeMap<K, VecDeque<T>>,
+    ring: VecDeque<K>,
     len: usize,
 }
 
-impl<T> Default for FairQueue<T> {
+impl<T, K> Default for FairQueue<T, K> {
     fn default() -> Self {
         Self {
             by_tenant: BTreeMap::new(),
@@ -26,7 +26,7 @@ impl<T> Default for FairQueue<T> {
     }
 }
 
-impl<T> FairQueue<T> {
+impl<T, K: Copy + Ord> FairQueue<T, K> {
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
@@ -37,8 +37,21 @@ impl<T> FairQueue<T> {
         self.len == 0
     }
 
+    pub(crate) fn contains(&self, tenant: K) -> bool {
+        self.by_tenant.contains_key(&tenant)
+    }
+
+    /// Counts the items of the tenants that match.
+    pub(crate) fn count(&self, matches: impl Fn(K) -> bool) -> usize {
+        let matching = self
+            .by_tenant
+            .iter()
+            .filter(|(tenant, _)| matches(**tenant));
+        matching.map(|(_, items)| items.len()).sum()
+    }
+
     /// Appends an item to its tenant's queue.
-    pub fn push(&mut self, tenant: TenantNo, item: T) {
+    pub fn push(&mut self, tenant: K, item: T) {
         let priority = self.by_tenant.entry(tenant).or_default();
         if priority.is_empty() {
             self.ring.push_back(tenant);
@@ -49,11 +62,21 @@ impl<T> FairQueue<T> {
 
     /// Removes up to `max` items, visiting tenants round-robin.
     pub fn take(&mut self, max: usize) -> Vec<T> {
+        self.take_except(max, |_| false)
+    }
+
+    /// Like [`Self::take`], but takes nothing from the tenants that `is_skipped` matches.
+    pub(crate) fn take_except(&mut self, max: usize, is_skipped: impl Fn(K) -> bool) -> Vec<T> {
+        let mut skipped = Vec::new();
         let mut taken = Vec::with_capacity(max.min(self.len));
         while taken.len() < max {
             let Some(tenant) = self.ring.pop_front() else {
                 break;
             };
+            if is_skipped(tenant) {
+                skipped.push(tenant);
+                continue;
+            }
             let Some(priority) = self.by_tenant.get_mut(&tenant) else {
                 continue;
             };
@@ -65,6 +88,7 @@ impl<T> FairQueue<T> {
                 self.ring.push_back(tenant);
             }
         }
+        self.ring.extend(skipped);
         self.len -= taken.len();
         taken
     }

@@ -4,7 +4,7 @@
 //! Invariants:
 //! 1. Each schedule has at most one command in flight.
 //! 2. At most [`ITEMS_IN_FLIGHT`] executions and [`SCHEDULES_IN_FLIGHT`] schedules are in flight, so that a backlog
-//!    cannot starve grants and API requests.
+//!    cannot starve grants and API requests. Paced commands do not count, so they hold back only their own tenant.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -137,20 +137,26 @@ impl FiringQueue {
     }
 
     /// Returns the items for the next `ProcessDue` command, if the in-flight limits allow one.
-    pub fn next_items(&mut self) -> Option<Vec<Arc<DueEntry>>> {
-        if !self.batches.is_empty() && self.batches_in_flight < BATCHES_IN_FLIGHT {
+    /// It skips the tenants that have paced timers.
+    pub fn next_items(
+        &mut self,
+        is_paced: impl Fn(TenantNo) -> bool,
+    ) -> Option<Vec<Arc<DueEntry>>> {
+        if self.batches_in_flight < BATCHES_IN_FLIGHT
+            && let Some(timer) = self.batches.take_except(1, &is_paced).pop()
+        {
             self.batches_in_flight += 1;
-            return Some(self.batches.take(1));
+            return Some(vec![timer]);
         }
         if self.items.is_empty() || self.items_in_flight >= ITEMS_IN_FLIGHT {
             return None;
         }
-        let items = self.items.take(DUE_ITEMS_MAX);
+        let items = self.items.take_except(DUE_ITEMS_MAX, is_paced);
         self.items_in_flight += items.len();
-        Some(items)
+        (!items.is_empty()).then_some(items)
     }
 
-    /// Records that the `ProcessDue` command with these items has been applied.
+    /// Records that the `ProcessDue` command with these items has been applied or is paced.
     pub fn items_done(&mut self, items: &[Arc<DueEntry>]) {
         let in_flight = match items.first().map(|entry| entry.kind) {
             Some(DueKind::Batch) => &mut self.batches_in_flight,
@@ -174,8 +180,13 @@ impl FiringQueue {
         self.settling.push_back(task);
     }
 
-    /// Returns the schedules to plan next, and marks them as busy.
-    pub fn next_tasks(&mut self) -> Vec<FiringCheck> {
+    /// Returns the schedules to plan next, and marks them as busy. `paced` counts the paced firings, and `is_paced`
+    /// says whether a tenant has any.
+    pub fn next_tasks(
+        &mut self,
+        paced: usize,
+        is_paced: impl Fn(TenantNo) -> bool,
+    ) -> Vec<FiringCheck> {
         let mut tasks: Vec<FiringCheck> = Vec::new();
         while tasks.len() < JOB_MAX {
             let Some(task) = self.settling.pop_front() else {
@@ -183,9 +194,10 @@ impl FiringQueue {
             };
             tasks.push(task);
         }
-        let space_left = SCHEDULES_IN_FLIGHT.saturating_sub(self.busy.len());
+        let space_left = (SCHEDULES_IN_FLIGHT + paced).saturating_sub(self.busy.len());
         let more = JOB_MAX.saturating_sub(tasks.len()).min(space_left);
-        for task in self.schedules.take(more) {
+        let must_wait = |tenant| paced >= SCHEDULES_IN_FLIGHT && is_paced(tenant);
+        for task in self.schedules.take_except(more, must_wait) {
             if let Some(busy) = self.busy.get_mut(&task.owner) {
                 busy.entries.extend(task.entry);
             } else {

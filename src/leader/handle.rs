@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::budget::{MemoryBudget, MemoryLimit, Part};
 use crate::claims::NewClaim;
 use crate::clock::{ClockLimits, LogTimeClock, PeerClocks, TrustedTimeStore};
-use crate::command_queues::EncodedCommand;
+use crate::command_queues::{BYTES_SOFT, EncodedCommand, WEIGHT_MAX};
 use crate::completion_waiters::CompletionWaiters;
 use crate::feature_level;
 use crate::handle::backpressure::CommandPermit;
@@ -33,6 +33,7 @@ use crate::handle::reports::ended_by;
 use crate::inbox::{Inbox, Message, Reply};
 use crate::leadership;
 use crate::metrics::{LeaderMetric, MetricsRecorder};
+use crate::pacing::PacingKey;
 use crate::rule_cache::RuleCache;
 use crate::workers::{WorkerKey, WorkerRegistry};
 use crate::{
@@ -71,6 +72,8 @@ pub struct LeaderSettings {
     /// The number of timers, due within a quarter of `burst_lead`, that make a burst. Fewer are read quickly enough
     /// when they fire.
     pub burst_timers_min: usize,
+    /// The [weight of stored rows](crate::row_weight) from which a node with a memory limit paces a command.
+    pub paced_weight: usize,
 }
 
 impl LeaderSettings {
@@ -95,6 +98,7 @@ impl LeaderSettings {
             memory: None,
             burst_lead: Millis::secs(20),
             burst_timers_min: 1_000,
+            paced_weight: crate::row_weight::rewritten(32 * 1024),
         }
     }
 }
@@ -279,20 +283,27 @@ impl Leader {
     ) -> Result<Vec<CommittedOutcome>, Unavailable> {
         // Consume the commands here, so that each is freed while it is still in the CPU cache.
         let mut encoded_commands = Vec::with_capacity(commands.len());
-        let mut turn = None;
+        let (mut turn, mut pacing) = (None, None);
         for envelope in commands {
             let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
             if let Some(budget) = &self.shared.budget {
                 budget.heavy_leases.note_command(&envelope.command);
                 let rows =
                     crate::row_weight::of_request(&self.shared.replica, &envelope.command).await;
-                if rows > crate::command_queues::WEIGHT_MAX && turn.is_none() {
+                if rows > WEIGHT_MAX && turn.is_none() {
                     turn = Some(self.shared.oversized.lock().await);
                 }
-                // A heavier command would wait until no urgent command is queued.
-                encoded.weight = encoded
-                    .weight
-                    .max(rows.min(crate::command_queues::API_WEIGHT));
+                encoded.weight = encoded.weight.max(rows.min(WEIGHT_MAX));
+                if pacing.is_none()
+                    && (rows >= self.shared.settings.paced_weight
+                        || encoded.frame.len() > BYTES_SOFT / 2)
+                {
+                    let state = self.shared.replica.memory();
+                    let tenant = punctual_state::apply::tenant_of(&envelope.command, &state);
+                    pacing = Some(PacingKey::Requests(tenant));
+                }
+                // A request's commands keep their order, so all that follow a paced one are paced too.
+                encoded.pacing = pacing;
             }
             encoded_commands.push(encoded);
         }
@@ -344,14 +355,21 @@ impl Leader {
 
     /// Grants work to a worker, waiting up to `claim.wait`.
     pub async fn claim(&self, mut claim: Claim) -> Result<ClaimOutcome, Unavailable> {
-        let shared = &self.shared;
+        let (shared, began) = (&self.shared, Instant::now());
         let items = std::mem::take(&mut claim.reports);
-        let over = ended_by(&items);
-        let reports = self.pack_reports(&claim.worker, items)?;
+        let mut over = ended_by(&items);
+        let (mut reports, paced_endings) = self.pack_reports(&claim.worker, items)?;
+        let mut results = Vec::new();
+        if !paced_endings.is_empty() {
+            // A grant would overtake paced reports, so they are applied first.
+            let reports = std::mem::take(&mut reports);
+            results = self.send_reports(reports, paced_endings).await?.results;
+            over.clear();
+        }
         let _permit = CommandPermit::take(shared, &reports)?;
         let (reply, receive) = oneshot::channel();
         let call = ClaimGuard::begin(shared, &claim, receive, self.timestamp())?;
-        let deadline = Instant::now() + claim.wait.min(WAIT_MAX).to_duration();
+        let deadline = began + claim.wait.min(WAIT_MAX).to_duration();
         let new = NewClaim {
             id: call.id,
             claim,
@@ -363,7 +381,9 @@ impl Leader {
         if shared.inbox.push(Message::Claim(Box::new(new))).is_err() {
             return Err(shared.not_leader());
         }
-        call.finish().await
+        let mut claimed = call.finish().await?;
+        claimed.reports.append(&mut results);
+        Ok(claimed)
     }
 
     /// [`Leader::report_as`] for a worker without a token.
@@ -382,7 +402,7 @@ impl Leader {
         items: Vec<ReportItem>,
     ) -> Result<WorkerReportOutcome, Unavailable> {
         let shared = &self.shared;
-        let encoded_commands = self.pack_reports(&worker.0, items)?;
+        let (encoded_commands, paced_endings) = self.pack_reports(&worker.0, items)?;
         let drain = shared
             .workers
             .lock()
@@ -394,18 +414,24 @@ impl Leader {
                 index: shared.replica.read().log_index(),
             });
         }
-        let _permit = CommandPermit::take(shared, &encoded_commands)?;
-        let (reply, receive) = oneshot::channel();
-        let mut reported = await_response(shared.send(
-            Message::Report {
-                commands: encoded_commands,
-                reply,
-            },
-            receive,
-        ))
-        .await?;
+        let mut reported = self.send_reports(encoded_commands, paced_endings).await?;
         reported.drain = drain;
         Ok(reported)
+    }
+
+    async fn send_reports(
+        &self,
+        commands: Vec<EncodedCommand>,
+        paced_endings: Vec<(ExecutionId, u64)>,
+    ) -> Result<WorkerReportOutcome, Unavailable> {
+        let _permit = CommandPermit::take(&self.shared, &commands)?;
+        let (reply, receive) = oneshot::channel();
+        let message = Message::Report {
+            commands,
+            paced_endings,
+            reply,
+        };
+        await_response(self.shared.send(message, receive)).await
     }
 
     /// Waits up to `wait` for the execution to finish. Returns `false` on timeout.

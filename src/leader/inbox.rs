@@ -66,6 +66,8 @@ pub enum Message {
     /// A worker's lease renewals and job results.
     Report {
         commands: Vec<EncodedCommand>,
+        /// The leases that the commands end, if they are paced.
+        paced_endings: Vec<(ExecutionId, u64)>,
         reply: Reply<WorkerReportOutcome>,
     },
     /// Asks the leader to fire or skip a schedule's due occurrences.

@@ -366,6 +366,7 @@ impl Leadership {
             self.claims.next_deadline(),
             self.pipeline.hold_until(),
             self.term.commands.batch_delay.until(),
+            self.term.commands.next_release(),
             self.operations.next_check(),
             self.replanning.next_check(),
             self.maintenance.next_index_step(),

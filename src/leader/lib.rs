@@ -40,6 +40,7 @@ pub mod lease_timers;
 pub mod metric;
 pub mod metrics;
 pub mod outcome_metrics;
+mod pacing;
 pub mod peer_clocks;
 pub mod ready_queue;
 pub mod recent_activity;

@@ -12,6 +12,7 @@ use crate::command_queues::WEIGHT_MAX;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, ScheduleId, TenantId, TenantNo};
 use punctual_base::width;
+use punctual_model::batch::{BatchId, JobBatch};
 use punctual_model::chain::Join;
 use punctual_model::command::Command;
 use punctual_model::command::executions::{ExecutionCommand, OnConflict, SubmitExecution};
@@ -74,7 +75,7 @@ impl HeavyLeases {
 }
 
 /// The weight of a row that is loaded and then written again.
-const fn rewritten(bytes: usize) -> usize {
+pub(crate) const fn rewritten(bytes: usize) -> usize {
     2 * (bytes / UNIT_BYTES)
 }
 
@@ -96,6 +97,14 @@ fn of_execution(view: &dyn View, tenant: TenantNo, id: &ExecutionId) -> Result<u
     Ok(rewritten(bytes))
 }
 
+pub(crate) fn tenant_of_lease(replica: &Replica, lease: &LeaseRef) -> Option<TenantNo> {
+    let memory = replica.memory();
+    let mut leases = memory.leases_on(&lease.execution);
+    leases
+        .find(|it| it.fencing_token == lease.fencing_token)
+        .map(|it| it.tenant)
+}
+
 /// Splits a list of reports or expiries where the jobs that they end are large, and returns each part with its weight.
 /// `ended` returns the lease that an item ends, if any.
 pub(crate) fn split_endings<T>(
@@ -111,11 +120,7 @@ pub(crate) fn split_endings<T>(
         return vec![(items, 0)];
     }
     let weigh = |lease: &LeaseRef| {
-        let tenant = replica
-            .memory()
-            .leases_on(&lease.execution)
-            .find(|it| it.fencing_token == lease.fencing_token)?
-            .tenant;
+        let tenant = tenant_of_lease(replica, lease)?;
         // Applying the command reads the rows again, and reports any fault.
         of_execution(replica.store().as_ref(), tenant, &lease.execution).ok()
     };
@@ -226,6 +231,14 @@ fn with_runs(
     Ok(of_schedule(view, no, id)? + of_runs(view, no, cancelled(row.spec.overlap, &status))?)
 }
 
+/// A step of a task, such as a cancellation, may copy its members' payloads. Reading them would cost as much as the step.
+fn of_batch(view: &dyn View, tenant: TenantNo, id: &BatchId) -> Result<usize, Fault> {
+    match view.row(Family::Live, &keys::batch(tenant, id))? {
+        Some(row) if row.decode::<JobBatch>()?.task.is_some() => Ok(2 * GROUP_WEIGHT),
+        _ => Ok(0),
+    }
+}
+
 fn of_timer(view: &dyn View, timer: &DueEntry) -> Result<usize, Fault> {
     let (tenant, id) = (timer.tenant, &timer.id);
     match timer.kind {
@@ -233,6 +246,7 @@ fn of_timer(view: &dyn View, timer: &DueEntry) -> Result<usize, Fault> {
             ExecutionId::new(id).map_or(Ok(0), |id| of_execution(view, tenant, &id))
         }
         DueKind::Alarm => ScheduleId::new(id).map_or(Ok(0), |id| of_schedule(view, tenant, &id)),
+        DueKind::Batch => BatchId::new(id).map_or(Ok(0), |id| of_batch(view, tenant, &id)),
         DueKind::Join => match view.row(Family::Live, &keys::join(tenant, id))? {
             Some(row) => of_schedule(view, tenant, &row.decode::<Join>()?.schedule),
             None => Ok(0),
@@ -241,19 +255,39 @@ fn of_timer(view: &dyn View, timer: &DueEntry) -> Result<usize, Fault> {
     }
 }
 
-/// Splits lists of timers further where their rows are large, and keeps their order. Blocks on the disk.
+/// Splits lists of timers further where their rows are large, and keeps each tenant's order. If any group may be
+/// paced, every group has one tenant. Blocks on the disk.
 pub(crate) fn split_timers(
     view: &dyn View,
     lists: Vec<Vec<Arc<DueEntry>>>,
+    paced_weight: usize,
 ) -> Result<Vec<TimerGroup>, Fault> {
+    let weigh = |timer: Arc<DueEntry>| Ok((of_timer(view, &timer)?, timer));
+    let lists = lists
+        .into_iter()
+        .map(|list| list.into_iter().map(weigh).collect());
+    let lists: Vec<Vec<_>> = lists.collect::<Result<_, Fault>>()?;
+    let may_pace = lists
+        .iter()
+        .flatten()
+        .map(|(weight, _)| weight)
+        .sum::<usize>()
+        >= paced_weight;
+    let owner = |timer: &DueEntry| may_pace.then_some(timer.tenant);
     let mut groups = Vec::new();
-    for list in lists {
+    for mut list in lists {
+        list.sort_by_key(|(_, timer)| owner(timer));
         let mut group = TimerGroup::default();
-        for timer in list {
-            if group.weight >= GROUP_WEIGHT {
+        for (weight, timer) in list {
+            if group.weight >= GROUP_WEIGHT
+                || group
+                    .items
+                    .last()
+                    .is_some_and(|last| owner(last) != owner(&timer))
+            {
                 groups.push(std::mem::take(&mut group));
             }
-            group.weight += of_timer(view, &timer)?;
+            group.weight += weight;
             group.items.push(timer);
         }
         groups.push(group);

@@ -12,6 +12,7 @@ mod fairness;
 mod firing;
 mod large_rows;
 mod memory;
+mod pacing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -69,9 +69,9 @@ pub(super) fn watch(
             if round % 4 == 0
                 && let Some(state) = state.upgrade()
             {
-                let is_behind =
-                    blocking(node.runtime.as_ref(), move || state.is_compaction_behind()).await;
-                budget.set_compaction_behind(is_behind == Some(true));
+                let files =
+                    blocking(node.runtime.as_ref(), move || state.compaction_backlog()).await;
+                budget.set_compaction_backlog(files.unwrap_or(0));
             }
             budget.set_resident(anonymous_bytes().unwrap_or(0));
             cache.set_capacity(budget.cache_capacity(cache_bytes, cache.get_usage()));

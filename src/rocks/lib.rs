@@ -97,9 +97,10 @@ impl RocksStore {
         statistics::collect(&self.live(), &self.memory)
     }
 
-    /// Whether as many new files wait for compaction as make RocksDB slow writes down by default.
+    /// The number of new files that wait for compaction, beyond the 19 that RocksDB allows by default before it slows
+    /// writes down.
     #[must_use]
-    pub fn is_compaction_behind(&self) -> bool {
+    pub fn compaction_backlog(&self) -> u64 {
         let live = self.live();
         let files = |family| {
             let handle = live.family(family).ok()?;
@@ -110,7 +111,8 @@ impl RocksStore {
         Family::ALL
             .into_iter()
             .filter_map(files)
-            .any(|count| count >= 20)
+            .max()
+            .map_or(0, |count| count.saturating_sub(19))
     }
 
     /// Lets more new files collect before a compaction starts, or ends that. They stay too few to slow writes.

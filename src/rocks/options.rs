@@ -84,7 +84,7 @@ impl RocksResourceLimits {
         self
     }
 
-    /// Makes RocksDB stall writes only long after [`crate::RocksStore::is_compaction_behind`]. A stall stops every tenant,
+    /// Makes RocksDB stall writes only at a long [`crate::RocksStore::compaction_backlog`]. A stall stops every tenant,
     /// so a caller that holds large writes back by itself should get the chance to.
     #[must_use]
     pub const fn with_late_stalls(mut self, stalls_late: bool) -> Self {

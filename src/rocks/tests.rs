@@ -466,13 +466,13 @@ fn a_compaction_backlog_is_reported() {
         .set_options_cf(body, &[("disable_auto_compactions", "true")])
         .unwrap();
     for round in 0..20 {
-        assert!(!store.is_compaction_behind());
+        assert_eq!(store.compaction_backlog(), 0);
         let mut batch = WriteBatch::default();
         batch.put(Family::Body, b"key".to_vec(), vec![round]);
         store.write(batch).unwrap();
         store.flush().unwrap();
     }
-    assert!(store.is_compaction_behind());
+    assert_eq!(store.compaction_backlog(), 1);
 }
 
 #[test]

@@ -169,6 +169,12 @@ pub fn weight(command: &Command) -> usize {
     body(command).weight()
 }
 
+/// The tenant that a command names, if it exists.
+#[must_use]
+pub fn tenant_of(command: &Command, state: &MemoryState) -> Option<TenantNo> {
+    body(command).tenant(state)
+}
+
 fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outcome, Fault> {
     let command = body(&envelope.command);
     if let Command::Admin(AdminCommand::TakeOffice(_)) = envelope.command {

@@ -1,7 +1,8 @@
 //! Encodes workers' reports as commands that each fit into a log entry.
 
 use crate::command_queues::EncodedCommand;
-use crate::row_weight::split_endings;
+use crate::pacing::PacingKey;
+use crate::row_weight::{split_endings, tenant_of_lease};
 use crate::{Leader, Unavailable};
 use punctual_base::ids::{ExecutionId, WorkerId};
 use punctual_model::command::leases::{
@@ -9,17 +10,25 @@ use punctual_model::command::leases::{
 };
 use punctual_model::command::{Actor, Command, Envelope};
 
+/// Encoded reports, and the leases that they end if they are paced.
+type PackedReports = (Vec<EncodedCommand>, Vec<(ExecutionId, u64)>);
+
 impl Leader {
     /// Encodes one worker's reports, with the time of their arrival.
     pub(super) fn pack_reports(
         &self,
         worker: &WorkerId,
         items: Vec<ReportItem>,
-    ) -> Result<Vec<EncodedCommand>, Unavailable> {
+    ) -> Result<PackedReports, Unavailable> {
         if items.is_empty() {
-            return Ok(Vec::new());
+            return Ok(PackedReports::default());
         }
         let received_at = Some(self.timestamp());
+        let split = |items| split_endings(&self.shared.replica, self.budget(), items, ended_lease);
+        let parts: Vec<_> = chunked(items).into_iter().flat_map(split).collect();
+        let pacing = self.pacing_of(&parts);
+        let paced = parts.iter().filter(|_| pacing.is_some());
+        let paced_endings = paced.flat_map(|(items, _)| ended_by(items)).collect();
         let one = |(items, weight): (Vec<ReportItem>, usize)| {
             let report = ReportLeases {
                 worker: worker.clone(),
@@ -35,14 +44,29 @@ impl Leader {
             };
             let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
             encoded.weight += weight;
+            encoded.pacing = pacing;
             Ok(encoded)
         };
-        let split = |items| split_endings(&self.shared.replica, self.budget(), items, ended_lease);
-        chunked(items)
-            .into_iter()
-            .flat_map(split)
-            .map(one)
-            .collect()
+        let commands: Result<_, Unavailable> = parts.into_iter().map(one).collect();
+        Ok((commands?, paced_endings))
+    }
+
+    /// Reports of large jobs are paced only if they end every lease that they name. Otherwise a later report could
+    /// overtake a renewal or a log.
+    fn pacing_of(&self, parts: &[(Vec<ReportItem>, usize)]) -> Option<PacingKey> {
+        if parts.iter().map(|(_, weight)| weight).sum::<usize>() < self.shared.settings.paced_weight
+        {
+            return None;
+        }
+        let mut items = parts.iter().flat_map(|(items, _)| items);
+        let ended: Vec<_> = items.clone().filter_map(ended_lease).collect();
+        let goes_on =
+            |item: &ReportItem| ended_lease(item).is_none() && !ended.contains(&&item.lease);
+        if items.clone().any(goes_on) {
+            return None;
+        }
+        let tenant = items.find_map(|item| tenant_of_lease(&self.shared.replica, &item.lease));
+        tenant.map(PacingKey::Reports)
     }
 }
 

@@ -17,6 +17,7 @@ use crate::inbox::Message;
 use crate::leadership::CHECK_INTERVAL;
 use crate::leadership::term::{CommandOrigin, TermContext};
 use punctual_base::ids::OperationId;
+use punctual_base::time::Millis;
 use punctual_model::command::Envelope;
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::Outcome;
@@ -84,7 +85,9 @@ impl BulkOperations {
         let first = may_go
             .map(|row| (*ready_at.entry(row.id).or_insert(now), row))
             .min_by_key(|(at, row)| (*at, row.id));
-        let is_crowded = term.commands.len() >= BUSY_THRESHOLD || due_backlog > 0;
+        let is_crowded = term.commands.len() >= BUSY_THRESHOLD
+            || due_backlog > 0
+            || term.large_write_delay() > Millis(0);
         let patience = if is_crowded {
             YIELD_MAX
         } else {

@@ -122,8 +122,9 @@ impl Leadership {
             }
             Message::Report {
                 commands: encoded_commands,
+                paced_endings,
                 reply,
-            } => self.term.report(encoded_commands, reply),
+            } => self.term.report(encoded_commands, paced_endings, reply),
             Message::Settle {
                 tenant,
                 schedule,

@@ -3,6 +3,7 @@
 //! Workers cannot renew while the leader is stalled. So after a stall the leader first renews its leadership, which gives
 //! every lease a fresh duration, and expires nothing until that is applied.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::command_queues::QueuedCommand;
@@ -12,6 +13,7 @@ use crate::leadership::start::leadership_command;
 use crate::leadership::term::{CommandGroupReply, CommandOrigin, TermContext};
 use crate::lease_timers::LeaseTimers;
 use crate::metrics::LeaderMetric;
+use crate::pacing::PacingKey;
 use crate::row_weight::split_endings;
 use crate::timing_wheel::tick_for;
 use crate::workers::LeaseScope;
@@ -22,6 +24,9 @@ use punctual_model::command::leases::{
     ExpireItem, ExpireLeases, ITEMS_MAX, LeaseCommand, LeaseRef, RevokeCause, RevokeLeases,
 };
 use punctual_state::memory::{LeaseKey, MemoryState};
+
+/// How often a lease is checked while its final report is paced.
+const REPORT_WAIT: Millis = Millis::secs(1);
 
 pub(super) struct LeaseExpiry {
     expiry: LeaseTimers,
@@ -59,14 +64,18 @@ impl LeaseExpiry {
         if fired.is_empty() {
             return;
         }
-        let mut over: Vec<(LeaseKey, ExpireItem)> = Vec::new();
+        let mut over: BTreeMap<Option<PacingKey>, Vec<(LeaseKey, ExpireItem)>> = BTreeMap::new();
+        let reported = term.paced_endings();
         let replica = Arc::clone(&term.shared.replica);
         let memory = replica.memory();
         for key in fired {
             let Some(lease) = memory.leases.get(&key) else {
                 continue;
             };
-            let ends_at = memory.lease_wakes_at(lease);
+            let ends_at = match reported.contains(&(&lease.execution, lease.fencing_token)) {
+                true => term.now.plus(REPORT_WAIT),
+                false => memory.lease_wakes_at(lease),
+            };
             if ends_at > term.now {
                 self.expiry.watch(key, lease.fencing_token, ends_at);
                 continue;
@@ -80,18 +89,25 @@ impl LeaseExpiry {
                 },
                 draw: term.jitter(),
             };
-            over.push((key, item));
+            // The timer of an overdue job fires while its lease is valid. If that command were applied late, it could
+            // end the lease ahead of a report that came in time.
+            let (deadline, _) = lease.earliest_deadline(memory.cluster.took_office_at);
+            let may_pace = term.shared.budget.is_some() && deadline <= term.now;
+            let pacing = may_pace.then_some(PacingKey::Expiries(lease.tenant));
+            over.entry(pacing).or_default().push((key, item));
         }
         drop(memory);
-        for chunk in over.chunks(ITEMS_MAX) {
-            let budget = term.shared.budget.as_ref();
-            for (part, weight) in
-                split_endings(&replica, budget, chunk.to_vec(), |it| Some(&it.1.lease))
-            {
-                let (keys, items) = part.into_iter().unzip();
-                let command = LeaseCommand::Expire(ExpireLeases { items });
-                term.push_urgent(Command::Lease(command), CommandOrigin::Expire(keys));
-                term.commands.add_urgent_weight(weight);
+        for (pacing, leases) in over {
+            for chunk in leases.chunks(ITEMS_MAX) {
+                let budget = term.shared.budget.as_ref();
+                for (part, weight) in
+                    split_endings(&replica, budget, chunk.to_vec(), |it| Some(&it.1.lease))
+                {
+                    let (keys, items) = part.into_iter().unzip();
+                    let command = Command::Lease(LeaseCommand::Expire(ExpireLeases { items }));
+                    let pacing = pacing.filter(|_| weight >= term.shared.settings.paced_weight);
+                    term.push_weighed(command, CommandOrigin::Expire(keys), weight, pacing);
+                }
             }
         }
     }
@@ -174,12 +190,14 @@ pub(super) fn release_undelivered(
     }
 }
 
-/// Builds commands that revoke the given leases, skipping those that have already ended.
+/// Builds commands that revoke the given leases, skipping those that have ended or whose final report is paced.
 fn revocations(term: &TermContext, cause: RevokeCause, leases: &[LeaseIdentity]) -> Vec<Command> {
     let memory = term.shared.replica.memory();
-    let mut items = Vec::new();
+    let (mut items, reported) = (Vec::new(), term.paced_endings());
     for (tenant, execution, token) in leases {
-        let live = memory.lease(*tenant, execution);
+        let live = memory
+            .lease(*tenant, execution)
+            .filter(|_| !reported.contains(&(execution, *token)));
         let Some(lease) = live.filter(|lease| lease.fencing_token == *token) else {
             continue;
         };

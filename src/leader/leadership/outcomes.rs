@@ -87,6 +87,10 @@ impl Leadership {
                 .claims
                 .on_grant_outcome(&mut self.term, claim, &worker, items, outcome),
             CommandOrigin::Due(items) => {
+                self.scheduler.firing.items_done(&items);
+                self.scheduler.on_due_outcome(&self.term, &items, &outcome)
+            }
+            CommandOrigin::PacedDue(items) => {
                 self.scheduler.on_due_outcome(&self.term, &items, &outcome)
             }
             CommandOrigin::Fire(task) => self.scheduler.on_fire_outcome(&self.term, task, &outcome),
@@ -190,6 +194,7 @@ impl Leadership {
                 .fail_grant(claim, &worker, items.len(), why.clone()),
             CommandOrigin::Renewal => self.leases.renewed(),
             CommandOrigin::Due(_)
+            | CommandOrigin::PacedDue(_)
             | CommandOrigin::Fire(_)
             | CommandOrigin::Replan(_)
             | CommandOrigin::Expire(_)

@@ -40,7 +40,9 @@ impl ProposalPipeline {
 
     /// Proposes log entries for as long as enough commands are queued and the in-flight limit allows.
     pub(super) fn propose(&mut self, term: &mut TermContext) {
-        let waiting = term.commands.len();
+        let delay = term.large_write_delay();
+        term.commands.release_paced(delay);
+        let waiting = term.commands.ready_len();
         term.shared
             .queued_bytes
             .store(term.commands.bytes(), Ordering::Relaxed);
@@ -53,6 +55,7 @@ impl ProposalPipeline {
         let max = term.shared.settings.in_flight_max.max(1);
         while term.ended.is_none() && term.commands.should_propose(self.in_flight.len(), max) {
             let entry = term.commands.compose();
+            term.commands.release_paced(delay);
             let frames: Vec<&Frame> = entry.iter().map(|q| &q.command.frame).collect();
             let batch = codec::join(term.timestamp_of(&entry), term.number, &frames);
             let future = term.shared.consensus.propose(term.number, batch);

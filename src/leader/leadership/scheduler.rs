@@ -11,6 +11,7 @@ use crate::inbox::{Message, Reply};
 use crate::leadership::burst_prefetch::BurstPrefetcher;
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::metrics::LeaderMetric;
+use crate::pacing::PacingKey;
 use crate::row_weight::{self, TimerGroup};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
@@ -21,8 +22,6 @@ use punctual_state::memory::MemoryState;
 
 /// Maximum number of planning tasks that run at once.
 const PLAN_JOBS: usize = 2;
-/// The weight from which a node with a memory limit paces a firing or a group of timers.
-const PACED_WEIGHT: usize = 16;
 
 pub(super) struct Scheduler {
     due: DueIndex,
@@ -30,7 +29,7 @@ pub(super) struct Scheduler {
     scans: Vec<DueScan>,
     reading: bool,
     pub(super) bursts: BurstPrefetcher,
-    firing: FiringQueue,
+    pub(super) firing: FiringQueue,
     plan_jobs: usize,
     /// Whether a background task reads the rows of due timers. Only one does, so that timers keep their order.
     weighing: bool,
@@ -72,7 +71,8 @@ impl Scheduler {
         if self.weighing {
             return;
         }
-        let lists: Vec<_> = std::iter::from_fn(|| self.firing.next_items()).collect();
+        let is_paced = |tenant| term.commands.paced().contains(PacingKey::Timers(tenant));
+        let lists: Vec<_> = std::iter::from_fn(|| self.firing.next_items(is_paced)).collect();
         if lists.is_empty() || term.shared.budget.is_none() {
             let groups = lists
                 .into_iter()
@@ -80,9 +80,10 @@ impl Scheduler {
             return self.queue_timers(term, groups.collect());
         }
         self.weighing = true;
+        let paced_weight = term.shared.settings.paced_weight;
         let store = Arc::clone(term.shared.replica.store());
         term.spawn_job(move || {
-            row_weight::split_timers(store.as_ref(), lists).map(Message::Weighed)
+            row_weight::split_timers(store.as_ref(), lists, paced_weight).map(Message::Weighed)
         });
     }
 
@@ -92,18 +93,27 @@ impl Scheduler {
             let command = ProcessDue {
                 items: items.iter().map(|e| (**e).clone()).collect(),
             };
-            term.push_urgent(command.into(), CommandOrigin::Due(items));
-            term.commands.add_urgent_weight(weight);
-            // Timers keep their order, so small ones follow the paced ones.
-            if weight >= PACED_WEIGHT || term.commands.is_pacing() {
-                term.commands.pace_newest();
-            }
+            // A tenant's timers keep their order, so its small ones follow its paced ones.
+            let key = items.first().map(|timer| PacingKey::Timers(timer.tenant));
+            let pacing = key.filter(|key| {
+                weight >= term.shared.settings.paced_weight || term.commands.paced().contains(*key)
+            });
+            let origin = if pacing.is_some() {
+                self.firing.items_done(&items);
+                CommandOrigin::PacedDue(items)
+            } else {
+                CommandOrigin::Due(items)
+            };
+            term.push_weighed(command.into(), origin, weight, pacing);
         }
     }
 
     pub(super) fn plan_schedules(&mut self, term: &TermContext) {
+        let paced = term.commands.paced();
+        let count = paced.count(|key| matches!(key, PacingKey::Firings(_)));
+        let is_paced = |tenant| paced.contains(PacingKey::Firings(tenant));
         while self.plan_jobs < PLAN_JOBS {
-            let tasks = self.firing.next_tasks();
+            let tasks = self.firing.next_tasks(count, is_paced);
             if tasks.is_empty() {
                 return;
             }
@@ -131,16 +141,15 @@ impl Scheduler {
             command: encoded,
         } = plotted;
         match encoded {
-            Some(encoded) => {
-                let is_large = term.shared.budget.is_some() && encoded.weight >= PACED_WEIGHT;
+            Some(mut encoded) => {
+                let is_large = term.shared.budget.is_some()
+                    && encoded.weight >= term.shared.settings.paced_weight;
+                encoded.pacing = is_large.then_some(PacingKey::Firings(task.owner.0));
                 term.commands.push_urgent(QueuedCommand {
                     command: encoded,
                     origin: CommandOrigin::Fire(task),
                     glued: false,
                 });
-                if is_large {
-                    term.commands.pace_newest();
-                }
             }
             None => {
                 for entry in self.firing.decided(task, false) {
@@ -156,7 +165,6 @@ impl Scheduler {
         items: &[Arc<DueEntry>],
         outcome: &Outcome,
     ) {
-        self.firing.items_done(items);
         for entry in items {
             self.due.done(entry);
         }

@@ -1,9 +1,10 @@
 //! Holds the state that the leader's parts share during a term: the time, the command queues, and the requests that
 //! wait for outcomes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::budget::MemoryBudget;
 use crate::cleanup::RemovedCounts;
 use crate::clock::has_begun;
 use crate::command_queues::{CommandQueues, EncodedCommand, QueuedCommand};
@@ -11,9 +12,10 @@ use crate::firing::FiringCheck;
 use crate::handle::SharedLeaderState;
 use crate::inbox::{Message, Reply};
 use crate::leadership::StepDownReason;
+use crate::pacing::PacingKey;
 use crate::{CommittedOutcome, Unavailable, WorkerReportOutcome};
 use punctual_base::fault::Fault;
-use punctual_base::ids::{OperationId, WorkerId};
+use punctual_base::ids::{ExecutionId, OperationId, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{Outcome, ReadyItem};
 use punctual_model::command::{Command, Envelope};
@@ -39,6 +41,8 @@ pub(super) enum CommandOrigin {
     },
     /// Executions that became due.
     Due(Vec<Arc<DueEntry>>),
+    /// The same, in a paced command. These do not count as in flight.
+    PacedDue(Vec<Arc<DueEntry>>),
     /// The firing of a schedule.
     Fire(FiringCheck),
     /// A replanning step, with its number of schedules.
@@ -73,6 +77,8 @@ pub(super) enum CommandGroupReply {
 pub(super) struct CommandGroup {
     pub(super) outcomes: Vec<Option<(u64, Outcome)>>,
     left: usize,
+    /// The execution id and fencing token of each lease that the commands end, if they are paced reports.
+    paced_endings: Vec<(ExecutionId, u64)>,
     pub(super) reply: CommandGroupReply,
 }
 
@@ -91,6 +97,14 @@ pub(super) struct TermContext {
     pub(super) commands: CommandQueues<CommandOrigin>,
     groups: BTreeMap<u64, CommandGroup>,
     next_group: u64,
+}
+
+fn encode(envelope: &Envelope) -> Result<EncodedCommand, Unavailable> {
+    EncodedCommand::encode(envelope).map_err(|why| {
+        // The limits on items keep the leader's own commands far below the size limit.
+        tracing::error!("the leader cannot encode a command for the Raft log: {why}");
+        Unavailable::TooLarge(why)
+    })
 }
 
 impl TermContext {
@@ -125,17 +139,42 @@ impl TermContext {
         origin: CommandOrigin,
         glued: bool,
     ) -> Result<(), Unavailable> {
-        let encoded = EncodedCommand::encode(envelope).map_err(|why| {
-            // The limits on items keep the leader's own commands far below the size limit.
-            tracing::error!("the leader cannot encode a command for the Raft log: {why}");
-            Unavailable::TooLarge(why)
-        })?;
         self.commands.push_urgent(QueuedCommand {
-            command: encoded,
+            command: encode(envelope)?,
             origin,
             glued,
         });
         Ok(())
+    }
+
+    /// Queues an urgent command whose stored rows have this weight.
+    pub(super) fn push_weighed(
+        &mut self,
+        command: Command,
+        origin: CommandOrigin,
+        weight: usize,
+        pacing: Option<PacingKey>,
+    ) {
+        if let Ok(mut command) = encode(&Envelope::leader(command)) {
+            command.weight += weight;
+            command.pacing = pacing;
+            self.commands.push_urgent(QueuedCommand {
+                command,
+                origin,
+                glued: false,
+            });
+        }
+    }
+
+    pub(super) fn large_write_delay(&self) -> Millis {
+        let budget = self.shared.budget.as_ref();
+        budget.map_or(Millis(0), MemoryBudget::large_write_delay)
+    }
+
+    /// The leases whose final report is paced. Ending one in another way would overtake the report and repeat the job.
+    pub(super) fn paced_endings(&self) -> BTreeSet<(&ExecutionId, u64)> {
+        let all = self.groups.values().flat_map(|group| &group.paced_endings);
+        all.map(|(execution, token)| (execution, *token)).collect()
     }
 
     pub(super) fn submit(
@@ -156,9 +195,13 @@ impl TermContext {
     pub(super) fn report(
         &mut self,
         encoded_commands: Vec<EncodedCommand>,
+        paced_endings: Vec<(ExecutionId, u64)>,
         reply: Reply<WorkerReportOutcome>,
     ) {
         let group = self.new_group(encoded_commands.len(), CommandGroupReply::Report(reply));
+        if let Some(group) = self.groups.get_mut(&group) {
+            group.paced_endings = paced_endings;
+        }
         self.push_parts(group, encoded_commands);
     }
 
@@ -168,6 +211,7 @@ impl TermContext {
         let group = CommandGroup {
             outcomes: (0..parts).map(|_| None).collect(),
             left: parts,
+            paced_endings: Vec::new(),
             reply,
         };
         self.groups.insert(number, group);
@@ -237,7 +281,7 @@ impl TermContext {
             );
             is_call && !it.glued && it.command.weight <= SMALL_REQUEST
         });
-        let commands = entry.len() + self.commands.len();
+        let commands = entry.len() + self.commands.ready_len();
         self.commands
             .batch_delay
             .record_entry(callers.count(), commands);

@@ -10,14 +10,14 @@ use punctual_model::dependency::{After, Otherwise, RunIf};
 
 const JOBS: usize = 48;
 
-async fn limited() -> (FakeCluster, Arc<Leader>) {
+pub(super) async fn limited() -> (FakeCluster, Arc<Leader>) {
     let cluster = FakeCluster::with_memory_limit();
     cluster.elect(0);
     let leader = cluster.leader().await;
     (cluster, leader)
 }
 
-fn large() -> JobTemplate {
+pub(super) fn large() -> JobTemplate {
     JobTemplate {
         payload: vec![b'1'; 260_000],
         ..template()
@@ -81,7 +81,7 @@ async fn replacing_large_jobs_takes_several_entries_and_small_ones_take_one() {
         outcomes.chunk_by(|a, b| a.index == b.index).count()
     };
     entries(large()).await;
-    assert_eq!(entries(template()).await, 6);
+    assert_eq!(entries(template()).await, 10);
     assert_eq!(entries(template()).await, 1);
 }
 

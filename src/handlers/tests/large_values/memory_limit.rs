@@ -281,7 +281,7 @@ async fn only_large_writes_wait_for_compaction() {
     let node = TestNode::with_memory_limit();
     let budget = node.api.leader.budget().unwrap();
     let large = json!({"kind": "k", "payload": "x".repeat(200_000)});
-    budget.set_compaction_behind(true);
+    budget.set_compaction_backlog(1);
     let error = send(&node, "POST", SUBMIT, large.clone())
         .await
         .must(429)
@@ -294,6 +294,6 @@ async fn only_large_writes_wait_for_compaction() {
     send(&node, "POST", SUBMIT, json!({"kind": "k"}))
         .await
         .must(201);
-    budget.set_compaction_behind(false);
+    budget.set_compaction_backlog(0);
     send(&node, "POST", SUBMIT, large).await.must(201);
 }

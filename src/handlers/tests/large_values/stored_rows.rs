@@ -319,7 +319,7 @@ async fn only_large_triggers_wait_for_compaction() {
             .await
             .must(201);
         for (is_behind, status) in [(true, status), (false, 201)] {
-            budget.set_compaction_behind(is_behind);
+            budget.set_compaction_backlog(is_behind.into());
             post(
                 &node,
                 &format!("{path}/s{bytes}:trigger"),
