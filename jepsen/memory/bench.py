@@ -35,11 +35,11 @@ def repeat(kind: Kind, client: Client) -> None:
 
 
 def quiet_jobs(client: Client, patience: float) -> float:
-    """Runs one small job after another, and returns the longest time from submission to completion."""
+    """Runs one small, delayed job after another, and returns the longest time from submission to completion."""
     slowest = 0.0
     while not client.stop.wait(0.1):
         began = time.monotonic()
-        client.submit("quiet", [{}])
+        client.submit("quiet", [{"delay": "50ms"}])
         while not (held := client.claim("quiet")) and time.monotonic() - began <= patience:
             time.sleep(0.05)
         client.report("complete", held)

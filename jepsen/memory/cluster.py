@@ -192,8 +192,8 @@ class Client:
             elif item["result"]["status"] not in (429, 503):
                 raise RuntimeError(f"a job was rejected: {item}")
 
-    def claim(self, queue: str) -> list[dict[str, Any]]:
-        body = {"worker_id": "w", "max": 1000, "max_bytes": 8 << 20, "wait_ms": 300, "lease_ms": 20_000}
+    def claim(self, queue: str, wait_ms: int = 300) -> list[dict[str, Any]]:
+        body = {"worker_id": "w", "max": 1000, "max_bytes": 8 << 20, "wait_ms": wait_ms, "lease_ms": 20_000}
         granted = self.send("POST", f"/v1/queues/{queue}/leases:claim", body).get("leases", [])
         return [{key: lease[key] for key in ("execution_id", "attempt", "fencing_token")} for lease in granted]
 

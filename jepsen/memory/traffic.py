@@ -114,6 +114,16 @@ def cancellations(client: Client) -> None:
         client.send("POST", f"{client.home}/batches/{batch['batch_id']}:cancel", {})
 
 
+def completions(client: Client) -> None:
+    """One small request completes many large jobs."""
+    held: list[dict[str, Any]] = []
+    while len(held) < 200 and not client.stop.is_set():
+        client.submit("completed", [{"payload": text(262_000)} for _ in range(15)])
+        while more := client.claim("completed", wait_ms=0):
+            held += more
+    client.report("complete", held[:1000])
+
+
 def open_runs(client: Client) -> None:
     """Small requests cancel the large runs of a schedule: a trigger that replaces a hundred, then the deletion."""
     path, overlap = f"{client.home}/schedules/{text(16)}", {"policy": "allow", "max_open": 1000}
@@ -170,7 +180,7 @@ def downloads(client: Client) -> None:
 Kind = Callable[[Client], None]
 READS: tuple[Kind, ...] = (lists, unread, claims, streams, waiting)
 WRITES: tuple[Kind, ...] = (dense_json, ready_classes, long_errors, timers, schedules, plans, definitions, leases)
-STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, open_runs, buffered_runs, keyed_classes)
+STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, completions, open_runs, buffered_runs, keyed_classes)
 # These kinds never read a response, so they record no status.
 WITHOUT_STATUS: set[Kind] = {unread, streams, waiting, downloads}
 KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *STORED, http_jobs, downloads)}

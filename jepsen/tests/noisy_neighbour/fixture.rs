@@ -89,6 +89,11 @@ pub(super) struct Neighbours {
 impl Neighbours {
     /// Starts the node. `settings` continues the section `[http_calls]` of its configuration.
     pub(super) async fn start(settings: &str) -> Self {
+        Self::start_with("", settings).await
+    }
+
+    /// The same, with top-level settings.
+    pub(super) async fn start_with(top_level: &str, settings: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let target = format!("http://{}", listener.local_addr().expect("an address"));
         let (count, hanging) = watch::channel(0_usize);
@@ -101,8 +106,9 @@ impl Neighbours {
             .route("/", any(|_: String| async {}));
         let mut server = JoinSet::new();
         server.spawn(axum::serve(listener, routes).into_future());
-        let settings =
-            format!("[http_calls]\nallow = ['127.0.0.1']\nprivate_networks = true\n{settings}\n");
+        let settings = format!(
+            "{top_level}\n[http_calls]\nallow = ['127.0.0.1']\nprivate_networks = true\n{settings}\n"
+        );
         let cluster = Cluster::start(1, &settings).await.expect("a node");
         let admin = cluster.api().expect("a client");
         let noisy = Tenant::new(&admin, "noisy", 0).await;

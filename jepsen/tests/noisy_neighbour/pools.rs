@@ -268,6 +268,44 @@ async fn runs_on_every_host() {
 }
 
 #[tokio::test]
+async fn large_writes() {
+    let both = Neighbours::start_with("memory_limit = '256MiB'", "").await;
+    // Hashes compress badly, so compaction falls behind.
+    let hash = |n: u64| format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let payload: String = (0..16_000).map(hash).collect();
+    let overlap = json!({"policy": "allow", "max_open": 1_000});
+    let schedule = json!({"rule": {"every": "30d"}, "payload": payload, "overlap": overlap});
+    let insist = async |request: String, body: Value| {
+        let send = || async {
+            Some(both.noisy.send(&request, body.clone()).await)
+                .filter(|it| it.body["code"] != "too_many_requests")
+        };
+        let response = wait::until(&request, TIMEOUT, send).await;
+        response.expect("a response").0.success().expect(&request);
+    };
+    let writing = async {
+        each(16, 1, async |n| {
+            insist(format!("PUT schedules/s{n}"), schedule.clone()).await
+        })
+        .await;
+        each(3_200, 8, async |n| {
+            insist(format!("POST schedules/s{}:trigger", n % 16), json!({})).await
+        })
+        .await;
+        each(16, 4, async |n| {
+            insist(
+                format!("DELETE schedules/s{n}?cancel_open=now"),
+                Value::Null,
+            )
+            .await
+        })
+        .await;
+    };
+    both.during("large writes", writing).await;
+    both.finish().await;
+}
+
+#[tokio::test]
 async fn http_slots() {
     // With 100 slots for one host, the node's slots run out first.
     for (per_host, share) in [(32, 28), (100, 57)] {

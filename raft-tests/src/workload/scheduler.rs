@@ -30,6 +30,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{CompiledRule, ZoneData};
+use punctual_leader::budget::MemoryLimit;
 use punctual_leader::clock::NoopTrustedTimeStore;
 use punctual_leader::peer_clocks::MeasuredPeerClocks;
 use punctual_leader::{Leader, LeaderDependencies, LeaderSettings};
@@ -54,6 +55,12 @@ use entry_checker::EntryChecker;
 
 /// Number of applied log entries after which the store is flushed to the simulated disk.
 const FLUSH_EVERY: u64 = 60;
+const MEMORY_LIMIT: MemoryLimit = MemoryLimit {
+    total: 256 << 20,
+    minimum: 256 << 20,
+    store_cache: 64 << 20,
+    write_buffer: 16 << 20,
+};
 
 /// The replica and leader loop of a running node.
 #[derive(Clone)]
@@ -155,6 +162,8 @@ impl Workload for SchedulerWorkload {
 
     fn node_task(&self, node: NodeContext) -> Option<BoxFuture<'static, ()>> {
         let shared = Arc::clone(&self.shared);
+        // These seeds treat every job as large, on nodes whose compaction is far behind.
+        let is_paced = self.seed % 16 == 15;
         Some(Box::pin(async move {
             let replica = {
                 let members = shared.members.lock();
@@ -169,6 +178,8 @@ impl Workload for SchedulerWorkload {
             let settings = LeaderSettings {
                 burst_lead: Millis(400),
                 burst_timers_min: 1,
+                memory: is_paced.then_some(MEMORY_LIMIT),
+                paced_weight: 0,
                 ..LeaderSettings::new(node.scope.node)
             };
             let consensus: Arc<dyn Consensus> = Arc::new(raft);
@@ -186,6 +197,9 @@ impl Workload for SchedulerWorkload {
                 on_unfit: Box::new(|| {}),
                 settings,
             });
+            if let Some(budget) = leader.budget() {
+                budget.set_compaction_backlog(45);
+            }
             if let Some(member) = shared.members.lock().get_mut(&node.scope.node) {
                 member.leader = Some(leader);
             }
