@@ -67,10 +67,10 @@ pub(super) fn watch(
                 blocking(node.runtime.as_ref(), move || measure(&api, &log)).await;
             }
             if round % 4 == 0
-                && let Some(state) = state.upgrade()
+                && let Some((state, log)) = state.upgrade().zip(log.upgrade())
             {
-                let files =
-                    blocking(node.runtime.as_ref(), move || state.compaction_backlog()).await;
+                let backlog = move || state.compaction_backlog().max(log.compaction_backlog());
+                let files = blocking(node.runtime.as_ref(), backlog).await;
                 budget.set_compaction_backlog(files.unwrap_or(0));
             }
             budget.set_resident(anonymous_bytes().unwrap_or(0));

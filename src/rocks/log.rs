@@ -132,6 +132,18 @@ impl RocksLog {
         buffers.unwrap_or(0) + self.shared.state.lock().tail_bytes
     }
 
+    /// The number of new files that wait for compaction, beyond half of those at which RocksDB slows writes down. They
+    /// collect during a long compaction of the state, because both databases share one thread.
+    #[must_use]
+    pub fn compaction_backlog(&self) -> u64 {
+        let db = &self.shared.db;
+        let files = family(db, ENTRIES).ok().and_then(|entries| {
+            db.property_int_value_cf(&entries, "rocksdb.num-files-at-level0")
+                .ok()?
+        });
+        files.unwrap_or(0).saturating_sub(32)
+    }
+
     /// Implements `--accept-data-loss`: repairs the log so that it continues after `applied`, the state's last entry.
     /// Entries that follow without a gap are kept. Call before [`Self::open`]. Blocks.
     ///

@@ -93,6 +93,23 @@ fn purge_beyond_the_end_starts_anew_there() -> Result<(), Fault> {
     Ok(())
 }
 
+#[test]
+fn a_compaction_backlog_is_reported() -> Result<(), Fault> {
+    let dir = tempfile::tempdir().map_err(io)?;
+    let log = RocksLog::open(dir.path())?;
+    let db = &log.shared.db;
+    let entries = family(db, ENTRIES)?;
+    db.set_options_cf(&entries, &[("disable_auto_compactions", "true")])
+        .unwrap();
+    for index in 0..33 {
+        assert_eq!(log.compaction_backlog(), 0);
+        write(&log, records(1, index..index + 1))?;
+        db.flush_cf(&entries).unwrap();
+    }
+    assert_eq!(log.compaction_backlog(), 1);
+    Ok(())
+}
+
 /// The disk and memory implementations produce the same log from the same random writes, even across restarts.
 #[test]
 fn disk_and_memory_agree_on_random_histories() -> Result<(), Fault> {
