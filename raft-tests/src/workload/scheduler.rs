@@ -175,12 +175,13 @@ impl Workload for SchedulerWorkload {
                 return std::future::pending().await;
             };
             // The workloads have few timers, and set them only a moment ahead.
+            let defaults = LeaderSettings::new(node.scope.node);
             let settings = LeaderSettings {
                 burst_lead: Millis(400),
                 burst_timers_min: 1,
                 memory: is_paced.then_some(MEMORY_LIMIT),
-                paced_weight: 0,
-                ..LeaderSettings::new(node.scope.node)
+                paced_weight: if is_paced { 0 } else { defaults.paced_weight },
+                ..defaults
             };
             let consensus: Arc<dyn Consensus> = Arc::new(raft);
             let peers = MeasuredPeerClocks::new(
