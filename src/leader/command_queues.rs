@@ -366,6 +366,7 @@ mod tests {
         assert!(!command_queues.should_propose(0, 4));
         command_queues.release_paced(Millis(0));
         command_queues.release_paced(Millis(0));
+        assert!(command_queues.should_propose(0, 4) && !command_queues.should_propose(1, 4));
         command_queues.push_urgent(small(10));
         assert_eq!(origins(&command_queues.compose()), [0, 20, 1, 10]);
         command_queues.release_paced(Millis(0));

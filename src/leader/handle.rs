@@ -137,8 +137,6 @@ pub(super) struct SharedLeaderState {
     pub(super) workers: Mutex<WorkerRegistry>,
     pub(super) finals: CompletionWaiters,
     pub(super) is_leading: AtomicBool,
-    /// Held while a command is applied whose rows exceed a full entry, so that no entry has two of them.
-    oversized: tokio::sync::Mutex<()>,
     /// When the latest known burst should be over.
     pub(super) burst_end: Mutex<Timestamp>,
     pub(super) budget: Option<MemoryBudget>,
@@ -225,7 +223,6 @@ impl Leader {
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
             corrections: Mutex::new(None),
-            oversized: tokio::sync::Mutex::default(),
             burst_end: Mutex::default(),
             time_store: parts.time_store,
             on_unfit: parts.on_unfit,
@@ -283,16 +280,13 @@ impl Leader {
     ) -> Result<Vec<CommittedOutcome>, Unavailable> {
         // Consume the commands here, so that each is freed while it is still in the CPU cache.
         let mut encoded_commands = Vec::with_capacity(commands.len());
-        let (mut turn, mut pacing) = (None, None);
+        let mut pacing = None;
         for envelope in commands {
             let mut encoded = EncodedCommand::encode(&envelope).map_err(Unavailable::TooLarge)?;
             if let Some(budget) = &self.shared.budget {
                 budget.heavy_leases.note_command(&envelope.command);
                 let rows =
                     crate::row_weight::of_request(&self.shared.replica, &envelope.command).await;
-                if rows > WEIGHT_MAX && turn.is_none() {
-                    turn = Some(self.shared.oversized.lock().await);
-                }
                 encoded.weight = encoded.weight.max(rows.min(WEIGHT_MAX));
                 if pacing.is_none()
                     && (rows >= self.shared.settings.paced_weight

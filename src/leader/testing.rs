@@ -517,6 +517,10 @@ impl FakeCluster {
         self.shared.log.lock().leader.is_some()
     }
 
+    pub fn uncommitted_entries(&self) -> usize {
+        self.shared.log.lock().tail.len()
+    }
+
     /// Waits until a leader is ready, and returns it.
     pub async fn leader(&self) -> Arc<Leader> {
         loop {

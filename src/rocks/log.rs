@@ -124,24 +124,23 @@ impl RocksLog {
     /// The memory of the recent entries and the write buffers.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        let db = &self.shared.db;
-        let buffers = family(db, ENTRIES).ok().and_then(|entries| {
-            db.property_int_value_cf(&entries, "rocksdb.size-all-mem-tables")
-                .ok()?
-        });
-        buffers.unwrap_or(0) + self.shared.state.lock().tail_bytes
+        self.property("rocksdb.size-all-mem-tables") + self.shared.state.lock().tail_bytes
     }
 
     /// The number of new files that wait for compaction, beyond half of those at which RocksDB slows writes down. They
     /// collect during a long compaction of the state, because both databases share one thread.
     #[must_use]
     pub fn compaction_backlog(&self) -> u64 {
+        self.property("rocksdb.num-files-at-level0")
+            .saturating_sub(32)
+    }
+
+    fn property(&self, name: &str) -> u64 {
         let db = &self.shared.db;
-        let files = family(db, ENTRIES).ok().and_then(|entries| {
-            db.property_int_value_cf(&entries, "rocksdb.num-files-at-level0")
-                .ok()?
-        });
-        files.unwrap_or(0).saturating_sub(32)
+        let entries = family(db, ENTRIES).ok();
+        entries
+            .and_then(|entries| db.property_int_value_cf(&entries, name).ok()?)
+            .unwrap_or(0)
     }
 
     /// Implements `--accept-data-loss`: repairs the log so that it continues after `applied`, the state's last entry.

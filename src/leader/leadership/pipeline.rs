@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::command_queues::QueuedCommand;
+use crate::command_queues::{QueuedCommand, WEIGHT_MAX};
 use crate::leadership::term::{CommandOrigin, TermContext};
 use crate::leadership::{STALL, elapsed_since};
 use punctual_model::command::codec::{self, Frame};
@@ -53,7 +53,10 @@ impl ProposalPipeline {
         }
         self.hold_until = None;
         let max = term.shared.settings.in_flight_max.max(1);
-        while term.ended.is_none() && term.commands.should_propose(self.in_flight.len(), max) {
+        while term.ended.is_none()
+            && term.commands.should_propose(self.in_flight.len(), max)
+            && !self.has_oversized_entry()
+        {
             let entry = term.commands.compose();
             term.commands.release_paced(delay);
             let frames: Vec<&Frame> = entry.iter().map(|q| &q.command.frame).collect();
@@ -65,6 +68,13 @@ impl ProposalPipeline {
                 since: Instant::now(),
             });
         }
+    }
+
+    /// Whether a command whose rows exceed a full entry is in flight. Nothing follows it until it is applied, because
+    /// entries that commit together are in memory together.
+    fn has_oversized_entry(&self) -> bool {
+        let mut last = self.in_flight.back().into_iter().flat_map(|it| &it.entry);
+        last.any(|it| it.command.pacing.is_some() && it.command.weight >= WEIGHT_MAX)
     }
 
     /// Waits until the oldest proposal has a result, and leaves the result for `pop_finished`.

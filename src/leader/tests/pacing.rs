@@ -10,6 +10,8 @@ use punctual_base::rule::When;
 use punctual_base::vocabulary::CancelMode;
 use punctual_model::command::admin::PutTenant;
 use punctual_model::command::executions::CancelExecution;
+use punctual_model::command::schedules::TriggerSchedule;
+use punctual_model::policy::Overlap;
 
 /// About half a second for each MiB.
 const BACKLOG: u64 = 45;
@@ -30,6 +32,56 @@ fn fall_behind(leader: &Leader) {
         .set_compaction_backlog(BACKLOG);
 }
 
+fn put_tenant(tenant: TenantId) -> Envelope {
+    let put = PutTenant {
+        tenant,
+        spec: Default::default(),
+        expect: Expect::Any,
+    };
+    envelope(put.into())
+}
+
+/// Creates a schedule in the queue that is named after its tenant.
+fn new_schedule(leader: &Leader, tenant: &TenantId, name: &str, spec: ScheduleSpec) -> Envelope {
+    let put = PutSchedule {
+        tenant: tenant.clone(),
+        id: ScheduleId::new(name).expect("a good name"),
+        queue: queue(tenant.as_str()),
+        plan: planner::plan_put(None, &spec, &compiled(&spec.rule, name), leader.now()),
+        spec,
+        seen: None,
+        expect: Expect::Any,
+        dropped: Vec::new(),
+        kept: None,
+        basis: Default::default(),
+    };
+    envelope(Command::Schedule(ScheduleCommand::Put(Box::new(put))))
+}
+
+/// Creates a tenant, and returns commands that each cancel more of its runs than fit in a log entry.
+async fn oversized_commands(leader: &Arc<Leader>, tenant: &str, count: usize) -> Vec<Envelope> {
+    let tenant = TenantId::new(tenant).expect("a good name");
+    submit_all(leader, [put_tenant(tenant.clone())]).await;
+    let spec = schedule_spec(RuleSpec::new(When::At(START.plus(Millis::minutes(60)))));
+    let mut commands = Vec::new();
+    for name in (0..count).map(|n| format!("s{n}")) {
+        submit_all(leader, [new_schedule(leader, &tenant, &name, spec.clone())]).await;
+        let trigger = |overlap| {
+            let trigger = TriggerSchedule {
+                tenant: tenant.clone(),
+                id: ScheduleId::new(&name).expect("a good name"),
+                payload: Some(large().payload),
+                overlap: Some(overlap),
+                traceparent: None,
+            };
+            envelope(trigger.into())
+        };
+        submit_all(leader, vec![trigger(Overlap::Allow); 9]).await;
+        commands.push(trigger(Overlap::CancelRunning));
+    }
+    commands
+}
+
 /// Checks that another tenant submits, starts and completes a delayed job without waiting for paced commands.
 async fn assert_other_tenant_is_served(leader: &Arc<Leader>) {
     let (began, tenant) = (Instant::now(), TenantId::new("other").expect("a good name"));
@@ -37,12 +89,7 @@ async fn assert_other_tenant_is_served(leader: &Arc<Leader>) {
     if let Command::Execution(ExecutionCommand::Submit(submit)) = &mut job.command {
         submit.tenant = tenant.clone();
     }
-    let put = PutTenant {
-        tenant,
-        spec: Default::default(),
-        expect: Expect::Any,
-    };
-    submit_all(leader, [envelope(put.into()), job]).await;
+    submit_all(leader, [put_tenant(tenant), job]).await;
     let claim = a_claim(&worker("w"), "other", 1, Millis::secs(20));
     let leases = leader.claim(claim).await.expect("a claim").leases;
     let done = leader.report(worker("w"), vec![complete(&leases[0])]).await;
@@ -96,25 +143,8 @@ async fn large_firings_leave_room_for_another_tenants_schedules() {
     }
     let tenant = TenantId::new("scheduled").unwrap();
     let spec = schedule_spec(RuleSpec::new(When::At(due.plus(Millis(100)))));
-    let schedule = PutSchedule {
-        tenant: tenant.clone(),
-        id: ScheduleId::new("s").unwrap(),
-        queue: queue("scheduled"),
-        plan: planner::plan_put(None, &spec, &compiled(&spec.rule, "s"), leader.now()),
-        spec,
-        seen: None,
-        expect: Expect::Any,
-        dropped: Vec::new(),
-        kept: None,
-        basis: Default::default(),
-    };
-    let put = PutTenant {
-        tenant,
-        spec: Default::default(),
-        expect: Expect::Any,
-    };
-    let schedule = Command::Schedule(ScheduleCommand::Put(Box::new(schedule)));
-    submit_all(&leader, [put.into(), schedule].map(envelope)).await;
+    let schedule = new_schedule(&leader, &tenant, "s", spec);
+    submit_all(&leader, [put_tenant(tenant), schedule]).await;
     let wait = due.plus(Millis(400)).since(leader.now());
     let claim = begin_claim(&leader, a_claim(&worker("s"), "scheduled", 1, wait));
     assert_paced(&cluster, &leader, due).await;
@@ -188,4 +218,34 @@ async fn paced_completions_succeed_although_their_leases_run_out_and_the_worker_
         let results = request.await.unwrap();
         assert_eq!(results.iter().filter(|result| is_ok(result)).count(), 120);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenants_take_turns_with_oversized_commands() {
+    let (cluster, leader) = limited().await;
+    let noisy = oversized_commands(&leader, "noisy", 8).await;
+    let quiet = oversized_commands(&leader, "quiet", 1).await;
+    fall_behind(&leader);
+    let noisy = begin(&leader, |leader| async move { leader.submit(noisy).await });
+    cluster.pass(100).await;
+    let index = leader.submit(quiet).await.unwrap()[0].index;
+    let noisy = noisy.await.unwrap().unwrap();
+    let ahead = noisy.iter().filter(|it| it.index < index).count();
+    assert!(ahead <= 2, "{ahead}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn oversized_commands_are_committed_one_at_a_time() {
+    let (cluster, leader) = limited().await;
+    let commands = oversized_commands(&leader, "noisy", 4).await;
+    cluster.commit_within(50);
+    let request = begin(
+        &leader,
+        |leader| async move { leader.submit(commands).await },
+    );
+    while !request.is_finished() {
+        assert!(cluster.uncommitted_entries() <= 1);
+        cluster.pass(1).await;
+    }
+    assert_eq!(request.await.unwrap().unwrap().len(), 4);
 }
