@@ -167,8 +167,9 @@ async fn what_is_exported_is_adopted_without_a_difference() {
            punctual apply off -c old; : > off; punctual apply off -c old --prune --allow-mass-prune
            punctual queue put q --max-leased 2
            punctual schedule put a --tenant t --every 90m --payload '{"no": "on", "1": [null, 1.5, {}], "x": {"z": null}, "t": "a\n\"é😀: #"}'
-           punctual schedule put b --cron @daily --post https://example.com/ --notify-post https://example.com/n
+           punctual schedule put b --cron @daily --post https://example.com/ --notify-post 'https://example.com/${hook}' --notify-secret hook
            punctual export out; } >&2
+           grep -rh -A1 secrets out | grep -q '[^{]hook'
            punctual adopt out -c c -o json
            punctual export out -c c # exit code 2
            punctual export again -c c >&2

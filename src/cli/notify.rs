@@ -27,6 +27,9 @@ pub(super) struct NotifyArgs {
     /// posted.
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     notify_post: Option<String>,
+    /// Fill in only this secret in the URL of --notify-post. Repeatable.
+    #[arg(long, value_name = "NAME", requires = "notify_post", help_heading = HEADING)]
+    notify_secret: Vec<String>,
     /// Send notifications to this queue, for your own worker to handle.
     #[arg(long, value_name = "QUEUE", help_heading = HEADING)]
     notify_queue: Option<String>,
@@ -41,7 +44,12 @@ impl NotifyArgs {
         body.set_in("notify", "on", on);
         let channels = Some(self.notify_channel).filter(|all| !all.is_empty());
         body.set_in("notify", "channels", channels);
-        let call = self.notify_post.map(|url| json!({"url": url}));
+        let call = self
+            .notify_post
+            .map(|url| match self.notify_secret.is_empty() {
+                true => json!({"url": url}),
+                false => json!({"url": url, "secrets": self.notify_secret}),
+            });
         body.set_in("notify", "http", call);
         body.set_in("notify", "queue", self.notify_queue);
         body.set_in("notify", "after_failures", self.notify_after_failures);

@@ -120,7 +120,7 @@ impl<'a> SecretExpander<'a> {
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let why = match self.allowed {
             Allowed::Any => "for which no secret exists",
-            _ => "that the field secrets (--secret NAME) does not list",
+            _ => "that the field secrets (--secret NAME, or --notify-secret NAME) does not list",
         };
         self.unfilled.iter().map(move |part| {
             let field = match part {
