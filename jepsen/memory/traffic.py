@@ -1,5 +1,6 @@
 """The most expensive legal traffic of each kind. A round calls its function again and again."""
 
+import random
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -38,6 +39,12 @@ def ready_classes(client: Client) -> None:
     queue = "classes" + text(2)
     client.submit(queue, [{"requires": labels(), "prefers": {"labels": labels()}} for _ in range(450)])
     client.claim(queue)
+
+
+def many_queues(client: Client) -> None:
+    first = random.randrange(20) * 250
+    client.submit("many0", [{"queue": f"many{first + n // 4}", "kind": f"k{n % 4}"} for n in range(1000)])
+    client.claim(f"many{first}")
 
 
 def long_errors(client: Client) -> None:
@@ -183,4 +190,4 @@ WRITES: tuple[Kind, ...] = (dense_json, ready_classes, long_errors, timers, sche
 STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, completions, open_runs, buffered_runs, keyed_classes)
 # These kinds never read a response, so they record no status.
 WITHOUT_STATUS: set[Kind] = {unread, streams, waiting, downloads}
-KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *STORED, http_jobs, downloads)}
+KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *STORED, many_queues, http_jobs, downloads)}

@@ -3,6 +3,7 @@
 //!
 //! Invariant: a request is rejected for lack of memory only before it has changed anything.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::Api;
@@ -62,6 +63,7 @@ type RequestMemory = [Option<MemoryPermit>; 2];
 pub fn exhausted(part: Part) -> Error {
     let fix = match part {
         Part::Definitions => "delete unused queues, keys, calendars, channels or tokens",
+        Part::Queues => "keep open jobs and schedules in fewer queues",
         _ => "send fewer or smaller requests at a time",
     };
     let detail = format!(
@@ -71,10 +73,15 @@ pub fn exhausted(part: Part) -> Error {
     Error::new(Code::TooManyRequests, detail)
 }
 
-fn compaction_behind() -> Error {
+async fn admit_write(budget: &MemoryBudget, call: &Call, bytes: usize) -> Result<(), Error> {
+    if bytes <= LARGE_WRITE_BYTES {
+        return Ok(());
+    }
     let detail =
         "this node's disk is behind with compaction; slow down large writes until it has caught up";
-    Error::new(Code::TooManyRequests, detail)
+    let turn = budget.admit_large_write(&call.rights.share, bytes);
+    let admitted = Box::pin(briefly(Part::Store, turn)).await;
+    admitted.map_err(|_| Error::new(Code::TooManyRequests, detail))
 }
 
 fn near_limit(budget: &MemoryBudget) -> Error {
@@ -149,16 +156,14 @@ impl Api {
                 permit => return Ok([permit, None]),
             }
         }
-        if route.adds_work && call.request.body.len() > LARGE_WRITE_BYTES {
-            Box::pin(briefly(Part::Store, budget.compaction_caught_up()))
-                .await
-                .map_err(|_| compaction_behind())?;
+        if route.adds_work {
+            admit_write(budget, call, call.request.body.len()).await?;
         }
         self.memory_to_handle(budget, route, call).await
     }
 
     /// A trigger or replay has a small body but copies a stored job, so a large one waits for compaction too.
-    pub(crate) async fn admit_copy(&self, commands: &[Envelope]) -> Result<(), Error> {
+    pub(crate) async fn admit_copy(&self, call: &Call, commands: &[Envelope]) -> Result<(), Error> {
         let (Some(budget), [Envelope { command, .. }]) = (self.leader.budget(), commands) else {
             return Ok(());
         };
@@ -167,14 +172,45 @@ impl Api {
             Command::Schedule(ScheduleCommand::Trigger(_))
                 | Command::Execution(ExecutionCommand::Replay(_))
         );
-        // The weight counts each row twice: as read and as written.
-        let large = 2 * LARGE_WRITE_BYTES / row_weight::UNIT_BYTES;
-        if is_copy && row_weight::of_request(&self.replica, command).await > large {
-            Box::pin(briefly(Part::Store, budget.compaction_caught_up()))
-                .await
-                .map_err(|_| compaction_behind())?;
+        if is_copy {
+            // The weight counts each row twice: as read and as written.
+            let weight = row_weight::of_request(&self.replica, command).await / 2;
+            admit_write(budget, call, weight * row_weight::UNIT_BYTES).await?;
         }
         Ok(())
+    }
+
+    /// Rejects jobs and schedules that would spread a tenant over more queues than its share of the memory allows.
+    pub(crate) fn admit_queues(&self, commands: &[Envelope]) -> Result<(), Error> {
+        let Some(budget) = self.leader.budget() else {
+            return Ok(());
+        };
+        let mut named = BTreeSet::new();
+        for envelope in commands {
+            match &envelope.command {
+                Command::Execution(ExecutionCommand::Submit(it)) => {
+                    named.extend([(&it.tenant, &it.queue)])
+                }
+                Command::Schedule(ScheduleCommand::Put(it)) => {
+                    named.extend([(&it.tenant, &it.queue)])
+                }
+                Command::Schedule(ScheduleCommand::Create(it)) => {
+                    named.extend(it.groups.iter().map(|group| (&it.tenant, &group.queue)));
+                }
+                _ => {}
+            }
+        }
+        // Ordinary requests do not wait for the state's lock while the part is nearly empty.
+        let pool = budget.pool(Part::Queues);
+        if named.len() <= usize::from(pool.used() < pool.size() / 8) {
+            return Ok(());
+        }
+        let state = self.replica.memory();
+        let fits = named.into_iter().all(|(tenant, queue)| {
+            let tenant = state.tenant_numbers.get(tenant);
+            tenant.is_none_or(|tenant| budget.state.admit_queue(&state, *tenant, queue))
+        });
+        fits.then_some(()).ok_or_else(|| exhausted(Part::Queues))
     }
 
     /// Takes the memory for handling a request that does not wait.

@@ -55,6 +55,9 @@ punctual_leader::metrics! {
         MemoryBudget: Gauge "memory_budget_bytes" Bytes ["part"]
             "Size of each part of the memory budget. It is 0 without a memory limit."
             => "Compare it with the part's use.";
+        CompactionBacklog: Gauge "compaction_backlog_files" Count []
+            "Files by which compaction is behind. It is 0 without a memory limit."
+            => "Above 0, writes of large jobs slow down. Send smaller payloads, or raise `memory_limit`.";
         MemberReachable: Gauge "raft_member_reachable" Count ["node"]
             "1 if a member has responded to this node in the last 10 s."
             => "If it stays 0, start or replace the member.";

@@ -102,6 +102,8 @@ fn raft_metrics(api: &Api, has_leader: bool, all: &mut Vec<MetricSample>) {
 }
 
 fn memory_metrics(api: &Api, all: &mut Vec<MetricSample>) {
+    let backlog = api.leader.budget().map_or(0, |it| it.compaction_backlog());
+    all.push(NodeMetric::CompactionBacklog.sample(&[], Value::Whole(backlog)));
     for (part, name) in Part::ALL {
         let pool = api.leader.budget().map(|budget| budget.pool(part));
         let (used, size) = pool.map_or((0, 0), |pool| (pool.used(), pool.size()));

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, Permission};
+use punctual_api::memory::Part;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{QueueNo, ScheduleId, TenantId, TenantNo};
@@ -35,6 +36,8 @@ use punctual_wire::v1::OpenProblem;
 use punctual_wire::{Concern, ConcernObject as About};
 
 const EXAMINED_MAX: usize = PROBLEMS_EXAMINED.longest();
+/// Memory of a problem while it is found and merged.
+const PROBLEM_BYTES: usize = 2_048;
 /// Maximum number of schedules that a problem names.
 const NAMED_MAX: usize = 10;
 /// The subject of the problem that counts the schedules that a paused cluster has skipped.
@@ -274,16 +277,34 @@ impl<'a> Finder<'a> {
             let detail = format!(
                 "More than {EXAMINED_MAX} schedules or jobs have not succeeded, so this list and its counts are incomplete"
             );
-            let mut problem = Problem::new(
-                tenant,
-                &format!("{} too many", tenant.0),
-                concern(About::Cluster, "", "too_many", detail),
-            );
-            problem.shown.next_step = "fix the problems with the largest counts first".to_owned();
-            problem.shown.can_acknowledge = false;
-            self.add(problem);
+            self.add_too_many(tenant, detail);
         }
         Ok(names)
+    }
+
+    fn add_too_many(&mut self, tenant: TenantNo, detail: String) {
+        let about = concern(About::Cluster, "", "too_many", detail);
+        let mut problem = Problem::new(tenant, &format!("{} too many", tenant.0), about);
+        problem.shown.next_step = "fix the problems with the largest counts first".to_owned();
+        problem.shown.can_acknowledge = false;
+        self.add(problem);
+    }
+
+    /// Adds the problem of a late queue, if the list has memory for it. Every tenant's first problem is listed.
+    fn add_late(&mut self, problem: Problem) {
+        let (budget, tenant) = (self.api.leader.budget(), problem.tenant);
+        let max = budget.map_or(usize::MAX, |it| {
+            it.pool(Part::Queues).size() / 8 / PROBLEM_BYTES
+        });
+        let first = self.found.range((tenant, String::new())..).next();
+        if self.found.len() < max
+            || first.is_none_or(|(key, _)| key.0 != tenant)
+            || self.found.contains_key(&(tenant, problem.shown.id.clone()))
+        {
+            return self.add(problem);
+        }
+        let detail = "More queues have late jobs than fit in memory, so this list and its counts are incomplete";
+        self.add_too_many(tenant, detail.to_owned());
     }
 
     fn add(&mut self, mut problem: Problem) {

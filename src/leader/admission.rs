@@ -16,6 +16,7 @@ pub(crate) mod http_jobs;
 pub(crate) mod memory;
 mod tenant_order;
 mod tenant_slot_limits;
+mod unloading;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,11 +49,14 @@ struct TenantQueueState {
     virtual_time: u64,
     weight: u64,
     blocked: bool,
+    /// The value of [`Admission::picks`] when the queue was last loaded or picked from.
+    last_used: u64,
 }
 
 #[derive(Debug, Default)]
 struct QueueAdmission {
-    tenants: BTreeMap<TenantNo, TenantQueueState>,
+    /// Boxed, because a map allocates eleven values at a time, and most queues have one tenant.
+    tenants: BTreeMap<TenantNo, Box<TenantQueueState>>,
     tenant_order: BTreeSet<TenantSortKey>,
     priority_first: bool,
     granting: u64,
@@ -111,6 +115,7 @@ pub struct Admission {
     under_way: blocked_jobs::GrantsInFlight,
     /// Ready queues with more blocked keys or kinds than fit in memory.
     taking_turns: BTreeSet<(QueueNo, TenantNo)>,
+    unloaded: unloading::UnloadedQueues,
     bytes_max: Option<usize>,
     /// How much the caches may have grown since they were last measured.
     bytes_added: usize,
@@ -118,11 +123,17 @@ pub struct Admission {
 
 impl Admission {
     /// Creates an in-memory ready queue for each queue and tenant with ready or leased jobs. Does not read the store.
+    /// `bytes_max` limits the large caches, and the pages that are being read need a quarter of it.
     #[must_use]
-    pub fn rebuild(memory: &MemoryState) -> Self {
-        let mut new = Self::default();
+    pub fn rebuild(memory: &MemoryState, bytes_max: Option<usize>) -> Self {
+        let mut new = Self {
+            bytes_max,
+            ..Self::default()
+        };
         for ((queue, tenant), counts) in &memory.counts {
-            if counts.ready > 0 {
+            if new.bytes_added > new.loaded_bytes_max() && counts.ready + counts.leased > 0 {
+                new.unloaded.insert((*queue, *tenant), counts.leased);
+            } else if counts.ready > 0 {
                 new.open(memory, *queue, *tenant, ReadyQueue::unread());
             } else if counts.leased > 0 {
                 // Track these leases from now on. If the count were read later, it could already exclude leases whose
@@ -143,6 +154,9 @@ impl Admission {
         line.age_by(ageing(memory, queue));
         if let Some(bytes) = self.bytes_max {
             line.allow(bytes / 4);
+            // Its first job takes as much again.
+            self.bytes_added += 2 * unloading::QUEUE_BYTES;
+            self.picks += 1;
         }
         let lines = self.queues.entry(queue).or_insert_with(|| QueueAdmission {
             priority_first: is_priority_first(memory, queue),
@@ -151,6 +165,7 @@ impl Admission {
         let counts = memory.counts.get(&(queue, tenant));
         let sharer = TenantQueueState {
             ready: line,
+            last_used: self.picks,
             leased: counts.map_or(0, |c| c.leased),
             virtual_time: lines.virtual_time,
             weight: weight(memory, queue, tenant),
@@ -159,7 +174,7 @@ impl Admission {
         if sharer.ready.wants_page() {
             lines.needs_page.insert(tenant);
         }
-        lines.tenants.insert(tenant, sharer);
+        lines.tenants.insert(tenant, Box::new(sharer));
     }
 
     /// Adds a job that became ready.
@@ -169,7 +184,7 @@ impl Admission {
             .queues
             .get(&queue)
             .is_some_and(|q| q.tenants.contains_key(&tenant));
-        if !known {
+        if !known && !self.load(memory, (queue, tenant)) {
             // An untracked ready queue was empty until now, so there is nothing to read from the store.
             self.open(memory, queue, tenant, ReadyQueue::empty());
         }
@@ -266,7 +281,7 @@ impl Admission {
         {
             return taken;
         }
-        let (mut held, mut opens_at) = (None, None);
+        let (mut held, mut opens_at, picks) = (None, None, self.picks);
         let mut under_way = std::mem::take(&mut self.under_way);
         let picked = std::mem::take(&mut self.picked);
         self.with(queue, tenant, |sharer| {
@@ -300,6 +315,7 @@ impl Admission {
             sharer.ready.look_before(want.filter, &order);
             want.bytes = want.bytes.saturating_sub(bytes);
             want.first = false;
+            sharer.last_used = picks;
             want.max -= 1;
             sharer.leased = sharer.leased.saturating_add(1);
             sharer.virtual_time = sharer

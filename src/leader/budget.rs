@@ -11,18 +11,25 @@
 mod pool;
 mod state_usage;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
 use crate::row_weight::HeavyLeases;
 pub use pool::{MemoryPermit, MemoryPool};
 use punctual_base::time::Millis;
+use punctual_base::width::to_u64;
 pub use state_usage::StateUsage;
 
 const MIB: usize = 1 << 20;
 /// A smaller limit is divided like this one, because smaller parts could not serve requests.
 const DIVIDED_MIN: usize = 128 * MIB;
+/// The bytes of new large jobs that all tenants together may add each millisecond while compaction is behind.
+const BACKLOG_WRITE_RATE: usize = 512;
 /// How often a node measures its memory.
 pub const MEASURE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -43,11 +50,12 @@ pub enum Part {
     Timers,
     Workers,
     Pages,
+    Queues,
 }
 
 impl Part {
     /// Every part in order of declaration, with its label in metrics.
-    pub const ALL: [(Self, &'static str); 14] = [
+    pub const ALL: [(Self, &'static str); 15] = [
         (Self::Store, "store"),
         (Self::Raft, "raft"),
         (Self::Connections, "connections"),
@@ -62,14 +70,16 @@ impl Part {
         (Self::Timers, "timers"),
         (Self::Workers, "workers"),
         (Self::Pages, "pages"),
+        (Self::Queues, "queues"),
     ];
 
     /// The parts that borrow from the store's cache as they fill.
-    const BORROWERS: [Self; 4] = [
+    const BORROWERS: [Self; 5] = [
         Self::Connections,
         Self::Waiting,
         Self::Leases,
         Self::Definitions,
+        Self::Queues,
     ];
 
     #[must_use]
@@ -112,6 +122,7 @@ impl MemoryLimit {
             Part::Bodies => total / 16,
             Part::Requests => (total / 8).min(16 * MIB + total / 16),
             Part::Reports | Part::Claims | Part::Ready | Part::Timers => total / 32,
+            Part::Queues => total / 32 * 3,
             Part::Workers => total / 64,
             Part::Pages => (total / 256).min(16 * MIB),
             Part::Connections => borrowable() / 8 * 3,
@@ -146,6 +157,8 @@ pub struct MemoryBudget {
     resident: AtomicUsize,
     /// The number of files by which compaction is behind.
     compaction_backlog: AtomicU64,
+    /// When each tenant may add its next large job, if compaction is still behind.
+    next_large_write: Mutex<BTreeMap<Option<Arc<str>>, Instant>>,
 }
 
 impl MemoryBudget {
@@ -154,10 +167,11 @@ impl MemoryBudget {
         Self {
             limit,
             pools: Part::ALL.map(|(part, _)| MemoryPool::new(limit.size(part))),
-            state: StateUsage::new(limit.size(Part::Leases), limit.size(Part::Definitions)),
+            state: StateUsage::new(&limit),
             heavy_leases: HeavyLeases::all(),
             resident: AtomicUsize::new(0),
             compaction_backlog: AtomicU64::new(0),
+            next_large_write: Mutex::default(),
         }
     }
 
@@ -176,19 +190,34 @@ impl MemoryBudget {
         self.compaction_backlog.store(files, Ordering::Relaxed);
     }
 
+    #[must_use]
+    pub fn compaction_backlog(&self) -> u64 {
+        self.compaction_backlog.load(Ordering::Relaxed)
+    }
+
     /// The delay after each MiB of large rows that the leader writes. RocksDB stalls all writes at a backlog of 45 files,
     /// so the delay grows steeply before that.
     pub(crate) fn large_write_delay(&self) -> Millis {
-        let files = self.compaction_backlog.load(Ordering::Relaxed);
-        Millis(files.min(45).pow(2) / 4)
+        Millis(self.compaction_backlog().min(45).pow(2) / 4)
     }
 
-    /// Waits until the store can take large writes, without a timeout. Small write buffers make many small files, and
-    /// RocksDB stalls all writes when too many of them wait for compaction.
-    pub async fn compaction_caught_up(&self) {
-        while self.compaction_backlog.load(Ordering::Relaxed) > 0 {
+    /// Waits until compaction has caught up or it is this tenant's turn, without a timeout. Small write buffers make many
+    /// small files, and RocksDB stalls all writes when too many of them wait for compaction.
+    pub async fn admit_large_write(&self, share: &Option<Arc<str>>, bytes: usize) {
+        while self.compaction_backlog() > 0 && !self.take_write_turn(share, bytes) {
             tokio::time::sleep(MEASURE_INTERVAL).await;
         }
+    }
+
+    fn take_write_turn(&self, share: &Option<Arc<str>>, bytes: usize) -> bool {
+        let (mut next, now) = (self.next_large_write.lock(), Instant::now());
+        next.retain(|_, at| *at > now);
+        if next.contains_key(share) {
+            return false;
+        }
+        let pause = to_u64(bytes / BACKLOG_WRITE_RATE * (next.len() + 1));
+        next.insert(share.clone(), now + Duration::from_millis(pause));
+        true
     }
 
     pub fn set_resident(&self, bytes: usize) {
@@ -263,7 +292,7 @@ impl MemoryBudget {
             .sum();
         (used + self.pool(Part::Store).lent())
             .saturating_sub(self.limit.unassigned())
-            .min(self.limit.store_cache / 2)
+            .min(self.limit.store_cache / 2 + self.pool(Part::Queues).used())
     }
 }
 

@@ -221,6 +221,7 @@ impl Leadership {
             self.notify_caught_up();
             if let Some(ended) = self.term.ended.take() {
                 shared.note_memory(Part::Ready, 0);
+                shared.note_memory(Part::Queues, 0);
                 shared.note_memory(Part::Timers, 0);
                 if let Some(budget) = &shared.budget {
                     budget.heavy_leases.include_all();
@@ -364,6 +365,7 @@ impl Leadership {
         }
         let others = [
             self.claims.next_deadline(),
+            self.claims.next_load(),
             self.pipeline.hold_until(),
             self.term.commands.batch_delay.until(),
             self.term.commands.next_release(),

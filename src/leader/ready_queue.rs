@@ -149,7 +149,7 @@ struct PendingPageRead {
 
 #[derive(Debug, Default)]
 pub struct ReadyQueue {
-    classes: BTreeMap<Arc<JobClass>, JobClassCache>,
+    classes: BTreeMap<Arc<JobClass>, Box<JobClassCache>>,
     /// Number of job groups in `classes` that have a concurrency key.
     keyed: usize,
     /// How long a job must wait to gain one priority level, if the queue has ageing enabled.
@@ -411,10 +411,10 @@ impl ReadyQueue {
     }
 
     fn refill_empty_classes(&mut self, classes: impl Fn(&JobClass) -> bool) {
-        let is_short = |(class, w): &(&Arc<JobClass>, &JobClassCache)| {
-            w.items.is_empty() && w.held.is_none() && classes(class)
-        };
-        let short = self.classes.iter().filter(is_short);
+        let short = self
+            .classes
+            .iter()
+            .filter(|(class, w)| w.items.is_empty() && w.held.is_none() && classes(class));
         let known = short.map(|(_, w)| &w.boundary).min().cloned();
         self.want(known);
     }

@@ -11,6 +11,7 @@ mod failover;
 mod fairness;
 mod firing;
 mod large_rows;
+mod many_queues;
 mod memory;
 mod pacing;
 

@@ -173,8 +173,9 @@ impl Api {
                     _ => 1,
                 });
                 let items = items.sum();
-                self.admit_copy(&commands).await?;
+                self.admit_copy(call, &commands).await?;
                 let _paced = self.shares.writes.pace(call, items).await?;
+                self.admit_queues(&commands)?;
                 self.leader.submit(commands).await?
             }
             Some(copy) => {

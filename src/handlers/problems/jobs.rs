@@ -154,7 +154,7 @@ impl Finder<'_> {
                 found,
             );
             problem.shown.count = count;
-            self.add(problem);
+            self.add_late(problem);
         }
         Ok(())
     }

@@ -113,6 +113,9 @@ impl Admission {
         execution: &ExecutionId,
         key: Option<&str>,
     ) -> BTreeSet<QueueNo> {
+        if let Some(leased) = self.unloaded.leased.get_mut(&(queue, tenant)) {
+            *leased = leased.saturating_sub(1);
+        }
         self.with(queue, tenant, |s| {
             s.leased = s.leased.saturating_sub(1);
             s.ending.remove(execution);

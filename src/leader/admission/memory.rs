@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::admission::Admission;
 use crate::admission::http_jobs::HttpJobs;
+use crate::admission::{Admission, TenantQueueState};
 use crate::budget::{MemoryBudget, MemoryPermit, Part};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::width;
@@ -12,8 +12,8 @@ use punctual_model::command::outcome::{Granted, LineValue};
 use punctual_state::memory::MemoryState;
 use punctual_store::{Family, StateStore, keys};
 
-/// A ready queue's cache of this size is never evicted.
-const ALLOWANCE_MIN: usize = 8 * 1024;
+/// A ready queue's cache of this size is not evicted, but unloaded with its queue.
+pub(super) const ALLOWANCE_MIN: usize = 8 * 1024;
 /// An execution's row is large above this size, which takes many labels or long errors.
 const LARGE_ROW: usize = 4 * 1024;
 /// After this many small rows in sequence, a tenant's rows are granted without reading their size.
@@ -21,20 +21,14 @@ const SMALL_ROWS_TRUSTED: u32 = 2_000;
 /// A granted job is in memory as stored bytes, as a decoded value and as JSON.
 const COPIES: usize = 3;
 
-impl Admission {
-    /// Limits the cached ready queues to `bytes`. The pages that are being read need a quarter of that.
-    pub(crate) fn within(mut self, bytes: Option<usize>) -> Self {
-        self.bytes_max = bytes;
-        if let Some(bytes) = bytes {
-            let all = self
-                .queues
-                .values_mut()
-                .flat_map(|queue| queue.tenants.values_mut());
-            all.for_each(|state| state.ready.allow(bytes / 4));
-        }
-        self
+impl TenantQueueState {
+    pub(super) fn evictable_bytes(&self) -> usize {
+        let bytes = self.ready.bytes();
+        if bytes > ALLOWANCE_MIN { bytes } else { 0 }
     }
+}
 
+impl Admission {
     pub(crate) const fn bytes_max(&self) -> Option<usize> {
         self.bytes_max
     }
@@ -44,7 +38,7 @@ impl Admission {
             .queues
             .values()
             .flat_map(|queue| queue.tenants.values());
-        all.map(|state| state.ready.bytes()).sum()
+        all.map(|state| state.evictable_bytes()).sum()
     }
 
     /// Evicts the largest caches of the tenants that use the most memory, and halves their allowance. Allowances grow
@@ -54,11 +48,13 @@ impl Admission {
             return Vec::new();
         };
         self.bytes_added = 0;
+        self.unload_excess();
         self.drop_evicted_holds();
         let mut caches = Vec::new();
         for (queue, admission) in &self.queues {
             let tenants = admission.tenants.iter();
-            caches.extend(tenants.map(|(tenant, state)| (state.ready.bytes(), *tenant, *queue)));
+            caches
+                .extend(tenants.map(|(tenant, state)| (state.evictable_bytes(), *tenant, *queue)));
         }
         caches.sort_unstable();
         let mut total: usize = caches.iter().map(|cache| cache.0).sum();
@@ -78,7 +74,7 @@ impl Admission {
         for (bytes, tenant, queue) in caches {
             let own = used.entry(tenant).or_default();
             *own += bytes;
-            ranked.extend((bytes > ALLOWANCE_MIN).then_some((*own, bytes, tenant, queue)));
+            ranked.extend((bytes > 0).then_some((*own, bytes, tenant, queue)));
         }
         ranked.sort_unstable();
         let mut evicted = Vec::new();
@@ -86,13 +82,18 @@ impl Admission {
             && let Some((_, bytes, tenant, queue)) = ranked.pop()
         {
             total -= bytes;
+            let mut can_shrink = true;
             self.with(queue, tenant, |state| {
+                can_shrink = state.ready.allowance().is_none_or(|it| it > bytes / 2);
                 state.ready.evict();
                 state
                     .ready
                     .allow((bytes / 2).clamp(ALLOWANCE_MIN / 2, max / 4));
             });
-            evicted.push(queue);
+            // A cache that cannot shrink would be read and evicted again for as long as a worker waits.
+            if can_shrink || !self.unload(queue, tenant) {
+                evicted.push(queue);
+            }
         }
         evicted
     }

@@ -62,7 +62,7 @@ impl AdmissionFixture {
             };
             memory.insert_tenant(TenantNo(no), tenant);
         }
-        let admission = Admission::rebuild(&memory);
+        let admission = Admission::rebuild(&memory, None);
         Self {
             memory,
             admission,
@@ -366,7 +366,7 @@ fn inherited_leases_that_end_together_are_subtracted_once() {
         bench.memory.counts.entry((Q, tenant)).or_default().leased = leased;
     };
     set_leased(&mut bench, 3);
-    bench.admission = Admission::rebuild(&bench.memory);
+    bench.admission = Admission::rebuild(&bench.memory, None);
     set_leased(&mut bench, 1);
     for id in ["a", "b"] {
         let id = ExecutionId::new(id).expect("a good name");

@@ -1,4 +1,4 @@
-//! Estimates the memory of the replicated state that every node keeps in memory: leases and definitions.
+//! Estimates the memory of the replicated state that every node keeps in memory: leases, definitions and counters.
 //!
 //! Measuring visits every row. So additions are counted as they are admitted, and the state is measured again only
 //! when the count says that a part is full, or for metrics.
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::pool::share_of;
-use punctual_base::ids::TenantNo;
+use super::{MemoryLimit, Part};
+use punctual_base::ids::{QueueId, TenantNo};
 use punctual_model::lease::Lease;
 use punctual_state::memory::{LeaseKey, MemoryState};
 use punctual_store::value::{self, StoredRow};
@@ -80,17 +81,21 @@ impl Estimate {
 pub struct StateUsage {
     leases_max: usize,
     definitions_max: usize,
+    counters_max: usize,
     leases: Mutex<Estimate>,
     definitions: Mutex<Estimate>,
+    /// A tenant has counters in each queue where it has open jobs or schedules.
+    counters: Mutex<Estimate>,
     /// The size of each leased job with a large row. It counts, because one log entry may read all of these rows.
     large_rows: Mutex<BTreeMap<LeaseKey, usize>>,
 }
 
 impl StateUsage {
-    pub(super) fn new(leases_max: usize, definitions_max: usize) -> Self {
+    pub(super) fn new(limit: &MemoryLimit) -> Self {
         Self {
-            leases_max,
-            definitions_max,
+            leases_max: limit.size(Part::Leases),
+            definitions_max: limit.size(Part::Definitions),
+            counters_max: limit.size(Part::Queues) / 3,
             ..Self::default()
         }
     }
@@ -169,6 +174,22 @@ impl StateUsage {
             ROW_BYTES + 2 * length,
             measure,
         )
+    }
+
+    /// Whether `tenant` already uses `queue`, or its counters for one more queue fit.
+    pub fn admit_queue(&self, state: &MemoryState, tenant: TenantNo, queue: &QueueId) -> bool {
+        let queue = state.queue_numbers.get(queue);
+        if queue.is_some_and(|queue| state.counts.contains_key(&(*queue, tenant))) {
+            return true;
+        }
+        let measure = || sum(state.counts.keys().map(|key| (Some(key.1), ROW_BYTES)));
+        let mut counters = self.counters.lock();
+        counters.refresh(measure);
+        counters.admit(self.counters_max, Some(tenant), ROW_BYTES, measure)
+    }
+
+    pub(crate) fn counter_bytes(state: &MemoryState) -> usize {
+        state.counts.len() * ROW_BYTES
     }
 
     /// Measures the leases.

@@ -73,7 +73,7 @@ pub(super) struct ClaimServer {
 impl ClaimServer {
     pub(super) fn new(memory: &MemoryState, ready_bytes: Option<usize>) -> Self {
         Self {
-            admission: Admission::rebuild(memory).within(ready_bytes),
+            admission: Admission::rebuild(memory, ready_bytes),
             small_rows: SmallRowCounts::default(),
             http_workers: HttpWorkers::default(),
             short_of_memory: None,
@@ -198,6 +198,11 @@ impl ClaimServer {
             return false;
         };
         let mut queues = self.queues_of(memory, &waiter.claim);
+        if !waiter.claim.queues.is_empty() {
+            for queue in &queues {
+                self.admission.load_for(memory, *queue, &waiter.filter);
+            }
+        }
         queues.retain(|no| self.admission.is_loading(*no));
         let opening = !queues.is_empty();
         self.to_prefetch.extend(queues);
@@ -230,6 +235,10 @@ impl ClaimServer {
             }
         }
         self.dirty.extend(self.admission.wake(term.now));
+        if self.next_load().is_some_and(|at| at <= Instant::now()) {
+            let memory = term.shared.replica.memory();
+            self.dirty.extend(self.admission.load_in_turn(&memory));
+        }
         if let Some((_, queues)) = self
             .short_of_memory
             .take_if(|(at, _)| *at <= Instant::now())

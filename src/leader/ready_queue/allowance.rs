@@ -109,6 +109,11 @@ impl ReadyQueue {
             + searches
     }
 
+    /// Whether the queue can be dropped and read again without losing a page or its place in the turns.
+    pub(crate) fn can_unload(&self) -> bool {
+        self.loading.is_none() && !self.takes_turns()
+    }
+
     /// Empties the cache. The queue is read again when a worker asks for it.
     pub(crate) fn evict(&mut self) {
         self.invalidate_page();

@@ -58,7 +58,7 @@ impl ReadyQueue {
             boundary: self.uncached_boundary(&class).clone(),
             ..JobClassCache::default()
         };
-        self.classes.insert(Arc::clone(&class), window);
+        self.classes.insert(Arc::clone(&class), Box::new(window));
         class
     }
 
@@ -84,7 +84,7 @@ impl ReadyQueue {
                     .collect();
             });
         }
-        self.classes.insert(Arc::clone(&class), window);
+        self.classes.insert(Arc::clone(&class), Box::new(window));
         self.keyed += 1;
         class
     }
@@ -176,8 +176,11 @@ impl ReadyQueue {
     /// Evicts the last cached jobs of `class` if it uses more than twice its share of the cache.
     pub(super) fn trim(&mut self, class: &Arc<JobClass>) {
         let share = self.share();
-        let is_large = |w: &JobClassCache| w.items.len() > 2 * share;
-        if !self.classes.get(class).is_some_and(is_large) {
+        if self
+            .classes
+            .get(class)
+            .is_none_or(|w| w.items.len() <= 2 * share)
+        {
             return;
         }
         self.change(class, |w| {

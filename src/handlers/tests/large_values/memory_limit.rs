@@ -277,11 +277,16 @@ async fn only_large_requests_wait_for_a_busy_process_at_its_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_large_writes_wait_for_compaction() {
+async fn only_large_writes_beyond_their_tenants_share_wait_for_compaction() {
     let node = TestNode::with_memory_limit();
     let budget = node.api.leader.budget().unwrap();
     let large = json!({"kind": "k", "payload": "x".repeat(200_000)});
     budget.set_compaction_backlog(1);
+    budget
+        .admit_large_write(&Some("other".into()), 8 << 20)
+        .await;
+    send(&node, "POST", SUBMIT, large.clone()).await.must(201);
+    budget.admit_large_write(&None, 8 << 20).await;
     let error = send(&node, "POST", SUBMIT, large.clone())
         .await
         .must(429)
@@ -296,4 +301,31 @@ async fn only_large_writes_wait_for_compaction() {
         .must(201);
     budget.set_compaction_backlog(0);
     send(&node, "POST", SUBMIT, large).await.must(201);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenants_share_the_memory_for_queues_and_their_problems() {
+    let node = TestNode::with_memory_limit();
+    let submit = async |tenant: usize, queues: usize| {
+        let home = format!("/v1/tenants/t{tenant}");
+        send(&node, "PUT", &home, json!({})).await;
+        let jobs = (0..queues).map(|n| {
+            let delay = if tenant < 3 { "0s" } else { "1h" };
+            json!({"kind": "k", "queue": format!("q{n}"), "delay": delay})
+        });
+        let body = json!({"items": Vec::from_iter(jobs)});
+        send(&node, "POST", &format!("{home}/executions:batch"), body).await
+    };
+    for tenant in 0..32 {
+        submit(tenant, 1_000).await.must(200);
+    }
+    let error = submit(32, 1_000).await.must(429).body.to_string();
+    assert!(error.contains("fewer queues"), "{error}");
+    assert_eq!(node.api.replica.memory().counts.len(), 32_000);
+    submit(31, 1_000).await.must(200);
+    submit(33, 60).await.must(200);
+
+    tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+    let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
+    assert!(problems.to_string().contains("More queues have late jobs"));
 }

@@ -313,6 +313,9 @@ async fn only_large_triggers_wait_for_compaction() {
         "/v1/tenants/default/schedules",
     );
     let budget = node.api.leader.budget().unwrap();
+    budget.set_compaction_backlog(1);
+    budget.admit_large_write(&None, 8 << 20).await;
+    budget.set_compaction_backlog(0);
     for (bytes, status) in [(100, 201), (200_000, 429)] {
         let schedule = json!({"rule": {"cron": "0 3 1 1 *"}, "payload": "x".repeat(bytes)});
         node.ask("PUT", &format!("{path}/s{bytes}"), &schedule.to_string())

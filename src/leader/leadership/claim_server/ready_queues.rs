@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::admission::Admission;
-use crate::budget::Part;
+use crate::budget::{Part, StateUsage};
 use crate::inbox::{Message, TenantQueuePage};
 use crate::leadership::claim_server::ClaimServer;
 use crate::leadership::term::TermContext;
@@ -146,7 +146,7 @@ impl ClaimServer {
     }
 
     pub(crate) fn reload_queues(&mut self, memory: &MemoryState) {
-        self.admission = Admission::rebuild(memory).within(self.admission.bytes_max());
+        self.admission = Admission::rebuild(memory, self.admission.bytes_max());
         self.free_slots.review(memory);
         self.queue_generation += 1;
         self.dirty.extend(memory.queues.keys().copied());
@@ -157,6 +157,11 @@ impl ClaimServer {
         self.admission.next_wake()
     }
 
+    /// When unloaded ready queues get their next turn.
+    pub(crate) fn next_load(&self) -> Option<tokio::time::Instant> {
+        self.admission.next_load()
+    }
+
     pub(crate) fn set_queue_gauges(&self, term: &TermContext) {
         let (items, lines) = self.admission.size();
         let board = &term.shared.metrics;
@@ -165,6 +170,9 @@ impl ClaimServer {
         board.set(LeaderMetric::ClaimsWaiting, self.claims.waiting());
         if term.shared.budget.is_some() {
             term.shared.note_memory(Part::Ready, self.admission.bytes());
+            let counters = StateUsage::counter_bytes(&term.shared.replica.memory());
+            term.shared
+                .note_memory(Part::Queues, counters + self.admission.loaded_bytes());
             term.shared
                 .note_memory(Part::Workers, term.shared.workers.lock().bytes());
         }
