@@ -46,7 +46,8 @@ const LARGE_READS: [&str; 6] = [
     "getChain",
 ];
 /// Endpoints that add to the definitions that every node keeps in memory.
-const DEFINITIONS: [&str; 6] = [
+const DEFINITIONS: [&str; 7] = [
+    "pauseKey",
     "putQueue",
     "putTenant",
     "putKey",
@@ -58,14 +59,23 @@ const DEFINITIONS: [&str; 6] = [
 /// What a request holds of its part, and what it borrows from the store's cache if it is larger than that part.
 type RequestMemory = [Option<MemoryPermit>; 2];
 
+/// What a tenant can do when its share of `part` is used up.
+#[must_use]
+pub const fn remedy(part: Part) -> &'static str {
+    match part {
+        Part::Definitions => {
+            "delete unused queues, calendars, channels or tokens, remove the limits and pauses of keys"
+        }
+        Part::Queues => "keep open jobs and schedules in fewer queues",
+        Part::Leases => "run fewer jobs at once, send less progress",
+        _ => "send fewer or smaller requests at a time",
+    }
+}
+
 /// The error for a part of the budget that is used up.
 #[must_use]
 pub fn exhausted(part: Part) -> Error {
-    let fix = match part {
-        Part::Definitions => "delete unused queues, keys, calendars, channels or tokens",
-        Part::Queues => "keep open jobs and schedules in fewer queues",
-        _ => "send fewer or smaller requests at a time",
-    };
+    let fix = remedy(part);
     let detail = format!(
         "the part {:?} of this node's memory, or this tenant's share of it, is used up; {fix}, or raise memory_limit",
         part.name()
@@ -126,7 +136,7 @@ impl Api {
         self.leader
             .budget()?
             .state
-            .lacks_lease_memory(tenant)
+            .is_short(Part::Leases, tenant)
             .then_some(text)
     }
 
@@ -322,8 +332,15 @@ impl Api {
             .filter_map(|name| state.tenant_numbers.get(name))
             .copied()
             .next();
-        // An operator can always change a limit or issue a token.
-        let is_exempt = share.is_none() && length <= 1_024;
+        let exists = |tenant| {
+            let calendars = state.calendar_data.calendars.get(&tenant);
+            state
+                .keys
+                .contains_key(&(tenant, call.part("key").to_owned()))
+                || calendars.is_some_and(|it| it.contains_key(call.part("calendar")))
+        };
+        // An operator can always change a limit or issue a token, and a tenant can always free memory.
+        let is_exempt = length <= 1_024 && (share.is_none() || tenant.is_some_and(exists));
         match is_exempt || budget.state.admit_definition(&state, tenant, length) {
             true => Ok(()),
             false => Err(exhausted(Part::Definitions)),

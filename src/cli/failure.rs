@@ -20,6 +20,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("/http/url", "get"),
     ("/http/url", "call"),
     ("/http/headers", "header"),
+    ("/notify/http/secrets", "notify-secret"),
     ("/notify/http", "notify-post"),
     ("/duration", "for"),
 ];

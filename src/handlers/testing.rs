@@ -172,7 +172,7 @@ impl TestNode {
         Self::over(FakeCluster::with_memory_limit(), AuthMode::Off)
     }
 
-    fn over(cluster: FakeCluster, login: AuthMode) -> Self {
+    pub(crate) fn over(cluster: FakeCluster, login: AuthMode) -> Self {
         cluster.elect(0);
         let consensus = Arc::new(FakeConsensus::default());
         *consensus.status.lock() = leader_status();

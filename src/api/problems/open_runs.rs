@@ -203,8 +203,9 @@ impl Diagnosis<'_> {
 
     fn is_idle(&self, queue: QueueNo) -> bool {
         self.reader
-            .tenant_counts(queue)
-            .all(|(_, counts)| counts.leased == 0)
+            .queue_totals
+            .get(&queue)
+            .is_none_or(|it| it.leased == 0)
     }
 
     /// The shortest wait after which a ready job of `queue` can be late.

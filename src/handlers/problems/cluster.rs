@@ -4,6 +4,7 @@ use super::{Finder, Problem, concern};
 use crate::backup_status::backup_status;
 use crate::{cluster, operations};
 use punctual_api::disk::DiskSpace;
+use punctual_api::memory::{Part, remedy};
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_model::policy::PauseInfo;
@@ -75,12 +76,30 @@ impl Finder<'_> {
     }
 
     pub(super) fn memory_shortages(&mut self) {
+        let Some(budget) = self.api.leader.budget() else {
+            return;
+        };
+        let queues = "the tenant's share of the memory for queues is used up, so jobs can start late or out of priority order, or be rejected";
+        let definitions =
+            "the tenant's share of the memory for definitions is used up, so new ones are rejected";
         for tenant in Vec::from_iter(self.tenants.keys().copied()) {
-            if let Some(text) = self.api.lease_shortage(tenant) {
+            let shortage = |part, text| budget.state.is_short(part, tenant).then_some((part, text));
+            let shortages = [
+                self.api
+                    .lease_shortage(tenant)
+                    .map(|text| (Part::Leases, text)),
+                shortage(Part::Queues, queues),
+                shortage(Part::Definitions, definitions),
+            ];
+            for (part, text) in shortages.into_iter().flatten() {
                 let about = concern(About::Cluster, "", "memory", text.to_owned());
-                let mut problem = Problem::new(tenant, &format!("{} memory", tenant.0), about);
-                problem.shown.next_step =
-                    "run fewer jobs at once, send less progress, or raise memory_limit".to_owned();
+                let subject = match part {
+                    // Thousands of tenants can lack this part at once, so operators see one problem.
+                    Part::Queues => "memory queues".to_owned(),
+                    _ => format!("{} memory {}", tenant.0, part.name()),
+                };
+                let mut problem = Problem::new(tenant, &subject, about);
+                problem.shown.next_step = format!("{}, or raise memory_limit", remedy(part));
                 self.add(problem);
             }
         }

@@ -194,7 +194,7 @@ impl<'a> GrantMemory<'a> {
                 .as_ref()
                 .is_some_and(|jobs| !jobs.fits(max, tenant, bytes))
             {
-                self.budget.state.note_lease_shortage(tenant);
+                self.budget.state.note_shortage(Part::Leases, tenant);
                 return false;
             }
             self.budget.state.admit_lease(state, tenant, large_row)

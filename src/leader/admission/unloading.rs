@@ -140,7 +140,7 @@ impl Admission {
         true
     }
 
-    /// Loads some of a queue's tenants for a claim that found no job in it.
+    /// Loads some of a queue's tenants for a claim that finds no job in it.
     pub(crate) fn load_for(&mut self, memory: &MemoryState, queue: QueueNo, filter: &ClaimFilter) {
         let all = (queue, TenantNo(0))..=(queue, TenantNo(u32::MAX));
         let keys = self.unloaded.leased.range(all).map(|(key, _)| *key);
@@ -157,12 +157,12 @@ impl Admission {
     }
 
     /// Loads the queues that have waited longest, with tenants taking turns. Returns those queues.
-    pub(crate) fn load_in_turn(&mut self, memory: &MemoryState) -> Vec<QueueNo> {
+    pub(crate) fn load_in_turn(&mut self, memory: &MemoryState) -> Vec<QueueKey> {
         self.unloaded.last_turn = Some(Instant::now());
         let mut queues = Vec::new();
         for key in self.unloaded.turns.take(LOADS_PER_TURN) {
             self.unloaded.in_turns.remove(&key);
-            queues.extend(self.load(memory, key).then_some(key.0));
+            queues.extend(self.load(memory, key).then_some(key));
         }
         queues
     }

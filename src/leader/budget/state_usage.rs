@@ -116,24 +116,36 @@ impl StateUsage {
         )
     }
 
-    /// Whether a lease or progress of `tenant` did not fit in the last minute.
-    pub fn lacks_lease_memory(&self, tenant: TenantNo) -> bool {
-        let mut leases = self.leases.lock();
-        let is_short = leases
-            .short_at
-            .get(&Some(tenant))
-            .is_some_and(|at| at.elapsed() < SHORT_FOR);
-        if !is_short {
-            leases.short_at.remove(&Some(tenant));
+    const fn estimate(&self, part: Part) -> Option<&Mutex<Estimate>> {
+        match part {
+            Part::Leases => Some(&self.leases),
+            Part::Definitions => Some(&self.definitions),
+            Part::Queues => Some(&self.counters),
+            _ => None,
         }
-        is_short
     }
 
-    pub(crate) fn note_lease_shortage(&self, tenant: TenantNo) {
-        self.leases
-            .lock()
-            .short_at
-            .insert(Some(tenant), Instant::now());
+    /// Whether something of `tenant` did not fit into `part` in the last minute.
+    pub fn is_short(&self, part: Part, tenant: TenantNo) -> bool {
+        self.estimate(part).is_some_and(|estimate| {
+            let short_at = &mut estimate.lock().short_at;
+            let is_short = short_at
+                .get(&Some(tenant))
+                .is_some_and(|at| at.elapsed() < SHORT_FOR);
+            if !is_short {
+                short_at.remove(&Some(tenant));
+            }
+            is_short
+        })
+    }
+
+    pub(crate) fn note_shortage(&self, part: Part, tenant: TenantNo) {
+        if let Some(estimate) = self.estimate(part) {
+            estimate
+                .lock()
+                .short_at
+                .insert(Some(tenant), Instant::now());
+        }
     }
 
     pub(crate) fn note_large_row(&self, lease: &Lease, bytes: usize) {

@@ -165,6 +165,7 @@ impl ClaimServer {
     fn grant_or_wait(&mut self, term: &mut TermContext, id: u64, glued: bool) {
         let replica = Arc::clone(&term.shared.replica);
         let memory = replica.memory();
+        self.load_preferred(&memory, id);
         if self.try_grant(term, &memory, id, None, glued) == GrantAttempt::Granting {
             return;
         }
@@ -235,10 +236,7 @@ impl ClaimServer {
             }
         }
         self.dirty.extend(self.admission.wake(term.now));
-        if self.next_load().is_some_and(|at| at <= Instant::now()) {
-            let memory = term.shared.replica.memory();
-            self.dirty.extend(self.admission.load_in_turn(&memory));
-        }
+        self.load_in_turn(term);
         if let Some((_, queues)) = self
             .short_of_memory
             .take_if(|(at, _)| *at <= Instant::now())

@@ -3,8 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::testing::{TestNode, TestResponse, request};
+use crate::tests::access::{ask, created};
+use punctual_api::access::AuthMode;
 use punctual_api::dispatch::RequestOrigin;
 use punctual_api::memory::{MemoryBudget, MemoryPermit, Part};
+use punctual_leader::testing::FakeCluster;
 use punctual_model::channel;
 
 const SUBMIT: &str = "/v1/tenants/default/executions";
@@ -328,4 +331,27 @@ async fn tenants_share_the_memory_for_queues_and_their_problems() {
     tokio::time::sleep(std::time::Duration::from_secs(11)).await;
     let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
     assert!(problems.to_string().contains("More queues have late jobs"));
+    assert!(problems.to_string().contains("memory for queues"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_without_memory_for_definitions_can_change_keys_but_not_add_any() {
+    let node = TestNode::over(FakeCluster::with_memory_limit(), AuthMode::Required);
+    let spec = r#"{"token": "t", "roles": ["operator"], "tenants": ["default"]}"#;
+    let token = created(&node, &node.first_token().await, spec).await;
+    let status = async |method: &str, key: &str, body: &str| {
+        let target = format!("/v1/tenants/default/keys/{key}");
+        ask(&node, &token, method, &target, body).await.status
+    };
+    assert!(status("PUT", "old", r#"{"max_leased": 1}"#).await < 300);
+    {
+        let (budget, state) = (node.api.leader.budget().unwrap(), node.api.replica.memory());
+        budget.state.definition_bytes(&state);
+        let tenant = state.tenant_numbers.get("default").copied();
+        assert!(budget.state.admit_definition(&state, tenant, 1 << 30));
+    }
+    assert_eq!(status("POST", "new:pause", "{}").await, 429);
+    assert_eq!(status("PUT", "old", "{}").await, 200);
+    let problems = ask(&node, &token, "GET", "/v1/problems", "").await;
+    assert!(problems.body.to_string().contains("memory for definitions"));
 }

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use crate::admission::Admission;
 use crate::budget::{Part, StateUsage};
 use crate::inbox::{Message, TenantQueuePage};
@@ -158,8 +160,35 @@ impl ClaimServer {
     }
 
     /// When unloaded ready queues get their next turn.
-    pub(crate) fn next_load(&self) -> Option<tokio::time::Instant> {
+    pub(crate) fn next_load(&self) -> Option<Instant> {
         self.admission.next_load()
+    }
+
+    pub(super) fn load_in_turn(&mut self, term: &TermContext) {
+        if let Some(budget) = &term.shared.budget
+            && self.next_load().is_some_and(|at| at <= Instant::now())
+        {
+            let loaded = self.admission.load_in_turn(&term.shared.replica.memory());
+            for (queue, tenant) in loaded {
+                self.dirty.insert(queue);
+                budget.state.note_shortage(Part::Queues, tenant);
+            }
+        }
+    }
+
+    /// Starts reading a claim's unloaded queues, even if another of its queues can serve it now. Otherwise a busy queue
+    /// would keep overtaking those that the worker prefers.
+    pub(super) fn load_preferred(&mut self, memory: &MemoryState, id: u64) {
+        let waiter = self.next_load().and_then(|_| self.claims.get(id));
+        let Some(waiter) = waiter.filter(|it| it.claim.queues.len() > 1) else {
+            return;
+        };
+        for queue in self.queues_of(memory, &waiter.claim) {
+            if !self.admission.has_work(queue) {
+                self.admission.load_for(memory, queue, &waiter.filter);
+                self.to_prefetch.insert(queue);
+            }
+        }
     }
 
     pub(crate) fn set_queue_gauges(&self, term: &TermContext) {
