@@ -53,6 +53,8 @@ pub(super) struct ClaimServer {
     /// Retried claims that wait because the original claim, with the same request id, is still being granted its
     /// leases. Keyed by the original's id.
     deferred: BTreeMap<u64, Vec<NewClaim>>,
+    /// New claims that wait until a preferred queue is loaded, each with the end of its wait.
+    awaiting_load: Vec<(Instant, NewClaim)>,
     /// For each worker, the leases that are proposed and not applied yet.
     granting: BTreeMap<WorkerId, u32>,
     /// Queues that have changed since their waiting claims were served.
@@ -80,6 +82,7 @@ impl ClaimServer {
             free_slots: KeysToUnpark::rebuild(memory),
             claims: Claims::default(),
             deferred: BTreeMap::new(),
+            awaiting_load: Vec::new(),
             granting: BTreeMap::new(),
             dirty: BTreeSet::new(),
             to_prefetch: BTreeSet::new(),
@@ -91,6 +94,23 @@ impl ClaimServer {
 
     /// Handles a new claim.
     pub(super) fn claim(&mut self, term: &mut TermContext, new: NewClaim) {
+        match self.next_load().is_some() && self.load_preferred(term, &new.claim) {
+            true => self.awaiting_load.push((Instant::now() + LOAD_WAIT, new)),
+            false => self.admit_claim(term, new),
+        }
+    }
+
+    fn admit_loaded_claims(&mut self, term: &mut TermContext) {
+        for (until, new) in std::mem::take(&mut self.awaiting_load) {
+            if Instant::now() < until && self.load_preferred(term, &new.claim) {
+                self.awaiting_load.push((until, new));
+            } else if !new.reply.is_closed() {
+                self.admit_claim(term, new);
+            }
+        }
+    }
+
+    fn admit_claim(&mut self, term: &mut TermContext, new: NewClaim) {
         if term.ended.is_some() {
             // This node no longer leads, so a repeated claim could find leases here that ended long ago.
             return drop(new.reply.send(Err(term.shared.not_leader())));
@@ -165,7 +185,6 @@ impl ClaimServer {
     fn grant_or_wait(&mut self, term: &mut TermContext, id: u64, glued: bool) {
         let replica = Arc::clone(&term.shared.replica);
         let memory = replica.memory();
-        self.load_preferred(&memory, id);
         if self.try_grant(term, &memory, id, None, glued) == GrantAttempt::Granting {
             return;
         }
@@ -237,6 +256,7 @@ impl ClaimServer {
         }
         self.dirty.extend(self.admission.wake(term.now));
         self.load_in_turn(term);
+        self.admit_loaded_claims(term);
         if let Some((_, queues)) = self
             .short_of_memory
             .take_if(|(at, _)| *at <= Instant::now())
@@ -382,7 +402,7 @@ impl ClaimServer {
             leases::release_undelivered(term, &worker, &names);
         }
         for new in followers {
-            self.claim(term, new);
+            self.admit_claim(term, new);
         }
     }
 
@@ -419,7 +439,8 @@ impl ClaimServer {
         for waiter in self.claims.drain() {
             let _gone = waiter.reply.send(Err(why.clone()));
         }
-        for new in std::mem::take(&mut self.deferred).into_values().flatten() {
+        let deferred = std::mem::take(&mut self.deferred).into_values().flatten();
+        for new in deferred.chain(self.awaiting_load.drain(..).map(|(_, new)| new)) {
             let _gone = new.reply.send(Err(why.clone()));
         }
     }

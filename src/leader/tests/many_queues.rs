@@ -109,18 +109,16 @@ async fn an_idle_worker_does_not_make_the_leader_read_large_caches_without_pause
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_queue_overtakes_an_unloaded_preferred_one_at_most_once() {
+async fn a_busy_queue_does_not_overtake_an_unloaded_preferred_one() {
     let (cluster, leader) = limited().await;
     fill(&leader, QUEUES, &template()).await;
     submit(&leader, "busy", START, 10).await;
-    let (preferred, mut queues) = (queue("q1500"), Vec::new());
-    for _ in 0..2 {
+    for preferred in ["q0", "q1500", "q5999"].map(queue) {
         let mut claim = a_claim(&worker("w"), "busy", 1, Millis(0));
         claim.queues.insert(0, preferred.clone());
-        queues.push(leader.claim(claim).await.unwrap().leases[0].lease.queue);
-        cluster.pass(10).await;
+        let served = leader.claim(claim).await.unwrap().leases[0].lease.queue;
+        assert_eq!(served, cluster.replica().memory().queue_numbers[&preferred]);
     }
-    assert!(queues.contains(&cluster.replica().memory().queue_numbers[&preferred]));
     let is_short = || {
         leader
             .budget()

@@ -265,7 +265,7 @@ impl ClaimServer {
     /// After a claim got no leases, processes the deferred claims that repeated its request id.
     fn rerun_deferred(&mut self, term: &mut TermContext, claim: u64) {
         for new in self.deferred.remove(&claim).unwrap_or_default() {
-            self.claim(term, new);
+            self.admit_claim(term, new);
         }
     }
 

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use crate::Claim;
 use crate::admission::Admission;
 use crate::budget::{Part, StateUsage};
 use crate::inbox::{Message, TenantQueuePage};
 use crate::leadership::claim_server::ClaimServer;
 use crate::leadership::term::TermContext;
 use crate::metrics::LeaderMetric;
-use crate::ready_queue::page;
+use crate::ready_queue::{ClaimFilter, page};
 use punctual_base::fault::Fault;
 use punctual_base::ids::WorkerId;
 use punctual_base::time::Timestamp;
@@ -176,19 +177,26 @@ impl ClaimServer {
         }
     }
 
-    /// Starts reading a claim's unloaded queues, even if another of its queues can serve it now. Otherwise a busy queue
-    /// would keep overtaking those that the worker prefers.
-    pub(super) fn load_preferred(&mut self, memory: &MemoryState, id: u64) {
-        let waiter = self.next_load().and_then(|_| self.claims.get(id));
-        let Some(waiter) = waiter.filter(|it| it.claim.queues.len() > 1) else {
-            return;
-        };
-        for queue in self.queues_of(memory, &waiter.claim) {
-            if !self.admission.has_work(queue) {
-                self.admission.load_for(memory, queue, &waiter.filter);
+    /// Reads the queues that a claim prefers to its first queue with work. Returns whether any read is unfinished.
+    pub(super) fn load_preferred(&mut self, term: &TermContext, claim: &Claim) -> bool {
+        if claim.queues.len() < 2 {
+            return false;
+        }
+        let (memory, filter) = (term.shared.replica.memory(), ClaimFilter::of(claim));
+        let mut is_loading = false;
+        for queue in self.queues_of(&memory, claim) {
+            if self.admission.has_work(queue) {
+                break;
+            }
+            if !self.admission.is_loading(queue) {
+                self.admission.load_for(&memory, queue, &filter);
+            }
+            if self.admission.is_loading(queue) {
                 self.to_prefetch.insert(queue);
+                is_loading = true;
             }
         }
+        is_loading
     }
 
     pub(crate) fn set_queue_gauges(&self, term: &TermContext) {
