@@ -202,10 +202,7 @@ impl Diagnosis<'_> {
     }
 
     fn is_idle(&self, queue: QueueNo) -> bool {
-        self.reader
-            .queue_totals
-            .get(&queue)
-            .is_none_or(|it| it.leased == 0)
+        self.reader.queue_leased(queue) == 0
     }
 
     /// The shortest wait after which a ready job of `queue` can be late.
