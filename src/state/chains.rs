@@ -27,7 +27,7 @@ use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::limits::CHAIN_WAIT_MS;
-use punctual_base::time::Millis;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::batch::Links;
 use punctual_model::chain::{ChainRun, Join, ParentState};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
@@ -201,6 +201,26 @@ struct ParentReport<'a> {
     opens: JoinCreation,
 }
 
+/// The scheduled time after which a chained schedule follows its parents.
+///
+/// After the clock was set back, a parent's new times can precede the stored cursor: the parent may be adjusted to the
+/// correction first, and its overdue interval runs move back with the clock.
+pub(crate) fn follows_after(
+    context: &Context<'_>,
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+) -> Timestamp {
+    match context
+        .state
+        .cluster
+        .corrections
+        .earliest_since(schedule.updated_at)
+    {
+        Some(saved_at) if context.has(feature::CHAIN_LOOKUPS) => status.cursor.min(saved_at),
+        _ => status.cursor,
+    }
+}
+
 fn report_to_follower(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -211,6 +231,7 @@ fn report_to_follower(
     let mut parents = rule.parent_ids().iter();
     let position = parents.position(|id| id == news.parent).unwrap_or_default();
     let has_lookups = context.has(feature::CHAIN_LOOKUPS);
+    let cursor = follows_after(context, schedule, status);
     if let Some(from) = news.run.nominal_at() {
         let to = match news.state {
             ParentState::Skipped(to, _) => to,
@@ -220,15 +241,15 @@ fn report_to_follower(
             let near = run_lookup::parent_times(rule, position, &(from..=to));
             return joins::wake(context, tenant, &schedule.id, &near);
         }
-        if has_lookups && position == 0 && (from..to).contains(&status.cursor) {
+        if has_lookups && position == 0 && (from..to).contains(&cursor) {
             // The skipped range began before the schedule got its parents. Keep only the later part, whose times cannot
             // be counted without evaluating the rule.
-            news.run = ChainRun::At(status.cursor.plus(Millis(1)));
+            news.run = ChainRun::At(cursor.plus(Millis(1)));
             news.state = ParentState::Skipped(to, 0);
         }
     }
     // Ignore times from before the schedule got its parents, because an earlier rule may already have run them.
-    let is_own_time = news.run.nominal_at().is_none_or(|at| at > status.cursor);
+    let is_own_time = news.run.nominal_at().is_none_or(|at| at > cursor);
     let opens = is_own_time
         && (news.opens == JoinCreation::All
             || (news.opens == JoinCreation::IfFirstParent && position == 0));

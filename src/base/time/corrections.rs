@@ -58,6 +58,16 @@ impl Corrections {
         then.map_or(at, |(_, offset)| at.shifted(offset.saturating_neg()))
     }
 
+    /// The earliest time that any later correction assigns to the moment `at` on the cluster's replicated clock. Returns
+    /// `None` if the clock has not been corrected since.
+    #[must_use]
+    pub fn earliest_since(&self, at: Timestamp) -> Option<Timestamp> {
+        let later = self.0.iter().filter(|(from, _)| *from >= at);
+        later
+            .map(|(_, offset)| at.shifted(offset.saturating_neg()))
+            .min()
+    }
+
     /// Converts a time as users see it to the cluster's replicated clock. If the clock showed the time twice, returns
     /// the later moment. If a correction skipped the time, returns the moment of that correction.
     #[must_use]

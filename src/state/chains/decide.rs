@@ -4,7 +4,7 @@
 //! gets none. If all parents defined the times, two of them could skip the same range, and it would be recorded twice.
 
 use super::parents::{self, ParentForecast, RunLikelihood};
-use super::{WAIT, backfills, joins, outcome, run_lookup};
+use super::{WAIT, backfills, follows_after, joins, outcome, run_lookup};
 use crate::context::Context;
 use crate::schedules;
 use punctual_base::canary::planted;
@@ -92,7 +92,8 @@ fn decide(
     if !join.is_inherited {
         // An edit can move a parent to first place after that parent has reported, perhaps for a time that this
         // schedule has already run or skipped.
-        let is_decided = has_lookups && join.run.nominal_at().is_some_and(|at| at <= status.cursor);
+        let cursor = follows_after(context, schedule, status);
+        let is_decided = has_lookups && join.run.nominal_at().is_some_and(|at| at <= cursor);
         let is_coming = has_first_reported(join) || prospects.first == RunLikelihood::Expected;
         if is_decided || !is_coming {
             return Ok(None);

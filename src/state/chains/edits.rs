@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::joins;
+use super::{follows_after, joins};
 use crate::context::Context;
 use crate::firing::overlap;
 use crate::schedules;
@@ -39,13 +39,16 @@ pub(crate) fn cursor(
 ) -> Timestamp {
     let firsts = first_parent(former).zip(first_parent(edited));
     let has_history = status.created_count + status.parent_skips > 0 || !status.skipped.is_empty();
-    match (firsts, status.decided_until) {
+    let cursor = follows_after(context, former, status);
+    // A clock that was ahead leaves decided times in the future.
+    let now = context.state.cluster.corrections.shown(context.now);
+    match (firsts, status.decided_until.map(|at| at.min(now))) {
         _ if !context.has(feature::CHAIN_LOOKUPS) => planned,
         (None, _) => planned,
-        (Some((old, new)), _) if old == new => status.cursor,
-        (Some(_), Some(decided)) => status.cursor.max(decided),
+        (Some((old, new)), _) if old == new => cursor,
+        (Some(_), Some(decided)) => cursor.max(decided),
         (Some(_), None) if has_history => planned,
-        (Some(_), None) => status.cursor,
+        (Some(_), None) => cursor,
     }
 }
 
@@ -127,7 +130,7 @@ fn unreported_times(
         let own = by_rule.filter_map(|join| join.run.nominal_at());
         times.extend(own.filter(|at| *at > cursor));
         // A schedule does not report times from before it got its current first parent.
-        cursor = cursor.max(status.cursor);
+        cursor = cursor.max(follows_after(context, &schedule, &status));
         next = first_parent(&schedule).cloned();
     }
     Ok(times)

@@ -270,7 +270,7 @@ fn replace(
         move_open_executions(context, &schedule, &status)?;
     }
     disarm(context, former, &mut status);
-    let former_cursor = status.cursor;
+    let former_cursor = chains::follows_after(context, former, &status);
     let cursor = edits::cursor(context, former, &schedule, &status, command.plan.cursor);
     reactivate_with_plan(
         context,

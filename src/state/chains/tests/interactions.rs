@@ -6,6 +6,7 @@ use crate::testkit::{a_host, create, queue_id};
 use punctual_base::ids::{Kind, TenantId};
 use punctual_base::rule::When;
 use punctual_model::chain::BackfillOptions;
+use punctual_model::command::admin::CorrectClock;
 use punctual_model::command::executions::CancelMode;
 use punctual_model::command::operations::{
     BackfillChain, CreateOperation, OperationItem, StepOperation,
@@ -76,6 +77,39 @@ fn an_edit_keeps_the_time_that_is_under_way_upstream() {
     edit(&mut world, put);
     run_all(&mut world, &["a", "b", "c"]);
     assert_eq!(occurrences(&world, "c"), ["1 succeeded"]);
+}
+
+#[test]
+fn a_chain_runs_after_the_clock_is_set_back_to_before_its_creation() {
+    for is_edited in [false, true] {
+        let mut world = chain(&[("a", &[])]);
+        world.advance(Millis::minutes(10));
+        follow(&mut world, "b", &["a"]);
+        follow(&mut world, "c", &["b", "a"]);
+        world.advance(Millis::minutes(2));
+        world.one(CorrectClock { offset: 600_000 }.into());
+        world.advance(Millis::secs(1));
+        world.tick("a", 1);
+        if is_edited {
+            edit(&mut world, a_follower("c", &["b", "a"], RunIf::Ended));
+        }
+        run_all(&mut world, &["a", "b", "c"]);
+        assert_eq!(occurrences(&world, "c"), ["1 succeeded"]);
+    }
+}
+
+#[test]
+fn a_new_parent_is_followed_although_a_wrong_clock_ran_later_times() {
+    let mut world = chain(&[("a", &[]), ("x", &[]), ("b", &["a"])]);
+    world.tick("a", 10);
+    run_all(&mut world, &["a", "b"]);
+    world.one(CorrectClock { offset: 600_000 }.into());
+    world.advance(Millis::secs(1));
+    follow(&mut world, "b", &["x"]);
+    world.advance(Millis::minutes(1));
+    world.tick("x", 1);
+    run_all(&mut world, &["x", "b"]);
+    assert_eq!(occurrences(&world, "b"), ["1 succeeded", "10 succeeded"]);
 }
 
 #[test]
