@@ -19,7 +19,7 @@ use crate::{Claim, ClaimOutcome};
 use punctual_base::ids::{ExecutionId, QueueId, WorkerId};
 use punctual_model::command::outcome::ReportResult;
 use punctual_model::lease::Lease;
-use punctual_state::memory::{LeaseKey, MemoryState};
+use punctual_state::memory::MemoryState;
 
 /// A worker's request for jobs that has just arrived.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl PendingClaim {
     pub fn earlier_leases<'a>(
         &'a self,
         memory: &'a MemoryState,
-    ) -> impl Iterator<Item = &'a LeaseKey> {
+    ) -> impl Iterator<Item = &'a Lease> {
         let claim = &self.claim;
         let request = claim.request_id.as_deref();
         let keys = request.map(|id| memory.leases_of_claim(&claim.worker, id));
@@ -87,7 +87,7 @@ impl PendingClaim {
                 && tenants.is_none_or(|tenants| tenants.contains(&lease.tenant))
         };
         let keys = keys.into_iter().flatten();
-        keys.filter(move |key| memory.lease(key.1, &key.0).is_some_and(is_asked))
+        keys.filter_map(move |key| memory.lease(key.1, &key.0).filter(|it| is_asked(it)))
     }
 }
 

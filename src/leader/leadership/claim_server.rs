@@ -3,6 +3,7 @@
 //! `grants` picks the work, `ready_queues` keeps the heads of the ready queues in memory, and `parked_jobs` finds work for free
 //! slots of concurrency keys.
 
+mod deliveries;
 mod grants;
 mod parked_jobs;
 mod ready_queues;
@@ -18,6 +19,7 @@ use crate::admission::http_jobs::HttpWorkers;
 use crate::admission::memory::SmallRowCounts;
 use crate::claims::{Claims, NewClaim, PendingClaim};
 use crate::inbox::LeaseIdentity;
+use crate::leadership::claim_server::deliveries::{Deliveries, identity};
 use crate::leadership::claim_server::parked_jobs::KeysToUnpark;
 use crate::leadership::leases;
 use crate::leadership::term::{CommandGroupReply, TermContext};
@@ -50,6 +52,7 @@ pub(super) struct ClaimServer {
     admission: Admission,
     free_slots: KeysToUnpark,
     claims: Claims,
+    deliveries: Deliveries,
     /// Retried claims that wait because the original claim, with the same request id, is still being granted its
     /// leases. Keyed by the original's id.
     deferred: BTreeMap<u64, Vec<NewClaim>>,
@@ -81,6 +84,7 @@ impl ClaimServer {
             short_of_memory: None,
             free_slots: KeysToUnpark::rebuild(memory),
             claims: Claims::default(),
+            deliveries: Deliveries::default(),
             deferred: BTreeMap::new(),
             awaiting_load: Vec::new(),
             granting: BTreeMap::new(),
@@ -209,7 +213,10 @@ impl ClaimServer {
     fn has_replay(&self, term: &TermContext, id: u64) -> bool {
         let memory = term.shared.replica.memory();
         let waiter = self.claims.get(id);
-        waiter.is_some_and(|w| w.earlier_leases(&memory).next().is_some())
+        waiter.is_some_and(|w| {
+            w.earlier_leases(&memory)
+                .any(|it| !self.deliveries.is_releasing(it))
+        })
     }
 
     /// Marks the claim's queues that need more jobs read from the store. Returns whether there are any.
@@ -349,6 +356,9 @@ impl ClaimServer {
             return;
         }
         let leases = self.replay(term, id);
+        for granted in &leases {
+            self.deliveries.note_repeated(&granted.lease);
+        }
         let replayed = !leases.is_empty();
         self.finish(term, id, leases, replayed);
     }
@@ -360,15 +370,18 @@ impl ClaimServer {
         };
         let reader = term.shared.replica.read();
         let mut leases = Vec::new();
-        for key in waiter.earlier_leases(&reader) {
-            match reader.execution(key.1, &key.0) {
+        for earlier in waiter
+            .earlier_leases(&reader)
+            .filter(|it| !self.deliveries.is_releasing(it))
+        {
+            match reader.execution(earlier.tenant, &earlier.execution) {
                 Ok(Some(StoredExecution::Open(execution, Some(lease)))) => leases.push(Granted {
                     lease: lease.into(),
                     execution: execution.into(),
                 }),
                 Ok(_) => {}
                 Err(fault) => {
-                    tracing::error!(execution = %key.0, "cannot read a leased execution from the store: {fault}")
+                    tracing::error!(execution = %earlier.execution, "cannot read a leased execution from the store: {fault}")
                 }
             }
         }
@@ -396,14 +409,25 @@ impl ClaimServer {
         claimed.replayed = replayed;
         claimed.memory = waiter.memory.map(Arc::new);
         let unsent = waiter.reply.send(Ok(claimed)).err();
-        let followers = self.deferred.remove(&id).unwrap_or_default();
-        if let (Some(Ok(claimed)), true) = (unsent, followers.is_empty()) {
-            let names: Vec<LeaseIdentity> = claimed.leases.iter().map(name_of).collect();
-            leases::release_undelivered(term, &worker, &names);
+        // Repeated claims go first, so that they can still deliver the leases.
+        self.rerun_deferred(term, id);
+        if let Some(Ok(claimed)) = unsent {
+            let names = claimed.leases.iter().map(|it| identity(&it.lease));
+            self.on_undelivered(term, &worker, names.collect());
         }
-        for new in followers {
-            self.admit_claim(term, new);
-        }
+    }
+
+    /// Releases the leases of a dropped response, unless another response may have delivered them.
+    pub(super) fn on_undelivered(
+        &mut self,
+        term: &mut TermContext,
+        worker: &WorkerId,
+        mut leases: Vec<LeaseIdentity>,
+    ) {
+        let memory = term.shared.replica.memory();
+        leases.retain(|lease| self.deliveries.note_dropped(&memory, lease));
+        drop(memory);
+        leases::release_undelivered(term, worker, &leases);
     }
 
     /// Cancels the claim of a worker that has disconnected.
@@ -449,11 +473,6 @@ impl ClaimServer {
         let retry = self.short_of_memory.as_ref().map(|(at, _)| *at);
         self.claims.next_deadline().into_iter().chain(retry).min()
     }
-}
-
-fn name_of(granted: &Granted) -> LeaseIdentity {
-    let lease = &granted.lease;
-    (lease.tenant, lease.execution.clone(), lease.fencing_token)
 }
 
 /// Builds a claim response without leases, with the timestamp `now`.

@@ -118,7 +118,7 @@ impl Leadership {
             Message::Claim(new) => self.claims.claim(&mut self.term, *new),
             Message::HangUp(id) => self.claims.hang_up(id),
             Message::Undelivered { worker, leases } => {
-                leases::release_undelivered(&mut self.term, &worker, &leases)
+                self.claims.on_undelivered(&mut self.term, &worker, leases)
             }
             Message::Report {
                 commands: encoded_commands,

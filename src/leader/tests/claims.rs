@@ -153,6 +153,38 @@ async fn a_claim_whose_caller_hung_up_gives_its_leases_back_without_an_attempt()
     cluster.check();
 }
 
+/// A forwarding node that stops drops its claims, while their workers repeat them on another node.
+#[tokio::test(start_paused = true)]
+async fn a_dropped_claim_never_releases_a_lease_that_its_repetition_delivers() {
+    for order in ["drop repeat", "repeat drop", "repeat start drop"] {
+        let cluster = FakeCluster::one(4).await;
+        let leader = cluster.leader().await;
+        submit(&leader, "work", START, 1).await;
+        let mut claim = a_claim(&worker("w"), "work", 1, Millis::secs(5));
+        claim.request_id = Some("r1".into());
+        let mut delivered = None;
+        if order == "repeat start drop" {
+            delivered = Some(leader.claim(claim.clone()).await);
+        }
+        let mut dropped = Box::pin(leader.claim(claim.clone()));
+        assert!(futures::FutureExt::now_or_never(&mut dropped).is_none());
+        cluster.pass(200).await;
+        if order == "repeat drop" {
+            delivered = Some(leader.claim(claim.clone()).await);
+        }
+        drop(dropped);
+        let delivered = match delivered {
+            Some(delivered) => delivered,
+            None => leader.claim(claim).await,
+        };
+        let token = delivered.expect("a response").leases[0].lease.fencing_token;
+        cluster.pass(200).await;
+        let replica = cluster.replica();
+        let live = Vec::from_iter(replica.memory().leases.values().map(|it| it.fencing_token));
+        assert_eq!(live, [token], "{order}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_repeated_request_id_gets_the_same_live_leases_also_after_failover() {
     let cluster = FakeCluster::new(5, 3);

@@ -262,8 +262,8 @@ impl ClaimServer {
         self.fail_claim(id, why);
     }
 
-    /// After a claim got no leases, processes the deferred claims that repeated its request id.
-    fn rerun_deferred(&mut self, term: &mut TermContext, claim: u64) {
+    /// Processes the deferred claims that repeated a claim's request id.
+    pub(super) fn rerun_deferred(&mut self, term: &mut TermContext, claim: u64) {
         for new in self.deferred.remove(&claim).unwrap_or_default() {
             self.admit_claim(term, new);
         }

@@ -46,12 +46,14 @@ impl ClaimServer {
                 tenant,
                 queue,
                 execution,
+                fencing_token,
                 worker,
                 concurrency_key,
                 ..
             } => {
                 let key = concurrency_key.as_deref();
                 let freed = self.admission.freed(queue, tenant, &execution, key);
+                self.deliveries.forget(&(tenant, execution, fencing_token));
                 self.dirty.insert(queue);
                 self.dirty.extend(freed);
                 if let Some(key) = concurrency_key {
@@ -151,6 +153,7 @@ impl ClaimServer {
     pub(crate) fn reload_queues(&mut self, memory: &MemoryState) {
         self.admission = Admission::rebuild(memory, self.admission.bytes_max());
         self.free_slots.review(memory);
+        self.deliveries.forget_ended(memory);
         self.queue_generation += 1;
         self.dirty.extend(memory.queues.keys().copied());
     }
@@ -216,13 +219,15 @@ impl ClaimServer {
     }
 
     /// Checks the leader's lease counts. Skipped on a multi-threaded runtime, where the state may be ahead of the
-    /// changes that the leader has processed.
+    /// changes that the leader has processed, and once the state includes a successor's grants.
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn check_leased(&self, term: &TermContext) {
         use tokio::runtime::{Handle, RuntimeFlavor};
         let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
-        if !matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
-            let memory = term.shared.replica.memory();
+        let memory = term.shared.replica.memory();
+        if !matches!(flavor, Ok(RuntimeFlavor::MultiThread))
+            && memory.cluster.office_term == term.number
+        {
             self.admission.check_leased(&memory);
         }
     }
