@@ -164,6 +164,7 @@ impl Workload for SchedulerWorkload {
         let shared = Arc::clone(&self.shared);
         // These seeds treat every job as large, on nodes whose compaction is far behind.
         let is_paced = self.seed % 16 == 15;
+        let has_groups = self.has_groups;
         Some(Box::pin(async move {
             let replica = {
                 let members = shared.members.lock();
@@ -202,7 +203,14 @@ impl Workload for SchedulerWorkload {
                 budget.set_compaction_backlog(45);
             }
             if let Some(member) = shared.members.lock().get_mut(&node.scope.node) {
-                member.leader = Some(leader);
+                member.leader = Some(Arc::clone(&leader));
+            }
+            // Batches and chains take too many steps to drain at the slowest pace. They must still drain while paced.
+            if let Some(budget) = leader.budget().filter(|_| has_groups) {
+                while !node.world.is_chaos_over() {
+                    tokio::time::sleep(Millis(100).to_duration()).await;
+                }
+                budget.set_compaction_backlog(15);
             }
             std::future::pending::<()>().await;
         }))
