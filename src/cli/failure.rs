@@ -149,6 +149,9 @@ impl Failure {
                 "  the cluster needs a majority of its nodes: start them or, if they are lost, see docs/guides/disaster-recovery.md".into(),
                 "  a write that timed out may still have been applied".into(),
             ],
+            Self::Request(error @ Error::Unavailable { cause, .. }) if cause.starts_with("429 ") => {
+                vec![format!("the server is at a limit: {error}")]
+            }
             Self::Request(error @ Error::Unavailable { .. }) => vec![
                 format!("no server is available: {error}"),
                 "  check that the server is running and that --server or PUNCTUAL_SERVER is correct; a write that timed out may still have been applied"
@@ -174,6 +177,20 @@ impl From<ConfigError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_that_responds_with_429_is_not_called_unavailable() {
+        let error = Error::Unavailable {
+            server: "a".into(),
+            cause: "429 too_many_requests: raise memory_limit".into(),
+            retry_after: None,
+        };
+        let text = Failure::from(error).lines().concat();
+        assert!(
+            text.contains("memory_limit") && !text.contains("--server"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn only_a_lost_majority_points_to_the_disaster_runbook() {

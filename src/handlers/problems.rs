@@ -38,6 +38,10 @@ use punctual_wire::{Concern, ConcernObject as About};
 const EXAMINED_MAX: usize = PROBLEMS_EXAMINED.longest();
 /// Memory of a problem while it is found and merged.
 const PROBLEM_BYTES: usize = 2_048;
+/// Maximum number of problems for which a tenant has memory of its own.
+const RESERVED_MAX: usize = 100;
+/// The cause that marks a tenant's list as incomplete.
+const TOO_MANY: &str = "too_many";
 /// Maximum number of schedules that a problem names.
 const NAMED_MAX: usize = 10;
 /// The subject of the problem that counts the schedules that a paused cluster has skipped.
@@ -283,22 +287,23 @@ impl<'a> Finder<'a> {
     }
 
     fn add_too_many(&mut self, tenant: TenantNo, detail: String) {
-        let about = concern(About::Cluster, "", "too_many", detail);
+        let about = concern(About::Cluster, "", TOO_MANY, detail);
         let mut problem = Problem::new(tenant, &format!("{} too many", tenant.0), about);
         problem.shown.next_step = "fix the problems with the largest counts first".to_owned();
         problem.shown.can_acknowledge = false;
         self.add(problem);
     }
 
-    /// Adds the problem of a late queue, if the list has memory for it. Every tenant's first problem is listed.
+    /// Adds the problem of a late queue, if the list has memory for it. Half of that memory is divided among the tenants.
     fn add_late(&mut self, problem: Problem) {
         let (budget, tenant) = (self.api.leader.budget(), problem.tenant);
-        let max = budget.map_or(usize::MAX, |it| {
-            it.pool(Part::Queues).size() / 8 / PROBLEM_BYTES
+        let half = budget.map_or(usize::MAX, |it| {
+            it.pool(Part::Queues).size() / 16 / PROBLEM_BYTES
         });
-        let first = self.found.range((tenant, String::new())..).next();
-        if self.found.len() < max
-            || first.is_none_or(|(key, _)| key.0 != tenant)
+        let reserved = (half / self.tenants.len().max(1)).clamp(1, RESERVED_MAX);
+        let mut own = self.found.range((tenant, String::new())..);
+        if self.found.len() < half
+            || own.nth(reserved - 1).is_none_or(|(key, _)| key.0 != tenant)
             || self.found.contains_key(&(tenant, problem.shown.id.clone()))
         {
             return self.add(problem);

@@ -231,7 +231,17 @@ impl Diagnosis<'_> {
         let blocked = first_blocking(GrantCondition::ALL, self.reader, self.now, subject, 0);
         let object = blocked.map(|(condition, _)| object_name(self.reader, condition, subject));
         let object = object.unwrap_or_else(|| format!("queue {queue}"));
+        let tenant = self.reader.tenants.get(&run.tenant);
         let (cause, why, fix) = match blocked {
+            Some((GrantCondition::TenantPause, _))
+                if tenant.is_some_and(|it| it.deletion.is_some()) =>
+            {
+                (
+                    "paused",
+                    "the deletion of",
+                    "to keep these jobs, abort the operation that deletes",
+                )
+            }
             Some((_, BlockReason::Paused(_))) => ("paused", "the end of the pause of", "resume"),
             Some((_, BlockReason::Closed)) => (
                 "not_allowed",

@@ -14,6 +14,8 @@ use punctual_wire::{Concern, ConcernObject as About};
 const FIRING_LATE: Millis = Millis::secs(10);
 /// A node is reported as behind if it lacks at least this many log entries.
 const BEHIND: u64 = 10_000;
+/// Compaction is reported from this backlog of files on. Smaller ones are common, and hardly delay large jobs.
+const COMPACTION_BEHIND: u64 = 20;
 
 fn paused(pause: &PauseInfo) -> String {
     match &pause.reason {
@@ -51,6 +53,14 @@ impl Finder<'_> {
                 "disk",
                 format!("The disk of the leader, node {}, {warning}", status.id),
             );
+        }
+        if self
+            .api
+            .leader
+            .budget()
+            .is_some_and(|it| it.compaction_backlog() >= COMPACTION_BEHIND)
+        {
+            add("disk", "The leader's disk is behind with compaction, so large jobs are slowed down; send smaller payloads, or raise memory_limit".to_owned());
         }
         for member in cluster::members(self.api, &status)
             .iter()

@@ -69,9 +69,14 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
         }
     }
     let all = finder.all()?;
-    let acknowledged = all.iter().filter(|it| it.shown.acknowledged_by.is_some());
-    let acknowledged: BTreeSet<_> = acknowledged.map(|it| (it.tenant, &it.shown.id)).collect();
-    ended.retain(|(tenant, id, _)| !acknowledged.contains(&(*tenant, id)));
+    let listed = all.iter().map(|it| ((it.tenant, &it.shown.id), &it.shown));
+    let listed: BTreeMap<_, _> = listed.collect();
+    let incomplete = all.iter().filter(|it| it.shown.cause == super::TOO_MANY);
+    let incomplete: BTreeSet<_> = incomplete.map(|it| it.tenant).collect();
+    ended.retain(|(tenant, id, _)| match listed.get(&(*tenant, id)) {
+        Some(problem) => problem.acknowledged_by.is_none(),
+        None => !incomplete.contains(tenant),
+    });
     let changes = finder
         .changes
         .chunks(ITEMS_PER_COMMAND)

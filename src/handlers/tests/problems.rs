@@ -459,3 +459,18 @@ async fn a_calendar_that_has_run_out_is_a_problem() {
         assert_eq!(site.causes().await, ["calendar"], "{roll}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn jobs_of_a_tenant_that_is_being_deleted_name_the_deletion() {
+    let site = Site::with(json!({"rule": {"cron": "0 0 29 2 *", "time_zone": "UTC"}})).await;
+    site.send("POST executions", json!({"queue": "q", "kind": "k"}))
+        .await;
+    site.send("DELETE /v1/tenants/a-1?hold=1h", Value::Null)
+        .await;
+    site.pass(6).await;
+    let text = Value::from(site.problems().await).to_string();
+    assert!(
+        text.contains("the deletion of tenant a-1") && !text.contains("resume"),
+        "{text}"
+    );
+}

@@ -302,7 +302,11 @@ async fn only_large_writes_beyond_their_tenants_share_wait_for_compaction() {
     send(&node, "POST", SUBMIT, json!({"kind": "k"}))
         .await
         .must(201);
-    budget.set_compaction_backlog(0);
+    for (backlog, is_listed) in [(1, false), (30, true), (0, false)] {
+        budget.set_compaction_backlog(backlog);
+        let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
+        assert_eq!(problems.to_string().contains("compaction"), is_listed);
+    }
     send(&node, "POST", SUBMIT, large).await.must(201);
 }
 
@@ -335,6 +339,37 @@ async fn tenants_share_the_memory_for_queues_and_their_problems() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_tenant_with_many_late_queues_does_not_hide_the_problems_of_another() {
+    let node = TestNode::with_memory_limit();
+    for (tenant, queues) in [
+        ("noisy", 0..1_000),
+        ("noisy", 1_000..2_000),
+        ("quiet", 2_000..2_005),
+    ] {
+        let home = format!("/v1/tenants/{tenant}");
+        send(&node, "PUT", &home, json!({})).await;
+        let jobs = queues.map(|n| json!({"kind": "k", "queue": format!("q{n}")}));
+        let body = json!({"items": Vec::from_iter(jobs)});
+        send(&node, "POST", &format!("{home}/executions:batch"), body)
+            .await
+            .must(200);
+    }
+    tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+    let rights = punctual_api::access::CallerPermissions::everything();
+    let all = crate::problems::Finder::new(&node.api, &rights)
+        .all()
+        .unwrap();
+    let causes = |tenant| {
+        let own = all
+            .iter()
+            .filter(|it| it.shown.tenant.as_deref() == Some(tenant));
+        Vec::from_iter(own.map(|it| it.shown.cause.as_str()))
+    };
+    assert!(causes("noisy").contains(&"too_many"));
+    assert_eq!(causes("quiet"), ["no_worker"; 5]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_tenant_without_memory_for_definitions_can_change_keys_but_not_add_any() {
     let node = TestNode::over(FakeCluster::with_memory_limit(), AuthMode::Required);
     let spec = r#"{"token": "t", "roles": ["operator"], "tenants": ["default"]}"#;
@@ -354,4 +389,35 @@ async fn a_tenant_without_memory_for_definitions_can_change_keys_but_not_add_any
     assert_eq!(status("PUT", "old", "{}").await, 200);
     let problems = ask(&node, &token, "GET", "/v1/problems", "").await;
     assert!(problems.body.to_string().contains("memory for definitions"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acknowledgement_lasts_while_its_problem_does_not_fit_in_the_list() {
+    let node = TestNode::with_memory_limit();
+    let submit = async |queues: std::ops::Range<usize>, delay: &str| {
+        let jobs = queues.map(|n| json!({"kind": "k", "queue": format!("q{n}"), "delay": delay}));
+        send(&node, "POST", BATCH, json!({"items": Vec::from_iter(jobs)}))
+            .await
+            .must(200);
+    };
+    submit(0..1_000, "20s").await;
+    submit(1_000..2_000, "20s").await;
+    submit(2_000..2_001, "0s").await;
+    node.cluster.pass(11_000).await;
+    let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
+    let id = problems["items"][0]["id"].as_str().unwrap();
+    node.ask("POST", &format!("/v1/problems/{id}:acknowledge"), "")
+        .await
+        .must(204);
+    let watcher = crate::watch_problems(std::sync::Arc::clone(&node.api));
+    tokio::time::timeout(std::time::Duration::from_secs(60), watcher)
+        .await
+        .unwrap_err();
+    let kind = punctual_state::problems::ProblemRow::Acknowledgement;
+    let kept =
+        node.api
+            .replica
+            .read()
+            .problem_names(punctual_base::ids::TenantNo::DEFAULT, kind, 10);
+    assert_eq!(kept.unwrap(), [id]);
 }
