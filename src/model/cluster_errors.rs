@@ -6,7 +6,7 @@
 use punctual_base::time::Millis;
 
 /// Why this node cannot handle a request as leader now. Nothing was applied, except possibly with
-/// [`Unavailable::Unknown`].
+/// [`Unavailable::Unknown`] and [`Unavailable::Replaced`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// This node is not the leader, or is still rebuilding the leader's in-memory state.
@@ -24,6 +24,9 @@ pub enum Unavailable {
     /// Leadership was lost after the command was handed over: it may or may not have been applied.
     #[error("leadership was lost while the command was in progress; its outcome is unknown")]
     Unknown,
+    /// Another copy of a waiting claim arrived, and may get leases.
+    #[error("another claim with this request_id replaced this one; repeat it to get any leases")]
+    Replaced,
     /// The node is shutting down.
     #[error("the node is stopping")]
     Stopping,

@@ -136,7 +136,7 @@ codes! {
     QuotaExceeded: "quota_exceeded", 429, true, "A quota on unfinished work is reached; retry later.";
     QuotaReached: "quota_reached", 403, false, "A limit on the number of stored objects is reached.";
     QueueNotAllowed: "queue_not_allowed", 403, false, "The tenant or token may not use the queue.";
-    TooManyRequests: "too_many_requests", 429, true, "Too many requests are in progress.";
+    TooManyRequests: "too_many_requests", 429, true, "A limit of this node is reached.";
     Overloaded: "overloaded", 429, true, "Too many writes are waiting; retry shortly.";
     NoLeader: "no_leader", 503, true, "The cluster has no leader at the moment.";
     NoQuorum: "no_quorum", 503, true, "A majority of the nodes did not respond in time.";
@@ -290,7 +290,7 @@ impl From<Unavailable> for Error {
             Unavailable::Overloaded { retry_after } => {
                 Self::new(Code::Overloaded, detail).after(retry_after)
             }
-            Unavailable::Unknown => Self::new(Code::OutcomeUnknown, detail),
+            Unavailable::Unknown | Unavailable::Replaced => Self::new(Code::OutcomeUnknown, detail),
             Unavailable::Stopping => Self::new(Code::Stopping, detail),
             Unavailable::TooLarge(_) => Self::new(Code::TooLarge, detail),
             Unavailable::TooNew => Self::new(Code::UpgradeUnfinished, detail),

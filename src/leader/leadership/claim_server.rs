@@ -127,7 +127,9 @@ impl ClaimServer {
                 self.deferred.entry(earlier).or_default().push(new);
                 return;
             }
-            self.finish(term, earlier, Vec::new(), false);
+            // The worker may be waiting for either copy. After an empty response, it would never ask for the leases
+            // that the other copy gets.
+            self.fail_claim(earlier, Unavailable::Replaced);
         }
         let shared_slots = self.shared_slots(term, &new);
         let reports = self.claims.admit(new);

@@ -251,6 +251,26 @@ async fn a_repeated_claim_replaces_the_one_in_flight() {
     );
 }
 
+/// The original can arrive after its repetition. An empty response would make the worker abandon the request id.
+#[tokio::test(start_paused = true)]
+async fn a_replaced_claim_is_told_to_repeat_and_then_gets_the_leases() {
+    let cluster = FakeCluster::one(6).await;
+    let leader = cluster.leader().await;
+    let mut claim = a_claim(&worker("w"), "work", 1, Millis::secs(5));
+    claim.request_id = Some("r1".into());
+    let first = begin_claim(&leader, claim.clone());
+    cluster.pass(10).await;
+    let late = begin_claim(&leader, claim.clone());
+    assert!(matches!(
+        first.await.expect("it runs"),
+        Err(Unavailable::Replaced)
+    ));
+    submit(&leader, "work", START, 1).await;
+    let late = late.await.expect("it runs").expect("a response");
+    let again = leader.claim(claim).await.expect("a response");
+    assert_eq!((late.leases.len(), late.leases), (1, again.leases));
+}
+
 #[tokio::test(start_paused = true)]
 async fn reports_in_a_claim_are_applied_first_and_free_its_slots() {
     let cluster = FakeCluster::one(7).await;
