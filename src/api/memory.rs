@@ -55,6 +55,8 @@ const DEFINITIONS: [&str; 7] = [
     "putChannel",
     "createToken",
 ];
+/// How far operators' small definitions may exceed their part, so that tenants cannot block them.
+const OPERATOR_RESERVE_PERCENT: usize = 25;
 
 /// What a request holds of its part, and what it borrows from the store's cache if it is larger than that part.
 type RequestMemory = [Option<MemoryPermit>; 2];
@@ -75,12 +77,15 @@ pub const fn remedy(part: Part) -> &'static str {
 /// The error for a part of the budget that is used up.
 #[must_use]
 pub fn exhausted(part: Part) -> Error {
+    Error::new(Code::TooManyRequests, shortage(part))
+}
+
+fn shortage(part: Part) -> String {
     let fix = remedy(part);
-    let detail = format!(
+    format!(
         "the part {:?} of this node's memory, or this tenant's share of it, is used up; {fix}, or raise memory_limit",
         part.name()
-    );
-    Error::new(Code::TooManyRequests, detail)
+    )
 }
 
 async fn admit_write(budget: &MemoryBudget, call: &Call, bytes: usize) -> Result<(), Error> {
@@ -136,7 +141,7 @@ impl Api {
         self.leader
             .budget()?
             .state
-            .is_short(Part::Leases, tenant)
+            .is_short(Part::Leases, Some(tenant))
             .then_some(text)
     }
 
@@ -216,11 +221,17 @@ impl Api {
             return Ok(());
         }
         let state = self.replica.memory();
-        let fits = named.into_iter().all(|(tenant, queue)| {
-            let tenant = state.tenant_numbers.get(tenant);
-            tenant.is_none_or(|tenant| budget.state.admit_queue(&state, *tenant, queue))
-        });
-        fits.then_some(()).ok_or_else(|| exhausted(Part::Queues))
+        for (tenant, queue) in named {
+            let number = state.tenant_numbers.get(tenant);
+            if number.is_some_and(|number| !budget.state.admit_queue(&state, *number, queue)) {
+                let detail = format!(
+                    "tenant {tenant} cannot use queue {queue}: {}",
+                    shortage(Part::Queues)
+                );
+                return Err(Error::new(Code::TooManyRequests, detail));
+            }
+        }
+        Ok(())
     }
 
     /// Takes the memory for handling a request that does not wait.
@@ -233,7 +244,7 @@ impl Api {
         let share = &call.rights.share;
         let bytes = self.request_bytes(budget, route, call)?;
         if DEFINITIONS.contains(&route.id) && !call.is_dry_run()? {
-            self.admit_definition(budget, call)?;
+            self.admit_definition(budget, route, call)?;
         }
         let is_vital = route.is_vital || route.right() == Permission::Work;
         let part = match is_vital && bytes <= budget.pool(Part::Reports).size() {
@@ -322,7 +333,12 @@ impl Api {
         Ok((parts.unwrap_or(0) * PLAN_PART_BYTES).min(limits::PLAN_BYTES.longest()))
     }
 
-    fn admit_definition(&self, budget: &MemoryBudget, call: &Call) -> Result<(), Error> {
+    fn admit_definition(
+        &self,
+        budget: &MemoryBudget,
+        route: &Route,
+        call: &Call,
+    ) -> Result<(), Error> {
         let (state, length) = (self.replica.memory(), call.request.body.len());
         let share = call.rights.share.as_deref();
         let names = [call.part("tenant")]
@@ -340,8 +356,25 @@ impl Api {
                 || calendars.is_some_and(|it| it.contains_key(call.part("calendar")))
         };
         // An operator can always change a limit or issue a token, and a tenant can always free memory.
-        let is_exempt = length <= 1_024 && (share.is_none() || tenant.is_some_and(exists));
-        match is_exempt || budget.state.admit_definition(&state, tenant, length) {
+        let is_essential = match route.id {
+            "createToken" => share.is_none(),
+            "putTenant" => share.is_none() && tenant.is_some(),
+            "putQueue" => share.is_none() && state.queue_numbers.contains_key(call.part("queue")),
+            _ => tenant.is_some_and(exists),
+        };
+        let is_small = length <= 1_024;
+        let reserve = if is_small && share.is_none() {
+            OPERATOR_RESERVE_PERCENT
+        } else {
+            0
+        };
+        // A key's name is in the path, and takes about as much memory as half that length of a body.
+        let length = length + call.part("key").len() / 2;
+        match (is_small && is_essential)
+            || budget
+                .state
+                .admit_definition(&state, tenant, length, reserve)
+        {
             true => Ok(()),
             false => Err(exhausted(Part::Definitions)),
         }

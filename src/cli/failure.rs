@@ -150,7 +150,7 @@ impl Failure {
                 "  a write that timed out may still have been applied".into(),
             ],
             Self::Request(error @ Error::Unavailable { cause, .. }) if cause.starts_with("429 ") => {
-                vec![format!("the server is at a limit: {error}")]
+                vec![format!("a limit is reached: {error}")]
             }
             Self::Request(error @ Error::Unavailable { .. }) => vec![
                 format!("no server is available: {error}"),

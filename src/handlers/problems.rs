@@ -180,6 +180,8 @@ pub(crate) struct Finder<'a> {
     /// The schedules that may have a problem.
     suspects: BTreeSet<(TenantNo, ScheduleId)>,
     found: BTreeMap<(TenantNo, String), Problem>,
+    /// The tenants that have no memory for more late queues.
+    full_tenants: BTreeSet<TenantNo>,
     /// The examined schedules whose subscribers have not been told their present state.
     changes: Vec<ProblemChange>,
 }
@@ -198,6 +200,7 @@ impl<'a> Finder<'a> {
             tenants: tenants.map(|(no, row)| (*no, row.id.clone())).collect(),
             suspects: BTreeSet::new(),
             found: BTreeMap::new(),
+            full_tenants: BTreeSet::new(),
             changes: Vec::new(),
         }
     }
@@ -309,6 +312,7 @@ impl<'a> Finder<'a> {
             return self.add(problem);
         }
         let detail = "More queues have late jobs than fit in memory, so this list and its counts are incomplete";
+        self.full_tenants.insert(tenant);
         self.add_too_many(tenant, detail.to_owned());
     }
 

@@ -1,10 +1,11 @@
 //! Finds the problems of the cluster itself and of bulk operations.
 
-use super::{Finder, Problem, concern};
+use super::{Finder, NO_TENANT, Problem, concern};
 use crate::backup_status::backup_status;
 use crate::{cluster, operations};
 use punctual_api::disk::DiskSpace;
 use punctual_api::memory::{Part, remedy};
+use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_model::policy::PauseInfo;
@@ -92,8 +93,18 @@ impl Finder<'_> {
         let queues = "the tenant's share of the memory for queues is used up, so jobs can start late or out of priority order, or be rejected";
         let definitions =
             "the tenant's share of the memory for definitions is used up, so new ones are rejected";
+        if self.rights.is_unscoped() && budget.state.is_short(Part::Definitions, None) {
+            let text =
+                "the memory for definitions is used up, so new queues and tenants can be rejected";
+            self.add_shortage(NO_TENANT, Part::Definitions, text);
+        }
         for tenant in Vec::from_iter(self.tenants.keys().copied()) {
-            let shortage = |part, text| budget.state.is_short(part, tenant).then_some((part, text));
+            let shortage = |part, text| {
+                budget
+                    .state
+                    .is_short(part, Some(tenant))
+                    .then_some((part, text))
+            };
             let shortages = [
                 self.api
                     .lease_shortage(tenant)
@@ -102,17 +113,21 @@ impl Finder<'_> {
                 shortage(Part::Definitions, definitions),
             ];
             for (part, text) in shortages.into_iter().flatten() {
-                let about = concern(About::Cluster, "", "memory", text.to_owned());
-                let subject = match part {
-                    // Thousands of tenants can lack this part at once, so operators see one problem.
-                    Part::Queues => "memory queues".to_owned(),
-                    _ => format!("{} memory {}", tenant.0, part.name()),
-                };
-                let mut problem = Problem::new(tenant, &subject, about);
-                problem.shown.next_step = format!("{}, or raise memory_limit", remedy(part));
-                self.add(problem);
+                self.add_shortage(tenant, part, text);
             }
         }
+    }
+
+    fn add_shortage(&mut self, tenant: TenantNo, part: Part, text: &str) {
+        let about = concern(About::Cluster, "", "memory", text.to_owned());
+        let subject = match part {
+            // Thousands of tenants can lack this part at once, so operators see one problem.
+            Part::Queues => "memory queues".to_owned(),
+            _ => format!("{} memory {}", tenant.0, part.name()),
+        };
+        let mut problem = Problem::new(tenant, &subject, about);
+        problem.shown.next_step = format!("{}, or raise memory_limit", remedy(part));
+        self.add(problem);
     }
 
     pub(super) fn operations(&self) -> Vec<Concern> {

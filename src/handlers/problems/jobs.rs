@@ -76,7 +76,7 @@ impl Finder<'_> {
     /// Finds ready jobs that have waited for too long.
     pub(super) fn late_jobs(&mut self) -> Result<(), Fault> {
         let replica = &self.api.replica;
-        let (lines, keys): (Vec<_>, Vec<_>) = {
+        let (mut lines, keys): (Vec<_>, Vec<_>) = {
             let memory = replica.memory();
             let lines = memory.counts.iter().filter(|((queue, tenant), counts)| {
                 counts.ready > 0 && self.sees(&memory, *tenant, *queue)
@@ -90,10 +90,13 @@ impl Finder<'_> {
                 keys.map(|(name, _)| name.clone()).collect(),
             )
         };
-        // Many queues share the work, but each is examined.
+        lines.sort_by_key(|(_, ready)| std::cmp::Reverse(*ready));
+        // Many queues share the work. Each is examined, longest first, until its tenant's list is full.
         let share = |parts: usize| (EXAMINED_MAX / parts.max(1)).clamp(1, EXPLAIN_READY.longest());
         for ((queue, tenant), ready) in &lines {
-            self.late_in_queue(*queue, *tenant, *ready, share(lines.len()))?;
+            if !self.full_tenants.contains(tenant) {
+                self.late_in_queue(*queue, *tenant, *ready, share(lines.len()))?;
+            }
         }
         for (tenant, key) in &keys {
             let ids = replica.read().parked_since(

@@ -125,17 +125,21 @@ impl StateUsage {
         }
     }
 
-    /// Whether something of `tenant` did not fit into `part` in the last minute.
-    pub fn is_short(&self, part: Part, tenant: TenantNo) -> bool {
+    /// Whether something of `tenant` did not fit into `part` in the last minute. Definitions are saved rarely, so they
+    /// also count as short while a small one would not fit.
+    pub fn is_short(&self, part: Part, tenant: Option<TenantNo>) -> bool {
         self.estimate(part).is_some_and(|estimate| {
-            let short_at = &mut estimate.lock().short_at;
-            let is_short = short_at
-                .get(&Some(tenant))
-                .is_some_and(|at| at.elapsed() < SHORT_FOR);
-            if !is_short {
-                short_at.remove(&Some(tenant));
+            let mut estimate = estimate.lock();
+            if estimate
+                .short_at
+                .get(&tenant)
+                .is_some_and(|at| at.elapsed() < SHORT_FOR)
+            {
+                return true;
             }
-            is_short
+            estimate.short_at.remove(&tenant);
+            matches!(part, Part::Definitions)
+                && !estimate.fits(self.definitions_max, tenant, 4 * ROW_BYTES)
         })
     }
 
@@ -172,16 +176,17 @@ impl StateUsage {
         )
     }
 
-    /// Counts a definition whose text has `length` bytes, if it fits.
+    /// Counts a definition whose text has `length` bytes, if it fits into the part plus `reserve_percent` of it.
     pub fn admit_definition(
         &self,
         state: &MemoryState,
         tenant: Option<TenantNo>,
         length: usize,
+        reserve_percent: usize,
     ) -> bool {
         let measure = || definition_sizes(state);
         self.definitions.lock().admit(
-            self.definitions_max,
+            self.definitions_max + self.definitions_max / 100 * reserve_percent,
             tenant,
             ROW_BYTES + 2 * length,
             measure,

@@ -124,7 +124,7 @@ async fn a_busy_queue_does_not_overtake_an_unloaded_preferred_one() {
             .budget()
             .unwrap()
             .state
-            .is_short(Part::Queues, TenantNo::DEFAULT)
+            .is_short(Part::Queues, Some(TenantNo::DEFAULT))
     };
     cluster.pass(500).await;
     assert!(is_short());

@@ -327,7 +327,10 @@ async fn tenants_share_the_memory_for_queues_and_their_problems() {
         submit(tenant, 1_000).await.must(200);
     }
     let error = submit(32, 1_000).await.must(429).body.to_string();
-    assert!(error.contains("fewer queues"), "{error}");
+    assert!(
+        error.contains("fewer queues") && error.contains("cannot use queue q"),
+        "{error}"
+    );
     assert_eq!(node.api.replica.memory().counts.len(), 32_000);
     submit(31, 1_000).await.must(200);
     submit(33, 60).await.must(200);
@@ -344,6 +347,7 @@ async fn a_tenant_with_many_late_queues_does_not_hide_the_problems_of_another() 
     for (tenant, queues) in [
         ("noisy", 0..1_000),
         ("noisy", 1_000..2_000),
+        ("noisy", 1_999..2_000),
         ("quiet", 2_000..2_005),
     ] {
         let home = format!("/v1/tenants/{tenant}");
@@ -365,6 +369,10 @@ async fn a_tenant_with_many_late_queues_does_not_hide_the_problems_of_another() 
             .filter(|it| it.shown.tenant.as_deref() == Some(tenant));
         Vec::from_iter(own.map(|it| it.shown.cause.as_str()))
     };
+    assert!(
+        all.iter().any(|it| it.shown.name == "q1999"),
+        "the longest queue is listed"
+    );
     assert!(causes("noisy").contains(&"too_many"));
     assert_eq!(causes("quiet"), ["no_worker"; 5]);
 }
@@ -383,12 +391,52 @@ async fn a_tenant_without_memory_for_definitions_can_change_keys_but_not_add_any
         let (budget, state) = (node.api.leader.budget().unwrap(), node.api.replica.memory());
         budget.state.definition_bytes(&state);
         let tenant = state.tenant_numbers.get("default").copied();
-        assert!(budget.state.admit_definition(&state, tenant, 1 << 30));
+        assert!(budget.state.admit_definition(&state, tenant, 1 << 30, 0));
     }
     assert_eq!(status("POST", "new:pause", "{}").await, 429);
     assert_eq!(status("PUT", "old", "{}").await, 200);
     let problems = ask(&node, &token, "GET", "/v1/problems", "").await;
     assert!(problems.body.to_string().contains("memory for definitions"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn operators_have_a_limited_reserve_for_definitions_and_see_when_they_are_full() {
+    let node = TestNode::with_memory_limit();
+    let fill = async |prefix: &str, body: Value| {
+        for n in 0..6_000 {
+            if send(&node, "PUT", &format!("{prefix}{n}"), body.clone())
+                .await
+                .status
+                == 429
+            {
+                return n;
+            }
+        }
+        panic!("{prefix} is not limited");
+    };
+    let is_listed = async || {
+        let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
+        problems.to_string().contains("memory for definitions")
+    };
+    let tenants = Vec::from_iter((0..1_000).map(|n| format!("t{n:0126}")));
+    fill("/v1/queues/q", json!({"allowed_tenants": tenants})).await;
+    assert!(is_listed().await);
+    let keys = format!("/v1/tenants/default/keys/{:0240}", 0);
+    assert!(fill(&keys, json!({"max_leased": 1})).await > 1_000);
+    node.cluster.pass(61_000).await;
+    assert!(is_listed().await);
+    for n in 0..20 {
+        send(&node, "PUT", &format!("/v1/queues/q{n}"), json!({}))
+            .await
+            .must(200);
+    }
+    node.api
+        .leader
+        .budget()
+        .unwrap()
+        .state
+        .definition_bytes(&node.api.replica.memory());
+    assert!(!is_listed().await);
 }
 
 #[tokio::test(start_paused = true)]
