@@ -187,7 +187,8 @@ fn report(
                 state: state.clone(),
                 opens,
             };
-            report_to_follower(context, &schedule, &status, news)?;
+            let cursor = follows_after(context, &schedule, &status);
+            report_to_follower(context, &schedule, cursor, news)?;
         }
     }
     Ok(())
@@ -224,14 +225,13 @@ pub(crate) fn follows_after(
 fn report_to_follower(
     context: &mut Context<'_>,
     schedule: &Schedule,
-    status: &ScheduleStatus,
+    cursor: Timestamp,
     mut news: ParentReport<'_>,
 ) -> Result<(), Fault> {
     let (tenant, rule) = (schedule.tenant, &schedule.spec.rule);
     let mut parents = rule.parent_ids().iter();
     let position = parents.position(|id| id == news.parent).unwrap_or_default();
     let has_lookups = context.has(feature::CHAIN_LOOKUPS);
-    let cursor = follows_after(context, schedule, status);
     if let Some(from) = news.run.nominal_at() {
         let to = match news.state {
             ParentState::Skipped(to, _) => to,
