@@ -30,6 +30,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::{Effect, ReadyItem};
 use punctual_model::command::schedules::Replan;
+use punctual_model::lease::Lease;
 
 /// Maximum number of queued change notifications from the state machine.
 pub const EFFECTS_MAX: usize = 500_000;
@@ -39,6 +40,10 @@ pub type Reply<T> = oneshot::Sender<Result<T, Unavailable>>;
 
 /// Identifies a lease by tenant, execution and fencing token.
 pub type LeaseIdentity = (TenantNo, ExecutionId, u64);
+
+pub(crate) fn lease_identity(lease: &Lease) -> LeaseIdentity {
+    (lease.tenant, lease.execution.clone(), lease.fencing_token)
+}
 
 /// A page of one tenant's ready queue, read from the store.
 #[derive(Debug)]

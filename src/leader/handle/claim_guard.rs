@@ -7,11 +7,10 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
 use crate::handle::SharedLeaderState;
-use crate::inbox::{LeaseIdentity, Message};
+use crate::inbox::{Message, lease_identity};
 use crate::workers::WorkerKey;
 use crate::{Claim, ClaimOutcome, Unavailable};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::command::outcome::Granted;
 use punctual_model::execution::StoredPayload;
 use punctual_store::{Family, keys};
 
@@ -99,16 +98,14 @@ impl Drop for ClaimGuard {
         };
         receive.close();
         let message = match receive.try_recv() {
-            Ok(Ok(claimed)) => {
-                let name = |g: &Granted| -> LeaseIdentity {
-                    let lease = &g.lease;
-                    (lease.tenant, lease.execution.clone(), lease.fencing_token)
-                };
-                Message::Undelivered {
-                    worker: self.worker.0.clone(),
-                    leases: claimed.leases.iter().map(name).collect(),
-                }
-            }
+            Ok(Ok(claimed)) => Message::Undelivered {
+                worker: self.worker.0.clone(),
+                leases: claimed
+                    .leases
+                    .iter()
+                    .map(|it| lease_identity(&it.lease))
+                    .collect(),
+            },
             Ok(Err(_)) => return,
             Err(_) => Message::HangUp(self.id),
         };

@@ -18,8 +18,8 @@ use crate::admission::Admission;
 use crate::admission::http_jobs::HttpWorkers;
 use crate::admission::memory::SmallRowCounts;
 use crate::claims::{Claims, NewClaim, PendingClaim};
-use crate::inbox::LeaseIdentity;
-use crate::leadership::claim_server::deliveries::{Deliveries, identity};
+use crate::inbox::{LeaseIdentity, lease_identity};
+use crate::leadership::claim_server::deliveries::Deliveries;
 use crate::leadership::claim_server::parked_jobs::KeysToUnpark;
 use crate::leadership::leases;
 use crate::leadership::term::{CommandGroupReply, TermContext};
@@ -414,7 +414,7 @@ impl ClaimServer {
         // Repeated claims go first, so that they can still deliver the leases.
         self.rerun_deferred(term, id);
         if let Some(Ok(claimed)) = unsent {
-            let names = claimed.leases.iter().map(|it| identity(&it.lease));
+            let names = claimed.leases.iter().map(|it| lease_identity(&it.lease));
             self.on_undelivered(term, &worker, names.collect());
         }
     }

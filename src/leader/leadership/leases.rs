@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::command_queues::QueuedCommand;
-use crate::inbox::{LeaseIdentity, Reply};
+use crate::inbox::{LeaseIdentity, Reply, lease_identity};
 use crate::leadership::StepDownReason;
 use crate::leadership::start::leadership_command;
 use crate::leadership::term::{CommandGroupReply, CommandOrigin, TermContext};
@@ -231,7 +231,7 @@ pub(super) fn sign_off(
         let held = memory.leases_by_worker.get(worker).into_iter().flatten();
         let name = |key| {
             let lease = memory.leases.get(key).filter(|lease| scope.covers(lease))?;
-            Some((lease.tenant, lease.execution.clone(), lease.fencing_token))
+            Some(lease_identity(lease))
         };
         held.filter_map(name).collect()
     };

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::inbox::LeaseIdentity;
+use crate::inbox::{LeaseIdentity, lease_identity};
 use punctual_model::lease::Lease;
 use punctual_state::memory::MemoryState;
 
@@ -17,7 +17,7 @@ pub(super) struct Deliveries(BTreeMap<LeaseIdentity, u64>);
 
 impl Deliveries {
     pub(super) fn note_repeated(&mut self, lease: &Lease) {
-        *self.0.entry(identity(lease)).or_insert(1) += 1;
+        *self.0.entry(lease_identity(lease)).or_insert(1) += 1;
     }
 
     /// Records a dropped response, and returns whether the lease must be released.
@@ -31,7 +31,7 @@ impl Deliveries {
     }
 
     pub(super) fn is_releasing(&self, lease: &Lease) -> bool {
-        self.0.get(&identity(lease)) == Some(&0)
+        self.0.get(&lease_identity(lease)) == Some(&0)
     }
 
     pub(super) fn forget(&mut self, lease: &LeaseIdentity) {
@@ -41,10 +41,6 @@ impl Deliveries {
     pub(super) fn forget_ended(&mut self, memory: &MemoryState) {
         self.0.retain(|lease, _| is_live(memory, lease));
     }
-}
-
-pub(super) fn identity(lease: &Lease) -> LeaseIdentity {
-    (lease.tenant, lease.execution.clone(), lease.fencing_token)
 }
 
 fn is_live(memory: &MemoryState, (tenant, execution, token): &LeaseIdentity) -> bool {
