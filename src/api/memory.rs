@@ -3,7 +3,8 @@
 //!
 //! Invariant: a request is rejected for lack of memory only before it has changed anything.
 
-use std::collections::BTreeSet;
+mod definitions;
+
 use std::sync::Arc;
 
 use crate::Api;
@@ -45,18 +46,6 @@ const LARGE_READS: [&str; 6] = [
     "testPolicy",
     "getChain",
 ];
-/// Endpoints that add to the definitions that every node keeps in memory.
-const DEFINITIONS: [&str; 7] = [
-    "pauseKey",
-    "putQueue",
-    "putTenant",
-    "putKey",
-    "putCalendar",
-    "putChannel",
-    "createToken",
-];
-/// How far operators' small definitions may exceed their part, so that tenants cannot block them.
-const OPERATOR_RESERVE_PERCENT: usize = 25;
 
 /// What a request holds of its part, and what it borrows from the store's cache if it is larger than that part.
 type RequestMemory = [Option<MemoryPermit>; 2];
@@ -66,7 +55,7 @@ type RequestMemory = [Option<MemoryPermit>; 2];
 pub const fn remedy(part: Part) -> &'static str {
     match part {
         Part::Definitions => {
-            "delete unused queues, calendars, channels or tokens, remove the limits and pauses of keys"
+            "delete unused queues, calendars, channels, circuit breakers, chained schedules or tokens, remove the limits and pauses of keys"
         }
         Part::Queues => "keep open jobs and schedules in fewer queues",
         Part::Leases => "run fewer jobs at once, send less progress",
@@ -77,15 +66,12 @@ pub const fn remedy(part: Part) -> &'static str {
 /// The error for a part of the budget that is used up.
 #[must_use]
 pub fn exhausted(part: Part) -> Error {
-    Error::new(Code::TooManyRequests, shortage(part))
-}
-
-fn shortage(part: Part) -> String {
     let fix = remedy(part);
-    format!(
+    let detail = format!(
         "the part {:?} of this node's memory, or this tenant's share of it, is used up; {fix}, or raise memory_limit",
         part.name()
-    )
+    );
+    Error::new(Code::TooManyRequests, detail)
 }
 
 async fn admit_write(budget: &MemoryBudget, call: &Call, bytes: usize) -> Result<(), Error> {
@@ -195,45 +181,6 @@ impl Api {
         Ok(())
     }
 
-    /// Rejects jobs and schedules that would spread a tenant over more queues than its share of the memory allows.
-    pub(crate) fn admit_queues(&self, commands: &[Envelope]) -> Result<(), Error> {
-        let Some(budget) = self.leader.budget() else {
-            return Ok(());
-        };
-        let mut named = BTreeSet::new();
-        for envelope in commands {
-            match &envelope.command {
-                Command::Execution(ExecutionCommand::Submit(it)) => {
-                    named.extend([(&it.tenant, &it.queue)])
-                }
-                Command::Schedule(ScheduleCommand::Put(it)) => {
-                    named.extend([(&it.tenant, &it.queue)])
-                }
-                Command::Schedule(ScheduleCommand::Create(it)) => {
-                    named.extend(it.groups.iter().map(|group| (&it.tenant, &group.queue)));
-                }
-                _ => {}
-            }
-        }
-        // Ordinary requests do not wait for the state's lock while the part is nearly empty.
-        let pool = budget.pool(Part::Queues);
-        if named.len() <= usize::from(pool.used() < pool.size() / 8) {
-            return Ok(());
-        }
-        let state = self.replica.memory();
-        for (tenant, queue) in named {
-            let number = state.tenant_numbers.get(tenant);
-            if number.is_some_and(|number| !budget.state.admit_queue(&state, *number, queue)) {
-                let detail = format!(
-                    "tenant {tenant} cannot use queue {queue}: {}",
-                    shortage(Part::Queues)
-                );
-                return Err(Error::new(Code::TooManyRequests, detail));
-            }
-        }
-        Ok(())
-    }
-
     /// Takes the memory for handling a request that does not wait.
     async fn memory_to_handle(
         &self,
@@ -243,8 +190,8 @@ impl Api {
     ) -> Result<RequestMemory, Error> {
         let share = &call.rights.share;
         let bytes = self.request_bytes(budget, route, call)?;
-        if DEFINITIONS.contains(&route.id) && !call.is_dry_run()? {
-            self.admit_definition(budget, route, call)?;
+        if route.id == "createToken" && !call.is_dry_run()? {
+            self.admit_token(budget, call)?;
         }
         let is_vital = route.is_vital || route.right() == Permission::Work;
         let part = match is_vital && bytes <= budget.pool(Part::Reports).size() {
@@ -331,53 +278,6 @@ impl Api {
         };
         let parts = plans.iter().map(|plan| plan.frozen.parts.len()).max();
         Ok((parts.unwrap_or(0) * PLAN_PART_BYTES).min(limits::PLAN_BYTES.longest()))
-    }
-
-    fn admit_definition(
-        &self,
-        budget: &MemoryBudget,
-        route: &Route,
-        call: &Call,
-    ) -> Result<(), Error> {
-        let (state, length) = (self.replica.memory(), call.request.body.len());
-        let share = call.rights.share.as_deref();
-        let names = [call.part("tenant")]
-            .into_iter()
-            .chain(share.and_then(|it| it.split(',').next()));
-        let tenant = names
-            .filter_map(|name| state.tenant_numbers.get(name))
-            .copied()
-            .next();
-        let exists = |tenant| {
-            let calendars = state.calendar_data.calendars.get(&tenant);
-            state
-                .keys
-                .contains_key(&(tenant, call.part("key").to_owned()))
-                || calendars.is_some_and(|it| it.contains_key(call.part("calendar")))
-        };
-        // An operator can always change a limit or issue a token, and a tenant can always free memory.
-        let is_essential = match route.id {
-            "createToken" => share.is_none(),
-            "putTenant" => share.is_none() && tenant.is_some(),
-            "putQueue" => share.is_none() && state.queue_numbers.contains_key(call.part("queue")),
-            _ => tenant.is_some_and(exists),
-        };
-        let is_small = length <= 1_024;
-        let reserve = if is_small && share.is_none() {
-            OPERATOR_RESERVE_PERCENT
-        } else {
-            0
-        };
-        // A key's name is in the path, and takes about as much memory as half that length of a body.
-        let length = length + call.part("key").len() / 2;
-        match (is_small && is_essential)
-            || budget
-                .state
-                .admit_definition(&state, tenant, length, reserve)
-        {
-            true => Ok(()),
-            false => Err(exhausted(Part::Definitions)),
-        }
     }
 }
 

@@ -133,3 +133,5 @@ pub const BULK_CREATION: Feature = Feature(4);
 /// Deleting a tenant, changing managed resources and cancelling a schedule's runs continue in a later log entry once
 /// they have written many large rows.
 pub const SIZED_STEPS: Feature = Feature(4);
+/// The state machine enforces limits that the leader derives from its memory limit.
+pub const STATE_LIMITS: Feature = Feature(4);

@@ -264,7 +264,11 @@ impl<'a> PlanActionRequest<'a> {
             seen,
             items,
         };
-        match api.submit(self.call, &self.purpose, command.into()).await? {
+        let submitted = api.submit(self.call, &self.purpose, command.into()).await;
+        match submitted.map_err(|error| match error.code {
+            Code::TooManyRequests => stopped(&first, seen, error),
+            _ => error,
+        })? {
             Ok(_) | Err(Refusal::Superseded) => Ok(()),
             Err(Refusal::Control(refusal)) if !matches!(refusal, ControlRefusal::Busy(_)) => {
                 self.refresh().await

@@ -71,6 +71,17 @@ pub struct ClusterState {
     pub last_backup: Option<BackupAttempt>,
     /// The latest scheduled backup, if it failed.
     pub failed_backup: Option<BackupAttempt>,
+    /// `None` if the leader has no memory limit.
+    pub state_limits: Option<StateLimits>,
+}
+
+/// Limits on in-memory state that can grow without a request. They are replicated, so that all nodes decide alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateLimits {
+    /// Number of queues with open executions or schedules, counted once for each tenant.
+    pub queues_in_use: u64,
+    /// Memory for what all channels remember of their notifications.
+    pub channel_bytes: u64,
 }
 
 /// One scheduled backup.
@@ -158,6 +169,7 @@ impl Default for ClusterState {
             recorded_members: BTreeMap::new(),
             last_backup: None,
             failed_backup: None,
+            state_limits: None,
         }
     }
 }

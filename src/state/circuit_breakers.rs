@@ -87,7 +87,8 @@ impl Apply for PutBrake {
     }
 }
 
-fn owner(state: &MemoryState, scope: &BrakeScope) -> Option<TenantNo> {
+#[must_use]
+pub fn owner(state: &MemoryState, scope: &BrakeScope) -> Option<TenantNo> {
     match scope {
         BrakeScope::Key { tenant, .. } => state.tenant_numbers.get(tenant).copied(),
         BrakeScope::Queue(_) | BrakeScope::Kind(_) => None,

@@ -97,6 +97,8 @@ pub struct MemoryState {
     pub throttles: BTreeMap<PauseScope, Throttle>,
     /// Derived: how many queues each tenant has created. Tenants with none have no entry.
     pub queues_created: BTreeMap<TenantNo, u64>,
+    /// Derived: each tenant's number of rows in `counts`. Tenants with none have no entry.
+    pub queues_in_use: BTreeMap<TenantNo, u64>,
     /// Live leases.
     pub leases: BTreeMap<LeaseKey, Arc<Lease>>,
     /// Derived: the sums of `counts` for each queue. Queues whose sums are all zero have no entry.
@@ -159,6 +161,7 @@ impl MemoryState {
             let line = (QueueNo(number(key, 0)?), TenantNo(number(key, 4)?));
             state.add_to_totals(line.0, &row);
             state.counts.insert(line, row);
+            *state.queues_in_use.entry(line.1).or_default() += 1;
             Ok(())
         })?;
         each(view, Family::Meta, keys::FOLLOWERS, |_, row: Followers| {

@@ -16,6 +16,7 @@ pub(crate) mod alarm;
 pub(crate) mod channels;
 pub(crate) mod delayed;
 mod event;
+mod eviction;
 mod mutes;
 pub(crate) mod overdue;
 
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 use crate::context::Context;
 use crate::executions::{self, NewExecution};
 use crate::memory::MemoryState;
+use crate::quotas::check_queue_memory;
 use event::NotificationTrigger;
 pub(crate) use event::{EventDetails, EventSubject, PayloadContext, attempt_error, payload};
 use punctual_base::fault::Fault;
@@ -41,6 +43,8 @@ use punctual_store::{Family, keys};
 
 /// Notifications go ahead of other work of their queue.
 pub(crate) const PRIORITY: u8 = 9;
+/// How far notifications may exceed the limit on queues in use, so that other work cannot block them.
+const QUEUE_RESERVE_PERCENT: u64 = 25;
 
 /// Sends the notifications for a finished execution. `status` is that of its schedule, if it has one, and already counts
 /// this outcome.
@@ -414,6 +418,8 @@ fn enqueue(
 fn can_enqueue(context: &Context<'_>, tenant: TenantNo, name: &QueueId) -> bool {
     let queue = context.queue(name);
     context.check_queue_access(name, tenant).is_ok()
+        && (*name == QueueId::default_queue()
+            || check_queue_memory(context.state, tenant, queue, QUEUE_RESERVE_PERCENT).is_ok())
         && executions::check_quota(context, tenant, queue, None).is_ok()
 }
 

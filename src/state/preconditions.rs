@@ -5,7 +5,7 @@
 
 use crate::context::{Context, QUEUES_MAX, adjust_count};
 use crate::grant_conditions::{GrantCondition, GrantSubject};
-use crate::quotas::{has_shares, within_share};
+use crate::quotas::{check_queue_memory, has_shares, within_share};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, TenantNo};
 use punctual_model::command::Expect;
@@ -53,6 +53,15 @@ impl Context<'_> {
         } else {
             Err(Refusal::QueueNotAllowed)
         }
+    }
+
+    /// Checks that `tenant` may add an execution or a schedule to `queue` now.
+    ///
+    /// # Errors
+    /// As [`Self::check_queue_access`] and [`check_queue_memory`].
+    pub fn check_queue_use(&self, queue: &QueueId, tenant: TenantNo) -> Result<(), Refusal> {
+        self.check_queue_access(queue, tenant)?;
+        check_queue_memory(self.state, tenant, self.queue(queue), 0)
     }
 
     /// Whether the queue's `allowed_tenants` is unset or includes `tenant`.

@@ -16,6 +16,36 @@ use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::queue::KeyState;
 
+/// A tenant can use this many queues even if others have used up the memory for queues.
+const QUEUES_GUARANTEED: u64 = 64;
+
+/// Checks that the tenant already uses `queue`, or that there is memory for its counters in one more queue. The limit
+/// is raised by `reserve_percent`.
+///
+/// # Errors
+/// [`Refusal::QuotaExceeded`].
+pub fn check_queue_memory(
+    state: &MemoryState,
+    tenant: TenantNo,
+    queue: Option<QueueNo>,
+    reserve_percent: u64,
+) -> Result<(), Refusal> {
+    let Some(limits) = state.cluster.state_limits else {
+        return Ok(());
+    };
+    if queue.is_some_and(|queue| state.counts.contains_key(&(queue, tenant))) {
+        return Ok(());
+    }
+    let own = state.queues_in_use.get(&tenant).copied().unwrap_or(0);
+    let others = width::to_u64(state.counts.len()).saturating_sub(own);
+    let limit = limits.queues_in_use.saturating_mul(100 + reserve_percent) / 100;
+    within(
+        Quota::QueuesInUse,
+        tenant_share(limit, others).max(QUEUES_GUARANTEED),
+        own,
+    )
+}
+
 /// Checks that the tenant may create another execution in `queue`, which is `None` if the queue does not exist yet.
 /// `leaving` is an open execution that will be replaced, and so is not counted.
 ///

@@ -175,7 +175,7 @@ impl Api {
                 let items = items.sum();
                 self.admit_copy(call, &commands).await?;
                 let _paced = self.shares.writes.pace(call, items).await?;
-                self.admit_queues(&commands)?;
+                self.admit_definitions(call, &commands)?;
                 self.leader.submit(commands).await?
             }
             Some(copy) => {

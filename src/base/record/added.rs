@@ -530,6 +530,10 @@ pub const ADDED: &[Added] = &[
     row("SimilarSchedules", "", 0, 4),
     row("NewSchedule", "", 0, 4),
     row("Outcome", "SchedulesCreated", 0, 4),
+    row("ClusterState", "", 24, 4),
+    row("StateLimits", "", 0, 4),
+    row("PutStateLimits", "", 0, 4),
+    row("Quota", "QueuesInUse", 0, 4),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

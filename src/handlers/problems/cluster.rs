@@ -9,6 +9,7 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_model::policy::PauseInfo;
+use punctual_state::quotas::check_queue_memory;
 use punctual_wire::{Concern, ConcernObject as About};
 
 /// Firing is reported from this delay on.
@@ -61,7 +62,7 @@ impl Finder<'_> {
             .budget()
             .is_some_and(|it| it.compaction_backlog() >= COMPACTION_BEHIND)
         {
-            add("disk", "The leader's disk is behind with compaction, so large jobs are slowed down; send smaller payloads, or raise memory_limit".to_owned());
+            add("compaction", "The leader's disk is behind with compaction, so large jobs are slowed down; send smaller payloads, or raise memory_limit".to_owned());
         }
         for member in cluster::members(self.api, &status)
             .iter()
@@ -90,7 +91,7 @@ impl Finder<'_> {
         let Some(budget) = self.api.leader.budget() else {
             return;
         };
-        let queues = "the tenant's share of the memory for queues is used up, so jobs can start late or out of priority order, or be rejected";
+        let queues = "the tenant's share of the memory for queues is used up, so jobs can start late or out of priority order, and further queues can reject jobs and notifications";
         let definitions =
             "the tenant's share of the memory for definitions is used up, so new ones are rejected";
         if self.rights.is_unscoped() && budget.state.is_short(Part::Definitions, None) {
@@ -105,11 +106,13 @@ impl Finder<'_> {
                     .is_short(part, Some(tenant))
                     .then_some((part, text))
             };
+            let further_queue = check_queue_memory(&self.api.replica.memory(), tenant, None, 0);
             let shortages = [
                 self.api
                     .lease_shortage(tenant)
                     .map(|text| (Part::Leases, text)),
-                shortage(Part::Queues, queues),
+                shortage(Part::Queues, queues)
+                    .or(further_queue.is_err().then_some((Part::Queues, queues))),
                 shortage(Part::Definitions, definitions),
             ];
             for (part, text) in shortages.into_iter().flatten() {

@@ -1,6 +1,7 @@
 //! Tests how very large or deeply nested values affect responses that contain many items.
 
 mod memory_limit;
+mod state_limits;
 mod stored_rows;
 
 use serde_json::{Value, json};

@@ -11,8 +11,11 @@ use tokio::time::Instant;
 
 use super::pool::share_of;
 use super::{MemoryLimit, Part};
-use punctual_base::ids::{QueueId, TenantNo};
+use punctual_base::ids::TenantNo;
+use punctual_base::width;
+use punctual_model::cluster::StateLimits;
 use punctual_model::lease::Lease;
+use punctual_state::circuit_breakers;
 use punctual_state::memory::{LeaseKey, MemoryState};
 use punctual_store::value::{self, StoredRow};
 
@@ -81,11 +84,10 @@ impl Estimate {
 pub struct StateUsage {
     leases_max: usize,
     definitions_max: usize,
-    counters_max: usize,
     leases: Mutex<Estimate>,
     definitions: Mutex<Estimate>,
-    /// A tenant has counters in each queue where it has open jobs or schedules.
-    counters: Mutex<Estimate>,
+    /// Only records shortages. The state machine limits the queues that a tenant uses.
+    queues: Mutex<Estimate>,
     /// The size of each leased job with a large row. It counts, because one log entry may read all of these rows.
     large_rows: Mutex<BTreeMap<LeaseKey, usize>>,
 }
@@ -95,7 +97,6 @@ impl StateUsage {
         Self {
             leases_max: limit.size(Part::Leases),
             definitions_max: limit.size(Part::Definitions),
-            counters_max: limit.size(Part::Queues) / 3,
             ..Self::default()
         }
     }
@@ -120,7 +121,7 @@ impl StateUsage {
         match part {
             Part::Leases => Some(&self.leases),
             Part::Definitions => Some(&self.definitions),
-            Part::Queues => Some(&self.counters),
+            Part::Queues => Some(&self.queues),
             _ => None,
         }
     }
@@ -193,16 +194,12 @@ impl StateUsage {
         )
     }
 
-    /// Whether `tenant` already uses `queue`, or its counters for one more queue fit.
-    pub fn admit_queue(&self, state: &MemoryState, tenant: TenantNo, queue: &QueueId) -> bool {
-        let queue = state.queue_numbers.get(queue);
-        if queue.is_some_and(|queue| state.counts.contains_key(&(*queue, tenant))) {
-            return true;
+    /// The limits that the state machine enforces.
+    pub(crate) fn limits(limit: &MemoryLimit) -> StateLimits {
+        StateLimits {
+            queues_in_use: width::to_u64(limit.size(Part::Queues) / 3 / ROW_BYTES),
+            channel_bytes: width::to_u64(limit.size(Part::Definitions) / 2),
         }
-        let measure = || sum(state.counts.keys().map(|key| (Some(key.1), ROW_BYTES)));
-        let mut counters = self.counters.lock();
-        counters.refresh(measure);
-        counters.admit(self.counters_max, Some(tenant), ROW_BYTES, measure)
     }
 
     pub(crate) fn counter_bytes(state: &MemoryState) -> usize {
@@ -255,6 +252,22 @@ fn definition_sizes(state: &MemoryState) -> Sizes {
         .calendars
         .values()
         .flat_map(BTreeMap::values);
+    // A set of followers allocates about as much again as its row.
+    let followers = state
+        .followers
+        .values()
+        .map(|row| (Some(row.tenant), ROW_BYTES + size(row)));
+    let keys = state.keys.iter().map(|((tenant, name), row)| {
+        let reason = row.paused.as_ref().and_then(|it| it.reason.as_ref());
+        (
+            Some(*tenant),
+            ROW_BYTES + name.len() + 2 * reason.map_or(0, String::len),
+        )
+    });
+    let breakers = state
+        .breakers
+        .values()
+        .map(|row| (circuit_breakers::owner(state, &row.scope), size(row)));
     sum(tokens
         .chain(calendars.map(|row| (Some(row.tenant), size(&**row))))
         .chain(state.tenants.values().map(|row| (None, size(row))))
@@ -265,16 +278,7 @@ fn definition_sizes(state: &MemoryState) -> Sizes {
                 .values()
                 .map(|row| (Some(row.tenant), size(row))),
         )
-        .chain(
-            state
-                .followers
-                .keys()
-                .map(|(tenant, _)| (Some(*tenant), ROW_BYTES)),
-        )
-        .chain(
-            state
-                .keys
-                .keys()
-                .map(|(tenant, name)| (Some(*tenant), ROW_BYTES + name.len())),
-        ))
+        .chain(followers)
+        .chain(keys)
+        .chain(breakers))
 }

@@ -1,11 +1,12 @@
 //! Runs the leader's periodic maintenance: retention and other cleanup, timed pauses, jobs that wait for a concurrency
-//! key, the label index, hosts and the feature level.
+//! key, the label index, hosts, the limits on the in-memory state and the feature level.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::budget::StateUsage;
 use crate::cleanup::{self, CleanupResult, RetentionCursor};
 use crate::command_queues::QueuedCommand;
 use crate::inbox::Message;
@@ -16,7 +17,7 @@ use crate::metrics::LeaderMetric;
 use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
-use punctual_model::command::admin::AdminCommand;
+use punctual_model::command::admin::{AdminCommand, PutStateLimits};
 
 /// How often more waiting jobs are released after a concurrency limit was raised.
 const PROMOTE_EVERY: Duration = Duration::from_millis(100);
@@ -47,6 +48,7 @@ pub(super) struct Maintenance {
     label_indexer: LabelIndexer,
     next_host_report: Instant,
     next_level_check: Instant,
+    next_limits_check: Instant,
 }
 
 impl Maintenance {
@@ -66,6 +68,7 @@ impl Maintenance {
             label_indexer: LabelIndexer::default(),
             next_host_report: begin,
             next_level_check: begin,
+            next_limits_check: begin,
         }
     }
 
@@ -74,6 +77,25 @@ impl Maintenance {
         self.promote_parked(term);
         self.index_labels(term);
         self.report_hosts(term);
+        self.publish_state_limits(term);
+    }
+
+    fn publish_state_limits(&mut self, term: &mut TermContext) {
+        let now = Instant::now();
+        if now < self.next_limits_check {
+            return;
+        }
+        self.next_limits_check = now + LEVEL_EVERY;
+        let limits = term
+            .shared
+            .settings
+            .memory
+            .map(|it| StateUsage::limits(&it));
+        if feature::STATE_LIMITS.is_in(term.shared.level())
+            && term.shared.replica.memory().cluster.state_limits != limits
+        {
+            term.push_urgent(PutStateLimits { limits }.into(), CommandOrigin::Nobody);
+        }
     }
 
     /// Raises the cluster's feature level soon after the last node is upgraded.

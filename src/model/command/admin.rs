@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::TokenSpec;
 pub use crate::channel::{PutChannel, PutSubscription};
 use crate::circuit_breaker::{BrakeScope, BrakeSpec};
-use crate::cluster::BackupAttempt;
+use crate::cluster::{BackupAttempt, StateLimits};
 use crate::command::Expect;
 use crate::due::Level;
 pub use crate::host::{NoteHosts, RetireHost};
@@ -95,6 +95,8 @@ pub enum AdminCommand {
     RecordMembers(RecordMembers),
     /// Stores the result of a scheduled backup.
     RecordBackup(RecordBackup),
+    /// Sets the limits on the in-memory state.
+    PutStateLimits(PutStateLimits),
 }
 
 /// Records that a node leads the Raft term in which this command was proposed. Every lease then lasts at least its full
@@ -350,4 +352,10 @@ pub struct RecordMembers {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordBackup {
     pub attempt: BackupAttempt,
+}
+
+/// Sets or removes the limits on the in-memory state. Existing executions and schedules are not affected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutStateLimits {
+    pub limits: Option<StateLimits>,
 }

@@ -241,6 +241,7 @@ macro_rules! commands {
             14, 1: Admin(AdminCommand::NoteAccess(NoteAccess));
             190, 1: Admin(AdminCommand::RecordMembers(RecordMembers));
             191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
+            192, 1: Admin(AdminCommand::PutStateLimits(PutStateLimits));
             18, 1: Admin(AdminCommand::PutBrake(PutBrake));
             180, 1: Admin(AdminCommand::PutChannel(PutChannel));
             181, 1: Admin(AdminCommand::PutSubscription(PutSubscription));

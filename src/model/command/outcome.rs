@@ -332,6 +332,8 @@ pub enum Quota {
     FollowedSchedules,
     /// Schedules that a chain backfill runs for one scheduled time.
     ChainBackfill,
+    /// Queues in which a tenant has open executions or schedules.
+    QueuesInUse,
 }
 
 impl Quota {
@@ -360,6 +362,7 @@ impl Quota {
             Self::Followers => "followers_max",
             Self::FollowedSchedules => "followed_schedules_max",
             Self::ChainBackfill => "chain_reach_max",
+            Self::QueuesInUse => "queues_in_use_max",
             Self::IndexedLabels => "indexed_labels_max",
         }
     }

@@ -1,11 +1,11 @@
-//! Records events that happen outside the state machine: membership changes and scheduled backups.
+//! Records events that happen outside the state machine: membership changes, scheduled backups and memory limits.
 
 use crate::apply::{Apply, ApplyResult, NO_TENANT};
 use crate::context::Context;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
 use punctual_base::ids::TenantNo;
-use punctual_model::command::admin::{RecordBackup, RecordMembers};
+use punctual_model::command::admin::{PutStateLimits, RecordBackup, RecordMembers};
 use punctual_model::command::outcome::Outcome;
 
 /// Writes audit records for the differences from the last recorded list of cluster members. So each change is audited
@@ -57,6 +57,19 @@ impl Apply for RecordBackup {
                 cluster.failed_backup = None;
             }
         }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Apply for PutStateLimits {
+    fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut PrefetchKeys<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        context.cluster_mut().state_limits = self.limits;
         Ok(Outcome::Done)
     }
 }

@@ -300,7 +300,7 @@ fn submit(
     batch: &BatchId,
     follow_up: FollowUp,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
-    if let Err(refusal) = context.check_queue_access(&follow_up.queue, tenant) {
+    if let Err(refusal) = context.check_queue_use(&follow_up.queue, tenant) {
         return Ok(Err(refusal));
     }
     let new = NewExecution {

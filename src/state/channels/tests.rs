@@ -8,7 +8,9 @@ use super::*;
 use crate::testkit::*;
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::Millis;
+use punctual_model::cluster::StateLimits;
 use punctual_model::command::Expect;
+use punctual_model::command::admin::PutStateLimits;
 use punctual_model::command::leases::{ExpireItem, ExpireLeases, LeaseRef, ReportAction};
 use punctual_model::notification::{MuteTarget, NoticeEvent, Notify, SetMute};
 use punctual_model::problem::{ProblemChange, ReviewProblems};
@@ -466,4 +468,50 @@ fn a_slow_success_is_no_recovery_after_a_later_run_has_failed() {
     assert_eq!(events(&world), "failed");
     run_schedule(&mut world, false);
     assert_eq!(events(&world), "failed recovered");
+}
+
+fn limit_memory(world: &mut StateFixture, queues_in_use: u64, channel_bytes: u64) {
+    world.raise_level(4);
+    let limits = Some(StateLimits {
+        queues_in_use,
+        channel_bytes,
+    });
+    world.one(PutStateLimits { limits }.into());
+}
+
+#[test]
+fn the_largest_channel_forgets_jobs_when_memory_is_used_up_and_says_so() {
+    let mut world = world();
+    limit_memory(&mut world, 1_000, 5_000);
+    let id = submit(&mut world, "first", Some(settings(&["pager"])));
+    finish(&mut world, &id, fail());
+    for n in 0..20 {
+        run(&mut world, &format!("k{n}"), fail());
+    }
+    let sizes = world.state.channels.values().map(|it| it.sources.len());
+    assert_eq!(Vec::from_iter(sizes), [5, 1]);
+    assert_eq!(sent(&world).len(), 22);
+    assert!(ops(&world).failure.unwrap().error.contains("memory_limit"));
+}
+
+#[test]
+fn notifications_have_a_limited_reserve_of_queues_and_can_always_use_the_default_queue() {
+    let mut world = world();
+    limit_memory(&mut world, 80, 1 << 30);
+    let mut fail_into = |queue: &str| {
+        let mut job = submission(world.now);
+        (job.queue, job.template.retry.max_attempts) = (queue_id("work"), 1);
+        job.template.kind = Kind::new(queue).unwrap();
+        job.template.notify = Some(Notify {
+            queue: queue_id(queue),
+            ..settings(&["ops"])
+        });
+        // The second job keeps the queue in use.
+        let [id, _] = [job.clone(), job].map(|job| world.submit(job));
+        finish(&mut world, &id, fail());
+    };
+    (0..95).for_each(|n| fail_into(&format!("q{n}")));
+    fail_into("default");
+    assert_eq!(world.state.queues_in_use[&TenantNo::DEFAULT], 91);
+    assert_eq!((sent(&world).len(), ops(&world).delayed.len()), (90, 6));
 }

@@ -233,7 +233,10 @@ impl Context<'_> {
     /// Returns a tenant's execution and schedule counts for one queue, and marks them as changed.
     pub fn counts_mut(&mut self, queue: QueueNo, tenant: TenantNo) -> &mut LineCounts {
         self.dirty.counts.insert((queue, tenant));
-        self.state.counts.entry((queue, tenant)).or_default()
+        self.state.counts.entry((queue, tenant)).or_insert_with(|| {
+            *self.state.queues_in_use.entry(tenant).or_default() += 1;
+            LineCounts::default()
+        })
     }
 
     /// Adds `by` (1 or −1) to the number of executions in state `to`. Updates the queue's counts and, for leases, the
@@ -306,8 +309,11 @@ impl Context<'_> {
                 .get(&(queue, tenant))
                 .copied()
                 .unwrap_or_default();
-            if counts == LineCounts::default() {
-                self.state.counts.remove(&(queue, tenant));
+            if counts == LineCounts::default()
+                && self.state.counts.remove(&(queue, tenant)).is_some()
+                && let Some(used @ 2..) = self.state.queues_in_use.remove(&tenant)
+            {
+                self.state.queues_in_use.insert(tenant, used - 1);
             }
             let row = self.state.counts.get(&(queue, tenant));
             write_or_delete(&mut self.txn, keys::counts(queue, tenant), row)?;

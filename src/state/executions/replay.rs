@@ -140,7 +140,7 @@ fn may_run_again(
     let Some(queue) = context.state.queue_name(dead.queue) else {
         return Ok(Err(Refusal::QueueNotFound));
     };
-    let space_left = context.check_queue_access(queue, dead.tenant);
+    let space_left = context.check_queue_use(queue, dead.tenant);
     Ok(space_left
         .and_then(|()| super::check_quota(context, dead.tenant, context.queue(queue), None)))
 }

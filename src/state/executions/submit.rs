@@ -71,7 +71,7 @@ impl Apply for SubmitExecution {
             Some(add) => Some(batches::admit(context, tenant, add)??),
             None => None,
         };
-        context.check_queue_access(&self.queue, tenant)?;
+        context.check_queue_use(&self.queue, tenant)?;
         let queue = context.queue(&self.queue);
         check_quota(context, tenant, queue, replaced.as_ref())?;
         let after = self.after.as_ref().or(behind.as_ref());

@@ -6,7 +6,7 @@
 //! 3. Notifications inherit no settings, so a failed delivery causes no further notification.
 
 use super::event::{EventDetails, EventSubject, NotificationTrigger};
-use super::{choose, delayed, is_early, mutes, record};
+use super::{choose, delayed, eviction, is_early, mutes, record};
 use crate::channels::{ChannelKey, note_failure};
 use crate::context::Context;
 use crate::memory::MemoryState;
@@ -14,11 +14,10 @@ use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, ExecutionId, Kind, QueueId};
-use punctual_base::limits::CHANNEL_SOURCES;
-use punctual_model::channel::{Channel, DelayedNotification, KIND, LABEL};
+use punctual_model::channel::{DelayedNotification, KIND, LABEL};
 use punctual_model::due::DueKey;
 use punctual_model::execution::Cause;
-use punctual_model::notification::{NoticeEvent, Notify, changes_state, has_problem, is_healthy};
+use punctual_model::notification::{NoticeEvent, Notify, changes_state, is_healthy};
 use punctual_model::schedule::JobTemplate;
 
 /// The channel's error after a notification was dropped.
@@ -93,6 +92,7 @@ pub(super) fn publish(
     }
     for (key, event, notify) in wanted {
         notify_channel(context, &key, &source, &notify, occasion, event)?;
+        eviction::keep_within_memory(context);
     }
     Ok(())
 }
@@ -115,8 +115,8 @@ fn notify_channel(
         return Ok(());
     }
     let mut memory = channel.sources.get(source).cloned().unwrap_or_default();
-    if let Some(evicted) = source_to_evict(channel, source) {
-        forget_source(context, key, &evicted);
+    if let Some(evicted) = eviction::source_to_evict(channel, source) {
+        eviction::forget_source(context, key, &evicted);
     }
     delayed::take(context, key, source);
     let told = memory.get(&event).copied().unwrap_or_default();
@@ -198,31 +198,6 @@ pub(super) fn send(
     Ok(())
 }
 
-/// A channel tracks a limited number of sources (schedules, job kinds and circuit breakers). If `source` does not fit,
-/// returns the least recently notified one, preferring those without a delayed notification or an unresolved problem.
-fn source_to_evict(channel: &Channel, source: &str) -> Option<String> {
-    if channel.sources.len() < CHANNEL_SOURCES.longest() || channel.sources.contains_key(source) {
-        return None;
-    }
-    let oldest = channel.sources.iter().min_by_key(|(name, memory)| {
-        let latest = memory.values().filter_map(|told| told.at).max();
-        (
-            channel.delayed.contains_key(*name),
-            has_problem(memory),
-            latest,
-        )
-    });
-    oldest.map(|(name, _)| name.clone())
-}
-
-fn forget_source(context: &mut Context<'_>, key: &ChannelKey, source: &str) {
-    delayed::take(context, key, source);
-    if let Some(channel) = context.channel_mut(key) {
-        channel.sources.remove(source);
-        channel.latest.remove(source);
-    }
-}
-
 /// Builds the job that delivers `event` to a channel. To keep notifications in order, its worker lets the earlier
 /// delivery job `after` finish first.
 ///
@@ -246,47 +221,4 @@ pub(crate) fn template(
         requires: [(name.to_owned(), value.to_owned())].into(),
         ..super::base_template(kind, [start.as_bytes(), event, b"}"].concat())
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use punctual_base::ids::{Revision, TenantNo};
-    use punctual_base::time::{Millis, Timestamp};
-    use punctual_model::notification::{NotificationHistory, Told};
-
-    #[test]
-    fn a_full_channel_forgets_a_healthy_source_first_and_then_the_oldest() {
-        let source = |n: u64| {
-            let event = if n == 7 {
-                NoticeEvent::Recovered
-            } else {
-                NoticeEvent::Failed
-            };
-            let at = Some(Timestamp::EPOCH.plus(Millis(n)));
-            (
-                format!("kind/{n}"),
-                NotificationHistory::from([(event, Told { at, left_out: 0 })]),
-            )
-        };
-        let mut channel = Channel {
-            tenant: TenantNo::DEFAULT,
-            id: ChannelId::new("ops").unwrap(),
-            definition: String::new(),
-            revision: Revision::default(),
-            sources: (0..CHANNEL_SOURCES.max).map(source).collect(),
-            delivered_at: None,
-            failure: None,
-            latest: [].into(),
-            delayed: [].into(),
-            muted_until: None,
-        };
-        assert_eq!(source_to_evict(&channel, "kind/0"), None);
-        for (n, forgotten) in [(1_000, "kind/7"), (1_001, "kind/0")] {
-            let (name, memory) = source(n);
-            assert_eq!(source_to_evict(&channel, &name).unwrap(), forgotten);
-            channel.sources.remove(forgotten);
-            channel.sources.insert(name, memory);
-        }
-    }
 }

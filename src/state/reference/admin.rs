@@ -75,6 +75,10 @@ impl Model {
             // The model keeps no evidence of problems, so the generator only ends problems that were never announced.
             AdminCommand::ReviewProblems(_) => Ok(Outcome::Done),
             AdminCommand::RecordBackup(c) => Ok(self.record_backup(c)),
+            AdminCommand::PutStateLimits(c) => {
+                self.cluster.state_limits = c.limits;
+                Ok(Outcome::Done)
+            }
             AdminCommand::RaiseLevel(c) => {
                 if c.to > self.cluster.raised_to.max(1) {
                     self.cluster.raised_to = c.to;

@@ -177,7 +177,7 @@ fn check_quota(
     command: &PutSchedule,
     is_new: bool,
 ) -> Result<(), Refusal> {
-    context.check_queue_access(&command.queue, tenant)?;
+    context.check_queue_use(&command.queue, tenant)?;
     let limit = schedules_max(context, tenant).filter(|_| is_new);
     let current = context
         .state

@@ -229,11 +229,12 @@ fn shared_limit(quota: Quota) -> Option<u64> {
     })
 }
 
-fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
-    let (code, scope) = match quota {
+const fn quota_code_and_scope(quota: Quota) -> (Code, &'static str) {
+    match quota {
         Quota::OpenExecutions | Quota::Operations | Quota::Batches => {
             (Code::QuotaExceeded, "tenant")
         }
+        Quota::QueuesInUse => (Code::TooManyRequests, "tenant"),
         Quota::MaxPending => (Code::QuotaExceeded, "queue"),
         Quota::Schedules | Quota::TenantCalendars => (Code::QuotaReached, "tenant"),
         Quota::IndexedLabels => (Code::QuotaReached, "tenant"),
@@ -253,7 +254,11 @@ fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
         | Quota::Throttles
         | Quota::Tokens
         | Quota::Brakes => (Code::QuotaReached, "cluster"),
-    };
+    }
+}
+
+fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
+    let (code, scope) = quota_code_and_scope(quota);
     let name = quota.as_str();
     let (scope, detail) = match quota {
         Quota::Tokens if limit == limits::TOKENS_MINTED.max => (
@@ -266,6 +271,13 @@ fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
             scope,
             "the indexes of labels that you removed earlier are still being deleted; try again when that has finished"
                 .to_owned(),
+        ),
+        Quota::QueuesInUse => (
+            scope,
+            format!(
+                "the tenant uses {current} queues, and its share of the memory allows {limit}; keep open jobs and \
+                 schedules in fewer queues, or raise memory_limit"
+            ),
         ),
         Quota::Batches if limit < limits::OPEN_BATCHES.max => (
             scope,

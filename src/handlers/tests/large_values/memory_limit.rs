@@ -305,7 +305,7 @@ async fn only_large_writes_beyond_their_tenants_share_wait_for_compaction() {
     for (backlog, is_listed) in [(1, false), (30, true), (0, false)] {
         budget.set_compaction_backlog(backlog);
         let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;
-        assert_eq!(problems.to_string().contains("compaction"), is_listed);
+        assert_eq!(problems["items"][0]["cause"] == "compaction", is_listed);
     }
     send(&node, "POST", SUBMIT, large).await.must(201);
 }
@@ -326,14 +326,16 @@ async fn tenants_share_the_memory_for_queues_and_their_problems() {
     for tenant in 0..32 {
         submit(tenant, 1_000).await.must(200);
     }
-    let error = submit(32, 1_000).await.must(429).body.to_string();
-    assert!(
-        error.contains("fewer queues") && error.contains("cannot use queue q"),
-        "{error}"
-    );
-    assert_eq!(node.api.replica.memory().counts.len(), 32_000);
-    submit(31, 1_000).await.must(200);
-    submit(33, 60).await.must(200);
+    let pairs = || node.api.replica.memory().counts.len();
+    let items = submit(32, 1_000).await.body["items"].take();
+    assert_eq!(items[999]["result"]["status"], 429);
+    assert!(items[999].to_string().contains("fewer queues"));
+    assert_eq!(pairs(), 32_691);
+    for (tenant, queues) in [(31, 1_000), (33, 64), (34, 64)] {
+        let response = submit(tenant, queues).await.must(200).body;
+        assert!(!response.to_string().contains("fewer queues"));
+    }
+    assert_eq!(pairs(), 32_691 + 128);
 
     tokio::time::sleep(std::time::Duration::from_secs(11)).await;
     let problems = node.ask("GET", "/v1/problems", "").await.must(200).body;

@@ -1,15 +1,24 @@
-//! Generates random commands that record membership changes and scheduled backups.
+//! Generates random commands that record membership changes, scheduled backups and memory limits.
 
 use super::{Model, TestRng};
-use punctual_model::cluster::BackupAttempt;
+use punctual_base::feature;
+use punctual_model::cluster::{BackupAttempt, StateLimits};
 use punctual_model::command::Command;
-use punctual_model::command::admin::{RecordBackup, RecordMembers};
+use punctual_model::command::admin::{PutStateLimits, RecordBackup, RecordMembers};
 
 pub(super) fn command(model: &Model, dice: &mut TestRng) -> Command {
     if dice.once_in(2) {
         let members = (1..4).filter_map(|node| dice.maybe(|dice| (node, dice.once_in(2))));
         let members = members.collect();
         return RecordMembers { members }.into();
+    }
+    if model.cluster.has(feature::STATE_LIMITS) && dice.once_in(3) {
+        // The model does not enforce these limits, so they are out of reach.
+        let limits = dice.maybe(|_| StateLimits {
+            queues_in_use: 1_000,
+            channel_bytes: 1 << 30,
+        });
+        return PutStateLimits { limits }.into();
     }
     let attempt = BackupAttempt {
         started_at: model.now,
