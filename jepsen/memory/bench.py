@@ -143,6 +143,7 @@ def run_limit(limit: int, size: int, names: list[str], seconds: float, patience:
             ok = result["peak_mib"] <= limit and result["quiet_slowest_s"] <= patience and not result["quiet_errors"]
             # A cache that never evicts can stay below the limit in a short round. The part `ready` is 1/32 of the limit.
             ok = ok and result["kept_mib"].get("ready", 0) <= limit / 16
+            ok = ok and result["kept_mib"].get("definitions", 0) <= limit / 16
             ok = ok and (set(kinds) <= WITHOUT_STATUS or was_served(noisy))
             passed &= ok
             print(json.dumps({"limit_mib": limit, "kind": name, "ok": ok, **result}), flush=True)

@@ -78,6 +78,25 @@ def definitions(client: Client) -> None:
     client.node.admin.send("PUT", f"/v1/queues/q{text(8)}", {"allowed_tenants": ["t" + text(126) for _ in range(1000)]})
 
 
+def chains(client: Client) -> None:
+    names, path = ["p" + text(126) for _ in range(800)], client.home + "/schedules:batch"
+    client.send("POST", path, {"items": [{"schedule_id": name, "rule": {"cron": "0 3 1 1 *"}} for name in names]})
+    client.send("POST", path, {"items": [{"schedule_id": "c" + text(126), "after_schedules": names[n::50]} for n in range(50)]})
+
+
+def alerts(client: Client) -> None:
+    """Muted channels keep an alert for each failing kind."""
+    names = [f"c{n}" for n in random.sample(range(50), 5)]
+    for name in names:
+        path = f"{client.home}/channels/{name}"
+        if not client.send("PUT", path, {"type": "webhook", "url": client.node.target}):
+            return
+        client.send("POST", path + ":mute", {"duration": "1h"})
+    job = {"retry": {"max_attempts": 1}, "notify": {"on": ["failed"], "channels": names}}
+    client.submit("alerts", [{**job, "kind": "k" + text(126)} for _ in range(250)])
+    client.report("fail", client.claim("alerts"), error={"type": "E", "message": text(4_000)})
+
+
 def leases(client: Client) -> None:
     client.submit("leases", [{}] * 250)
     client.report("renew", client.claim("leases"), progress=text(16_000))
@@ -186,8 +205,9 @@ def downloads(client: Client) -> None:
 
 Kind = Callable[[Client], None]
 READS: tuple[Kind, ...] = (lists, unread, claims, streams, waiting)
-WRITES: tuple[Kind, ...] = (dense_json, ready_classes, long_errors, timers, schedules, plans, definitions, leases)
+WRITES: tuple[Kind, ...] = (dense_json, ready_classes, long_errors, timers, schedules, plans, leases)
+DEFINITIONS: tuple[Kind, ...] = (alerts, chains, definitions)
 STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, completions, open_runs, buffered_runs, keyed_classes)
 # These kinds never read a response, so they record no status.
 WITHOUT_STATUS: set[Kind] = {unread, streams, waiting, downloads}
-KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *STORED, many_queues, http_jobs, downloads)}
+KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *DEFINITIONS, *STORED, many_queues, http_jobs, downloads)}
