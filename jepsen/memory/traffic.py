@@ -81,7 +81,8 @@ def definitions(client: Client) -> None:
 def chains(client: Client) -> None:
     names, path = ["p" + text(126) for _ in range(800)], client.home + "/schedules:batch"
     client.send("POST", path, {"items": [{"schedule_id": name, "rule": {"cron": "0 3 1 1 *"}} for name in names]})
-    client.send("POST", path, {"items": [{"schedule_id": "c" + text(126), "after_schedules": names[n::50]} for n in range(50)]})
+    children = [{"schedule_id": "c" + text(126), "after_schedules": names[n::50]} for n in range(50)]
+    client.send("POST", path, {"items": children})
 
 
 def alerts(client: Client) -> None:
@@ -210,4 +211,4 @@ DEFINITIONS: tuple[Kind, ...] = (alerts, chains, definitions)
 STORED: tuple[Kind, ...] = (due_together, replacements, cancellations, completions, open_runs, buffered_runs, keyed_classes)
 # These kinds never read a response, so they record no status.
 WITHOUT_STATUS: set[Kind] = {unread, streams, waiting, downloads}
-KINDS = {kind.__name__: kind for kind in (payloads, *READS, *WRITES, *DEFINITIONS, *STORED, many_queues, http_jobs, downloads)}
+KINDS = {it.__name__: it for it in (payloads, *READS, *WRITES, *DEFINITIONS, *STORED, many_queues, http_jobs, downloads)}
