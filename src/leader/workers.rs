@@ -184,7 +184,9 @@ impl WorkerRegistry {
             polling: 0,
             draining: false,
         });
-        seen.last_claim = asked.map_or(seen.last_claim, Arc::new);
+        // An unchanged claim keeps sharing its memory with a waiting host report.
+        let changed = asked.filter(|asked| *asked != *seen.last_claim);
+        seen.last_claim = changed.map_or(seen.last_claim, Arc::new);
         seen.last_seen_at = now;
         let hosts_max =
             self.bytes_max.unwrap_or(usize::MAX) / 4 / ENTRY_BYTES / seen.last_claim.weight();
@@ -331,6 +333,25 @@ mod tests {
         assert_eq!(workers.weight, 10);
         assert!(workers.remove(&claim.worker_key()).is_some());
         assert_eq!((workers.weight, workers.shares.len()), (0, 0));
+    }
+
+    #[test]
+    fn every_listed_host_of_a_burst_is_reported() {
+        let reported = |hosts| {
+            let mut workers = WorkerRegistry::within(Some(100 * ENTRY_BYTES));
+            for n in 0..hosts {
+                let claim = Claim {
+                    labels: [("host".to_owned(), format!("h{n}"))].into(),
+                    ..a_claim(&key("a", n).0, "q", 1, Millis::ZERO)
+                };
+                workers.claim_started(&claim, at(0));
+                workers.claim_started(&claim, at(1));
+            }
+            let reports = std::iter::from_fn(|| workers.host_reports().pop());
+            reports.map(|it| it.workers.len()).sum::<usize>()
+        };
+        assert_eq!(reported(100), 100);
+        assert_eq!(reported(900), 125, "evicted workers' reports are limited");
     }
 
     #[test]

@@ -19,6 +19,10 @@ const WORKERS_MAX: usize = 16;
 /// A worker that lists more job kinds than this is recorded as accepting all kinds.
 const KINDS_MAX: usize = 32;
 
+/// Holds one reference to a claim for all of its tenants, so that a second one shows that the worker is still listed.
+#[derive(Debug)]
+struct Report(Arc<LastClaim>);
+
 /// Tracks which workers' hosts were recently written to the log, and which are still to be written.
 #[derive(Debug, Default)]
 pub(super) struct HostReports {
@@ -26,12 +30,13 @@ pub(super) struct HostReports {
     seen: BTreeSet<u64>,
     since: Timestamp,
     /// Workers still to be reported, by tenant. The key is `None` for workers that serve all tenants.
-    waiting: BTreeMap<Option<TenantNo>, Vec<Arc<LastClaim>>>,
+    waiting: BTreeMap<Option<TenantNo>, Vec<Arc<Report>>>,
 }
 
 impl HostReports {
-    /// Notes a request from a worker whose latest claim was `asked`, unless its tenant has `waiting_max` to report.
-    pub(super) fn note(&mut self, asked: &Arc<LastClaim>, now: Timestamp, waiting_max: usize) {
+    /// Notes a request from a worker whose latest claim was `asked`, unless its tenant has `unlisted_max` to report
+    /// that have left the list of workers. The others take no extra memory.
+    pub(super) fn note(&mut self, asked: &Arc<LastClaim>, now: Timestamp, unlisted_max: usize) {
         if host::name_in(&asked.filter.labels).is_none() {
             return;
         }
@@ -51,10 +56,14 @@ impl HostReports {
             }
             None => vec![None],
         };
+        let report = Arc::new(Report(Arc::clone(asked)));
         for scope in scopes {
             let waiting = self.waiting.entry(scope).or_default();
-            match waiting.len() < HOSTS.longest().min(waiting_max) {
-                true => waiting.push(Arc::clone(asked)),
+            let unlisted = waiting.iter().filter(|it| Arc::strong_count(&it.0) == 1);
+            match waiting.len() < HOSTS.longest()
+                && (waiting.len() < unlisted_max || unlisted.count() < unlisted_max)
+            {
+                true => waiting.push(Arc::clone(&report)),
                 // The list is full. The worker's next request tries again.
                 false => _ = self.seen.remove(&hasher.finish()),
             }
@@ -68,7 +77,7 @@ impl HostReports {
             let first = waiting.drain(..waiting.len().min(WORKERS_MAX));
             commands.push(NoteHosts {
                 tenant: *tenant,
-                workers: first.map(|asked| describe(&asked)).collect(),
+                workers: first.map(|report| describe(&report.0)).collect(),
             });
             !waiting.is_empty()
         });
