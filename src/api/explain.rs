@@ -35,6 +35,7 @@ const BLOCKERS_SHOWN: usize = 10;
 
 /// Builds an explanation for one caller from the current state.
 struct Explainer<'a> {
+    api: &'a Api,
     reader: StateReader<'a>,
     /// The cluster's time.
     now: Timestamp,
@@ -52,6 +53,7 @@ impl<'a> Explainer<'a> {
         let doubt = "no other node confirms the leader's clock, so times of day may be wrong; `punctual cluster status` shows by how much";
         let reader = api.replica.read();
         Self {
+            api,
             now: now.max(reader.now()),
             reader,
             workers,
@@ -61,6 +63,12 @@ impl<'a> Explainer<'a> {
             },
             rights,
         }
+    }
+
+    /// The failing condition for a tenant without memory for leases. No worker would help, so list it before them.
+    fn memory_condition(&self, tenant: TenantNo) -> Option<wire::ExplainedGate> {
+        let text = self.api.lease_shortage(tenant)?;
+        Some(failing("memory", format!("{text}; raise memory_limit")))
     }
 
     /// Checks whether each pause or limit in `conditions` blocks `subject`, and describes the result.

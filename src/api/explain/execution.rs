@@ -34,6 +34,7 @@ impl Explainer<'_> {
             return Ok(conditions);
         }
         conditions.extend(self.check_conditions(GrantCondition::ALL, GrantSubject::of(execution)));
+        conditions.extend(self.memory_condition(execution.tenant));
         if let Some(queue) = self.reader.queue_name(execution.queue) {
             let wanted = WorkerRequirements {
                 tenant: execution.tenant,
@@ -256,8 +257,6 @@ pub fn explain_execution(
     tenant: &TenantId,
     id: &ExecutionId,
 ) -> Result<wire::Explanation, Error> {
-    let no = api.replica.memory().tenant_numbers.get(tenant).copied();
-    let shortage = no.and_then(|no| api.lease_shortage(no));
     let mut sight = Explainer::of(api, rights);
     let found = execution_rows(&sight.reader, tenant, id)?;
     let state = found.state().as_str();
@@ -288,12 +287,6 @@ pub fn explain_execution(
         .filter(|condition| condition.used.is_some())
     {
         sight.name_holders(condition, GrantSubject::of(execution));
-    }
-    if let Some(text) = shortage {
-        // No worker would help, so this comes first.
-        let worker = conditions.iter().position(|it| it.gate == "worker");
-        let memory = failing("memory", format!("{text}; raise memory_limit"));
-        conditions.insert(worker.unwrap_or(conditions.len()), memory);
     }
     let note = sight.priority_note(execution)?;
     sight.notes.extend(note);

@@ -232,6 +232,7 @@ impl QueueScan<'_> {
             requires: &need.requires,
         };
         let mut conditions = self.sight.check_conditions(GrantCondition::ALL, subject);
+        conditions.extend(self.sight.memory_condition(need.tenant));
         conditions.push(self.crew.job_condition(&wanted));
         wire::WaitingWork {
             tenant: tenant_name(&self.sight.reader, Some(need.tenant)),

@@ -256,6 +256,12 @@ async fn full_lease_memory_is_the_cause_of_waiting_jobs_and_does_not_stop_alerts
     }
     an_alert_gets_out(&node).await;
     assert_eq!(causes().await, ["memory"; 2]);
+    let explained = node
+        .ask("GET", "/v1/queues/late:explain", "")
+        .await
+        .must(200)
+        .body;
+    assert_eq!(explained["waiting"][0]["waiting_for"]["gate"], "memory");
 }
 
 #[tokio::test(start_paused = true)]
