@@ -57,6 +57,9 @@ crate::metrics! {
         HostsRejected: Counter "hosts_rejected_total" Count []
             "Times that a host was not recorded because the limit `hosts` was reached."
             => "Alert on any increase: schedules with `each: host` do not run on the hosts over the limit. Retire hosts that no longer exist.";
+        NotificationsDropped: Counter "notifications_dropped_total" Count []
+            "Notifications that were dropped because their queue rejected them, or their channel tracked too many jobs."
+            => "Alert on any increase. Check `punctual status`, the quotas, and `allowed_tenants` of the notifications' queue.";
         Removed: Counter "executions_removed_total" Count ["queue" "state"]
             "Finished executions deleted at the end of their retention."
             => "If the series with `state=dead_lettered` grows, dead letters are being deleted. Replay them sooner, or extend the retention.";
@@ -170,12 +173,13 @@ impl MetricsRecorder {
         }
     }
 
-    /// Counts an event of a batch, chain or host.
+    /// Counts an event of a batch, chain, host or notification.
     pub fn count_group(&self, event: GroupEvent) {
         match event {
             GroupEvent::BatchEnded => self.add(LeaderMetric::BatchesFinished, 1),
             GroupEvent::HostMissed => self.add(LeaderMetric::HostsMissed, 1),
             GroupEvent::HostRejected => self.add(LeaderMetric::HostsRejected, 1),
+            GroupEvent::NotificationDropped => self.add(LeaderMetric::NotificationsDropped, 1),
             GroupEvent::ParentSkips(count) => {
                 self.add(LeaderMetric::ParentSkips, width::to_usize(count))
             }

@@ -33,6 +33,7 @@ use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::circuit_breaker::Brake;
+use punctual_model::command::outcome::{Effect, GroupEvent};
 use punctual_model::execution::{AttemptOutcome, Cause, Execution, ExecutionState, FinalExecution};
 use punctual_model::notification::{
     NoticeEvent, NotificationHistory, Notify, has_problem, is_problem,
@@ -283,9 +284,12 @@ fn notify(
         let mut unremembered = NotificationHistory::new();
         let memory = memory.unwrap_or(&mut unremembered);
         let tenant = occasion.subject.tenant();
-        let is_sent = !is_early(notify, memory, event, now)
-            && can_enqueue(context, tenant, &notify.queue)
+        let is_due = !is_early(notify, memory, event, now)
             && mutes::of_source(context, tenant, &occasion.subject.source())?.is_none();
+        let is_sent = is_due && can_enqueue(context, tenant, &notify.queue);
+        if is_due && !is_sent {
+            count_dropped(context);
+        }
         if let Some(left_out) = record(memory, event, is_sent.then_some(now)) {
             let event = payload_now(context, notify, occasion, event, left_out)?;
             let payload = [notify.before.as_slice(), &event, &notify.after].concat();
@@ -418,9 +422,14 @@ fn enqueue(
 fn can_enqueue(context: &Context<'_>, tenant: TenantNo, name: &QueueId) -> bool {
     let queue = context.queue(name);
     context.check_queue_access(name, tenant).is_ok()
-        && (*name == QueueId::default_queue()
-            || check_queue_memory(context.state, tenant, queue, QUEUE_RESERVE_PERCENT).is_ok())
+        && check_queue_memory(context.state, tenant, queue, QUEUE_RESERVE_PERCENT).is_ok()
         && executions::check_quota(context, tenant, queue, None).is_ok()
+}
+
+fn count_dropped(context: &mut Context<'_>) {
+    context
+        .effects
+        .push(Effect::NoteGroup(GroupEvent::NotificationDropped));
 }
 
 /// Builds the job that delivers a notification.

@@ -20,7 +20,7 @@ use punctual_model::queue::KeyState;
 const QUEUES_GUARANTEED: u64 = 64;
 
 /// Checks that the tenant already uses `queue`, or that there is memory for its counters in one more queue. The limit
-/// is raised by `reserve_percent`.
+/// is raised by `reserve_percent`. The default queue, where notifications go, is always allowed.
 ///
 /// # Errors
 /// [`Refusal::QuotaExceeded`].
@@ -33,7 +33,9 @@ pub fn check_queue_memory(
     let Some(limits) = state.cluster.state_limits else {
         return Ok(());
     };
-    if queue.is_some_and(|queue| state.counts.contains_key(&(queue, tenant))) {
+    if queue.is_some_and(|queue| {
+        queue == QueueNo::DEFAULT || state.counts.contains_key(&(queue, tenant))
+    }) {
         return Ok(());
     }
     let own = state.queues_in_use.get(&tenant).copied().unwrap_or(0);

@@ -458,7 +458,7 @@ pub enum Effect {
     NoteGroup(GroupEvent),
 }
 
-/// A batch, chain or host event that the metrics count.
+/// A batch, chain, host or notification event that the metrics count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupEvent {
     /// A batch ended.
@@ -467,6 +467,8 @@ pub enum GroupEvent {
     HostMissed,
     /// A new host was not recorded, because the maximum number of hosts is reached.
     HostRejected,
+    /// A limit or a quota prevented a notification.
+    NotificationDropped,
     /// This many runs of a chained schedule were skipped because of a parent schedule.
     ParentSkips(u64),
 }

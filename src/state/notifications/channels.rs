@@ -154,6 +154,7 @@ fn notify_channel(
         let error = if is_delayed {
             delayed::ERROR
         } else {
+            super::count_dropped(context);
             DROPPED_ERROR
         };
         note_failure(context, key, error.to_owned());

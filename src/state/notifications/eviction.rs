@@ -78,7 +78,11 @@ pub(super) fn forget_source(context: &mut Context<'_>, key: &ChannelKey, source:
         channel.latest.remove(source);
         channel.sources.remove(source)
     });
-    was_delayed || memory.as_ref().is_some_and(has_problem)
+    let is_dropped = was_delayed || memory.as_ref().is_some_and(has_problem);
+    if is_dropped {
+        super::count_dropped(context);
+    }
+    is_dropped
 }
 
 #[cfg(test)]
