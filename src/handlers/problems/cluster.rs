@@ -1,6 +1,8 @@
 //! Finds the problems of the cluster itself and of bulk operations.
 
-use super::{Finder, NO_TENANT, Problem, concern};
+use std::cmp::Reverse;
+
+use super::{Finder, NAMED_MAX, NO_TENANT, Problem, concern};
 use crate::backup_status::backup_status;
 use crate::{cluster, operations};
 use punctual_api::disk::DiskSpace;
@@ -91,7 +93,6 @@ impl Finder<'_> {
         let Some(budget) = self.api.leader.budget() else {
             return;
         };
-        let queues = "the tenant's share of the memory for queues is used up, so jobs can start late or out of priority order, and further queues can reject jobs and notifications";
         let definitions =
             "the tenant's share of the memory for definitions is used up, so new ones are rejected";
         if self.rights.is_unscoped() && budget.state.is_short(Part::Definitions, None) {
@@ -99,25 +100,35 @@ impl Finder<'_> {
                 "the memory for definitions is used up, so new queues and tenants can be rejected";
             self.add_shortage(NO_TENANT, Part::Definitions, text);
         }
+        let mut without_queues = Vec::new();
         for tenant in Vec::from_iter(self.tenants.keys().copied()) {
-            let shortage = |part, text| {
-                budget
-                    .state
-                    .is_short(part, Some(tenant))
-                    .then_some((part, text))
-            };
-            let further_queue = check_queue_memory(&self.api.replica.memory(), tenant, None, 0);
-            let shortages = [
-                self.api
-                    .lease_shortage(tenant)
-                    .map(|text| (Part::Leases, text)),
-                shortage(Part::Queues, queues)
-                    .or(further_queue.is_err().then_some((Part::Queues, queues))),
-                shortage(Part::Definitions, definitions),
-            ];
-            for (part, text) in shortages.into_iter().flatten() {
-                self.add_shortage(tenant, part, text);
+            if let Some(text) = self.api.lease_shortage(tenant) {
+                self.add_shortage(tenant, Part::Leases, text);
             }
+            if budget.state.is_short(Part::Definitions, Some(tenant)) {
+                self.add_shortage(tenant, Part::Definitions, definitions);
+            }
+            let state = self.api.replica.memory();
+            if budget.state.is_short(Part::Queues, Some(tenant))
+                || check_queue_memory(&state, tenant, None, 0).is_err()
+            {
+                without_queues.push((Reverse(state.queues_in_use.get(&tenant).copied()), tenant));
+            }
+        }
+        without_queues.sort_unstable();
+        let largest = without_queues.iter().take(NAMED_MAX);
+        let names =
+            Vec::from_iter(largest.filter_map(|(_, no)| Some(self.tenants.get(no)?.as_str())))
+                .join(", ");
+        let affected = match without_queues.len() {
+            1 => format!("tenant {names}"),
+            count => format!("{count} tenants, including {names}"),
+        };
+        let text = format!(
+            "the memory for queues is used up for {affected}, so jobs can start late or out of priority order, and further queues can reject jobs and notifications"
+        );
+        for (_, tenant) in without_queues {
+            self.add_shortage(tenant, Part::Queues, &text);
         }
     }
 
