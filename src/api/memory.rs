@@ -5,6 +5,8 @@
 
 mod definitions;
 
+pub use definitions::PlannedDefinitions;
+
 use std::sync::Arc;
 
 use crate::Api;
@@ -190,7 +192,7 @@ impl Api {
     ) -> Result<RequestMemory, Error> {
         let share = &call.rights.share;
         let bytes = self.request_bytes(budget, route, call)?;
-        if route.id == "createToken" && !call.is_dry_run()? {
+        if matches!(route.id, "createToken" | "mintToken") && !call.is_dry_run()? {
             self.admit_token(budget, call)?;
         }
         let is_vital = route.is_vital || route.right() == Permission::Work;

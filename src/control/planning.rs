@@ -13,6 +13,7 @@ use crate::stored_resources::{self, SpecAllowance};
 use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, principal_name};
 use punctual_api::actions::{ROUNDS, WriteContext, unexpected};
+use punctual_api::memory::PlannedDefinitions;
 use punctual_api::request::Call;
 use punctual_base::feature;
 use punctual_base::time::Millis;
@@ -451,6 +452,7 @@ fn dry_run_parts(
         ..call.clone()
     };
     let purpose = WriteContext::unkeyed(None);
+    let mut definitions = PlannedDefinitions::default();
     for part in parts {
         let (mut names, mut commands) = (Vec::new(), Vec::new());
         for change in &part.changes {
@@ -461,6 +463,7 @@ fn dry_run_parts(
                 commands.push(api.envelope(&call, &purpose, ForceWrite { write }.into()));
             }
         }
+        definitions.add(api, &call, &commands);
         for (name, outcome) in names
             .into_iter()
             .zip(copy.apply(commands, api.leader.now())?.outcomes)
@@ -474,7 +477,7 @@ fn dry_run_parts(
             }
         }
     }
-    Ok(())
+    definitions.check(api, &call)
 }
 
 /// Makes a plan, and stores it unless it is empty.

@@ -3,6 +3,8 @@
 //!
 //! Invariant: a write that frees memory is always admitted.
 
+use std::collections::BTreeMap;
+
 use bincode::Options;
 use serde::Serialize;
 
@@ -113,6 +115,39 @@ fn calendar_growth(state: &MemoryState, put: &PutCalendar) -> Option<Growth> {
     (!is_free).then(|| (Some(owner), length(spec)))
 }
 
+fn reserve_percent(call: &Call, bytes: usize) -> usize {
+    match call.rights.share.is_none() && bytes <= SMALL_BYTES {
+        true => OPERATOR_RESERVE_PERCENT,
+        false => 0,
+    }
+}
+
+/// The owners whose definitions a plan increases, each with the reserve that all of these changes may use.
+#[derive(Debug, Default)]
+pub struct PlannedDefinitions(BTreeMap<Option<TenantNo>, usize>);
+
+impl PlannedDefinitions {
+    /// Call this before the dry run applies `commands`.
+    pub fn add(&mut self, api: &Api, call: &Call, commands: &[Envelope]) {
+        for (owner, bytes) in api.growth(call, commands) {
+            let reserve = self.0.entry(owner).or_insert(OPERATOR_RESERVE_PERCENT);
+            *reserve = reserve_percent(call, bytes).min(*reserve);
+        }
+    }
+
+    /// Checks the state after the dry run.
+    ///
+    /// # Errors
+    /// 429 if the definitions do not fit.
+    pub fn check(&self, api: &Api, call: &Call) -> Result<(), Error> {
+        let budget = api.leader.budget().filter(|_| !self.0.is_empty());
+        match budget.is_none_or(|it| it.state.definitions_fit(&api.state(call), &self.0)) {
+            true => Ok(()),
+            false => Err(exhausted(Part::Definitions)),
+        }
+    }
+}
+
 impl Api {
     /// Rejects all of `commands` unless their definitions fit.
     pub(crate) fn admit_definitions(
@@ -123,11 +158,8 @@ impl Api {
         let Some(budget) = self.leader.budget() else {
             return Ok(());
         };
-        let mut all = Vec::new();
-        for envelope in commands {
-            self.add_growth(&envelope.command, &mut all);
-        }
-        all.into_iter()
+        self.growth(call, commands)
+            .into_iter()
             .try_for_each(|growth| self.admit_growth(budget, call, growth))
     }
 
@@ -153,10 +185,7 @@ impl Api {
         call: &Call,
         (owner, bytes): Growth,
     ) -> Result<(), Error> {
-        let reserve = match call.rights.share.is_none() && bytes <= SMALL_BYTES {
-            true => OPERATOR_RESERVE_PERCENT,
-            false => 0,
-        };
+        let reserve = reserve_percent(call, bytes);
         match budget
             .state
             .admit_definition(&self.replica.memory(), owner, bytes, reserve)
@@ -166,44 +195,58 @@ impl Api {
         }
     }
 
+    fn growth(&self, call: &Call, commands: &[Envelope]) -> Vec<Growth> {
+        let mut all = Vec::new();
+        for envelope in commands {
+            self.add_growth(call, &envelope.command, &mut all);
+        }
+        all
+    }
+
     /// Ordinary jobs and schedules do not wait for the state's lock here.
-    fn add_growth(&self, command: &Command, all: &mut Vec<Growth>) {
+    fn add_growth(&self, call: &Call, command: &Command, all: &mut Vec<Growth>) {
         match command {
-            Command::Admin(it) => all.extend(admin_growth(&self.replica.memory(), it)),
+            Command::Admin(it) => all.extend(admin_growth(&self.state(call), it)),
             Command::Schedule(ScheduleCommand::PutCalendar(it)) => {
-                all.extend(calendar_growth(&self.replica.memory(), it))
+                all.extend(calendar_growth(&self.state(call), it))
             }
             Command::Schedule(ScheduleCommand::Put(it)) => {
-                all.extend(self.follower_growth(&it.tenant, &it.id, &it.spec.rule.when));
+                all.extend(self.follower_growth(call, &it.tenant, &it.id, &it.spec.rule.when));
             }
             Command::Schedule(ScheduleCommand::Create(it)) => {
                 for group in &it.groups {
                     all.extend(group.items.iter().filter_map(|item| {
                         let when = item.when.as_ref().unwrap_or(&group.spec.rule.when);
-                        self.follower_growth(&it.tenant, &item.id, when)
+                        self.follower_growth(call, &it.tenant, &item.id, when)
                     }));
                 }
             }
             Command::Control(ControlCommand::Force(it)) => {
-                self.add_growth(&it.write.command(), all)
+                self.add_growth(call, &it.write.command(), all)
             }
             Command::Control(ControlCommand::Step(it)) => {
                 for write in it.items.iter().flat_map(|item| &item.writes) {
-                    self.add_growth(&write.command(), all);
+                    self.add_growth(call, &write.command(), all);
                 }
             }
             _ => {}
         }
     }
 
-    fn follower_growth(&self, tenant: &TenantId, id: &ScheduleId, when: &When) -> Option<Growth> {
+    fn follower_growth(
+        &self,
+        call: &Call,
+        tenant: &TenantId,
+        id: &ScheduleId,
+        when: &When,
+    ) -> Option<Growth> {
         let When::After {
             schedules: parents, ..
         } = when
         else {
             return None;
         };
-        let state = self.replica.memory();
+        let state = self.state(call);
         let owner = *state.tenant_numbers.get(tenant)?;
         let added = |parent: &ScheduleId| match state.followers.get(&(owner, parent.clone())) {
             Some(row) if row.schedules.contains(id) => 0,

@@ -15,6 +15,7 @@ use punctual_base::ids::TenantNo;
 use punctual_base::width;
 use punctual_model::cluster::StateLimits;
 use punctual_model::lease::Lease;
+use punctual_model::queue::QueueSpec;
 use punctual_state::circuit_breakers;
 use punctual_state::memory::{LeaseKey, MemoryState};
 use punctual_store::value::{self, StoredRow};
@@ -186,12 +187,57 @@ impl StateUsage {
         reserve_percent: usize,
     ) -> bool {
         let measure = || definition_sizes(state);
-        self.definitions.lock().admit(
-            self.definitions_max + self.definitions_max / 100 * reserve_percent,
-            tenant,
-            ROW_BYTES + 2 * length,
-            measure,
-        )
+        let mut estimate = self.definitions.lock();
+        if !estimate.fits(self.definitions_max, tenant, ROW_BYTES + 2 * length) {
+            estimate.refresh(measure);
+        }
+        let size = self.definitions_size(&estimate, tenant, reserve_percent);
+        estimate.admit(size, tenant, ROW_BYTES + 2 * length, measure)
+    }
+
+    /// Whether the definitions of `owners` fit in `state`, which is the result of a dry run. Each owner has a reserve
+    /// in percent.
+    pub fn definitions_fit(
+        &self,
+        state: &MemoryState,
+        owners: &BTreeMap<Option<TenantNo>, usize>,
+    ) -> bool {
+        let mut estimate = Estimate::default();
+        estimate.refresh(|| definition_sizes(state));
+        let short = owners.iter().find(|(owner, reserve)| {
+            !estimate.fits(
+                self.definitions_size(&estimate, **owner, **reserve),
+                **owner,
+                0,
+            )
+        });
+        if let Some((owner, _)) = short {
+            self.definitions
+                .lock()
+                .short_at
+                .insert(*owner, Instant::now());
+        }
+        short.is_none()
+    }
+
+    /// The size of the part for `tenant`. Pauses and channels can take another tenant beyond its share without asking,
+    /// and that excess must not use up the rest.
+    fn definitions_size(
+        &self,
+        estimate: &Estimate,
+        tenant: Option<TenantNo>,
+        reserve_percent: usize,
+    ) -> usize {
+        let share = share_of(self.definitions_max, 0);
+        let others = estimate
+            .by_tenant
+            .iter()
+            .filter(|(other, _)| **other != tenant);
+        let excess = match estimate.total > share {
+            true => others.map(|(_, used)| used.saturating_sub(share)).sum(),
+            false => 0,
+        };
+        self.definitions_max + self.definitions_max / 100 * reserve_percent + excess
     }
 
     /// The limits that the state machine enforces.
@@ -203,7 +249,7 @@ impl StateUsage {
     }
 
     pub(crate) fn counter_bytes(state: &MemoryState) -> usize {
-        state.counts.len() * ROW_BYTES
+        (state.counts.len() + state.queues.len()) * ROW_BYTES
     }
 
     /// Measures the leases.
@@ -268,10 +314,14 @@ fn definition_sizes(state: &MemoryState) -> Sizes {
         .breakers
         .values()
         .map(|row| (circuit_breakers::owner(state, &row.scope), size(row)));
+    // Any job can create a queue without settings. Those have their own limit and shares, and count as `Part::Queues`.
+    let queues = state.queues.values().filter(|row| {
+        row.spec != QueueSpec::default() || row.notify.is_some() || row.paused.is_some()
+    });
     sum(tokens
         .chain(calendars.map(|row| (Some(row.tenant), size(&**row))))
         .chain(state.tenants.values().map(|row| (None, size(row))))
-        .chain(state.queues.values().map(|row| (row.created_by, size(row))))
+        .chain(queues.map(|row| (row.created_by, size(row))))
         .chain(
             state
                 .channels

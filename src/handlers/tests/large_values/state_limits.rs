@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::testing::{TestNode, TestResponse};
+use punctual_api::access::AuthMode;
 use punctual_base::ids::TenantNo;
+use punctual_leader::testing::FakeCluster;
 
 const HOME: &str = "/v1/tenants/default";
 
@@ -25,14 +27,21 @@ async fn problems(node: &TestNode) -> String {
     node.ask("GET", "/v1/problems", "").await.body.to_string()
 }
 
-/// Returns the response of the apply request, or of the plan request if there is nothing to apply.
-async fn apply(node: &TestNode, manifests: Value) -> TestResponse {
-    let plan = post(
+async fn plan(node: &TestNode, manifests: Value) -> TestResponse {
+    post(
         node,
         "/v1/plans",
         json!({"collection": "c", "manifests": manifests}),
     )
-    .await;
+    .await
+}
+
+async fn apply(node: &TestNode, manifests: Value) -> TestResponse {
+    apply_plan(node, plan(node, manifests).await).await
+}
+
+/// Returns the response of the apply request, or `plan` if there is nothing to apply.
+async fn apply_plan(node: &TestNode, plan: TestResponse) -> TestResponse {
     let Some(id) = plan.body["plan_id"]
         .as_str()
         .filter(|_| plan.body["status"] != "empty")
@@ -152,6 +161,174 @@ async fn replays_follow_ups_and_manifests_need_memory_for_a_further_queue() {
     assert!(!problems(&node).await.contains("memory for queues"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_default_queue_can_always_be_used() {
+    let node = TestNode::with_memory_limit();
+    fill_queues(&node).await;
+    post(
+        &node,
+        "/executions",
+        json!({"kind": "k", "queue": "further"}),
+    )
+    .await
+    .must(429);
+    post(&node, "/executions", json!({"kind": "k"}))
+        .await
+        .must(201);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_problem_names_the_tenants_that_use_the_most_queues() {
+    let node = TestNode::with_memory_limit();
+    fill_queues(&node).await;
+    let listed = problems(&node).await;
+    assert!(
+        listed.contains("34 tenants, including t0, t1, t2"),
+        "{listed}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_notification_is_counted() {
+    let node = TestNode::leading();
+    ask(&node, "PUT", "/v1/queues/alerts", json!({}))
+        .await
+        .must(201);
+    let notify = json!({"on": ["failed"], "kind": "alert", "queue": "alerts"});
+    dead_letter(&node, "sent", "q", notify.clone()).await;
+    ask(
+        &node,
+        "PUT",
+        "/v1/queues/alerts",
+        json!({"allowed_tenants": ["other"]}),
+    )
+    .await
+    .must(200);
+    dead_letter(&node, "dropped", "q", notify).await;
+    node.cluster.pass(1_000).await;
+    let response = node.ask("GET", "/metrics", "").await;
+    let page = String::from_utf8_lossy(&response.reply.body);
+    assert!(
+        page.contains("punctual_notifications_dropped_total 1"),
+        "{page}"
+    );
+}
+
+/// Sets limits on new keys until one is rejected. Returns how many were saved.
+async fn fill_keys(node: &TestNode, tenant: &str, token: &str) -> usize {
+    let bearer = format!("Bearer {token}");
+    let (mut saved, mut is_measured) = (0, false);
+    loop {
+        let path = format!("/v1/tenants/{tenant}/keys/{saved:0200}");
+        let response = node
+            .ask_with(
+                "PUT",
+                &path,
+                r#"{"max_leased": 1}"#,
+                &[("authorization", &bearer)],
+            )
+            .await;
+        if response.status < 300 {
+            (saved, is_measured) = (saved + 1, false);
+            continue;
+        }
+        response.must(429);
+        if std::mem::replace(&mut is_measured, true) {
+            return saved;
+        }
+        node.cluster.pass(110).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_with_full_definitions_cannot_take_the_memory_of_others() {
+    let node = TestNode::over(FakeCluster::with_memory_limit(), AuthMode::Required);
+    let admin = node.first_token().await;
+    let send = async |token: &str, method, path: &str, body: Value| {
+        node.ask_with(
+            method,
+            path,
+            &body.to_string(),
+            &[("authorization", &format!("Bearer {token}"))],
+        )
+        .await
+    };
+    let team = async |name: &str| {
+        send(&admin, "PUT", &format!("/v1/tenants/{name}"), json!({}))
+            .await
+            .must(201);
+        let token = json!({"token": name, "roles": ["operator", "producer"], "tenants": [name]});
+        send(&admin, "POST", "/v1/tokens", token)
+            .await
+            .must(201)
+            .body["secret"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    let (noisy, quiet) = (team("noisy").await, team("quiet").await);
+    let keys = fill_keys(&node, "noisy", &noisy).await;
+    for batch in 0..8 {
+        let jobs = (0..1_000)
+            .map(|n| json!({"kind": "k", "queue": format!("q{batch}-{n:040}"), "delay": "1h"}));
+        send(
+            &noisy,
+            "POST",
+            "/v1/tenants/noisy/executions:batch",
+            json!({"items": Vec::from_iter(jobs)}),
+        )
+        .await
+        .must(200);
+    }
+    // A pause of an existing key is always admitted.
+    for key in 0..2_000 {
+        let path = format!("/v1/tenants/noisy/keys/{key:0200}:pause");
+        send(&noisy, "POST", &path, json!({"reason": "r".repeat(200)}))
+            .await
+            .must(200);
+    }
+    node.cluster.pass(110).await;
+    // A running node measures regularly.
+    node.api
+        .leader
+        .budget()
+        .unwrap()
+        .state
+        .definition_bytes(&node.api.replica.memory());
+    let derived = send(
+        &noisy,
+        "POST",
+        "/v1/tokens:mint",
+        json!({"roles": ["producer"]}),
+    )
+    .await;
+    let paused = send(
+        &admin,
+        "POST",
+        "/v1/tenants/noisy/keys/new:pause",
+        json!({}),
+    )
+    .await;
+    let has_share = fill_keys(&node, "quiet", &quiet).await > keys / 12;
+    assert_eq!((derived.status, paused.status, has_share), (429, 200, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_stops_if_its_memory_was_taken_after_planning() {
+    let node = TestNode::with_memory_limit();
+    let spec = json!({"allowed_tenants": Vec::from_iter((0..500).map(|n| format!("t{n:0126}")))});
+    let planned = plan(
+        &node,
+        json!([{"kind": "Queue", "name": "planned", "spec": spec}]),
+    )
+    .await;
+    for n in 0..60 {
+        ask(&node, "PUT", &format!("/v1/queues/q{n}"), spec.clone()).await;
+    }
+    let error = apply_plan(&node, planned).await.must(429).body;
+    assert!(error.to_string().contains("the plan stopped"), "{error}");
+}
+
 /// Saves definitions until one gets 429, which must happen within `max` requests.
 async fn assert_limited(max: usize, save: impl AsyncFn(&TestNode, usize) -> TestResponse) -> Value {
     let node = TestNode::with_memory_limit();
@@ -179,7 +356,10 @@ async fn manifests_need_memory_for_their_definitions() {
         apply(node, json!([{"kind": "Queue", "name": format!("q{n}"), "spec": {"allowed_tenants": tenants}}])).await
     })
     .await;
-    assert!(error.to_string().contains("the plan stopped"), "{error}");
+    assert!(
+        !error.to_string().contains("the plan stopped"),
+        "planning already fails: {error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
