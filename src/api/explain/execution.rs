@@ -99,9 +99,23 @@ impl Explainer<'_> {
         }
         let detail = match execution.next_attempt_at {
             None => format!("it is due at {}", next.shown()),
-            Some(_) => format!("its worker released it with a delay until {}", next.shown()),
+            Some(_) => format!(
+                "its worker released it with a delay until {}{}",
+                next.shown(),
+                self.release_reason(execution).unwrap_or_default()
+            ),
         };
         failing_until("due", detail, next)
+    }
+
+    /// The worker's reason for its latest release, as the end of a sentence. It can contain the job's output.
+    fn release_reason(&self, execution: &Execution) -> Option<String> {
+        let last = execution
+            .attempts
+            .last()
+            .filter(|_| self.rights.sees_payloads())?;
+        let reason: String = serde_json::from_slice(&last.error).ok()?;
+        Some(format!(": {reason:?}"))
     }
 
     /// Explains that the overlap policy makes an execution wait for earlier runs of its schedule.

@@ -1,6 +1,7 @@
 //! Explains whether any worker can run a job, based on the claims that the leader has seen.
 
 use super::{Explainer, failing, passing};
+use punctual_base::http_job;
 use punctual_base::ids::{Kind, QueueId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
@@ -19,6 +20,20 @@ pub(super) struct WorkerRequirements<'a> {
     pub(super) kind: &'a Kind,
     /// The worker labels that the job requires.
     pub(super) requires: &'a Labels,
+}
+
+impl WorkerRequirements<'_> {
+    fn kind_is_taken_by(&self, worker: &KnownWorker) -> bool {
+        // Without its label, an HTTP job would look like an application's own job, which HTTP workers do not take.
+        match http_job::has_label(self.requires) {
+            true => worker
+                .filter
+                .kinds
+                .as_ref()
+                .is_none_or(|it| it.contains(self.kind)),
+            false => worker.filter.admits(self.kind, &Labels::new()),
+        }
+    }
 }
 
 /// The workers of one queue.
@@ -82,7 +97,7 @@ impl<'a> QueueWorkers<'a> {
 
     /// Explains whether any active worker can run a job with the requirements `wanted`.
     pub(super) fn job_condition(&self, wanted: &WorkerRequirements<'_>) -> wire::ExplainedGate {
-        let takes_kind = |w: &&KnownWorker| w.filter.admits(wanted.kind, &Labels::new());
+        let takes_kind = |w: &&KnownWorker| wanted.kind_is_taken_by(w);
         let is_own = |w: &&KnownWorker| !w.queues.is_empty();
         if !self.present.iter().any(|w| is_own(w) || takes_kind(w)) {
             return self.queue_condition();
@@ -97,7 +112,7 @@ impl<'a> QueueWorkers<'a> {
     fn missing(&self, wanted: &WorkerRequirements<'_>) -> Option<String> {
         let (queue, kind) = (self.queue, wanted.kind);
         let mut takers = self.present.clone();
-        takers.retain(|w| w.filter.admits(kind, &Labels::new()));
+        takers.retain(|w| wanted.kind_is_taken_by(w));
         if takers.is_empty() {
             let others = match self.names_kinds {
                 true => format!("; they take {}", self.kinds()),

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 use super::two_nodes::{CLAIM, EXECUTIONS, TwoNodeFixture};
 use super::waiting_requests::BLOCKERS;
+use crate::testing::TestNode;
+use punctual_api::access::AuthMode;
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 
@@ -314,4 +316,50 @@ async fn a_worker_that_only_renews_after_an_election_serves_only_the_queues_of_i
         .good("GET /v1/workers", &serde_json::Value::Null)
         .await;
     assert_eq!(workers["items"][0]["queues"], serde_json::json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_released_http_job_shows_its_worker_and_the_reason() {
+    let node = TestNode::with_login(AuthMode::Optional);
+    let post = async |path, body: Value| node.ask("POST", path, &body.to_string()).await;
+    post(
+        EXECUTIONS,
+        json!({"execution_id": "j", "http": {"url": "https://example.com"}}),
+    )
+    .await
+    .must(201);
+    let claim = json!({"worker_id": "w", "queues": ["*"], "kinds": ["http-call"], "labels": {"runs": "http-calls"}, "wait_ms": 1_000});
+    let claimed = post("/v1/leases:claim", claim).await.must(200).body;
+    let token = &claimed["leases"][0]["fencing_token"];
+    let lease = json!({"execution_id": "j", "attempt": 1, "fencing_token": token, "delay_ms": 5_000, "reason": "busy host"});
+    post(
+        "/v1/leases:release",
+        json!({"worker_id": "w", "leases": [lease]}),
+    )
+    .await
+    .must(200);
+    let path = format!("{EXECUTIONS}/j:explain");
+    let shown = node.ask("GET", &path, "").await.must(200).body.to_string();
+    assert_eq!(
+        ["busy host", "no worker has asked"].map(|it| shown.contains(it)),
+        [true, false]
+    );
+
+    let viewer = post(
+        "/v1/tokens",
+        json!({"token": "v", "roles": ["viewer"], "payloads": false}),
+    )
+    .await
+    .must(201)
+    .body;
+    let bearer = format!("Bearer {}", viewer["secret"].as_str().unwrap());
+    let hidden = node
+        .ask_with("GET", &path, "", &[("authorization", &bearer)])
+        .await
+        .must(200)
+        .body;
+    assert!(
+        !hidden.to_string().contains("busy host"),
+        "a reason can contain the job's output"
+    );
 }
