@@ -117,7 +117,7 @@ pub(super) struct Connection {
     )]
     pub(super) jwt_file: Option<PathBuf>,
 
-    /// Request timeout, including retries.
+    /// Request timeout, including retries. Slow requests, such as plans, get extra time.
     #[arg(
         long,
         global = true,

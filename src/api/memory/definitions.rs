@@ -140,11 +140,27 @@ impl PlannedDefinitions {
     /// # Errors
     /// 429 if the definitions do not fit.
     pub fn check(&self, api: &Api, call: &Call) -> Result<(), Error> {
-        let budget = api.leader.budget().filter(|_| !self.0.is_empty());
-        match budget.is_none_or(|it| it.state.definitions_fit(&api.state(call), &self.0)) {
-            true => Ok(()),
-            false => Err(exhausted(Part::Definitions)),
-        }
+        let Some(budget) = api.leader.budget().filter(|_| !self.0.is_empty()) else {
+            return Ok(());
+        };
+        let state = api.state(call);
+        budget
+            .state
+            .check_definitions(&state, &self.0)
+            .map_err(|owner| {
+                let what = match owner.and_then(|no| state.tenants.get(&no)) {
+                    Some(row) if call.rights.allows_tenant(row.id.as_str()) => {
+                        format!("definitions of tenant {}", row.id)
+                    }
+                    _ => "queues and tenants".to_owned(),
+                };
+                let mut error = exhausted(Part::Definitions);
+                error.detail = format!(
+                    "the plan's {what} do not fit, and held deletions free no memory: {}",
+                    error.detail
+                );
+                error
+            })
     }
 }
 

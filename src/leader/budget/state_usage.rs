@@ -195,29 +195,28 @@ impl StateUsage {
         estimate.admit(size, tenant, ROW_BYTES + 2 * length, measure)
     }
 
-    /// Whether the definitions of `owners` fit in `state`, which is the result of a dry run. Each owner has a reserve
-    /// in percent.
-    pub fn definitions_fit(
+    /// Checks the definitions of `owners` in `state`, which is the result of a dry run. Each owner has a reserve in
+    /// percent.
+    ///
+    /// # Errors
+    /// The first owner whose definitions do not fit.
+    pub fn check_definitions(
         &self,
         state: &MemoryState,
         owners: &BTreeMap<Option<TenantNo>, usize>,
-    ) -> bool {
+    ) -> Result<(), Option<TenantNo>> {
         let mut estimate = Estimate::default();
         estimate.refresh(|| definition_sizes(state));
-        let short = owners.iter().find(|(owner, reserve)| {
-            !estimate.fits(
-                self.definitions_size(&estimate, **owner, **reserve),
-                **owner,
-                0,
-            )
-        });
-        if let Some((owner, _)) = short {
-            self.definitions
-                .lock()
-                .short_at
-                .insert(*owner, Instant::now());
+        for (&owner, &reserve) in owners {
+            if !estimate.fits(self.definitions_size(&estimate, owner, reserve), owner, 0) {
+                self.definitions
+                    .lock()
+                    .short_at
+                    .insert(owner, Instant::now());
+                return Err(owner);
+            }
         }
-        short.is_none()
+        Ok(())
     }
 
     /// The size of the part for `tenant`. Pauses and channels can take another tenant beyond its share without asking,

@@ -281,7 +281,7 @@ fn quota_error(quota: Quota, limit: u64, current: u64) -> Error {
         ),
         Quota::Batches if limit < limits::OPEN_BATCHES.max => (
             scope,
-            format!("the tenant has {current} open batches, and its open_executions_max is {limit}; seal or cancel some"),
+            format!("the tenant has {current} open batches, and its open_executions_max is {limit}; let some finish, or cancel them"),
         ),
         _ if shared_limit(quota).is_some_and(|all| limit < all) => (
             "tenant",

@@ -214,20 +214,47 @@ async fn a_dropped_notification_is_counted() {
     );
 }
 
+async fn send_as(
+    node: &TestNode,
+    token: &str,
+    method: &str,
+    path: &str,
+    body: Value,
+) -> TestResponse {
+    let bearer = format!("Bearer {token}");
+    node.ask_with(
+        method,
+        path,
+        &body.to_string(),
+        &[("authorization", &bearer)],
+    )
+    .await
+}
+
+/// Creates a tenant, and returns its token.
+async fn team_token(node: &TestNode, admin: &str, name: &str) -> String {
+    send_as(
+        node,
+        admin,
+        "PUT",
+        &format!("/v1/tenants/{name}"),
+        json!({}),
+    )
+    .await
+    .must(201);
+    let token = json!({"token": name, "roles": ["operator", "producer"], "tenants": [name], "collections": [name]});
+    let created = send_as(node, admin, "POST", "/v1/tokens", token)
+        .await
+        .must(201);
+    created.body["secret"].as_str().unwrap().to_owned()
+}
+
 /// Sets limits on new keys until one is rejected. Returns how many were saved.
 async fn fill_keys(node: &TestNode, tenant: &str, token: &str) -> usize {
-    let bearer = format!("Bearer {token}");
     let (mut saved, mut is_measured) = (0, false);
     loop {
         let path = format!("/v1/tenants/{tenant}/keys/{saved:0200}");
-        let response = node
-            .ask_with(
-                "PUT",
-                &path,
-                r#"{"max_leased": 1}"#,
-                &[("authorization", &bearer)],
-            )
-            .await;
+        let response = send_as(node, token, "PUT", &path, json!({"max_leased": 1})).await;
         if response.status < 300 {
             (saved, is_measured) = (saved + 1, false);
             continue;
@@ -244,36 +271,18 @@ async fn fill_keys(node: &TestNode, tenant: &str, token: &str) -> usize {
 async fn a_tenant_with_full_definitions_cannot_take_the_memory_of_others() {
     let node = TestNode::over(FakeCluster::with_memory_limit(), AuthMode::Required);
     let admin = node.first_token().await;
-    let send = async |token: &str, method, path: &str, body: Value| {
-        node.ask_with(
-            method,
-            path,
-            &body.to_string(),
-            &[("authorization", &format!("Bearer {token}"))],
-        )
-        .await
-    };
-    let team = async |name: &str| {
-        send(&admin, "PUT", &format!("/v1/tenants/{name}"), json!({}))
-            .await
-            .must(201);
-        let token = json!({"token": name, "roles": ["operator", "producer"], "tenants": [name]});
-        send(&admin, "POST", "/v1/tokens", token)
-            .await
-            .must(201)
-            .body["secret"]
-            .as_str()
-            .unwrap()
-            .to_owned()
-    };
-    let (noisy, quiet) = (team("noisy").await, team("quiet").await);
+    let send =
+        async |token: &str, path: &str, body| send_as(&node, token, "POST", path, body).await;
+    let (noisy, quiet) = (
+        team_token(&node, &admin, "noisy").await,
+        team_token(&node, &admin, "quiet").await,
+    );
     let keys = fill_keys(&node, "noisy", &noisy).await;
     for batch in 0..8 {
         let jobs = (0..1_000)
             .map(|n| json!({"kind": "k", "queue": format!("q{batch}-{n:040}"), "delay": "1h"}));
         send(
             &noisy,
-            "POST",
             "/v1/tenants/noisy/executions:batch",
             json!({"items": Vec::from_iter(jobs)}),
         )
@@ -283,11 +292,25 @@ async fn a_tenant_with_full_definitions_cannot_take_the_memory_of_others() {
     // A pause of an existing key is always admitted.
     for key in 0..2_000 {
         let path = format!("/v1/tenants/noisy/keys/{key:0200}:pause");
-        send(&noisy, "POST", &path, json!({"reason": "r".repeat(200)}))
+        send(&noisy, &path, json!({"reason": "r".repeat(200)}))
             .await
             .must(200);
     }
     node.cluster.pass(110).await;
+    let channel = json!({"kind": "Channel", "name": "noisy/ops", "spec": {"type": "slack", "url": "https://chat.example/a"}});
+    let planned = send(
+        &noisy,
+        "/v1/plans",
+        json!({"collection": "noisy", "manifests": [channel]}),
+    )
+    .await;
+    assert!(
+        planned
+            .must(429)
+            .body
+            .to_string()
+            .contains("definitions of tenant noisy")
+    );
     // A running node measures regularly.
     node.api
         .leader
@@ -295,20 +318,8 @@ async fn a_tenant_with_full_definitions_cannot_take_the_memory_of_others() {
         .unwrap()
         .state
         .definition_bytes(&node.api.replica.memory());
-    let derived = send(
-        &noisy,
-        "POST",
-        "/v1/tokens:mint",
-        json!({"roles": ["producer"]}),
-    )
-    .await;
-    let paused = send(
-        &admin,
-        "POST",
-        "/v1/tenants/noisy/keys/new:pause",
-        json!({}),
-    )
-    .await;
+    let derived = send(&noisy, "/v1/tokens:mint", json!({"roles": ["producer"]})).await;
+    let paused = send(&admin, "/v1/tenants/noisy/keys/new:pause", json!({})).await;
     let has_share = fill_keys(&node, "quiet", &quiet).await > keys / 12;
     assert_eq!((derived.status, paused.status, has_share), (429, 200, true));
 }
