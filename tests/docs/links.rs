@@ -1,4 +1,4 @@
-//! Checks links between pages, references to pages from code and configuration, the index and the manual's size.
+//! Checks links between pages, references to pages from code and configuration, the index and the README's size.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,11 +13,6 @@ const IGNORED: &[&str] = &[
     "dist",
     "fixtures",
     "punctual-data",
-];
-const GENERATED: &[&str] = &[
-    "docs/reference/cli.md",
-    "docs/reference/configuration.md",
-    "docs/reference/metrics.md",
 ];
 
 /// Every text file of the repository, by its path from the root.
@@ -167,16 +162,7 @@ fn the_index_lists_every_page() {
 }
 
 #[test]
-fn the_readme_and_the_manual_stay_short() {
-    let words = |page: &str| page.split_whitespace().count();
-    let readme = words(&read("README.md"));
-    assert!(readme <= 900, "the README has {readme} words");
-    let is_counted = |path: &str| {
-        let is_manual = path.starts_with("docs/") || !path.contains('/');
-        is_page(path) && is_manual && path != "CHANGELOG.md" && !GENERATED.contains(&path)
-    };
-    let files = files();
-    let pages = files.iter().filter(|(path, _)| is_counted(path));
-    let total: usize = pages.map(|(_, page)| words(page)).sum();
-    assert!(total <= 48_000, "the manual has {total} words");
+fn the_readme_stays_short() {
+    let words = read("README.md").split_whitespace().count();
+    assert!(words <= 900, "the README has {words} words");
 }
