@@ -68,6 +68,10 @@ pub(super) struct RunWorkerArgs {
     /// Run commands as the current user, even if the payload names another user.
     #[arg(long, requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     ignore_payload_user: bool,
+    /// Give commands this worker's environment variables and directory, instead of cron's. Punctual's own tokens and secrets
+    /// are left out.
+    #[arg(long, requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
+    inherit_environment: bool,
     /// Run only commands for these users, such as ann,www-data. '*' allows any named user.
     #[arg(long, value_delimiter = ',', requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     users: Vec<String>,
@@ -135,7 +139,7 @@ fn mail_program(text: &str) -> Result<String, &'static str> {
 
 /// Returns the command that runs this binary's `exec-as`. On Linux, `/proc/self/exe` still works after an upgrade has
 /// replaced the file.
-fn switch_with() -> Vec<String> {
+pub(super) fn switch_with() -> Vec<String> {
     let program = if cfg!(target_os = "linux") {
         Ok("/proc/self/exe".into())
     } else {
@@ -192,6 +196,7 @@ impl RunWorkerArgs {
         let mut handler = ProcessHandler::new(self.source());
         handler.retry_later = self.retry_later;
         handler.kill_after = self.kill_after;
+        handler.inherit_environment = self.inherit_environment;
         handler.observer = Arc::new(watch);
         handler
     }
@@ -344,10 +349,12 @@ impl Handler for ReportingHttpHandler {
     }
 }
 
-struct JobReporter {
-    output: Output,
-    quiet: bool,
-    pass_output: bool,
+/// Prints the start, output and end of each job.
+pub(super) struct JobReporter {
+    /// A handle from [`Output::for_worker`].
+    pub(super) output: Output,
+    pub(super) quiet: bool,
+    pub(super) pass_output: bool,
 }
 
 impl Observer for JobReporter {

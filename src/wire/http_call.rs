@@ -15,18 +15,23 @@ pub const KIND: &str = punctual_base::http_job::KIND;
 pub const LABEL: (&str, &str) = punctual_base::http_job::LABEL;
 /// The worker label that jobs with `http.secrets` also require. Only a worker that obeys that field may have it.
 pub const SECRET_LIST_LABEL: (&str, &str) = punctual_base::http_job::SECRET_LIST_LABEL;
+/// The worker label that jobs with `http.require_complete_response` or a `Host` header also require. Workers before 0.4.0
+/// support neither.
+pub const EXTENDED_LABEL: (&str, &str) = ("http-options", "extended");
 /// In the lease of an HTTP job, this label holds the value for `Idempotency-Key` and `webhook-id`; without it, the value is
 /// the execution id. Users cannot set it, because their label names cannot contain `=`.
 pub const DELIVERY_ID_LABEL: &str = "punctual=delivery-id";
 
 /// The entry of [`HttpCall::headers`] that holds the list of secrets as JSON. No header can have this name.
 const SECRETS_ENTRY: &str = ":secrets";
+/// The entry of [`HttpCall::headers`] that holds `require_complete_response`.
+const COMPLETE_ENTRY: &str = ":require-complete-response";
+const FIELD_ENTRIES: [&str; 2] = [SECRETS_ENTRY, COMPLETE_ENTRY];
 
 /// Headers that only the worker may set. A name that ends in `-` is a prefix.
-const RESERVED_HEADERS: [&str; 8] = [
+const RESERVED_HEADERS: [&str; 7] = [
     "punctual-",
     "webhook-",
-    "host",
     "content-length",
     "transfer-encoding",
     "connection",
@@ -62,8 +67,8 @@ pub struct HttpCall {
     pub method: Option<String>,
     /// Request headers. `${NAME}` in a value is replaced by the secret of that name, which only the sending process knows.
     ///
-    /// This struct cannot gain fields, so the map also holds the JSON field `secrets`, which is lost if you replace the map.
-    /// [`HttpCall::secrets`] and [`HttpCall::request_headers`] separate them.
+    /// This struct cannot gain fields, so the map also holds the JSON fields `secrets` and `require_complete_response`,
+    /// which are lost if you replace the map. [`HttpCall::request_headers`] leaves them out.
     pub headers: Option<BTreeMap<String, String>>,
     /// The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that name
     /// if there is one. If the body contains your users' text, use [`HttpCall::with_secrets`].
@@ -102,10 +107,31 @@ impl HttpCall {
         Some(serde_json::from_str(list).unwrap_or_default())
     }
 
+    /// Sets whether a response that breaks off or outlasts the timeout fails the attempt. Call it after setting `headers`.
+    #[must_use]
+    pub fn with_complete_response(mut self, is_required: bool) -> Self {
+        let headers = self.headers.get_or_insert_default();
+        headers.insert(COMPLETE_ENTRY.to_owned(), is_required.to_string());
+        self
+    }
+
+    /// Whether an incomplete response fails the attempt; `None`: the job does not say, so it only gets a warning.
+    #[must_use]
+    pub fn requires_complete_response(&self) -> Option<bool> {
+        Some(self.headers.as_ref()?.get(COMPLETE_ENTRY)? == "true")
+    }
+
+    /// The values that the job gives for the `Host` header. A valid job has at most one.
+    pub fn host_headers(&self) -> impl Iterator<Item = &str> {
+        self.request_headers()
+            .filter(|(name, _)| name.eq_ignore_ascii_case("host"))
+            .map(|(_, value)| value.as_str())
+    }
+
     /// The names and values of the headers to send.
     pub fn request_headers(&self) -> impl Iterator<Item = (&String, &String)> {
         let entries = self.headers.iter().flatten();
-        entries.filter(|(name, _)| *name != SECRETS_ENTRY)
+        entries.filter(|(name, _)| !FIELD_ENTRIES.contains(&name.as_str()))
     }
 }
 
@@ -144,17 +170,23 @@ struct HttpCallJson {
     /// none. Default: any secret, but only in headers if the node has `http_calls.require_secret_list`.
     #[serde(skip_serializing_if = "Option::is_none")]
     secrets: Option<Vec<String>>,
+    /// Fail the attempt if the response breaks off or outlasts the timeout. The retry policy may then send the request
+    /// again. Default: the status decides, and the attempt gets a warning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    require_complete_response: Option<bool>,
 }
 
 impl From<HttpCallJson> for HttpCall {
     fn from(mut json: HttpCallJson) -> Self {
-        // A header must not pass for the list of secrets. Give it another invalid name, so that it is rejected.
-        if let Some(headers) = &mut json.headers
-            && let Some(value) = headers.remove(SECRETS_ENTRY)
-        {
-            headers.insert(format!("{SECRETS_ENTRY} "), value);
+        // A header must not pass for a field. Give it another invalid name, so that it is rejected.
+        for entry in FIELD_ENTRIES {
+            if let Some(headers) = &mut json.headers
+                && let Some(value) = headers.remove(entry)
+            {
+                headers.insert(format!("{entry} "), value);
+            }
         }
-        let call = Self {
+        let mut call = Self {
             url: json.url,
             method: json.method,
             headers: json.headers,
@@ -164,6 +196,9 @@ impl From<HttpCallJson> for HttpCall {
             retry_on: json.retry_on,
             sign: json.sign,
         };
+        if let Some(is_required) = json.require_complete_response {
+            call = call.with_complete_response(is_required);
+        }
         match json.secrets {
             Some(names) => call.with_secrets(names.iter().map(String::as_str)),
             None => call,
@@ -174,8 +209,11 @@ impl From<HttpCallJson> for HttpCall {
 impl From<HttpCall> for HttpCallJson {
     fn from(mut call: HttpCall) -> Self {
         let secrets = call.secrets();
-        call.headers
-            .take_if(|all| all.remove(SECRETS_ENTRY).is_some() && all.is_empty());
+        let require_complete_response = call.requires_complete_response();
+        for entry in FIELD_ENTRIES {
+            call.headers
+                .take_if(|all| all.remove(entry).is_some() && all.is_empty());
+        }
         Self {
             url: call.url,
             method: call.method,
@@ -186,6 +224,7 @@ impl From<HttpCall> for HttpCallJson {
             retry_on: call.retry_on,
             sign: call.sign,
             secrets,
+            require_complete_response,
         }
     }
 }

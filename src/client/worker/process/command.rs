@@ -8,7 +8,7 @@ use nix::unistd::User;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AsCron, Source};
+use super::{AsCron, ProcessHandler, Source};
 use punctual_wire::{Instant, Lease};
 
 /// A command in a job's payload, as `import crontab` writes it. It runs as under cron: in the user's home directory,
@@ -60,12 +60,17 @@ pub struct Command {
 }
 
 /// Builds the command for a lease. An error explains why the job can never run on this worker.
-pub(super) fn for_lease(source: &Source, lease: &Lease) -> Result<Command, String> {
-    let mut command = match source {
+pub(super) fn for_lease(handler: &ProcessHandler, lease: &Lease) -> Result<Command, String> {
+    let command = match &handler.source {
         Source::Argv(argv) => with_payload(argv.clone(), lease),
         Source::Shell(text) => with_payload(shell("/bin/sh", text), lease),
-        Source::Payload(cron) => from_payload(lease, cron)?,
+        Source::Payload(cron) => from_payload(lease, cron, handler)?,
     };
+    with_context(command, lease)
+}
+
+/// Checks that a command can be started, and adds the variables that describe the lease.
+pub(super) fn with_context(mut command: Command, lease: &Lease) -> Result<Command, String> {
     if command.argv.first().is_none_or(String::is_empty) {
         return Err("there is no program to run".into());
     }
@@ -98,7 +103,7 @@ fn with_payload(argv: Vec<String>, lease: &Lease) -> Command {
     }
 }
 
-fn from_payload(lease: &Lease, cron: &AsCron) -> Result<Command, String> {
+fn from_payload(lease: &Lease, cron: &AsCron, handler: &ProcessHandler) -> Result<Command, String> {
     let payload: PayloadCommand = lease.payload.parse().map_err(|e| {
         format!("the payload is not a command: {e}; it needs \"argv\" or \"shell\", and may have \"env\", \"stdin\" and \"user\"")
     })?;
@@ -107,14 +112,17 @@ fn from_payload(lease: &Lease, cron: &AsCron) -> Result<Command, String> {
         .as_ref()
         .filter(|u| u.uid != nix::unistd::geteuid())
         .map(|u| u.name.clone());
-    let env = as_cron(payload.env, user);
     let argv = match (payload.argv, payload.shell) {
         (Some(argv), None) => argv,
         (None, Some(text)) => {
-            let program = env.get("SHELL").filter(|s| !s.is_empty());
+            let program = payload.env.get("SHELL").filter(|s| !s.is_empty());
             shell(program.map_or("/bin/sh", String::as_str), &text)
         }
         _ => return Err("the payload needs exactly one of \"argv\" and \"shell\"".into()),
+    };
+    let env = match handler.inherit_environment {
+        true => as_worker(payload.env, user.filter(|_| other_user.is_some())),
+        false => as_cron(payload.env, user),
     };
     // Fall back to `/`, because users without a home directory can have cron jobs too.
     let home = env.get("HOME").map(PathBuf::from).filter(|h| h.is_dir());
@@ -122,12 +130,40 @@ fn from_payload(lease: &Lease, cron: &AsCron) -> Result<Command, String> {
         argv,
         env,
         inherits_env: false,
-        directory: Some(home.unwrap_or_else(|| "/".into())),
+        directory: (!handler.inherit_environment).then(|| home.unwrap_or_else(|| "/".into())),
         stdin: payload.stdin.unwrap_or_default().into_bytes(),
         joins_output: true,
         other_user,
         mail_only_on_failure: payload.mail_only_on_failure,
     })
+}
+
+/// This process's environment variables, for commands to inherit. Of the `PUNCTUAL_` variables, which can hold tokens and
+/// secrets, only the server's address and CA file are included. Variables that are not UTF-8 are left out.
+#[must_use]
+pub fn inherited_environment() -> BTreeMap<String, String> {
+    let is_passed_on = |name: &str| {
+        !name.starts_with("PUNCTUAL_") || matches!(name, "PUNCTUAL_SERVER" | "PUNCTUAL_CA_FILE")
+    };
+    std::env::vars_os()
+        .filter_map(|(n, v)| Some((n.into_string().ok()?, v.into_string().ok()?)))
+        .filter(|(name, _)| is_passed_on(name))
+        .collect()
+}
+
+/// Adds the worker's environment to a command's variables. Another user keeps their own name and home directory.
+fn as_worker(
+    given: BTreeMap<String, String>,
+    other_user: Option<User>,
+) -> BTreeMap<String, String> {
+    let mut env = inherited_environment();
+    if let Some(user) = other_user {
+        env.insert("HOME".into(), user.dir.to_string_lossy().into_owned());
+        env.insert("USER".into(), user.name.clone());
+        env.insert("LOGNAME".into(), user.name);
+    }
+    env.extend(given);
+    env
 }
 
 /// Builds the environment that cron would use, from the user's account, the crontab's variables and the system-wide
@@ -155,8 +191,7 @@ fn as_cron(mut env: BTreeMap<String, String>, user: Option<User>) -> BTreeMap<St
         }
     }
     let language = |name: &str| name.starts_with("LC_") || name == "LANG" || name == "LANGUAGE";
-    let own = std::env::vars_os()
-        .filter_map(|(n, v)| Some((n.into_string().ok()?, v.into_string().ok()?)));
+    let own = inherited_environment().into_iter();
     for (name, value) in own.filter(|(name, _)| language(name)) {
         env.entry(name).or_insert(value);
     }

@@ -38,7 +38,7 @@ mod watchdog;
 mod workflow_env;
 
 pub use child::Ending;
-pub use command::{Command, PayloadCommand};
+pub use command::{Command, PayloadCommand, inherited_environment};
 pub use output_tail::TAIL_MAX;
 pub use run_as_user::{AsCron, USER_LABEL, exec_as};
 
@@ -92,6 +92,8 @@ pub struct ProcessHandler {
     pub kill_after: Duration,
     /// The observer to notify when a command starts, writes output or ends. Use `()` for none.
     pub observer: Arc<dyn Observer>,
+    /// Whether commands from payloads get [`inherited_environment`] and the worker's directory, instead of cron's.
+    pub inherit_environment: bool,
     watchdog: Arc<watchdog::Watchdog>,
 }
 
@@ -105,6 +107,7 @@ impl ProcessHandler {
             retry_later: Duration::from_secs(30),
             kill_after: Duration::from_secs(10),
             observer: Arc::new(()),
+            inherit_environment: false,
             watchdog: Arc::default(),
         }
     }
@@ -147,7 +150,18 @@ impl ProcessHandler {
 
 impl Handler for ProcessHandler {
     async fn run(&self, work: Work) -> Outcome {
-        let mut command = match command::for_lease(&self.source, work.lease()) {
+        match command::for_lease(self, work.lease()) {
+            Ok(command) => self.run_command(command, &work).await,
+            Err(reason) => Outcome::fail_for_good("Payload", reason),
+        }
+    }
+}
+
+impl ProcessHandler {
+    /// Runs a command that the caller built, with the job's `PUNCTUAL_` variables. The payload is not read. Switching to
+    /// [`Command::other_user`] needs [`Source::Payload`].
+    pub async fn run_command(&self, command: Command, work: &Work) -> Outcome {
+        let mut command = match command::with_context(command, work.lease()) {
             Ok(command) => command,
             Err(reason) => return Outcome::fail_for_good("Payload", reason),
         };
@@ -157,12 +171,12 @@ impl Handler for ProcessHandler {
         let began = tokio::time::Instant::now();
         let ending = match &self.source {
             Source::Payload(cron) if !cron.mail_with.is_empty() => {
-                self.child_with_mail(command, &work, &cron.mail_with).await
+                self.child_with_mail(command, work, &cron.mail_with).await
             }
-            _ => self.child(command, &work, Arc::clone(&self.observer)).await,
+            _ => self.child(command, work, Arc::clone(&self.observer)).await,
         };
         let took = began.elapsed();
-        self.observer.ended(&work, &ending, took);
+        self.observer.ended(work, &ending, took);
         let knows_codes = !matches!(self.source, Source::Payload(_));
         outcome(&ending, took, knows_codes.then_some(self.retry_later))
     }

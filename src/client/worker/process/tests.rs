@@ -259,10 +259,10 @@ async fn assert_gone(group: u32) {
 
 fn payload(text: &str, ignore_user: bool) -> Result<Command, String> {
     for_lease(
-        &Source::Payload(AsCron {
+        &ProcessHandler::new(Source::Payload(AsCron {
             ignore_user,
             ..AsCron::default()
-        }),
+        })),
         &lease(text),
     )
 }
