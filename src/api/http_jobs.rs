@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use crate::Api;
+use crate::command_warnings::CommandRequest;
 use punctual_base::ids::{ChannelId, TenantId};
 use punctual_base::{feature, http_job};
 use punctual_model::notification::Notify;
@@ -22,11 +23,13 @@ const CHECKED_ITEMS_MAX: usize = 100;
 /// Manifests larger than this are not parsed for warnings, because validation rejects them anyway.
 const SPEC_BYTES_MAX: usize = 1 << 20;
 
-/// The fields of a submission or schedule that describe HTTP requests.
+/// The fields of a submission or schedule that describe HTTP requests, and its command.
 #[derive(serde::Deserialize)]
 pub struct HttpJobRequests {
     http: Option<HttpCall>,
     notify: Option<wire::Notify>,
+    #[serde(skip)]
+    command: Option<Box<CommandRequest>>,
 }
 
 impl HttpJobRequests {
@@ -35,6 +38,16 @@ impl HttpJobRequests {
         Self {
             http: body.http.clone().or_else(long_form),
             notify: body.notify.clone(),
+            command: body.command().map(|command| {
+                let mut body = body.clone();
+                body.take_command();
+                Box::new(CommandRequest {
+                    command,
+                    queue: body.queue,
+                    requires: body.requires,
+                    each: None,
+                })
+            }),
         }
     }
 
@@ -43,6 +56,14 @@ impl HttpJobRequests {
         Self {
             http: body.http.clone().or_else(long_form),
             notify: body.notify.clone(),
+            command: body.command.clone().map(|command| {
+                Box::new(CommandRequest {
+                    command,
+                    queue: body.queue.clone(),
+                    requires: body.requires.clone(),
+                    each: body.each.clone(),
+                })
+            }),
         }
     }
 }
@@ -158,7 +179,11 @@ pub fn warnings_about(api: &Api, tenant: &str, requests: &HttpJobRequests) -> Ve
         fields.filter_map(|(field, call)| Some(request_warnings(api, tenant, field, call?)));
     let channels = requests.notify.iter().flat_map(wire::Notify::channels);
     let missing = missing_channels(api, tenant, channels);
-    warnings.flatten().chain(missing).collect()
+    let unserved = requests
+        .command
+        .as_ref()
+        .and_then(|it| it.warning(api, tenant));
+    warnings.flatten().chain(missing).chain(unserved).collect()
 }
 
 /// Returns warnings about the HTTP jobs and notifications in a batch request or set of manifests. Each item has a
@@ -167,7 +192,9 @@ pub fn warnings_about_items<'a, N: Display>(
     api: &Api,
     items: impl Iterator<Item = (&'a str, N, HttpJobRequests)>,
 ) -> Vec<Warning> {
-    let with_requests = items.filter(|(_, _, item)| item.http.is_some() || item.notify.is_some());
+    let with_requests = items.filter(|(_, _, item)| {
+        item.http.is_some() || item.notify.is_some() || item.command.is_some()
+    });
     let mut all = Vec::new();
     for (tenant, name, requests) in with_requests.take(CHECKED_ITEMS_MAX) {
         for mut warning in warnings_about(api, tenant, &requests) {
@@ -191,7 +218,11 @@ pub fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning
                 .split_once('/')
                 .map_or("default", |(tenant, _)| tenant);
             let spec = Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
-            Some((tenant, &manifest.name, spec.parse().ok()?))
+            let requests = HttpJobRequests {
+                command: spec.parse().ok(),
+                ..spec.parse().ok()?
+            };
+            Some((tenant, &manifest.name, requests))
         }),
     );
     // Do not warn about a missing notification channel if one of these manifests creates it.

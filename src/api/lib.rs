@@ -18,6 +18,7 @@
 pub mod access;
 pub mod actions;
 pub mod chains;
+mod command_warnings;
 pub mod cursor;
 pub mod disk;
 pub mod dispatch;

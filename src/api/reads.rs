@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::access::CallerPermissions;
 use crate::actions::schedules::upcoming;
 use crate::chains;
+use crate::command_warnings::stored_job_warning;
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
 use crate::request::Call;
@@ -365,11 +366,18 @@ pub fn read_schedule_of(
     }
     let row = view.row;
     let revision = written.map_or(row.revision, |(_, revision)| revision);
-    let mut shown = view.show(&status, open, !call.rights.sees_payloads());
+    let shown = view.show(&status, open, !call.rights.sees_payloads());
+    let mut shown = call.rights.redact_schedule(shown);
     shown.revision = call.shown_revision(revision);
     if let Some(told) = &mut shown.status {
         let warnings = delivery_warnings(api, tenant.as_str(), &row.spec.template);
         told.warnings.extend(warnings);
+        told.warnings.extend(stored_job_warning(
+            api,
+            tenant.as_str(),
+            &view.queue,
+            &row.spec.template,
+        ));
         let times = |parent: &ScheduleId| chains::times_of(api, &call.rights, tenant, parent);
         told.warnings
             .extend(chains::mismatch_warning(&row.spec.rule, now.shown(), times));

@@ -135,3 +135,7 @@ pub const BULK_CREATION: Feature = Feature(4);
 pub const SIZED_STEPS: Feature = Feature(4);
 /// The state machine enforces limits that the leader derives from its memory limit.
 pub const STATE_LIMITS: Feature = Feature(4);
+
+/// A schedule remembers that it was written with the field `command`, and a command for all hosts runs in each host's own
+/// queue.
+pub const COMMAND_JOBS: Feature = Feature(5);

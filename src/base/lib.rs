@@ -13,6 +13,7 @@
 )]
 
 pub mod canary;
+pub mod command_job;
 pub mod fault;
 pub mod feature;
 pub mod framing;

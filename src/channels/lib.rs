@@ -8,6 +8,7 @@
 //! 4. Only notifications that the server created are sent, apart from the fixed text of a test.
 
 mod email;
+mod job_details;
 mod message;
 mod service_formats;
 mod webhook;
@@ -54,6 +55,8 @@ pub struct NotificationSender {
 struct DeliveryContext {
     channel: Channel,
     log: String,
+    /// A sentence about the job, such as its command and host.
+    job_details: Option<String>,
     /// Whether a newer message about the same source, such as a schedule, has made this one outdated.
     is_superseded: bool,
     cluster_id: u64,
@@ -100,7 +103,8 @@ impl NotificationSender {
         })?;
         let channel = with_secrets(delivery, stored.channel).map_err(no_secret)?;
         let message =
-            NotificationMessage::new(&notification, &lease.tenant, &self.console_url, stored.log);
+            NotificationMessage::new(&notification, &lease.tenant, &self.console_url, stored.log)
+                .with_details(stored.job_details);
         let is_late = lease.attempt > 1 || lease.cause == Cause::Replay;
         let is_checked = is_late || kind == ChannelType::PagerDuty;
         if is_checked && stored.is_superseded {
@@ -197,13 +201,19 @@ impl NotificationSender {
             .filter(|id| lease.cause == Cause::Notification && latest.is_some_and(|it| it != id))
             .and_then(|id| reader.execution(row.tenant, &id).ok()?)
             .map(|own| own.execution().created_at);
+        let is_superseded =
+            known.is_some_and(|(memory, event)| is_superseded(event, overtaken, memory));
+        let cluster_id = reader.cluster.id;
+        let tenant = Some(row.tenant).filter(|_| origin == Some(Cause::Notification));
+        drop(reader);
         Ok(DeliveryContext {
+            job_details: tenant
+                .and_then(|no| job_details::describe(api, no, &notification.event, lines > 0)),
             channel,
             // If the log cannot be read, send the notification without it.
             log: log.and_then(Result::ok).unwrap_or_default(),
-            is_superseded: known
-                .is_some_and(|(memory, event)| is_superseded(event, overtaken, memory)),
-            cluster_id: reader.cluster.id,
+            is_superseded,
+            cluster_id,
         })
     }
 }
@@ -333,11 +343,9 @@ fn with_secrets(delivery: &mut Delivery<'_>, mut channel: Channel) -> Result<Cha
 fn explained(mut outcome: Outcome, delivery: &Delivery<'_>) -> Outcome {
     if let Outcome::Failure { error, .. } = &mut outcome {
         let details: Value = error.details.parse().unwrap_or_default();
-        let response = details["output"].as_str().unwrap_or_default();
-        let words = response.split_whitespace().collect::<Vec<_>>().join(" ");
         let mut text = delivery.hide(error.message.as_deref().unwrap_or_default());
-        if !words.is_empty() {
-            text = format!("{text}: {}", message::head(&words, 200));
+        if let Some(response) = job_details::response_start(&details) {
+            text = format!("{text}: {response}");
         }
         error.message = Some(text);
     }

@@ -33,7 +33,7 @@ pub(super) struct Event {
     /// A sentence that describes the event, with `&`, `<` and `>` escaped.
     text: String,
     at: String,
-    schedule_id: Option<String>,
+    pub(super) schedule_id: Option<String>,
     pub(super) execution_id: Option<String>,
     attempts: Option<u32>,
     reason: Option<String>,
@@ -123,6 +123,14 @@ impl NotificationMessage {
             link: format!("{console}{page}"),
             at: line(&event.at),
         }
+    }
+
+    /// Appends a sentence about the job to the text.
+    pub(super) fn with_details(mut self, details: Option<String>) -> Self {
+        if let Some(details) = details {
+            self.text = line(&format!("{} {details}", self.text));
+        }
+        self
     }
 
     /// Everything but the title and the link as plain text, with at most `log_max` bytes of the log.

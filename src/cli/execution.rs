@@ -110,7 +110,7 @@ pub(super) enum ExecutionCommand {
 
 /// The arguments of `punctual execution submit`.
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "file", "post", "get", "call"]))]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "command", "argv", "file", "post", "get", "call"]))]
 #[command(after_help = "\
 Examples:
   punctual execution submit --kind mail --queue mail --payload '{\"to\": \"ann@example.com\"}'

@@ -34,6 +34,7 @@ mod calendar;
 mod channel;
 mod circuit_breaker;
 mod cluster;
+mod command_job;
 mod compare;
 mod completions;
 mod concurrency_key;

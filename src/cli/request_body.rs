@@ -71,6 +71,10 @@ impl Body {
         }
     }
 
+    pub(super) fn set_object(&mut self, name: &str, value: Self) {
+        self.put(name, BodyField::Object(value));
+    }
+
     pub(super) fn remove(&mut self, name: &str) {
         self.0.retain(|(n, _)| n != name);
     }
@@ -106,7 +110,7 @@ impl Body {
     }
 
     /// Returns a copy of the nested object `name`. It is empty if the field is missing or is not an object.
-    fn inner(&self, name: &str) -> Self {
+    pub(super) fn inner(&self, name: &str) -> Self {
         match self.0.iter().find(|(n, _)| n == name) {
             Some((_, BodyField::Object(body))) => body.clone(),
             Some((_, BodyField::Given(json))) => json.parse().unwrap_or_default(),

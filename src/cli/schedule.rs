@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use self::put_and_set::{PutScheduleArgs, SetScheduleArgs};
 use super::args::{future, span};
+use super::command_job::{BodyType, CommandArgs};
 use super::execution::{WAIT, wait_for};
 use super::exit::Code;
 use super::explain;
@@ -20,13 +21,12 @@ use super::notify::{MuteArgs, UnmuteArgs, show_mute};
 use super::operation;
 use super::output::Output;
 use super::paging::{self, ListArgs, PageArgs};
-use super::request_body::PayloadArgs;
+use super::request_body::{Body, PayloadArgs};
 use super::rules_and_times::{brief, format_time};
 use punctual_client::{Client, ListFilter};
 use punctual_wire::v1::{Generation, OccurrenceRecord, Schedule};
 use punctual_wire::{
     CatchUp, ExecutionState, OccurrenceKind, Overlap, PauseSchedule, ResumeSchedule,
-    TriggerSchedule,
 };
 
 /// The subcommands of `punctual schedule`.
@@ -42,7 +42,7 @@ pub(super) enum ScheduleCommand {
         schedule: String,
     },
     /// List schedules by name. States are active, paused and completed.
-    List(ListArgs),
+    List(ListSchedulesArgs),
     /// Delete a schedule. Its unfinished executions continue unless you pass --cancel-open.
     Delete {
         /// Schedule name.
@@ -72,7 +72,7 @@ pub(super) enum ScheduleCommand {
     Mute(MuteArgs),
     /// End a schedule's mute early.
     Unmute(UnmuteArgs),
-    /// Run a schedule now.
+    /// Run a schedule now. Flags such as --env change its command for this run only.
     Trigger(TriggerArgs),
     /// Print the log of a schedule's current run, or else of its last one.
     Logs {
@@ -114,6 +114,16 @@ pub(super) enum ScheduleCommand {
     },
 }
 
+/// The arguments of `punctual schedule list`.
+#[derive(Debug, Args)]
+pub(super) struct ListSchedulesArgs {
+    #[command(flatten)]
+    list: ListArgs,
+    /// Only schedules whose command contains this text. Your token must be allowed to read payloads.
+    #[arg(long, value_name = "TEXT")]
+    command: Option<String>,
+}
+
 /// The arguments of `punctual schedule resume`.
 #[derive(Debug, Args)]
 pub(super) struct ResumeScheduleArgs {
@@ -140,6 +150,8 @@ pub(super) struct TriggerArgs {
     schedule: String,
     #[command(flatten)]
     payload: PayloadArgs,
+    #[command(flatten)]
+    command: CommandArgs,
     /// Override the schedule's overlap policy, for example with `allow`.
     #[arg(long, value_name = "POLICY", value_parser = word::<Overlap>)]
     overlap: Option<Overlap>,
@@ -264,7 +276,9 @@ async fn delete(
     Ok(())
 }
 
-async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn list(args: ListSchedulesArgs, client: &Client, output: &Output) -> Result<(), Failure> {
+    let list = &args.list;
+    let command = args.command.as_deref();
     let fetch = |size, cursor| {
         let filter = ListFilter {
             // Include payloads in JSON output, because scripts use it to copy schedules.
@@ -272,9 +286,16 @@ async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Fa
             ..list.filter(size, cursor)
         };
         let contains = list.contains.as_deref();
-        async move { client.v1().search_schedules(&filter, contains).await }
+        async move {
+            client
+                .v1()
+                .search_commands(&filter, contains, command)
+                .await
+        }
     };
-    let headings = ["SCHEDULE", "STATE", "RULE", "ZONE", "QUEUE", "NEXT", "LAST"];
+    let headings = [
+        "SCHEDULE", "STATE", "RULE", "ZONE", "QUEUE", "NEXT", "LAST", "COMMAND",
+    ];
     let row = |s: &Schedule| {
         let status = s.status.clone().unwrap_or_default();
         let last = status.last.map_or("", |l| l.state.as_str());
@@ -286,6 +307,10 @@ async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Fa
             s.queue.clone().unwrap_or_default(),
             format_time(status.next.map(|n| n.due_at)),
             last.to_owned(),
+            status
+                .command_summary
+                .map(|it| it.to_string())
+                .unwrap_or_default(),
         ]
     };
     paging::list(&list.page, output, &headings, fetch, row).await
@@ -303,6 +328,7 @@ fn show(schedule: &Schedule, output: &Output) {
         .as_ref()
         .map(|p| serde_json::to_string(p).unwrap_or_default());
     let open = status.open;
+    let program = status.command_summary.as_ref().map(ToString::to_string);
     output.record(&[
         ("schedule", schedule.schedule_id.clone().unwrap_or_default()),
         (
@@ -318,6 +344,8 @@ fn show(schedule: &Schedule, output: &Output) {
             "time zone",
             schedule.rule.time_zone.clone().unwrap_or_default(),
         ),
+        ("program", program.unwrap_or_default()),
+        ("command", settings(schedule.command.as_ref())),
         ("kind", schedule.kind.clone().unwrap_or_default()),
         ("queue", schedule.queue.clone().unwrap_or_default()),
         ("misfire", settings(schedule.misfire.as_ref())),
@@ -414,12 +442,15 @@ async fn resume(
 }
 
 async fn trigger(trigger: TriggerArgs, client: &Client, output: &Output) -> Result<Code, Failure> {
-    let body = TriggerSchedule {
-        reason: trigger.reason,
-        payload: trigger.payload.read()?,
-        overlap: trigger.overlap,
-    };
-    let answer = client.trigger_schedule(&trigger.schedule, &body).await?;
+    let mut body = Body::default();
+    body.set("reason", trigger.reason);
+    body.set_json("payload", trigger.payload.read()?);
+    body.set("overlap", trigger.overlap.map(|it| serde_json::json!(it)));
+    trigger.command.apply_to(&mut body, BodyType::Patch)?;
+    let answer = client
+        .v1()
+        .trigger_schedule(&trigger.schedule, &body)
+        .await?;
     let id = answer.value.execution_id.as_deref();
     if let Some(id) = id.filter(|_| trigger.follow) {
         output.note(&format!("triggered {id}"));

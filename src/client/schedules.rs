@@ -76,8 +76,7 @@ impl Client {
         schedule: &str,
         body: &TriggerSchedule,
     ) -> Result<Answer<TriggerResult>, Error> {
-        let path = self.schedule_path(schedule, ":trigger");
-        self.call(Self::with_body(Method::Post, path, body)?).await
+        self.v1().trigger_schedule(schedule, body).await
     }
 
     /// The next occurrences of a stored schedule, earliest first.
@@ -222,8 +221,36 @@ impl V1<'_> {
         filter: &ListFilter,
         contains: Option<&str>,
     ) -> Result<Answer<Page<Schedule>>, Error> {
+        self.search_commands(filter, contains, None).await
+    }
+
+    /// [`V1::search_schedules`], limited to schedules whose command contains the text `command`, ignoring case.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 403 `forbidden` if the token cannot read payloads.
+    pub async fn search_commands(
+        self,
+        filter: &ListFilter,
+        contains: Option<&str>,
+        command: Option<&str>,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
         let call = filter.page_request(self.client.tenant_path("schedules"));
-        self.client.call(call.query("contains", contains)).await
+        let call = call.query("contains", contains).query("command", command);
+        self.client.call(call).await
+    }
+
+    /// Runs a schedule's job now. `body` is a [`punctual_wire::v1::TriggerSchedule`] or JSON of that form.
+    ///
+    /// # Errors
+    /// As [`Client::trigger_schedule`].
+    pub async fn trigger_schedule<B: Serialize + ?Sized + Sync>(
+        self,
+        schedule: &str,
+        body: &B,
+    ) -> Result<Answer<TriggerResult>, Error> {
+        let path = self.client.schedule_path(schedule, ":trigger");
+        let call = Client::with_body(Method::Post, path, body)?;
+        self.client.call(call).await
     }
 
     /// Pauses a schedule: it does not fire until it is resumed, or until `body.until`. Its unfinished executions

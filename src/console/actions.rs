@@ -8,7 +8,7 @@ mod channel;
 mod control;
 mod schedule;
 
-use self::schedule::{NEW_SCHEDULE, SCHEDULE};
+use self::schedule::{NEW_SCHEDULE, SCHEDULE, TRIGGER};
 use crate::formatting::encoded;
 
 /// An action that a user can start with a button and confirm in a form.
@@ -101,6 +101,8 @@ pub(crate) enum FieldKind {
     List,
     /// Notification events: checkboxes, and a text input for those that take a value.
     Events,
+    /// One of the known hosts, or unset.
+    Host,
     /// True, false, or unset.
     Boolean,
     /// One of the listed values, or unset.
@@ -275,20 +277,13 @@ const ACTIONS: &[Action] = &[
         ],
     ),
     Action {
+        source: InitialValues::Present("getSchedule"),
         then: RedirectTarget::Execution,
         ..action(
             "triggerSchedule",
             "Run now",
             "The execution was created.",
-            &[
-                field(
-                    "/payload",
-                    "Payload",
-                    "JSON that replaces the schedule's payload for this run.",
-                    FieldKind::Json,
-                ),
-                REASON,
-            ],
+            TRIGGER,
         )
     },
     Action {

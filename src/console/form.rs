@@ -3,9 +3,12 @@
 //! Each input is named after its JSON pointer or query parameter in that request, so the API's errors can be shown next
 //! to the right input.
 
+mod job_type;
 mod redirect;
 mod request;
 mod selection;
+
+use std::collections::BTreeSet;
 
 use askama::Template;
 
@@ -44,8 +47,8 @@ const EVENTS: [&str; 8] = [
     "paused_itself",
     "succeeded",
 ];
-/// Maximum number of queues or channels that an input suggests.
-const SUGGESTIONS: &str = "200";
+/// Maximum number of queues, channels or hosts that an input suggests.
+const SUGGESTIONS: &str = "1000";
 
 /// The names and values of a submitted form.
 pub(crate) struct FormValues(Vec<(String, String)>);
@@ -125,6 +128,20 @@ impl FormInput {
         }
     }
 
+    /// The entries of a menu of hosts, including the current value. Empty if no host is known, so that a name can be typed.
+    fn hosts(&self) -> BTreeSet<String> {
+        let known = self
+            .suggestions
+            .iter()
+            .flatten()
+            .filter(|_| self.field.kind == FieldKind::Host);
+        let mut hosts: BTreeSet<_> = known.map(|name| name.to_ascii_lowercase()).collect();
+        if !hosts.is_empty() && !self.value.is_empty() {
+            hosts.insert(self.value.clone());
+        }
+        hosts
+    }
+
     fn has_lines(&self) -> bool {
         matches!(
             self.field.kind,
@@ -176,6 +193,8 @@ struct FormPage<'a> {
     back: &'a str,
     given: Vec<(&'a str, &'a str)>,
     inputs: Vec<FormInput>,
+    /// The chosen type of job, if the form offers that choice.
+    job_type: Option<&'a str>,
     revision: String,
     key: &'a str,
     problem: Option<Problem>,
@@ -187,15 +206,15 @@ impl FormPage<'_> {
         self.inputs.iter().any(|it| it.field.starts_advanced)
     }
 
-    /// Whether "Advanced" is open, because it holds an error, an unsaved value, or the schedule's rule or URL.
+    /// Whether "Advanced" is open, because it holds an error, an unsaved value, or the schedule's rule or program.
     fn opens_advanced(&self) -> bool {
         let inputs = self
             .inputs
             .iter()
             .skip_while(|it| !it.field.starts_advanced);
         inputs.filter(|it| it.field.place != "reason").any(|it| {
-            let is_essential =
-                it.field.is_rule() || ["/after_schedules", "/http/url"].contains(&it.field.place);
+            let is_essential = it.field.is_rule()
+                || ["/after_schedules", "/command/argv"].contains(&it.field.place);
             !it.error.is_empty() || it.value != it.before || (is_essential && !it.value.is_empty())
         })
     }
@@ -258,10 +277,13 @@ impl<'a> ActionContext<'a> {
             InitialValues::Present(reader) => visitor.endpoint(reader, named),
             InitialValues::Generation => visitor.endpoint("getSchedule", named),
         };
-        let present: Json = match &reader {
+        let mut present: Json = match &reader {
             None => Json::default(),
             Some(reader) => visitor.get(&reader.path, &[]).await?,
         };
+        if action.source == InitialValues::Present("getSchedule") {
+            present = job_type::with_command(&present).unwrap_or(present);
+        }
         let begin = match (action.source, &reader) {
             (InitialValues::Generation, Some(reader)) => earlier(visitor, &reader.path).await?,
             _ => present.clone(),
@@ -361,7 +383,19 @@ impl<'a> ActionContext<'a> {
             input.error = errors.collect::<Vec<_>>().join("; ");
             input
         };
-        self.action.fields.iter().map(input).collect()
+        let fields = self.action.fields.iter();
+        fields.filter(|it| self.shows(it)).map(input).collect()
+    }
+
+    /// "Run now" shows the parts of a command if the user may read them, and otherwise the payload.
+    fn shows(&self, field: &FormField) -> bool {
+        let has = |place| at(&self.present, place).is_some();
+        match field.place {
+            _ if self.action.call != "triggerSchedule" => true,
+            "/payload" => !has("/command"),
+            "/command/shell" | "/command/argv" => has(field.place),
+            _ => field.job_type().is_none() || has("/command"),
+        }
     }
 
     async fn suggestions(&self, field: &FormField) -> Option<Vec<String>> {
@@ -370,6 +404,10 @@ impl<'a> ActionContext<'a> {
             "/rule/time_zone" => return Some(vec!["UTC".to_owned()]),
             "/duration" => return Some(["1h", "8h", "1d", "7d"].map(str::to_owned).into()),
             "/queue" => ("listQueues", "/v1/queues".to_owned(), "/queue"),
+            "/command/host" => {
+                let tenant = encoded(self.visitor.param("tenant")?);
+                ("listHosts", format!("/v1/tenants/{tenant}/hosts"), "/host")
+            }
             "/notify/channels" => {
                 let tenant = encoded(self.visitor.param("tenant")?);
                 (
@@ -410,6 +448,8 @@ impl<'a> ActionContext<'a> {
         for input in &mut inputs {
             input.suggestions = self.suggestions(input.field).await;
         }
+        let chosen = sent.and_then(|sent| sent.get(job_type::JOB_TYPE));
+        let has_choice = inputs.iter().any(|it| it.field.kind == FieldKind::Host);
         render(&FormPage {
             f,
             action: self.action,
@@ -423,6 +463,7 @@ impl<'a> ActionContext<'a> {
                     .filter(|(place, _)| *place != "/force"),
             ),
             inputs,
+            job_type: has_choice.then(|| chosen.unwrap_or_else(|| job_type::of(&self.begin))),
             revision: revision.unwrap_or_default(),
             key: self.visitor.name(),
             problem,

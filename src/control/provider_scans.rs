@@ -137,6 +137,7 @@ pub(crate) async fn request_scan(api: &Arc<Api>, call: &Call) -> Result<(), Erro
             // Start a new scan even if one is running, because that one may have read the job before it changed.
             overlap: Some(Overlap::Allow),
             traceparent: None,
+            requires: None,
         };
         api.submit_or_fail(call, &WriteContext::unkeyed(None), command.into())
             .await?;

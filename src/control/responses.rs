@@ -13,12 +13,14 @@ use punctual_state::control::ResourceRegistry;
 use punctual_state::desired_state::plan::PlanError;
 use punctual_state::desired_state::plan_hash::{size, spec_hash};
 use punctual_state::desired_state::{document, plan_status};
+use punctual_validate::convert::command_job::quotes_crontab_line;
 use punctual_validate::problem::plans::{code, stale_plan_message};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, Json, limits, v1};
 
 /// The fields that are hidden from tokens that may not read payloads.
-const PAYLOADS: [&str; 4] = [
+const PAYLOADS: [&str; 5] = [
+    "spec.command",
     "spec.breaker.notify.http",
     "spec.payload",
     "spec.http",
@@ -246,8 +248,14 @@ pub(crate) fn changes(
                 .iter()
                 .chain(&change.after)
                 .any(|side| side.foreign.is_some());
+        let quotes_command = path == "spec.description"
+            && [&before, &after]
+                .into_iter()
+                .filter_map(serde_json::Value::as_str)
+                .any(quotes_crontab_line);
         let hidden = !rights.sees_payloads()
             && (is_of_job
+                || quotes_command
                 || change.name.kind == ResourceKind::Channel
                 || PAYLOADS.iter().any(|secret| path.starts_with(secret)));
         let [before, after] = [before, after].map(|value| {

@@ -24,6 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
     rows
 }
 
+const COMMAND_FILTER: &str = "Only schedules whose command contains this text, ignoring case. The token must be allowed to read payloads.";
 const DELETE_ERRORS: &[Code] = &[
     Code::TenantNotFound,
     Code::ScheduleNotFound,
@@ -170,7 +171,7 @@ fn actions() -> Vec<Route> {
             "Runs a schedule now, in addition to its regular occurrences.",
         )
         .adds_work()
-        .optional_request::<wire::TriggerSchedule>()
+        .optional_request::<v1::TriggerSchedule>()
         .response::<wire::TriggerResult>(201, "The execution that was created.")
         .response::<wire::TriggerResult>(200, "The result of a dry run: the object that would be created."),
         action(
@@ -251,6 +252,7 @@ fn reads() -> Vec<Route> {
                 "string",
                 "Only schedules whose name contains this text, ignoring case.",
             )
+            .param("command", "string", COMMAND_FILTER)
             .param("queue", "string", "Only schedules in this queue.")
             .param("kind", "string", "Only schedules of this kind.")
             .param("label", "string", "Filter by `name=value`, or by `name`.")

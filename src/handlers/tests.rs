@@ -9,6 +9,7 @@ mod calendars;
 mod channels;
 mod circuit_breakers;
 mod clocks;
+mod command_jobs;
 mod dead_letters;
 mod dependencies;
 mod dry_run_errors;

@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use punctual_base::feature;
 use punctual_base::ids::{CalendarId, InvalidName, QueueId, ScheduleId, TenantId};
 use punctual_base::rule::CalendarSpec;
 use punctual_base::time::Timestamp;
@@ -324,11 +325,15 @@ impl ManifestChecker {
 
     fn schedule(&self, name: &ResourceName, text: &str, has_anchor: bool) -> Result<Value, Error> {
         let defined = self.definition(name, text)?;
+        if defined.spec.has_command_field && !feature::COMMAND_JOBS.is_in(self.level) {
+            let detail = "needs release 0.4.0 on every node; finish the upgrade";
+            return Err(field_error("/command", "upgrade_unfinished", detail));
+        }
         let mut shown = spec_out(&defined.spec, defined.queue.to_string(), false);
         let (_, id) = schedule_id(name)?;
         shown
             .kind
-            .take_if(|kind| kind == id.as_str() || shown.http.is_some());
+            .take_if(|kind| kind == id.as_str() || shown.http.is_some() || shown.command.is_some());
         // An interval's start time (`anchor`) defaults to the time of the write, so keep it only if the manifest sets
         // it.
         shown.rule.anchor = shown.rule.anchor.filter(|_| has_anchor);
@@ -340,7 +345,7 @@ impl ManifestChecker {
         match short_text == text
             || self
                 .definition(name, &short_text)
-                .is_ok_and(|again| again.spec == defined.spec)
+                .is_ok_and(|again| again.spec == defined.spec && again.queue == defined.queue)
         {
             true => Ok(short),
             false => value(&shown),

@@ -5,21 +5,26 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{ManifestChecker, value, with_resource_name};
 use punctual_model::control::{DesiredState, NATIVE, ResourceKind, ResourceName};
 use punctual_state::reader::StateReader;
+use punctual_validate::convert::command_job::default_queue;
 use punctual_validate::convert::queue::defaults_out;
 use punctual_validate::problem::Error;
-use punctual_wire::{Json, Manifest};
+use punctual_wire::{CommandJob, Json, Manifest};
 
 /// The `defaults` of queues, by their names.
 pub type DefaultsByQueue = BTreeMap<String, Value>;
 
 /// Returns the queue's defaults for the fields that `spec` omits.
 fn left_out<'a>(spec: &Value, queues: &'a DefaultsByQueue) -> Vec<(&'a String, &'a Value)> {
-    let defaults = queues.get(spec["queue"].as_str().unwrap_or("default"));
+    let command = CommandJob::deserialize(&spec["command"]).ok();
+    let implied = default_queue(command.as_ref(), !spec["each"].is_null());
+    let queue = spec["queue"].as_str().or(implied.as_deref());
+    let defaults = queues.get(queue.unwrap_or("default"));
     let fields = defaults.and_then(Value::as_object).into_iter().flatten();
     fields
         .filter(|(field, given)| !given.is_null() && spec[field.as_str()].is_null())

@@ -9,7 +9,7 @@ use crate::execution::Labels;
 use crate::schedule::JobTemplate;
 use punctual_base::ids::{Kind, QueueId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_base::{http_job, limits};
+use punctual_base::{command_job, http_job, limits};
 
 /// The worker label that names a host.
 pub const LABEL: &str = "host";
@@ -40,6 +40,16 @@ pub struct HostWorker {
 }
 
 impl HostWorker {
+    /// The queue in which the worker gets commands for all hosts: the one named after its host, or else the first host
+    /// queue that it serves.
+    #[must_use]
+    pub fn host_queue(&self) -> Option<QueueId> {
+        let own = QueueId::new(&command_job::host_queue(name_in(&self.labels)?)).ok();
+        let is_of_host = |queue: &&QueueId| command_job::host_of(queue.as_str()).is_some();
+        own.filter(|own| self.queues.is_empty() || self.queues.contains(own))
+            .or_else(|| self.queues.iter().find(is_of_host).cloned())
+    }
+
     /// Whether the worker would claim this job.
     #[must_use]
     pub fn takes(&self, queue: &QueueId, job: &JobTemplate) -> bool {

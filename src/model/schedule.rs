@@ -89,6 +89,8 @@ pub struct ScheduleSpec {
     pub pause_after_failures: Option<u32>,
     /// Each occurrence runs once on every host.
     pub each: Option<EachHost>,
+    /// Whether the job was written with the field `command`. Responses then show that field instead of the payload.
+    pub has_command_field: bool,
 }
 
 impl ScheduleSpec {
@@ -108,6 +110,7 @@ impl ScheduleSpec {
             keep_for: Self::KEEP_FOR,
             pause_after_failures: None,
             each: None,
+            has_command_field: false,
         }
     }
 }

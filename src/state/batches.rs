@@ -9,6 +9,7 @@
 //!    call.
 
 pub(crate) mod host_deadlines;
+mod host_queues;
 pub(crate) mod host_runs;
 mod steps;
 

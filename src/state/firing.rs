@@ -99,6 +99,9 @@ impl Apply for TriggerSchedule {
         if let Some(payload) = &self.payload {
             template.payload.clone_from(payload);
         }
+        if let Some(requires) = &self.requires {
+            template.requires.clone_from(requires);
+        }
         let new = NewExecution {
             tenant,
             queue: schedule.queue,

@@ -37,6 +37,27 @@ pub(crate) fn known(
     Ok(hosts.filter_map(|host| host.known_at(now)).collect())
 }
 
+/// Reads the known workers that serve `tenant` on the host `name`.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`].
+pub(crate) fn workers(
+    view: &dyn View,
+    tenant: TenantNo,
+    name: &str,
+    now: Timestamp,
+) -> Result<Vec<HostWorker>, Fault> {
+    let mut found = Vec::new();
+    for scope in [None, Some(tenant)] {
+        if let Some(bytes) = view.get(Family::Live, &keys::host(scope, name))?
+            && let Some(host) = value::decode::<Host>(&bytes)?.known_at(now)
+        {
+            found.extend(host.workers.into_iter().map(|(worker, _)| worker));
+        }
+    }
+    Ok(found)
+}
+
 /// Reads up to `max` stored hosts whose names come after `after`, including hosts that are no longer known.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! Defines the API types for submitting, reading and cancelling executions.
+//! Defines the API types for reading and cancelling executions.
 
 use std::collections::BTreeMap;
 
@@ -7,93 +7,9 @@ use utoipa::ToSchema;
 
 use crate::object::object;
 use crate::{
-    AttemptOutcome, CancelMode, Cause, ExecutionState, FinalReason, HttpCall, Instant, Json,
-    Notify, OnConflict, Otherwise, PastPolicy, Preference, RetryPolicy, RunIf, Span, Timeouts,
-    View,
+    AttemptOutcome, CancelMode, Cause, CommandSummary, ExecutionState, FinalReason, Instant, Json,
+    Notify, Otherwise, Preference, RetryPolicy, RunIf, Span, Timeouts, View,
 };
-
-/// A key that only one open execution of the tenant may hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Unique {
-    /// Any text of 1 to 256 bytes.
-    pub key: String,
-    /// What to do if an open execution already has this key.
-    #[serde(default)]
-    pub on_conflict: Option<OnConflict>,
-}
-
-/// A request to create an execution. Only `kind` or `http` is required.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-pub struct SubmitExecution {
-    /// The execution's id, unique in the tenant. Generated if omitted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub execution_id: Option<String>,
-    /// Name of the handler that a worker must have; 1 to 128 characters.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub kind: Option<String>,
-    /// Name of the queue. A queue is created on first use.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub queue: Option<String>,
-    /// The job's input, which the worker receives; at most 256 KiB.
-    #[serde(skip_serializing_if = "Json::is_null")]
-    pub payload: Json,
-    /// An HTTP request for a node to send, instead of `kind` and `payload`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub http: Option<HttpCall>,
-    /// When the execution is due. Default: now. Cannot be combined with `delay`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub due_at: Option<Instant>,
-    /// Time from now until the execution is due, at most ten years. Cannot be combined with `due_at`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub delay: Option<Span>,
-    /// What to do with a `due_at` in the past.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub past: Option<PastPolicy>,
-    /// Allows at most one open execution with the same key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unique: Option<Unique>,
-    /// Priority from 0 to 9. Higher priorities run first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<u8>,
-    /// Limits how many executions with the same key run together in the tenant.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub concurrency_key: Option<String>,
-    /// Labels for filtering executions, at most 32.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub labels: Option<BTreeMap<String, String>>,
-    /// Labels that a worker must have to claim the execution, at most 32.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub requires: Option<BTreeMap<String, String>>,
-    /// Number of slots of the concurrency key that one lease uses. Default: 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key_slots: Option<u32>,
-    /// Workers that get the first chance to claim the execution.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub prefers: Option<Preference>,
-    /// How often and when a failed attempt is tried again.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retry: Option<RetryPolicy>,
-    /// Time limits for the execution.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeouts: Option<Timeouts>,
-    /// Notifications to send when the execution finishes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub notify: Option<Notify>,
-    /// Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same batch.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub after: Option<Vec<String>>,
-    /// How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub run_if: Option<RunIf>,
-    /// What happens to this execution if `run_if` is not met: `cancel` (default) or `dead_letter`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub otherwise: Option<Otherwise>,
-    /// A request with `basic` here is rejected, because it was copied from a response without the payload. Read with `?view=full`
-    /// instead.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub view: Option<View>,
-}
 
 object! {
     /// One run of a job, including its retries.
@@ -221,6 +137,9 @@ object! {
         /// The batch whose follow-up the execution is.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub follow_up_of: Option<String>,
+        /// The program and host, if the job is a command.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub command_summary: Option<CommandSummary>,
     }
 }
 

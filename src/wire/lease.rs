@@ -147,6 +147,9 @@ object! {
         /// Whether the worker must renew the lease before it starts the job. Until then, the attempt does not count.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub needs_confirmation: bool,
+        /// The value of the worker label `user` that the job requires. A command must not run as another user.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub required_user: Option<String>,
     }
 }
 

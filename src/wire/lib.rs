@@ -45,6 +45,7 @@ mod chain;
 mod channel;
 mod circuit_breaker;
 mod cluster;
+pub mod command_job;
 mod compat;
 #[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
 mod cron_interop;
@@ -79,6 +80,7 @@ mod queue;
 mod scalar;
 mod schedule;
 mod sso;
+mod submission;
 mod tenant;
 mod token;
 pub mod v1;
@@ -95,6 +97,7 @@ pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
     LeaderClock, Member, TransferLeadership, Transferred,
 };
+pub use command_job::{CommandJob, CommandSummary};
 pub use compat::*;
 pub use dead_letters::{
     DeadLetterChoice, DeadLetterGroup, DeadLetterGroups, DeadLetterLimit, DeadLetterResult,
@@ -102,7 +105,6 @@ pub use dead_letters::{
 pub use drift::{Drift, ReconciliationCheckpoint, ResourceOperation, SteerResource};
 pub use execution::{
     Attempt, Cancel, CancelRequested, CancelResult, Cancelled, Replay, Reschedule, RetryNow,
-    SubmitExecution, Unique,
 };
 pub use explain::{ExplainedGate, Explanation, WaitingWork};
 pub use feed::{Feed, FeedEvent, FeedEvents};
@@ -163,9 +165,10 @@ pub use scalar::{Instant, Json, Span};
 pub use schedule::{
     LastOutcome, NextOccurrence, OccurrenceKind, OccurrenceReason, OpenCounts, PauseSchedule,
     ResumeSchedule, Rule, ScheduleBatchResult, ScheduleResult, ScheduleState, Totals,
-    TriggerResult, TriggerSchedule, Warning,
+    TriggerResult, Warning,
 };
 pub use sso::{ExchangeJwt, RedeemCode, SsoProvider};
+pub use submission::{SubmitExecution, Unique};
 pub use tenant::{Tenant, TenantStatus, TenantUsage};
 pub use token::RotateToken;
 pub use worker::{SignedOff, Worker};

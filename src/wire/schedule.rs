@@ -7,9 +7,10 @@ use utoipa::ToSchema;
 
 use crate::object::object;
 use crate::{
-    CatchUp, Cause, DayMatch, Dialect, DstGap, DstOverlap, ExecutionState, FinalReason, HttpCall,
-    Instant, ItemStatus, Json, MisfirePolicy, Notify, OnCompleted, Overlap, OverlapPolicy,
-    PastPolicy, Paused, Preference, RetryPolicy, Roll, RunIf, SkipReason, Span, Timeouts, View,
+    CatchUp, Cause, CommandJob, CommandSummary, DayMatch, Dialect, DstGap, DstOverlap,
+    ExecutionState, FinalReason, HttpCall, Instant, ItemStatus, Json, MisfirePolicy, Notify,
+    OnCompleted, Overlap, OverlapPolicy, PastPolicy, Paused, Preference, RetryPolicy, Roll, RunIf,
+    SkipReason, Span, Timeouts, View,
 };
 
 object! {
@@ -29,12 +30,16 @@ object! {
         pub kind: Option<String>,
         /// The queue for the schedule's executions. A queue is created on first use.
         pub queue: Option<String>,
-        /// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
+        /// The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub payload: Option<Json>,
         /// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub http: Option<HttpCall>,
+        /// A command that a worker runs for each execution, instead of `kind` and `payload`. By default, it gets one attempt.
+        /// Omitted in the basic view.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub command: Option<CommandJob>,
         /// Priority of the schedule's executions, from 0 to 9. Higher priorities run first.
         pub priority: Option<u8>,
         /// Limits how many executions with the same key run together in the tenant.
@@ -235,6 +240,9 @@ object! {
         /// When the mute ends. Present only while the schedule's notifications are muted.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub muted_until: Option<Instant>,
+        /// The program and host, if the job is a command.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub command_summary: Option<CommandSummary>,
     }
 }
 
@@ -349,6 +357,7 @@ object! {
 /// Request body of `:trigger`; optional.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct TriggerSchedule {
     /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -359,10 +368,16 @@ pub struct TriggerSchedule {
     /// Overrides the schedule's overlap policy for this execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
+    /// Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
+    /// token must be allowed to read payloads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<Json>,
 }
 
 /// Deserialises any value, including `null`, as `Some`, so that only an omitted field is `None`.
-fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Json>, D::Error> {
+pub(crate) fn present<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Json>, D::Error> {
     Json::deserialize(deserializer).map(Some)
 }
 

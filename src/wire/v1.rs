@@ -19,5 +19,6 @@ pub use crate::provider::{ProviderJob, ScanReport, StepReport};
 pub use crate::queue::QueueStats;
 pub use crate::schedule::{
     Generation, OccurrenceRecord, ResumeResult, Schedule, ScheduleBatch, ScheduleStatus,
+    TriggerSchedule,
 };
 pub use crate::token::{CreateToken, NewToken, Token, TokenGrant};

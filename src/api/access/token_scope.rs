@@ -19,6 +19,7 @@ use punctual_model::lease::Lease;
 use punctual_model::schedule::Schedule;
 use punctual_state::memory::MemoryState;
 use punctual_validate::convert::audit::AuditTarget;
+use punctual_validate::convert::command_job::quotes_crontab_line;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
@@ -123,6 +124,24 @@ impl CallerPermissions {
             names.retain(|name| self.allows_tenant(name));
         }
         queue
+    }
+
+    /// Removes a description that quotes a command's arguments, unless the caller may read payloads.
+    #[must_use]
+    pub fn redact_schedule(&self, mut shown: v1::Schedule) -> v1::Schedule {
+        if !self.sees_payloads()
+            && let Some(text) = shown
+                .description
+                .as_mut()
+                .filter(|it| quotes_crontab_line(it))
+        {
+            let source = shown.labels.as_ref().and_then(|all| all.get("source"));
+            let is_command = shown.kind.as_deref() == Some(wire::command_job::KIND);
+            if is_command || source.is_some_and(|it| it == "crontab") {
+                text.clear();
+            }
+        }
+        shown
     }
 
     /// Removes an execution's payload, webhook, result, progress and errors, unless the caller may read payloads.

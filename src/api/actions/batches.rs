@@ -81,11 +81,18 @@ pub(super) fn submission_to(
     now: Timestamp,
 ) -> Result<SubmitExecution, Error> {
     if let Some(target) = target {
-        body.queue.get_or_insert_with(|| target.queue.to_string());
+        inherit_queue(&mut body, &target.queue);
     }
     let mut command = actions::executions::submission(api, call, at, body, tenant, now)?;
     command.batch = target.map(|target| target.add.clone());
     Ok(command)
+}
+
+/// Gives a job its batch's queue, unless it names a queue or a host.
+fn inherit_queue(job: &mut wire::SubmitExecution, queue: &QueueId) {
+    if job.command().is_none_or(|command| command.host.is_none()) {
+        job.queue.get_or_insert_with(|| queue.to_string());
+    }
 }
 
 /// Validates and creates a batch.
@@ -117,7 +124,7 @@ pub async fn create_batch(
         ("on_end", RunIf::Ended, body.on_end),
     ] {
         if let Some(mut job) = job {
-            job.queue.get_or_insert_with(|| queue.to_string());
+            inherit_queue(&mut job, &queue);
             follow_ups.push(follow_up(api, call, &root.key(field), tenant, run_if, job)?);
         }
     }

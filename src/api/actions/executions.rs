@@ -42,7 +42,8 @@ pub fn submission(
         Some(_) => fingerprint(&canonical(&serde_json::to_vec(&body).unwrap_or_default())),
         None => 0,
     };
-    if let Some(defaults) = defaults_of(api, body.queue.as_deref()) {
+    let implied = convert::command_job::default_queue(body.command().as_ref(), false);
+    if let Some(defaults) = defaults_of(api, body.queue.as_deref().or(implied.as_deref())) {
         body.priority = body.priority.or(defaults.priority);
         body.retry = body.retry.or(defaults.retry);
         body.timeouts = body.timeouts.or(defaults.timeouts);

@@ -9,6 +9,7 @@
 
 pub mod admin;
 pub mod batches;
+mod command_edits;
 pub mod executions;
 pub mod leases;
 pub mod operations;

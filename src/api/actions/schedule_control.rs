@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::actions::command_edits::prepare_trigger;
 use crate::actions::schedules::{self, in_the_past, is_due, lock_schedule};
 use crate::actions::{ROUNDS, WriteContext, WriteResult, forced};
 use crate::request::Call;
@@ -203,17 +204,28 @@ pub async fn trigger_schedule(
     api: &Arc<Api>,
     call: &Call,
     (tenant, id): (TenantId, ScheduleId),
-    body: wire::TriggerSchedule,
+    mut body: wire::v1::TriggerSchedule,
     purpose: &WriteContext,
 ) -> Result<WriteResult, Error> {
+    // A changed command is built from the stored one, which must not change meanwhile.
+    let _turn = match body.command {
+        Some(_) => Some(lock_schedule(api, &tenant, &id).await),
+        None => None,
+    };
+    if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
+        return Ok(WriteResult::of(answer)?);
+    }
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
-    let inherit = |json| match crate::reads::schedule_rows(&api.state(call), &tenant, &id) {
-        Ok((row, _)) => crate::http_jobs::with_secret_list(&row.spec.template, json),
-        // A retry may have a stored response. Otherwise the command reports the same error.
-        Err(_) => Ok(json),
-    };
-    let payload = body.payload.map(inherit).transpose()?.map(|json| {
+    let mut requires = None;
+    if body.payload.is_some() || body.command.is_some() {
+        let (row, _) = reads::schedule_rows(&api.state(call), &tenant, &id)?;
+        let queue = crate::leases::queue_name_of(&api.state(call), row.queue);
+        requires = prepare_trigger(call, &row.spec, &queue, &mut body)?;
+        let inherit = |json| crate::http_jobs::with_secret_list(&row.spec.template, json);
+        body.payload = body.payload.map(inherit).transpose()?;
+    }
+    let payload = body.payload.map(|json| {
         stored_json(
             &mut issues,
             &root.key("payload"),
@@ -223,15 +235,13 @@ pub async fn trigger_schedule(
     });
     let overlap = body.overlap.map(overlap_kind);
     issues.finish()?;
-    if let Some(answer) = api.stored_outcome(purpose.key, tenant.as_str())? {
-        return Ok(WriteResult::of(answer)?);
-    }
     let command = ScheduleCommand::Trigger(TriggerSchedule {
         tenant,
         id,
         payload,
         overlap,
         traceparent: call.traceparent(),
+        requires,
     });
     let command = Command::Schedule(command);
     api.submit_or_fail(call, purpose, command).await

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::command_edits::{complete_patch, needs_payload_right};
 use punctual_validate::body;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::http_call::KIND;
@@ -11,6 +12,7 @@ use punctual_wire::{self as wire, v1};
 const OBJECTS: &[&str] = &[
     "rule",
     "http",
+    "command",
     "notify",
     "misfire",
     "overlap",
@@ -57,6 +59,7 @@ impl SchedulePatch {
         if let Some(text) = payload {
             body.payload = Some(wire::Json::from_stored(text.as_bytes()));
         }
+        complete_patch(schedule, &mut body, &self.text, self.replaces_payload)?;
         Ok(body)
     }
 
@@ -66,10 +69,14 @@ impl SchedulePatch {
     /// # Errors
     /// `forbidden`, and the errors of [`SchedulePatch::apply_to`].
     pub fn apply_to_hidden(&self, schedule: &v1::Schedule) -> Result<v1::Schedule, Error> {
+        if body::member(&self.text, "command").is_some() {
+            return Err(needs_payload_right());
+        }
         let merged = self.apply_to(schedule).map_err(without_payload_text)?;
         // Also patch a copy without the hidden fields. Any difference from `merged` comes from hidden data.
         let mut visible = schedule.clone();
         (visible.payload, visible.http, visible.notify) = (None, None, None);
+        visible.command = None;
         let own = self.apply_to(&visible)?;
         let has_url = |call: Option<&wire::HttpCall>| call.is_some_and(|call| call.url.is_some());
         let is_http = |schedule: &v1::Schedule| schedule.kind.as_deref() == Some(KIND);
@@ -83,6 +90,7 @@ impl SchedulePatch {
                     .is_some_and(punctual_validate::convert::http_call::is_request));
         let keeps_job = sent(merged.http.as_ref()) != sent(own.http.as_ref())
             || payload(&merged) != payload(&own)
+            || merged.command.is_some()
             || has_url(merged.http.as_ref()) && !has_url(own.http.as_ref());
         let keeps_notify = sent(notify_call(&merged)) != sent(notify_call(&own));
         let fix = if keeps_job && (has_url(own.http.as_ref()) || becomes_http) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::actions::admin::defaults_of;
+use crate::actions::command_edits::check_not_erased;
 use crate::actions::schedule_patch::{SchedulePatch, without_payload_text};
 use crate::actions::{ROUNDS, WriteContext, WriteResult};
 use crate::chains::check_parents;
@@ -26,6 +27,7 @@ use punctual_model::policy::PastPolicy;
 use punctual_model::schedule::{
     Planned, Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
 };
+use punctual_validate::convert::command_job::default_queue;
 use punctual_validate::convert::legacy_values::LegacyValues;
 use punctual_validate::convert::rule::RuleContext;
 use punctual_validate::convert::schedule::{ValidatedSchedule, definition};
@@ -265,7 +267,11 @@ pub(super) fn define(
         previous: present.map(|(row, _)| &row.spec.rule),
         identity: &name,
     };
-    if let Some(defaults) = defaults_of(api, body.queue.as_deref()) {
+    if let Some((row, _)) = present {
+        check_not_erased(&row.spec, &body)?;
+    }
+    let implied = default_queue(body.command.as_ref(), body.each.is_some());
+    if let Some(defaults) = defaults_of(api, body.queue.as_deref().or(implied.as_deref())) {
         body.priority = body.priority.or(defaults.priority);
         body.retry = body.retry.take().or(defaults.retry);
         body.timeouts = body.timeouts.take().or(defaults.timeouts);

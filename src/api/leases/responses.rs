@@ -1,5 +1,6 @@
 //! Builds the responses to workers: granted leases and the results of reports.
 
+use punctual_base::command_job::USER_LABEL;
 use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
@@ -71,6 +72,7 @@ fn lease_out(
         kind: template.kind.as_str().to_owned(),
         cause: row.cause,
         needs_confirmation: lease.confirm_by_at.is_some(),
+        required_user: template.requires.get(USER_LABEL).cloned(),
         payload: Json::from_stored(body.unwrap_or(&template.payload)),
         lease_ms: lease.duration.0,
         expires_in_ms: ends_at.since(now).0,

@@ -7,6 +7,7 @@ use punctual_model::problem::{Miss, MissCause};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::problems::{has_run_out, single_miss};
 use punctual_state::quotas;
+use punctual_validate::convert::command_job::summary;
 
 /// The latest miss that no success has made up for.
 pub(super) fn latest(status: &ScheduleStatus) -> Option<Miss> {
@@ -43,11 +44,8 @@ impl Diagnosis<'_> {
         let (cause, what, next_step) = match &miss.cause {
             MissCause::Failed => {
                 let times = (count > 1).then(|| format!(" {count} times in a row"));
-                (
-                    "failed",
-                    format!("failed{}", times.unwrap_or_default()),
-                    format!("fix the job, then run {again}"),
-                )
+                let what = self.command_of(row) + "failed" + &times.unwrap_or_default();
+                ("failed", what, format!("fix the job, then run {again}"))
             }
             MissCause::Expired if row.spec.each.is_some() => (
                 "missed_host",
@@ -101,6 +99,14 @@ impl Diagnosis<'_> {
             error_group: miss.error_group,
             ..Finding::new(cause, miss.since.shifted(status.offset), what, next_step)
         }
+    }
+
+    /// Names a schedule's program and host, such as `(pg_dump on db1) `. Empty for other jobs.
+    fn command_of(&self, row: &Schedule) -> String {
+        let job = &row.spec.template;
+        let queue = self.reader.queue_name(row.queue);
+        let found = queue.and_then(|queue| summary(job, &job.payload, queue.as_str()));
+        found.map(|it| format!("({it}) ")).unwrap_or_default()
     }
 
     fn rerun_command(&self, row: &Schedule, miss: &Miss) -> String {

@@ -534,6 +534,8 @@ pub const ADDED: &[Added] = &[
     row("StateLimits", "", 0, 4),
     row("PutStateLimits", "", 0, 4),
     row("Quota", "QueuesInUse", 0, 4),
+    row("ScheduleSpec", "", 9, 5),
+    row("TriggerSchedule", "", 5, 5),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -25,8 +25,8 @@
 //! 4. Do not use `flatten`, `untagged` or `skip_serializing_if`. Floats, `char`, 128-bit numbers and `()` are rejected.
 //!    `serde_bytes` affects only speed. `transparent` and one-field tuple structs are encoded as their content.
 //!
-//! `tests/golden/shapes.txt` lists every released type with its fields, and `shapes3.txt` lists later additions. A test
-//! compares the types with both files.
+//! `tests/golden/shapes.txt` lists every released type with its fields, and the numbered files list the additions of
+//! each feature level. A test compares the types with these files.
 //!
 //! # Feature levels
 //! During a rolling upgrade, some members cannot read new data. So [`encode`] returns the *feature level* that its

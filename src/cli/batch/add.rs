@@ -23,7 +23,7 @@ const REQUEST_BYTES: usize = 2 << 20;
 const REJECTIONS_SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "file", "post", "get", "call", "lines"]))]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "command", "argv", "file", "post", "get", "call", "lines"]))]
 #[command(after_help = "\
 Examples:
   punctual batch add $batch --kind resize --payload '{\"image\": \"cat.png\"}'

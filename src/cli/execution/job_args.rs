@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::args::pair;
+use crate::command_job::{BodyType, CommandArgs};
 use crate::concurrency_key::PlacementArgs;
 use crate::failure::Failure;
 use crate::http_job::HttpArgs;
@@ -24,6 +25,8 @@ pub(crate) struct JobArgs {
     queue: Option<String>,
     #[command(flatten)]
     payload: PayloadArgs,
+    #[command(flatten)]
+    command: CommandArgs,
     #[command(flatten)]
     http: HttpArgs,
     #[command(flatten)]
@@ -70,6 +73,7 @@ impl JobArgs {
     pub(crate) fn body(self) -> Result<Body, Failure> {
         self.http.require_url()?;
         let mut body = Body::from_file(self.file.as_deref())?;
+        self.command.apply_to(&mut body, BodyType::Whole)?;
         body.set("kind", self.kind);
         body.set("queue", self.queue);
         body.set_json("payload", self.payload.read()?);

@@ -73,6 +73,7 @@ pub(super) async fn run(
         "ATTEMPTS",
         "LATE",
         "WAITING FOR",
+        "COMMAND",
     ];
     paging::list(
         &list.list.page,
@@ -91,6 +92,7 @@ pub(super) async fn run(
                 e.attempts_started.to_string(),
                 e.lateness_ms.map(millis).unwrap_or_default(),
                 e.waiting_for.clone().unwrap_or_default(),
+                e.command_summary.iter().map(ToString::to_string).collect(),
             ]
         },
     )

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::chain::{self, ChainArgs, HOST_FIELDS, PARENT_FIELDS};
 use crate::args::pair;
+use crate::command_job::{BodyType, CommandArgs};
 use crate::concurrency_key::PlacementArgs;
 use crate::failure::Failure;
 use crate::field_diff;
@@ -26,6 +27,7 @@ use punctual_wire::v1::Schedule;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  punctual schedule put backup --cron '0 2 * * *' --host db1 --user postgres --command 'pg_dump shop > shop.sql'
   punctual schedule put nightly --cron '0 2 * * *' --time-zone Europe/Berlin --queue reports --payload '{\"kind\": \"sales\"}'
   punctual schedule put ping --every 1m --get https://example.com/health
   punctual schedule put reminder --at 2027-03-01T09:00:00Z --queue mail --payload '{\"to\": \"ann@example.com\"}'
@@ -56,6 +58,7 @@ pub(crate) struct PutScheduleArgs {
 #[command(after_help = "\
 Examples:
   punctual schedule set nightly --cron '0 3 * * *'
+  punctual schedule set backup --command 'pg_dump -Fc shop > shop.dump' --env PGPORT=5433
   punctual schedule set nightly --max-attempts 3 --unset rule.end_at
   punctual schedule set billing --notify-on dead_lettered --notify-post https://hooks.slack.com/services/…")]
 pub(crate) struct SetScheduleArgs {
@@ -82,6 +85,8 @@ pub(crate) struct SetScheduleArgs {
 struct ScheduleFieldArgs {
     #[command(flatten)]
     rule: RuleArgs,
+    #[command(flatten)]
+    command: CommandArgs,
     /// Job kind, which selects the worker's handler (default: the schedule's name).
     #[arg(long)]
     kind: Option<String>,
@@ -102,13 +107,14 @@ struct ScheduleFieldArgs {
     /// Priority from 0 (lowest) to 9 (highest).
     #[arg(long, value_name = "N")]
     priority: Option<u8>,
-    /// Maximum number of attempts, including the first.
+    /// Maximum number of attempts, including the first. A command gets one by default.
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
     /// What to do with runs that were missed, for example during an outage: skip, fire_latest or fire_all.
     #[arg(long, value_name = "POLICY")]
     misfire: Option<String>,
-    /// What to do if the previous run has not finished: allow, skip, buffer_one, buffer or cancel_running.
+    /// What to do if the previous run has not finished: allow, skip, buffer_one, buffer or cancel_running. The default
+    /// is skip for a command, and allow for other jobs.
     #[arg(long, value_name = "POLICY")]
     overlap: Option<String>,
     /// Time limit for one attempt.
@@ -126,7 +132,7 @@ struct ScheduleFieldArgs {
 }
 
 impl ScheduleFieldArgs {
-    fn apply_to(self, body: &mut Body) -> Result<(), Failure> {
+    fn apply_to(self, body: &mut Body, body_type: BodyType) -> Result<(), Failure> {
         // A schedule has either `after_schedules` or a `rule`. If a flag sets one, remove the other from the file's
         // content.
         if self.chain.has_parents() {
@@ -138,6 +144,7 @@ impl ScheduleFieldArgs {
         }
         self.rule.apply_to(body);
         self.chain.apply_to(body);
+        self.command.apply_to(body, body_type)?;
         body.set("kind", self.kind);
         body.set("queue", self.queue);
         body.set_json("payload", self.payload.read()?);
@@ -163,7 +170,7 @@ pub(super) async fn put(
 ) -> Result<(), Failure> {
     put.fields.http.require_url()?;
     let mut body = Body::from_file(put.file.as_deref())?;
-    put.fields.apply_to(&mut body)?;
+    put.fields.apply_to(&mut body, BodyType::Whole)?;
     if !body.has("rule") && !body.has("after_schedules") {
         return Err(Failure::usage(
             "the schedule does not say when to run; pass --cron, --every, --at or --after-schedule, or a file with a \"rule\"; to change part of an existing schedule, use `schedule set`",
@@ -197,7 +204,7 @@ pub(super) async fn set(
         set.fields.overlap.as_deref(),
         set.fields.misfire.as_deref(),
     );
-    set.fields.apply_to(&mut patch)?;
+    set.fields.apply_to(&mut patch, BodyType::Patch)?;
     if gains_parents && !patch.has("rule") {
         patch.set("rule", Some(Value::Null));
     }

@@ -1,6 +1,6 @@
 //! Defines the fields of the schedule form, in groups.
 
-use super::{ATTEMPTS, FieldKind, FormField, LABELS, PAYLOAD, PRIORITY, QUEUE, REASON, field};
+use super::{ATTEMPTS, FieldKind, FormField, LABELS, PAYLOAD, PRIORITY, REASON, field};
 
 /// The fields for editing a schedule: all except the name, which cannot be changed.
 pub(super) const SCHEDULE: &[FormField] = NEW_SCHEDULE.split_at(1).1;
@@ -12,6 +12,60 @@ pub(super) const fn text(
 ) -> FormField {
     field(place, label, hint, FieldKind::Text)
 }
+
+const SHELL: FormField = field(
+    "/command/shell",
+    "Shell command",
+    "For example pg_dump shop > shop.sql.",
+    FieldKind::Lines,
+);
+const ARGV: FormField = field(
+    "/command/argv",
+    "Argument list",
+    "Runs a program without a shell, instead of a shell command. For example [\"ls\", \"-l\"].",
+    FieldKind::Json,
+);
+const USER: FormField = text(
+    "/command/user",
+    "User",
+    "For example postgres. The packaged worker needs one.",
+);
+const DIRECTORY: FormField = text(
+    "/command/directory",
+    "Directory",
+    "The user's home directory if empty.",
+);
+const VARIABLES: FormField = field(
+    "/command/env",
+    "Variables",
+    "One NAME=value per line.",
+    FieldKind::Pairs("="),
+);
+const SECRETS: FormField = field(
+    "/command/secrets",
+    "Variables from secrets",
+    "One NAME=secret per line. Each secret is a file on the worker's machine.",
+    FieldKind::Pairs("="),
+);
+const STDIN: FormField = field("/command/stdin", "Standard input", "", FieldKind::Lines);
+
+/// The fields of "Run now". The form shows only those for the schedule's type of job.
+pub(super) const TRIGGER: &[FormField] = &[
+    SHELL,
+    ARGV,
+    USER,
+    DIRECTORY,
+    VARIABLES,
+    SECRETS,
+    STDIN,
+    field(
+        "/payload",
+        "Payload",
+        "JSON that replaces the schedule's payload for this run.",
+        FieldKind::Json,
+    ),
+    REASON,
+];
 
 pub(super) const NEW_SCHEDULE: &[FormField] = &[
     text(
@@ -34,7 +88,52 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "Time zone",
         "For example Europe/Berlin. UTC if empty.",
     ),
-    QUEUE,
+    text(
+        "/queue",
+        "Queue",
+        "Optional. A command with a host uses that host's queue.",
+    ),
+    SHELL.starts("Command"),
+    field(
+        "/command/host",
+        "Host",
+        "A host appears here once its worker runs.",
+        FieldKind::Host,
+    ),
+    USER,
+    DIRECTORY,
+    VARIABLES,
+    SECRETS,
+    text(
+        "/http/url",
+        "URL",
+        "A node sends the request, so no worker is needed.",
+    )
+    .starts("HTTP request"),
+    text(
+        "/http/method",
+        "Method",
+        "If empty: POST with a body, GET without.",
+    ),
+    text("/http/timeout", "Response timeout", "30s if empty."),
+    field(
+        "/http/headers",
+        "Headers",
+        "One name: value per line. ${NAME} inserts a secret.",
+        FieldKind::Pairs(": "),
+    ),
+    field(
+        "/http/body",
+        "Body",
+        "JSON. A string in double quotes is sent as plain text.",
+        FieldKind::Json,
+    ),
+    text(
+        "/kind",
+        "Kind",
+        "Selects the handler in the worker. Defaults to the schedule's name.",
+    )
+    .starts("Job for my workers"),
     PAYLOAD,
     field(
         "/notify/channels",
@@ -49,13 +148,7 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "For example not_succeeded_within:26h, running_longer_than:1h. With no events at all, channels get \"failed\" and \"recovered\".",
         FieldKind::Events,
     ),
-    text(
-        "/kind",
-        "Kind",
-        "The job type, which selects the handler in the worker. Defaults to the schedule's name.",
-    )
-    .advanced("About the job"),
-    field("/description", "Description", "", FieldKind::Lines),
+    field("/description", "Description", "", FieldKind::Lines).advanced("About the job"),
     LABELS,
     text(
         "/rule/at",
@@ -123,36 +216,13 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "Once this many hosts have failed, the remaining hosts are skipped. No limit if empty.",
         FieldKind::Number,
     ),
-    text(
-        "/http/url",
-        "URL",
-        "A node sends the request, so no worker, kind or payload is needed.",
-    )
-    .starts("HTTP job, instead of a job for a worker"),
-    text(
-        "/http/method",
-        "Method",
-        "If empty: POST with a body, GET without.",
-    ),
-    text("/http/timeout", "Response timeout", "30s if empty."),
-    field(
-        "/http/headers",
-        "Headers",
-        "One name: value per line. ${NAME} inserts a secret.",
-        FieldKind::Pairs(": "),
-    ),
-    field(
-        "/http/body",
-        "Body",
-        "JSON. A string in double quotes is sent as plain text.",
-        FieldKind::Json,
-    ),
     field(
         "/http/secrets",
         "Secrets to fill in",
         "A JSON list such as [\"api_key\"], or [] for none. Any other ${NAME} stays text.",
         FieldKind::Json,
-    ),
+    )
+    .starts("More HTTP settings"),
     text(
         "/http/sign",
         "Signing secret",
@@ -170,6 +240,8 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "408, 425, 429 and 500 to 599 are always retried.",
         FieldKind::List,
     ),
+    STDIN.starts("More command settings"),
+    ARGV,
     ATTEMPTS.starts("Failures"),
     text(
         "/timeouts/attempt",

@@ -7,6 +7,7 @@ use punctual_api::reply::Reply;
 use punctual_base::ids::ChannelId;
 use punctual_wire::{FieldError, Json, Problem};
 
+use super::job_type::{self, JOB_TYPE};
 use super::{ActionContext, BEFORE, FormValues, KEY, REVISION, plain};
 use crate::actions::{FormField, RedirectTarget};
 use crate::json_pointers::{JsonNode, at, replacement};
@@ -86,7 +87,18 @@ impl ActionContext<'_> {
     fn request(&self, sent: &FormValues, without: &[&FormField]) -> FormRequest {
         let (mut body, mut request) = (self.preset_body(), FormRequest::default());
         let mut removed = Vec::new();
+        let chosen = sent.get(JOB_TYPE);
+        if let Some(chosen) = chosen {
+            self.set_job_type(&mut body, chosen);
+        }
         for field in self.action.fields {
+            if field
+                .job_type()
+                .zip(chosen)
+                .is_some_and(|(own, chosen)| own != chosen)
+            {
+                continue;
+            }
             let text = sent.text(field).unwrap_or_default();
             let before = match self.target.method {
                 "PUT" => Some(field.text_of(&self.begin)),
@@ -124,6 +136,24 @@ impl ActionContext<'_> {
             request.body = members;
         }
         request
+    }
+
+    /// Prepares the body of a new job, or of one whose type changes.
+    fn set_job_type(&self, body: &mut JsonNode, chosen: &str) {
+        let is_new = self.begin.is_null();
+        if !is_new && chosen == job_type::of(&self.begin) {
+            return;
+        }
+        for (place, owner) in job_type::FIELDS {
+            match (owner == chosen, place) {
+                // An empty object makes the API report a missing command or URL.
+                (true, "/command" | "/http") => body.set(place, Json::from_stored(b"{}")),
+                // An imported command already has a kind and a payload.
+                (true, _) if at(&self.begin, "/payload").is_some() => {}
+                _ if is_new => {}
+                _ => body.set(place, Json::default()),
+            }
+        }
     }
 
     /// Returns the JSON pointer to remove when the user clears the field at `place`. That can be a parent object,
@@ -175,7 +205,8 @@ impl ActionContext<'_> {
     fn value(&self, field: &FormField, text: &str) -> Result<Json, String> {
         let value = field.value_of(text)?;
         // The payload needs no merge patch, because the parameter `payload=replace` replaces it completely.
-        match self.target.method == "PATCH" && field.place != "/payload" {
+        let is_patch = self.target.method == "PATCH" || self.action.call == "triggerSchedule";
+        match is_patch && field.place != "/payload" {
             true => replacement(&at(&self.present, field.place).unwrap_or_default(), &value),
             false => Ok(value),
         }

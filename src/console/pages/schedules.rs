@@ -3,9 +3,11 @@
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
+use punctual_validate::convert::command_job::quotes_crontab_line;
 use punctual_wire::v1::{Execution, Generation, OccurrenceRecord, Schedule, ScheduleStatus};
 use punctual_wire::{
-    ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult, ScheduleState,
+    CommandJob, ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult,
+    ScheduleState,
 };
 
 use super::chain::{ChainDiagram, rule_in_short};
@@ -35,6 +37,22 @@ struct ScheduleRow {
 }
 
 impl ScheduleRow {
+    /// The description, unless it is the crontab line that an earlier import wrote, which edits have not updated.
+    fn description(&self) -> Option<&str> {
+        let text = self.schedule.description.as_deref()?;
+        let is_imported = self.status.command_summary.is_some() && quotes_crontab_line(text);
+        (!text.is_empty() && !is_imported).then_some(text)
+    }
+
+    /// The whole command, if the user may read it.
+    fn command_line(&self) -> Option<String> {
+        self.status.command_summary.as_ref()?;
+        let command: CommandJob = payload_of(&self.schedule)?.parse().ok()?;
+        command
+            .shell
+            .or_else(|| serde_json::to_string(&command.argv?).ok())
+    }
+
     /// Summarises the recent outcomes as text, for screen readers.
     fn lately(&self) -> String {
         let recent = &self.status.recent;
@@ -91,7 +109,8 @@ struct ScheduleListPage<'a> {
     actions: Vec<Button>,
 }
 
-const FILTERS: [&str; 6] = [
+const FILTERS: [&str; 7] = [
+    "command",
     "contains",
     "prefix",
     "label",
@@ -107,6 +126,7 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     let param = |name| visitor.param(name).unwrap_or_default();
     let filters = [
         ("contains", "Name contains"),
+        ("command", "Command contains"),
         ("prefix", "Name starts with"),
         ("label", "Label"),
         ("queue", "Queue"),
@@ -208,11 +228,13 @@ struct SchedulePage<'a> {
     actions: Vec<Button>,
 }
 
-/// Returns the schedule's payload, or its request if it runs HTTP jobs.
+/// Returns the schedule's payload, HTTP request or command.
 fn payload_of(schedule: &Schedule) -> Option<Json> {
     let call = schedule.http.as_ref();
     let payload = schedule.payload.clone();
-    payload.or_else(|| Json::from_value(call?).ok())
+    payload
+        .or_else(|| Json::from_value(call?).ok())
+        .or_else(|| Json::from_value(schedule.command.as_ref()?).ok())
 }
 
 pub(super) async fn one(

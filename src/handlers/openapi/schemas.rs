@@ -25,6 +25,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Attempt", &["lease_expires_at"]),
     ("Batch", &["hosts"]),
     ("ChannelStatus", &["muted_until"]),
+    ("CommandSummary", &["host"]),
     (
         "Execution",
         &[
@@ -37,12 +38,20 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "host",
             "each",
             "follow_up_of",
+            "command_summary",
             "result_types",
         ],
     ),
     (
         "Lease",
-        &["parents", "batch_id", "host", "batch", "needs_confirmation"],
+        &[
+            "parents",
+            "batch_id",
+            "host",
+            "batch",
+            "needs_confirmation",
+            "required_user",
+        ],
     ),
     ("OccurrenceRecord", &["parent_reason", "parent"]),
     ("ParentResult", &["expired", "kind", "result_types"]),
@@ -71,7 +80,10 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "reason",
         ],
     ),
-    ("ScheduleStatus", &["upcoming", "muted_until"]),
+    (
+        "ScheduleStatus",
+        &["upcoming", "muted_until", "command_summary"],
+    ),
     (
         "SubmitResult",
         &[

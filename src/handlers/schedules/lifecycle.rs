@@ -78,7 +78,7 @@ pub(super) async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 pub(super) async fn trigger(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let mut body: wire::TriggerSchedule = call.body_or_default()?;
+    let mut body: wire::v1::TriggerSchedule = call.body_or_default()?;
     let purpose = api.write_context(&call, body.reason.take())?;
     let target = (call.tenant()?, call.schedule()?);
     let done =

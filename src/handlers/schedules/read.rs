@@ -19,7 +19,7 @@ use punctual_base::width;
 use punctual_calendar::Preview;
 use punctual_calendar::planner::identity;
 use punctual_model::command::outcome::Refusal;
-use punctual_model::schedule::{DayTally, Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::schedule::{DayTally, JobTemplate, Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::lists::{ListReader, PageLimits, has_label};
 use punctual_validate::convert::filters::{label_of, state_filter};
 use punctual_validate::convert::rule::{RuleContext, preview_out, rule, warnings};
@@ -27,7 +27,7 @@ use punctual_validate::convert::schedule::{created_out, definition_out, occurren
 use punctual_validate::convert::{schedule_name, tenant as tenant_name};
 use punctual_validate::defaults;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
-use punctual_validate::problem::Error;
+use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
 
 pub(super) async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -50,6 +50,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         |w| state_filter(w).filter(|s| s.is_final()),
     )?;
     let label = query.filter("label").map(label_of);
+    let command = command_filter(&call, &query)?;
     let reached = call.rights.queues_of(&api.replica.memory());
     let page = api.long_read(move |api| {
         let no = tenant_no(&api.replica.memory(), &tenant)?;
@@ -81,13 +82,15 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 && label
                     .as_ref()
                     .is_none_or(|l| has_label(&template.labels, l))
+                && command.as_ref().is_none_or(|it| has_command(template, it))
         };
         let start = query.position.as_deref();
         let beginning = query.filter("prefix").unwrap_or_default();
         let found = listing.schedules(no, beginning, start, query.size(), keep)?;
         let items = found.items.iter().map(|(row, status)| {
             let view = view_schedule(api, &call, &tenant, row, status);
-            view.show(status, total_open(status), !query.is_full)
+            let shown = view.show(status, total_open(status), !query.is_full);
+            call.rights.redact_schedule(shown)
         });
         Ok(wire::Page {
             items: items.collect(),
@@ -95,6 +98,24 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         })
     });
     Reply::json(200, &page.await?)
+}
+
+/// The text to search commands for, in lower case. Repeated searches would reveal their arguments.
+fn command_filter(call: &Call, query: &ListQuery) -> Result<Option<String>, Error> {
+    let text = query.filter("command");
+    if text.is_some() && !call.rights.sees_payloads() {
+        let detail = "this token cannot read payloads, so it cannot search commands; use a token created with --payloads";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
+    Ok(text.map(str::to_lowercase))
+}
+
+fn has_command(job: &JobTemplate, part: &str) -> bool {
+    let command = wire::CommandJob::from_payload(&wire::Json::from_stored(&job.payload));
+    let line = command
+        .ok()
+        .and_then(|it| it.shell.or_else(|| Some(it.argv?.join(" "))));
+    line.is_some_and(|line| line.to_lowercase().contains(part))
 }
 
 pub(super) async fn list_upcoming(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -284,7 +305,12 @@ pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Erro
                 current: is_first && i == 0,
                 since: Some(row.updated_at.into()),
                 revision: row.revision.to_string(),
-                schedule: definition_out(row, &tenant, queue, !query.is_full),
+                schedule: call.rights.redact_schedule(definition_out(
+                    row,
+                    &tenant,
+                    queue,
+                    !query.is_full,
+                )),
             })
         });
         Ok(wire::Page {

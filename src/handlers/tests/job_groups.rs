@@ -2,6 +2,7 @@
 
 mod batches;
 mod chains;
+mod commands;
 mod hosts;
 mod permissions;
 mod pipelines;

@@ -167,6 +167,7 @@ async fn small_schedules_that_cancel_large_runs_take_several_entries() {
             payload: Some(large().payload),
             overlap: None,
             traceparent: None,
+            requires: None,
         };
         leader.submit(vec![envelope(trigger.into())]).await.unwrap();
     }

@@ -73,6 +73,7 @@ async fn oversized_commands(leader: &Arc<Leader>, tenant: &str, count: usize) ->
                 payload: Some(large().payload),
                 overlap: Some(overlap),
                 traceparent: None,
+                requires: None,
             };
             envelope(trigger.into())
         };

@@ -210,6 +210,8 @@ pub struct TriggerSchedule {
     pub overlap: Option<Overlap>,
     /// W3C trace context of the caller.
     pub traceparent: Option<String>,
+    /// Overrides the labels that a worker must have, because a changed command may need another worker.
+    pub requires: Option<crate::execution::Labels>,
 }
 
 /// A decision to run one scheduled time, or to skip a range of them.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::steps::{MemberStepResult, members};
-use super::{cancel, closed_error, find, links_of, put_member, store};
+use super::{cancel, closed_error, find, host_queues, links_of, put_member, store};
 use crate::apply::ApplyResult;
 use crate::chains::run_lookup;
 use crate::context::{Context, QueueCounterKind};
@@ -100,6 +100,12 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         true => STEP_HOSTS,
         false => usize::MAX,
     };
+    let takes_job = |host: &host::Host| match host_queues::are_used_by(context, &run) {
+        true => {
+            (host.workers.iter()).any(|(it, _)| host_queues::of_worker(context, &run, it).is_some())
+        }
+        false => host.takes(queue, &run.template),
+    };
     let (mut names, mut page_ends) = (BTreeSet::new(), BTreeSet::new());
     for scope in [None, Some(batch.tenant)] {
         let page = hosts::page(&context.txn, scope, after.as_deref(), max)?;
@@ -107,11 +113,7 @@ pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<()
         let known = page
             .into_iter()
             .filter_map(|host| host.known_at(context.now));
-        names.extend(
-            known
-                .filter(|host| host.takes(queue, &run.template))
-                .map(|host| host.name),
-        );
+        names.extend(known.filter(takes_job).map(|host| host.name));
     }
     // The first step copies all earlier successes, so that a run that is cancelled halfway forgets none.
     let mut succeeded = match after {
@@ -277,7 +279,14 @@ pub(super) fn start(
         return Ok(MemberStepResult::Waits);
     }
     let run = run_of(context, batch)?;
-    match executions::check_quota(context, run.tenant, Some(run.queue), None) {
+    let mut queue = run.queue;
+    if let Some(own) = host_queues::of_host(context, &run, &member.name)? {
+        if let Err(refusal) = context.check_queue_use(&own, run.tenant) {
+            return Ok(MemberStepResult::Blocked(refusal));
+        }
+        queue = context.ensure_queue(&own, Some(run.tenant));
+    }
+    match executions::check_quota(context, run.tenant, Some(queue), None) {
         // Let a run with no active host exceed the quota by one job. Waiting runs count against the quota too, so they
         // could otherwise block each other forever.
         Err(Refusal::QuotaExceeded { .. }) if batch.counts.open == 0 => {}
@@ -299,7 +308,7 @@ pub(super) fn start(
     template.timeouts.start.get_or_insert(host::START_WITHIN);
     let new = NewExecution {
         tenant: run.tenant,
-        queue: run.queue,
+        queue,
         id: None,
         occurrence: run.occurrence,
         cause: run.cause,

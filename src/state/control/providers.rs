@@ -197,6 +197,7 @@ pub(super) fn put(
             payload: None,
             overlap: None,
             traceparent: None,
+            requires: None,
         }
         .try_apply(context)?;
     }

@@ -425,7 +425,7 @@ pub(crate) fn broken_rules(
 fn commands(spec: &Value) -> Vec<String> {
     let payload = &spec["payload"];
     // Workers also accept the payload as an array of positional fields, so check that form too.
-    let argv = [&payload["argv"], &payload[0]]
+    let argv = [&payload["argv"], &payload[0], &spec["command"]["argv"]]
         .into_iter()
         .filter_map(Value::as_array);
     let argv = argv.map(|words| {
@@ -442,6 +442,7 @@ fn commands(spec: &Value) -> Vec<String> {
         &spec["http"]["url"],
         &spec["sql"],
         &spec["command"],
+        &spec["command"]["shell"],
     ];
     texts
         .into_iter()

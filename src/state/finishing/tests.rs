@@ -292,6 +292,7 @@ fn an_after_end_rule_waits_for_everything_open() {
             payload: None,
             overlap: None,
             traceparent: None,
+            requires: None,
         },
     )));
     assert!(matches!(outcome, Outcome::Submitted { .. }), "{outcome:?}");

@@ -10,7 +10,7 @@ use punctual_base::limits::{CHAIN_REACH, PARENT_RESULTS_BYTES};
 use punctual_model::batch::{BatchId, FollowUp, FollowUps, JobBatch};
 use punctual_model::chain::{ChainRun, Join};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
-use punctual_model::host::Host;
+use punctual_model::host::{Host, HostWorker};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::{Direction, Family, KeyRange, keys};
 
@@ -106,6 +106,11 @@ impl StateReader<'_> {
     /// tenants.
     pub fn hosts(&self, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault> {
         hosts::known(self.store, tenant, self.now())
+    }
+
+    /// Reads the known workers that serve `tenant` on the host `name`.
+    pub fn host_workers(&self, tenant: TenantNo, name: &str) -> Result<Vec<HostWorker>, Fault> {
+        hosts::workers(self.store, tenant, name, self.now())
     }
 
     /// Returns the results of the executions that `execution` waited for: its parent schedules' runs, or its `after`

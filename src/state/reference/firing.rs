@@ -230,6 +230,9 @@ impl Model {
         if let Some(payload) = &command.payload {
             template.payload.clone_from(payload);
         }
+        if let Some(requires) = &command.requires {
+            template.requires.clone_from(requires);
+        }
         let new = NewExecution {
             tenant,
             queue: planned.row.queue.0,

@@ -2,8 +2,8 @@
 //! type definitions.
 //!
 //! `values.txt` and `commands.txt` hold format 1, which is no longer written. `values2.txt` and `commands2.txt` hold
-//! format 2 up to feature level 2, and the files numbered 3 hold data that needs level 3. All these are released and
-//! never change. `values4.txt` and `commands4.txt` hold data that needs level 4.
+//! format 2 up to feature level 2, and the files numbered 3 and 4 hold data of those levels. All these are released and
+//! never change. `values5.txt` and `commands5.txt` hold data that needs level 5.
 //!
 //! Each line is `kind version hex debug`: the bytes of one value or one-command batch, and its `Debug` text. Decoding
 //! must give that text, apart from fields added later, and encoding must give the same bytes (in format 2). Lines are
@@ -60,13 +60,18 @@ const SHAPES_MAX: usize = 8;
 const BYTES_MAX: usize = 900;
 /// The highest feature level (version of the stored data) that has been released. New golden lines are written only for
 /// data that needs a higher one.
-const RELEASED_LEVEL: u16 = 3;
+const RELEASED_LEVEL: u16 = 4;
 /// The released golden files in the current format, each with its highest feature level.
-const RELEASED_VALUES: [(&str, u16); 2] = [("values2.txt", 2), ("values3.txt", 3)];
-const RELEASED_COMMANDS: [(&str, u16); 2] = [("commands2.txt", 2), ("commands3.txt", 3)];
+const RELEASED_VALUES: [(&str, u16); 3] =
+    [("values2.txt", 2), ("values3.txt", 3), ("values4.txt", 4)];
+const RELEASED_COMMANDS: [(&str, u16); 3] = [
+    ("commands2.txt", 2),
+    ("commands3.txt", 3),
+    ("commands4.txt", 4),
+];
 /// The golden files for data that needs a feature level above [`RELEASED_LEVEL`].
-const VALUES: &str = "values4.txt";
-const COMMANDS_FILE: &str = "commands4.txt";
+const VALUES: &str = "values5.txt";
+const COMMANDS_FILE: &str = "commands5.txt";
 
 fn file(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../../tests", "golden", name]

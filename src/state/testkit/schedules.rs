@@ -207,6 +207,7 @@ impl StateFixture {
             payload: None,
             overlap: None,
             traceparent: None,
+            requires: None,
         }
     }
 

@@ -75,7 +75,7 @@ impl HotRow for Schedule {
         #[rustfmt::skip]
         let ScheduleSpec {
             description, template: job, rule, each,
-            misfire: _, overlap: _, past: _, keep_for: _, pause_after_failures: _,
+            misfire: _, overlap: _, past: _, keep_for: _, pause_after_failures: _, has_command_field: _,
         } = spec;
         #[rustfmt::skip]
         let RuleSpec {

@@ -4,7 +4,7 @@ use crate::convert::filters::group_name;
 use crate::convert::queue::preference_out;
 use crate::convert::result::result_out;
 use crate::convert::schedule::{JobTemplateInput, template};
-use crate::convert::{execution_name, key, notify, policy, queue_name};
+use crate::convert::{command_job, execution_name, key, notify, policy, queue_name};
 use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::{ExecutionId, QueueId, Revision, TenantId};
 use punctual_base::time::Timestamp;
@@ -30,11 +30,13 @@ pub struct RequestMetadata {
 pub fn submission(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
-    wire: wire::SubmitExecution,
+    mut wire: wire::SubmitExecution,
     tenant: &TenantId,
     now: Timestamp,
     metadata: RequestMetadata,
 ) -> Option<SubmitExecution> {
+    let command = wire.take_command();
+    wire.queue = command_job::queue(issues, at, command.as_ref(), wire.queue.take(), false);
     let name = wire.execution_id.as_deref();
     let id = name.map(|text| execution_name(issues, &at.key("execution_id"), text));
     let queue = match wire.queue.as_deref() {
@@ -43,18 +45,8 @@ pub fn submission(
     };
     let after = after(issues, at, &wire);
     let due_at = due_at(issues, at, &wire, now);
-    let unique = wire.unique.as_ref().map(|u| {
-        let place = at.key("unique");
-        if u.on_conflict == Some(wire::OnConflict::BufferOne) && after.is_some() {
-            let detail = "\"on_conflict\": \"buffer_one\" cannot be combined with \"after\"; remove one of them";
-            issues.add(&place.key("on_conflict"), "contradiction", detail);
-        }
-        UniqueKey {
-            key: key(issues, &place.key("key"), &u.key),
-            on_conflict: u.on_conflict.unwrap_or_default(),
-            keep_latest: false,
-        }
-    });
+    let unique = wire.unique.as_ref();
+    let unique = unique.map(|it| unique_key(issues, at, it, after.is_some()));
     let template = template(
         issues,
         at,
@@ -63,6 +55,7 @@ pub fn submission(
             schedule: None,
             payload: Some(wire.payload),
             http: wire.http,
+            command,
             view: wire.view,
             priority: wire.priority,
             concurrency_key: wire.concurrency_key.as_deref(),
@@ -95,6 +88,25 @@ pub fn submission(
         after,
         batch: None,
     })
+}
+
+fn unique_key(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    u: &wire::Unique,
+    has_dependencies: bool,
+) -> UniqueKey {
+    let place = at.key("unique");
+    if u.on_conflict == Some(wire::OnConflict::BufferOne) && has_dependencies {
+        let detail =
+            "\"on_conflict\": \"buffer_one\" cannot be combined with \"after\"; remove one of them";
+        issues.add(&place.key("on_conflict"), "contradiction", detail);
+    }
+    UniqueKey {
+        key: key(issues, &place.key("key"), &u.key),
+        on_conflict: u.on_conflict.unwrap_or_default(),
+        keep_latest: false,
+    }
 }
 
 fn after(
@@ -210,6 +222,8 @@ pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
 pub fn execution_out(found: &StoredExecution, shown: &ExecutionDetails<'_>) -> v1::Execution {
     let row = found.execution();
     let mut out = base_out(row, found.state(), shown);
+    let payload = shown.payload.as_ref().unwrap_or(&row.template.payload);
+    out.command_summary = command_job::summary(&row.template, payload, &shown.queue);
     match found {
         StoredExecution::Open(_, lease) => {
             if let Some(lease) = lease {

@@ -11,6 +11,7 @@ pub mod calendar;
 pub mod chain;
 pub mod channel;
 pub mod circuit_breaker;
+pub mod command_job;
 pub mod execution;
 pub mod filters;
 pub mod http_call;

@@ -6,8 +6,8 @@ use crate::convert::json::stored_json;
 use crate::convert::queue::{key_slots, preference, preference_out};
 use crate::convert::rule::{RuleContext, rule_or_parents, rule_out};
 use crate::convert::{
-    chain, concurrency_key, http_call, job_kind, labels, notify, paused, policy, queue_name,
-    same_as_path,
+    chain, command_job, concurrency_key, http_call, job_kind, labels, notify, paused, policy,
+    queue_name, same_as_path,
 };
 use crate::defaults;
 use crate::field_errors::{FieldPath, ValidationErrors};
@@ -18,6 +18,7 @@ use punctual_calendar::planner::local_ends;
 use punctual_model::execution::{Cause, ExecutionState};
 use punctual_model::history::LedgerRow;
 use punctual_model::host;
+use punctual_model::policy::OverlapPolicy;
 use punctual_model::schedule::{
     JobTemplate, RecentOutcome, Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipRecord,
 };
@@ -48,8 +49,8 @@ pub fn definition(
     let each = chain::each(issues, at, &body);
     #[rustfmt::skip]
     let wire::Fields::<v1::Schedule> {
-        schedule_id, tenant: owner, description, kind, queue, payload, http, priority, concurrency_key, labels, requires,
-        key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
+        schedule_id, tenant: owner, description, kind, queue, payload, http, command, priority, concurrency_key, labels,
+        requires, key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
         // These fields were already converted above.
         after_schedules: _, run_if: _, parents_within: _, include_upstream: _, each: _, max_parallel: _, max_failures: _,
         // Set by the server. The caller checks `revision`.
@@ -58,15 +59,16 @@ pub fn definition(
     let (named, owner) = (schedule_id.as_deref(), owner.as_deref());
     same_as_path(issues, &at.key("schedule_id"), named, id.as_str());
     same_as_path(issues, &at.key("tenant"), owner, tenant.as_str());
+    let has_command_field = command.is_some();
+    let queue = command_job::queue(issues, at, command.as_ref(), queue, each.is_some());
     let queue = queue_or_default(issues, at, queue.as_deref());
-    let description = description.unwrap_or_default();
-    let (place, bound) = (at.key("description"), &limits::DESCRIPTION_BYTES);
-    issues.length(&place, description.len(), bound);
+    let description = checked_description(issues, at, description);
     let job = JobTemplateInput {
         kind: kind.as_deref(),
         schedule: Some(id),
         payload,
         http,
+        command,
         view,
         priority,
         concurrency_key: concurrency_key.as_deref(),
@@ -80,14 +82,11 @@ pub fn definition(
     };
     let template = template(issues, at, job);
     let misfire = policy::misfire(issues, &at.key("misfire"), misfire);
-    let overlap = policy::overlap(issues, &at.key("overlap"), overlap);
+    let overlap = overlap_policy(issues, at, overlap, has_command_field);
     let keep_for = keep_for(issues, &at.key("on_completed"), on_completed.as_ref());
     let pause_after_failures = failure_limit(issues, at, pause_after_failures);
     let rule = rule_or_parents(issues, &at.key("rule"), rule, after, context);
-    if !issues.is_empty() {
-        return None;
-    }
-    let (rule, compiled) = rule?;
+    let (rule, compiled) = rule.filter(|_| issues.is_empty())?;
     Some(ValidatedSchedule {
         queue: queue?,
         spec: ScheduleSpec {
@@ -100,9 +99,38 @@ pub fn definition(
             keep_for,
             pause_after_failures,
             each,
+            has_command_field,
         },
         compiled,
     })
+}
+
+fn checked_description(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    given: Option<String>,
+) -> String {
+    let text = given.unwrap_or_default();
+    issues.length(
+        &at.key("description"),
+        text.len(),
+        &limits::DESCRIPTION_BYTES,
+    );
+    text
+}
+
+/// By default, a command does not overlap itself.
+fn overlap_policy(
+    issues: &mut ValidationErrors,
+    at: &FieldPath<'_>,
+    mut given: Option<wire::OverlapPolicy>,
+    is_command: bool,
+) -> OverlapPolicy {
+    if is_command {
+        let given = given.get_or_insert_default();
+        given.policy.get_or_insert(wire::Overlap::Skip);
+    }
+    policy::overlap(issues, &at.key("overlap"), given)
 }
 
 fn queue_or_default(
@@ -145,6 +173,8 @@ pub struct JobTemplateInput<'a> {
     pub payload: Option<Json>,
     /// An HTTP job, given instead of `kind` and `payload`.
     pub http: Option<wire::HttpCall>,
+    /// A command, given instead of `kind` and `payload`.
+    pub command: Option<wire::CommandJob>,
     /// The view in which the client read the object. The basic view lacks the payload, so it cannot be written back.
     pub view: Option<wire::View>,
     /// Priority, from 0 to 9.
@@ -166,6 +196,7 @@ pub fn template(
     at: &FieldPath<'_>,
     mut wire: JobTemplateInput<'_>,
 ) -> Option<JobTemplate> {
+    command_job::expand(issues, at, &mut wire);
     http_call::expand(issues, at, &mut wire);
     let name = wire.schedule.map_or("", ScheduleId::as_str);
     let kind: Option<Kind> = match wire.kind.unwrap_or(name) {
@@ -245,18 +276,22 @@ pub fn schedule_out(
     status: &ScheduleStatus,
     shown: ScheduleResponseContext<'_>,
 ) -> v1::Schedule {
+    let job = &row.spec.template;
+    let summary = command_job::summary(job, &job.payload, &shown.queue);
     let mut out = definition_out(row, shown.tenant, shown.queue, shown.basic);
     out.incarnation = Some(row.incarnation);
     out.generation = Some(row.generation);
     out.revision = Some(row.revision.to_string());
-    out.status = Some(status_out(
+    let mut status = status_out(
         row,
         status,
         shown.open,
         shown.local,
         shown.warnings,
         shown.now,
-    ));
+    );
+    status.command_summary = summary;
+    out.status = Some(status);
     out
 }
 
@@ -282,16 +317,27 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Sched
     for (name, _) in http.iter().flat_map(http_call::worker_labels) {
         requires.remove(&name);
     }
+    let payload = || Json::from_stored(&template.payload);
+    let command = spec
+        .has_command_field
+        .then(|| command_job::command_out(&payload(), &requires, &queue));
+    let mut command = command.flatten();
+    if let Some(command) = &mut command {
+        command.host.take_if(|_| spec.each.is_some());
+        let implied = command_job::worker_labels(command);
+        requires.retain(|name, _| !implied.contains_key(name));
+    }
     let told = template.notify.as_ref();
     let told = told.map(|notify| notify::notify_out(notify, is_basic));
-    let is_plain = http.is_none() && !is_basic;
+    let is_plain = http.is_none() && command.is_none() && !is_basic;
     let (parents, each) = (spec.rule.parents(), spec.each);
     wire::Fields::<v1::Schedule> {
         description: Some(spec.description.clone()),
         kind: Some(template.kind.to_string()),
         queue: Some(queue),
-        payload: is_plain.then(|| Json::from_stored(&template.payload)),
+        payload: is_plain.then(payload),
         http: http.filter(|_| !is_basic),
+        command: command.filter(|_| !is_basic),
         view: is_basic.then_some(wire::View::Basic),
         priority: Some(template.priority),
         concurrency_key: template.concurrency_key.clone(),
@@ -373,6 +419,7 @@ fn status_out(
         updated_at: Some(row.updated_at.into()),
         warnings,
         upcoming: Vec::new(),
+        command_summary: None,
         muted_until: status.muted_until.filter(|at| *at > now).map(Into::into),
     }
     .into()

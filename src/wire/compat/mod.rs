@@ -1,4 +1,4 @@
-//! Keeps the types of releases 0.1.0 and 0.2.0 that [`v1`](crate::v1) replaces, and converts between the two.
+//! Keeps the types of earlier releases that [`v1`](crate::v1) replaces, and converts between the two.
 //!
 //! Programs build these structs with struct expressions, so they can never gain a field. Do not edit them. The server,
 //! the CLI and the console do not use them, which `tests/tidy.rs` checks.

@@ -189,3 +189,16 @@ released! {
         pub operation: Option<Operation> => if_some,
     }
 }
+
+released! {
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+    #[serde(default)]
+    pub struct TriggerSchedule: from and into TriggerSchedule {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub reason: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "crate::schedule::present")]
+        pub payload: Option<Json>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub overlap: Option<crate::Overlap>,
+    }
+}

@@ -249,6 +249,7 @@ fn start(model: &Model, dice: &mut TestRng) -> Option<Command> {
                 payload: None,
                 overlap: None,
                 traceparent: dice.maybe(|_| "00-trace".to_owned()),
+                requires: None,
             };
             return Some(trigger.into());
         }

@@ -178,6 +178,7 @@ pub(super) fn spec(dice: &mut TestRng) -> ScheduleSpec {
         keep_for: Millis(*dice.pick(&[0, 60_000, 604_800_000])),
         pause_after_failures: dice.once_in(3).then(|| 1 + dice.small(2)),
         each: None,
+        has_command_field: false,
     }
 }
 
@@ -383,6 +384,7 @@ fn trigger(model: &Model, dice: &mut TestRng) -> ScheduleCommand {
         payload: dice.maybe(|_| b"{}".to_vec()),
         overlap: dice.maybe(overlap),
         traceparent: dice.maybe(|_| "00-trace".to_owned()),
+        requires: None,
     })
 }
 

@@ -1,5 +1,5 @@
 //! Tests that the definitions of stored and logged types only grow. `tests/golden/shapes.txt` has one line for each
-//! struct and variant up to feature level 2. `shapes3.txt` and `shapes4.txt` hold the lines that differ at those
+//! struct and variant up to feature level 2. `shapes3.txt` to `shapes5.txt` hold the lines that differ at those
 //! levels. Only the last file may change.
 //!
 //! Each addition needs a row in [`ADDED`], which is used to decode old bytes. A field that is moved, renamed, retyped
@@ -20,8 +20,8 @@ use punctual_model::control::PlanStatus;
 
 /// The files with the released type definitions. The newest comes first, so the first line for each type is its latest
 /// released definition.
-const RELEASED_SHAPES: [&str; 2] = ["shapes3.txt", "shapes.txt"];
-const SHAPES: &str = "shapes4.txt";
+const RELEASED_SHAPES: [&str; 3] = ["shapes4.txt", "shapes3.txt", "shapes.txt"];
+const SHAPES: &str = "shapes5.txt";
 /// Number of random samples needed to see every variant of a type. Outcomes are nested more deeply, and need more.
 const VALUES_SEEN: u32 = 200;
 const OUTCOMES_SEEN: u32 = 20_000;
@@ -107,15 +107,15 @@ fn shapes_are_written() {
 fn additions_must_be_marked_with_a_new_level() {
     let lines = |text: &str| text.split('/').map(str::to_owned).collect::<Vec<_>>();
     let then = lines("A x:u8/B::C=0");
-    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@4/B::C=0/B::D=1@4/E@4 z:u8@4"] {
+    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@5/B::C=0/B::D=1@5/E@5 z:u8@5"] {
         assert!(broken(&then, &lines(good)).is_empty(), "{good}");
     }
     for bad in [
         "A x:u8 y:u8/B::C=0",
-        "A x:u8 y:?u8@3/B::C=0",
-        "A y:?u8@4 x:u8/B::C=0",
+        "A x:u8 y:?u8@4/B::C=0",
+        "A y:?u8@5 x:u8/B::C=0",
         "A x:u16/B::C=0",
-        "A x:u8/B::D=0@4/B::C=1",
+        "A x:u8/B::D=0@5/B::C=1",
         "A x:u8",
         "A x:u8/B::C=0/E z:u8",
     ] {

@@ -1,0 +1,164 @@
+//! Warns about commands that no known worker could run.
+
+use crate::Api;
+use punctual_base::command_job::{
+    ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, USER_LABEL, host_of,
+};
+use punctual_base::ids::{Kind, TenantNo};
+use punctual_model::execution::Labels;
+use punctual_model::host::{self, HostWorker};
+use punctual_model::schedule::JobTemplate;
+use punctual_validate::convert::command_job::{command_out, default_queue, worker_labels};
+use punctual_wire::{CommandJob, Json, Warning};
+
+/// Checks a stored job, if it is a command or looks as if it was meant to be one.
+pub(crate) fn stored_job_warning(
+    api: &Api,
+    tenant: &str,
+    queue: &str,
+    job: &JobTemplate,
+) -> Option<Warning> {
+    if job.kind.as_str() != KIND && host_of(queue).is_none() {
+        return None;
+    }
+    command_out(&Json::from_stored(&job.payload), &job.requires, queue)?;
+    worker_warning(api, tenant, queue, job.kind.as_str(), &job.requires)
+}
+
+/// The fields of a submission or schedule that decide which workers can run its command.
+#[derive(serde::Deserialize)]
+pub(crate) struct CommandRequest {
+    pub(crate) command: CommandJob,
+    pub(crate) queue: Option<String>,
+    pub(crate) requires: Option<Labels>,
+    pub(crate) each: Option<String>,
+}
+
+impl CommandRequest {
+    pub(crate) fn warning(&self, api: &Api, tenant: &str) -> Option<Warning> {
+        let implied = default_queue(Some(&self.command), self.each.is_some());
+        let queue = self.queue.as_deref().or(implied.as_deref());
+        let mut requires = worker_labels(&self.command);
+        requires.extend(self.requires.clone().unwrap_or_default());
+        worker_warning(api, tenant, queue.unwrap_or("default"), KIND, &requires)
+    }
+}
+
+/// Returns a warning if no known worker would claim a job with this queue, kind and required labels. Only the leader knows
+/// the workers. The caller must not hold the state lock.
+fn worker_warning(
+    api: &Api,
+    tenant: &str,
+    queue: &str,
+    kind: &str,
+    requires: &Labels,
+) -> Option<Warning> {
+    if !api.leader.is_leading() {
+        return None;
+    }
+    let tenant = api.replica.memory().tenant_numbers.get(tenant).copied()?;
+    let kind = Kind::new(kind).ok()?;
+    let admits = |worker: &HostWorker, requires: &Labels| {
+        host::admits(worker.kinds.as_ref(), &worker.labels, &kind, requires)
+    };
+    let (mut serving, others): (Vec<_>, Vec<_>) = known_workers(api, tenant, queue)
+        .into_iter()
+        .partition(|worker| serves(worker, queue));
+    let detail = if serving.iter().any(|worker| admits(worker, requires)) {
+        let others = others
+            .iter()
+            .filter(|it| queue == ALL_HOSTS_QUEUE && admits(it, requires));
+        let is_served = |name| {
+            serving
+                .iter()
+                .any(|it| host::name_in(&it.labels) == Some(name))
+        };
+        let mut names = others.filter_map(|it| host::name_in(&it.labels));
+        let name = names.find(|name| !is_served(*name))?;
+        format!(
+            "the command will not run on the host {name}, because its worker serves no queue that starts with cron-"
+        )
+    } else {
+        serving.retain(|worker| worker.labels.contains_key(USER_LABEL));
+        let is_missing = |(name, value): &(&String, &String)| {
+            let label = Labels::from([((*name).clone(), (*value).clone())]);
+            !serving.iter().any(|worker| admits(worker, &label))
+        };
+        let reason = match requires.iter().find(is_missing) {
+            _ if serving.is_empty() => start_advice(queue),
+            _ if kind.as_str() != KIND => {
+                format!("its kind is {kind}; write the job with --command, or set --kind {KIND}")
+            }
+            Some((name, value)) => label_advice(name, value),
+            None => format!(
+                "no worker of the queue {queue} takes its kind and has all its required labels"
+            ),
+        };
+        format!("no known worker can run this command: {reason}")
+    };
+    Some(Warning {
+        code: "no_command_worker".to_owned(),
+        detail,
+    })
+}
+
+/// The tenant's connected workers, and the recorded workers of the queue's host, which may be switched off at the moment.
+fn known_workers(api: &Api, tenant: TenantNo, queue: &str) -> Vec<HostWorker> {
+    let connected = api.leader.workers().into_iter().filter(|it| {
+        it.has_claimed
+            && it
+                .filter
+                .tenants
+                .as_ref()
+                .is_none_or(|all| all.contains(&tenant))
+    });
+    let mut workers: Vec<_> = connected
+        .map(|it| HostWorker {
+            queues: it.queues.into_iter().collect(),
+            kinds: it.filter.kinds,
+            labels: it.filter.labels,
+        })
+        .collect();
+    if let Some(name) = host_of(queue) {
+        let recorded = api.replica.read().host_workers(tenant, name);
+        workers.extend(recorded.unwrap_or_default());
+    }
+    workers
+}
+
+fn serves(worker: &HostWorker, queue: &str) -> bool {
+    match queue == ALL_HOSTS_QUEUE {
+        true => worker.host_queue().is_some(),
+        false => worker.queues.is_empty() || worker.queues.iter().any(|it| it.as_str() == queue),
+    }
+}
+
+fn start_advice(queue: &str) -> String {
+    let (place, host) = match host_of(queue) {
+        Some(host) => (host, host),
+        None if queue == ALL_HOSTS_QUEUE => ("each host", "NAME"),
+        None => {
+            return format!(
+                "name a host with --host, or start `punctual worker --queue {queue} --run-payload-commands`"
+            );
+        }
+    };
+    format!(
+        "no command worker serves the queue cron-{host}; on {place}, start the service punctual-cron or \
+         `punctual worker --host {host} --run-payload-commands`"
+    )
+}
+
+fn label_advice(name: &str, value: &str) -> String {
+    match (name, value) {
+        OWN_USER_LABEL => "the worker runs only commands that name a user; add --user".to_owned(),
+        DIRECTORY_LABEL => "a directory needs a worker of release 0.4.0 or later".to_owned(),
+        SECRETS_LABEL => {
+            "secrets need a worker that was started with --command-secrets DIR".to_owned()
+        }
+        (USER_LABEL, _) => format!(
+            "the worker cannot run commands as {value}; start it as root or as that user, and check its --users"
+        ),
+        _ => format!("no worker has the label {name}={value}"),
+    }
+}

@@ -1,0 +1,93 @@
+//! Defines the flags that describe a command job.
+
+use clap::Args;
+use serde_json::Value;
+
+use super::args::pair;
+use super::failure::Failure;
+use super::request_body::Body;
+
+const HEADING: &str = "Command";
+
+/// The flags that describe a command, or change part of one.
+#[derive(Debug, Args)]
+#[group(conflicts_with_all = ["payload", "payload_file"])]
+pub(super) struct CommandArgs {
+    /// Run this shell command, such as 'pg_dump shop > shop.sql'.
+    #[arg(long, value_name = "LINE", help_heading = HEADING)]
+    command: Option<String>,
+    /// Run the command on this host. `punctual host list` shows the known hosts.
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    host: Option<String>,
+    /// Run the command as this user. The packaged worker needs one.
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    user: Option<String>,
+    /// Run the command in this directory (default: the user's home directory).
+    #[arg(long, visible_alias = "cwd", value_name = "PATH", help_heading = HEADING)]
+    directory: Option<String>,
+    /// Set an environment variable. Repeatable.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair, help_heading = HEADING)]
+    env: Vec<(String, String)>,
+    /// Set an environment variable from a file in the worker's --command-secrets directory. Repeatable.
+    #[arg(long, value_name = "NAME=SECRET", value_parser = pair, help_heading = HEADING)]
+    secret_env: Vec<(String, String)>,
+    /// Remove an environment variable. Repeatable.
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    unset_env: Vec<String>,
+    /// Give the command this text as its standard input.
+    #[arg(long, value_name = "TEXT", help_heading = HEADING)]
+    stdin: Option<String>,
+    /// Run this program with these arguments, without a shell. Use it instead of --command.
+    #[arg(last = true, value_name = "PROGRAM", conflicts_with = "command", help_heading = HEADING)]
+    argv: Vec<String>,
+}
+
+/// Whether a request body is a whole job or a merge patch, which removes fields with `null`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BodyType {
+    Whole,
+    Patch,
+}
+
+impl CommandArgs {
+    /// Sets the body's `command`. Call it before the flags that set the kind and the queue.
+    pub(super) fn apply_to(self, body: &mut Body, body_type: BodyType) -> Result<(), Failure> {
+        let mut command = body.inner("command");
+        let argv = (!self.argv.is_empty()).then_some(self.argv);
+        if self.command.is_some() || argv.is_some() {
+            command.remove("shell");
+            command.remove("argv");
+        }
+        if self.host.is_some() {
+            body.remove("queue");
+        }
+        command.set("shell", self.command);
+        command.set("argv", argv);
+        command.set("host", self.host);
+        command.set("user", self.user);
+        command.set("directory", self.directory);
+        command.set("stdin", self.stdin);
+        for (field, set, others) in [
+            ("env", &self.env, &self.secret_env),
+            ("secrets", &self.secret_env, &self.env),
+        ] {
+            for name in others.iter().map(|(name, _)| name).chain(&self.unset_env) {
+                match body_type {
+                    BodyType::Whole => command.drop_in(field, name),
+                    BodyType::Patch => command.set_in(field, name, Some(Value::Null)),
+                }
+            }
+            command.add_pairs(field, set);
+        }
+        if command.is_empty() {
+            return Ok(());
+        }
+        if body_type == BodyType::Whole && !command.has("shell") && !command.has("argv") {
+            return Err(Failure::usage(
+                "the job has no command; add --command 'LINE', or use `punctual schedule set` to change part of a schedule",
+            ));
+        }
+        body.set_object("command", command);
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Tests which hosts and workers receive commands.
+
+use serde_json::{Value, json};
+
+use super::{ClusterFixture, TwoNodeFixture, text};
+use crate::testing::each;
+use punctual_api::access::AuthMode;
+
+async fn claim(site: &ClusterFixture, queue: &str, labels: Value) -> Vec<Value> {
+    let worker = labels["host"].as_str().unwrap_or("w");
+    let claim = json!({"worker_id": worker, "queues": [queue], "max": 10, "wait_ms": 200, "labels": labels});
+    let claimed = site.0.good("POST /v1/leases:claim", &claim).await;
+    claimed["leases"].as_array().unwrap().clone()
+}
+
+fn yearly(command: Value) -> Value {
+    json!({"rule": {"cron": "@yearly"}, "command": command})
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_worker_that_can_run_the_command_gets_it() {
+    let site = ClusterFixture::new(3401).await;
+    let warning =
+        async |command| site.put("a", yearly(command)).await["status"]["warnings"].to_string();
+    let plain = json!({"shell": "job", "host": "db1", "user": "ann"});
+    assert!(
+        warning(plain.clone())
+            .await
+            .contains("punctual worker --host db1")
+    );
+    site.post("schedules/a:trigger", json!({})).await;
+    assert!(claim(&site, "cron-db1", json!({})).await.is_empty());
+    // The only label that a command worker of 0.3.0 has.
+    let released = || claim(&site, "cron-db1", json!({"user": "*"}));
+    let leases = released().await;
+    assert_eq!(leases[0]["payload"], json!({"shell": "job", "user": "ann"}));
+    assert_eq!(leases[0]["required_user"], "ann");
+    site.complete(&leases[0], Value::Null).await;
+    assert_eq!(warning(plain.clone()).await, "[]");
+
+    site.post(
+        "schedules/a:trigger",
+        json!({"command": {"directory": "/srv"}}),
+    )
+    .await;
+    assert!(released().await.is_empty());
+    for (field, value, advice) in [
+        ("user", Value::Null, "add --user"),
+        ("directory", json!("/srv"), "0.4.0"),
+        ("secrets", json!({"A": "a"}), "--command-secrets"),
+    ] {
+        let mut command = plain.clone();
+        command[field] = value;
+        assert!(warning(command).await.contains(advice), "{field}");
+    }
+    let current = json!({"user": "*", "command-directory": "yes"});
+    assert_eq!(claim(&site, "cron-db1", current).await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_for_all_hosts_runs_in_the_queue_of_each() {
+    let site = ClusterFixture::new(3402).await;
+    let on = |queue, host| claim(&site, queue, json!({"host": host, "user": "*"}));
+    site.0
+        .good(
+            "PUT /v1/queues/cron-private",
+            &json!({"allowed_tenants": ["other"]}),
+        )
+        .await;
+    let served = [("cron-db1", "DB1"), ("cron-web.example", "web")];
+    let impostor = ("cron-web.example", "DB1");
+    for (queue, host) in
+        served
+            .into_iter()
+            .chain([impostor, ("cron-private", "private"), ("mail", "odd")])
+    {
+        on(queue, host).await;
+        site.settle().await;
+    }
+    let mut schedule = yearly(json!({"shell": "logrotate", "user": "root"}));
+    schedule["each"] = json!("host");
+    let saved = site.put("rotate", schedule).await;
+    assert!(text(&saved["status"]["warnings"][0]["detail"]).contains("the host odd"));
+    let run = site.post("schedules/rotate:trigger", json!({})).await;
+    assert!(on(impostor.0, impostor.1).await.is_empty());
+    for (queue, host) in served {
+        let leases = on(queue, host).await;
+        assert_eq!(each(&leases, "host"), [host]);
+        site.complete(&leases[0], Value::Null).await;
+    }
+    let run = site.0.execution(text(&run["execution_id"])).await;
+    assert_eq!(run["result"]["message"], "2 of 2 hosts succeeded");
+    site.0.cluster.check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_member_keeps_the_queue_of_its_host() {
+    let site = ClusterFixture::new(3403).await;
+    let batch = site.post("batches", json!({"queue": "q"})).await;
+    let path = format!("executions?batch={}", text(&batch["batch_id"]));
+    let job = site
+        .post(&path, json!({"command": {"argv": ["ls"], "host": "db1"}}))
+        .await;
+    assert_eq!(job["queue"], "cron-db1");
+    assert_eq!(job["retry"]["max_attempts"], 1);
+    assert_eq!(job["warnings"][0]["code"], "no_command_worker");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_field_is_rejected_until_every_node_is_upgraded() {
+    let site = ClusterFixture(TwoNodeFixture::without_leader(3404, AuthMode::Off));
+    site.0.cluster.set_peer_levels(&[4]);
+    site.0.cluster.elect(0);
+    site.0.cluster.leader().await;
+    let response = site
+        .ask("PUT", "schedules/a", yearly(json!({"shell": "job"})))
+        .await;
+    assert_eq!(response.must(409).code(), "upgrade_unfinished");
+}
