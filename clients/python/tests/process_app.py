@@ -4,6 +4,7 @@ import multiprocessing
 import os
 import re
 import signal
+import subprocess
 import time
 from pathlib import Path
 
@@ -88,3 +89,8 @@ def terminate_all() -> str:
     for process in (os.getppid(), os.getpid()):
         os.kill(process, signal.SIGTERM)
     return "finished"
+
+
+@app.task(max_attempts=1)
+def run_program() -> None:
+    subprocess.run(["timeout", "300", "sh", "-c", 'touch "$NOTES/program-$$"; exec sleep 300'], check=True)

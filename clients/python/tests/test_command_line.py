@@ -91,6 +91,17 @@ def test_children_die_with_a_killed_worker(start, enqueue, noted):
     until(lambda: not is_running(child))
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+@pytest.mark.parametrize("signals", [["SIGKILL"], ["SIGTERM", "SIGINT"]])
+def test_a_program_that_a_task_started_ends_with_the_task(start, enqueue, noted, signals):
+    worker = start("worker", "process_app", "--processes", "1", "--stop-grace", "0.1")
+    enqueue("run_program")
+    [program] = until(lambda: noted("program"))
+    for name in signals:
+        worker.send_signal(signal.Signals[name])
+    until(lambda: not is_running(program))
+
+
 def test_a_failing_startup_hook_in_a_child_ends_the_worker(start):
     assert start("worker", "process_app", "--processes", "2", BROKEN="1").wait(PATIENCE) == 1
 

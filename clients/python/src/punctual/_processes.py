@@ -29,6 +29,7 @@ from ._bulk import Group, members_of
 from ._leases import Leases
 from ._reports import Report
 from ._runner import Finish, Handlers, LocalRunner, Sharing, Threads
+from ._watchdog import Watchdog
 from .errors import Error
 from .job import Job
 
@@ -66,6 +67,7 @@ class _Child:
         self.process = context.Process(target=_serve, args=(options, theirs), name="punctual-child")
         self.process.start()
         theirs.close()
+        self.watchdog = Watchdog(self.process.pid)
         self.is_ready = False
         self.jobs = self.memory = 0
 
@@ -88,6 +90,7 @@ class _Child:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self.process.pid, signal.SIGKILL)
         self.process.kill()
+        self.watchdog.kill_session()
         self.process.join()
         self.pipe.close()
 
@@ -127,6 +130,7 @@ class ProcessRunner:
             child.process.join(max(until - monotonic(), 0))
             if child.process.is_alive():
                 child.kill()
+            child.watchdog.dismiss()
         # Last, because Linux kills a child when the thread that started it ends.
         self._threads.close()
 
@@ -174,6 +178,7 @@ class ProcessRunner:
         if not old.pipe.closed:
             old.ask_to_exit()
             old.process.join(_EXIT_SECONDS_MAX)
+            old.watchdog.dismiss()
             old.kill()
         with self._changed:
             self._children.discard(old)
