@@ -115,15 +115,27 @@ pub fn http_worker_runs(api: &Api) -> Option<bool> {
     Some(enabled_worker(api)?.is_running())
 }
 
-/// Rejects `http.secrets` while an older node could become the leader, because its next edit would drop the list.
+/// Rejects options of HTTP jobs while an older node could become the leader, because its next edit would drop them.
 pub(crate) fn check_feature_level(api: &Api, template: &JobTemplate) -> Result<(), Error> {
-    let notify = template.notify.iter().map(|notify| &notify.requires);
-    let has_list = notify.chain([&template.requires]).any(|labels| {
-        labels.contains_key(http_job::SECRET_LIST_LABEL.0) && http_job::has_label(labels)
-    });
-    if has_list && !api.replica.memory().cluster.has(feature::SECRET_LISTS) {
-        let detail = "http.secrets needs release 0.3.0 on every node; finish the upgrade";
-        return Err(Error::new(Code::UpgradeUnfinished, detail));
+    for ((label, _), feature, detail) in [
+        (
+            http_job::SECRET_LIST_LABEL,
+            feature::SECRET_LISTS,
+            "http.secrets needs release 0.3.0 on every node; finish the upgrade",
+        ),
+        (
+            wire::http_call::EXTENDED_LABEL,
+            feature::COMMAND_JOBS,
+            "http.require_complete_response and a Host header need release 0.4.0 on every node; finish the upgrade",
+        ),
+    ] {
+        let notify = template.notify.iter().map(|notify| &notify.requires);
+        let is_used = notify
+            .chain([&template.requires])
+            .any(|labels| labels.contains_key(label) && http_job::has_label(labels));
+        if is_used && !api.replica.memory().cluster.has(feature) {
+            return Err(Error::new(Code::UpgradeUnfinished, detail));
+        }
     }
     Ok(())
 }

@@ -43,6 +43,10 @@ pub(super) struct HttpArgs {
     /// Response timeout (default: 30s).
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     answer_within: Option<Span>,
+    /// Fail the attempt if the response breaks off or outlasts the timeout (default: only warn).
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
+    require_complete_response: Option<bool>,
 }
 
 impl HttpArgs {
@@ -86,7 +90,7 @@ impl HttpArgs {
             (.., [method, url]) => (Some(method.as_str()), Some(url)),
             _ => (None, None),
         };
-        let call = HttpCall {
+        let mut call = HttpCall {
             url: url.cloned(),
             method: method.map(str::to_ascii_uppercase),
             headers: (!self.headers.is_empty()).then(|| combined(&self.headers)),
@@ -95,6 +99,9 @@ impl HttpArgs {
             sign: self.sign.clone(),
             ..HttpCall::default()
         };
+        if let Some(is_required) = self.require_complete_response {
+            call = call.with_complete_response(is_required);
+        }
         match self.no_secrets || !self.secrets.is_empty() {
             true => call.with_secrets(self.secrets.iter().map(String::as_str)),
             false => call,

@@ -147,11 +147,20 @@ pub(super) async fn follow_to_end(
         execution.state.as_str(),
         message.unwrap_or_default()
     ));
+    if let Some(warning) = warning(&execution.result) {
+        output.note(&format!("warning: {warning}"));
+    }
     Ok(match execution.state {
         ExecutionState::Succeeded => Code::Ok,
         _ if execution.finished_at.is_some() => Code::Unsuccessful,
         _ => Code::StillOpen,
     })
+}
+
+/// The warning that a worker added to a job's result.
+pub(super) fn warning(result: &punctual_wire::Json) -> Option<String> {
+    let result: serde_json::Value = result.parse().ok()?;
+    result["warning"].as_str().map(str::to_owned)
 }
 
 pub(super) async fn limit(

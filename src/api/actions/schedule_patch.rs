@@ -92,10 +92,15 @@ impl SchedulePatch {
             || payload(&merged) != payload(&own)
             || merged.command.is_some()
             || has_url(merged.http.as_ref()) && !has_url(own.http.as_ref());
-        let keeps_notify = sent(notify_call(&merged)) != sent(notify_call(&own));
-        let fix = if keeps_job && (has_url(own.http.as_ref()) || becomes_http) {
+        let keeps_notify = sent(notify_call(&merged)) != sent(notify_call(&own))
+            || has_url(notify_call(&merged)) && !has_url(notify_call(&own));
+        // A Host header selects another site on the same server.
+        let redirects = |call: Option<&wire::HttpCall>| {
+            has_url(call) || call.is_some_and(|call| call.host_headers().next().is_some())
+        };
+        let fix = if keeps_job && (redirects(own.http.as_ref()) || becomes_http) {
             "send the stored payload, headers or body to another URL"
-        } else if has_url(notify_call(&own)) && (keeps_notify || keeps_job) {
+        } else if redirects(notify_call(&own)) && (keeps_notify || keeps_job) {
             // A notification quotes the job's error, which often quotes its payload.
             "send the stored notification headers, or the errors of a hidden job, to another URL"
         } else {

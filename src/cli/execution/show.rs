@@ -19,6 +19,10 @@ pub(super) fn show(e: &Execution, output: &Output) {
     output.record(&[
         ("execution", e.execution_id.clone()),
         ("state", e.state.as_str().to_owned()),
+        (
+            "warning",
+            crate::logs::warning(&e.result).unwrap_or_default(),
+        ),
         ("waiting for", e.waiting_for.clone().unwrap_or_default()),
         ("why", e.final_reason.clone().unwrap_or_default()),
         ("schedule", e.schedule_id.clone().unwrap_or_default()),
@@ -84,7 +88,12 @@ fn without_output(json: &punctual_wire::Json) -> punctual_wire::Json {
         return json.clone();
     };
     match value.as_object_mut().and_then(|o| o.remove("output")) {
-        Some(_) => punctual_wire::Json::from_value(&value).unwrap_or_default(),
+        Some(_) => {
+            if let Some(fields) = value.as_object_mut() {
+                fields.retain(|name, field| name != "warning" || !field.is_string());
+            }
+            punctual_wire::Json::from_value(&value).unwrap_or_default()
+        }
         None => json.clone(),
     }
 }

@@ -134,6 +134,19 @@ impl Settings {
             drain_timeout: None,
         }
     }
+
+    /// Adds a label that the worker can do without, unless it is already set or the limit on labels is reached.
+    #[doc(hidden)]
+    pub fn add_optional_label(&mut self, (name, value): (&str, &str)) {
+        let max = limits::LABELS.longest();
+        if self.labels.len() < max || self.labels.contains_key(name) {
+            self.labels.entry(name.into()).or_insert(value.into());
+        } else {
+            tracing::warn!(
+                "this worker has the maximum of {max} labels, so it gets no jobs that require {name}={value}; remove a label"
+            );
+        }
+    }
 }
 
 /// This machine's host name, for use as the value of [`HOST_LABEL`].

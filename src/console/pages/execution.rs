@@ -105,6 +105,12 @@ impl ExecutionPage<'_> {
         self.it.attempts.last().filter(|last| !last.error.is_null())
     }
 
+    /// The warning that the worker added to the result.
+    fn warning(&self) -> Option<String> {
+        let result: Value = self.it.result.parse().ok()?;
+        result["warning"].as_str().map(str::to_owned)
+    }
+
     fn timeline(&self) -> Vec<AttemptRow<'_>> {
         let ms =
             |at: Option<punctual_wire::Instant>| at.map_or(self.f.now_ms(), |at| at.0.millis());

@@ -103,7 +103,7 @@ const WRONG: &[(&str, &str)] = &[
     (r#"{"http":{"url":"https://u:s3cret@a/"}}"#, "/http/url"),
     (r#"{"http":{"url":"URL","method":"a b"}}"#, "/http/method"),
     (
-        r#"{"http":{"url":"URL","headers":{"Host":"b"}}}"#,
+        r#"{"http":{"url":"URL","headers":{"Host":"${b}"}}}"#,
         "/http/headers/Host",
     ),
     (
@@ -334,4 +334,30 @@ async fn the_payload_of_a_trigger_cannot_bypass_the_list_of_secrets() {
         node.ask("GET", &path, "").await.body["payload"]["http"],
         listed
     );
+}
+
+#[tokio::test]
+async fn newer_options_survive_edits_and_keep_the_job_from_older_workers() {
+    for (field, value) in [
+        ("require_complete_response", json!(true)),
+        ("headers", json!({"Host": "shop.example.com"})),
+    ] {
+        let node = TestNode::leading();
+        let http = json!({"url": "https://example.com/", field: value});
+        let body = json!({"rule": {"every": "1h"}, "http": http});
+        node.ask("PUT", PING, &body.to_string()).await.must(201);
+        let shown = node
+            .ask("PATCH", PING, r#"{"priority":1}"#)
+            .await
+            .must(200)
+            .body;
+        assert_eq!((&shown["http"], &shown["requires"]), (&http, &json!({})));
+        let fired = node
+            .ask("POST", &format!("{PING}:trigger"), "{}")
+            .await
+            .body;
+        let path = format!("{EXECUTIONS}/{}", fired["execution_id"].as_str().unwrap());
+        let job = node.ask("GET", &path, "").await.body;
+        assert_eq!(job["requires"]["http-options"], "extended");
+    }
 }

@@ -188,7 +188,14 @@ fn check_request(issues: &mut ValidationErrors, kind: ChannelType, body: &wire::
         ..HttpCall::default()
     };
     http_call::check(issues, &FieldPath::Root, &call);
-    if call.secrets().is_some() {
+    if call.host_headers().next().is_some() {
+        issues.add(
+            &FieldPath::Root.key("headers"),
+            "invalid",
+            "cannot set Host for a channel; remove it",
+        );
+    }
+    if call.secrets().is_some() || call.requires_complete_response().is_some() {
         issues.add(
             &FieldPath::Root.key("headers"),
             "invalid",

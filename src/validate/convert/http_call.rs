@@ -5,6 +5,7 @@
 //! 2. [`request_out`] returns the request that [`expand`] was given.
 
 use hyper::header::{HeaderName, HeaderValue};
+use hyper::http::uri::Authority;
 use hyper::{Method, Uri};
 
 use crate::body;
@@ -12,7 +13,7 @@ use crate::convert::schedule::JobTemplateInput;
 use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::http_job;
 use punctual_model::schedule::JobTemplate;
-use punctual_wire::http_call::{KIND, LABEL, is_own_header, is_secret_name};
+use punctual_wire::http_call::{EXTENDED_LABEL, KIND, LABEL, is_own_header, is_secret_name};
 use punctual_wire::{HttpCall, HttpPayload, Json, View, limits};
 
 /// Replaces `http` with the equivalent kind, payload and required label. A request that sets those directly gets the
@@ -66,7 +67,12 @@ pub fn expand(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &mut JobT
 /// The labels that a worker needs to send this request.
 pub(super) fn worker_labels(call: &HttpCall) -> impl Iterator<Item = (String, String)> {
     let listed = call.secrets().map(|_| http_job::SECRET_LIST_LABEL);
-    let labels = [LABEL].into_iter().chain(listed);
+    let is_extended =
+        call.requires_complete_response() == Some(true) || call.host_headers().next().is_some();
+    let labels = [LABEL]
+        .into_iter()
+        .chain(listed)
+        .chain(is_extended.then_some(EXTENDED_LABEL));
     labels.map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
@@ -126,6 +132,16 @@ pub fn check(issues: &mut ValidationErrors, at: &FieldPath<'_>, call: &HttpCall)
                 &place,
                 "invalid",
                 "is set automatically when the request is sent; remove it",
+            );
+        } else if name.eq_ignore_ascii_case("host")
+            && (value.parse::<Authority>().is_err()
+                || value.contains('@')
+                || call.host_headers().nth(1).is_some())
+        {
+            issues.add(
+                &place,
+                "invalid",
+                "must be one host name with an optional port, and cannot contain a secret",
             );
         }
         if HeaderValue::from_str(value).is_err() {

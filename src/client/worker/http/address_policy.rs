@@ -50,6 +50,25 @@ impl AddressPolicy {
         }
     }
 
+    /// Applies the list of allowed hosts to a job's `Host` header, which can select another site on an allowed server.
+    pub(super) fn check_host_header(
+        &self,
+        tenant: &str,
+        call: &punctual_wire::HttpCall,
+    ) -> Result<(), String> {
+        call.host_headers().try_for_each(|value| {
+            let parsed = value.parse::<hyper::http::uri::Authority>().ok();
+            let parsed = parsed.filter(|_| !value.contains('@'));
+            let parsed =
+                parsed.ok_or("the Host header must be a host name with an optional port")?;
+            self.check_host(
+                tenant,
+                &parsed.host().to_ascii_lowercase(),
+                "the Host header",
+            )
+        })
+    }
+
     fn check_host(&self, tenant: &str, host: &str, shown: &str) -> Result<(), String> {
         if self.allowed.is_empty() && tenant != "default" {
             return Err(format!(

@@ -36,6 +36,12 @@ impl HttpHandler {
                 "url: the request cannot be sent, because the host or port is invalid".into(),
             ),
         }
+        if let Err(why) = self.address_policy.check_host_header(tenant, call) {
+            warn(
+                "undeliverable",
+                format!("headers: cannot be delivered: {why}"),
+            );
+        }
         let mut texts = call.request_headers();
         let header = texts.find_map(|(_, text)| filler.header(text).err());
         let sign = call

@@ -16,7 +16,8 @@
 //! | 408, 425, 429, 5xx, one of `retry_on`, no response | failure, retried; never sooner than `Retry-After` |
 //! | any other | permanent failure |
 //!
-//! The status decides the outcome, even if the body is incomplete or late.
+//! If the body is incomplete or late, the status still decides, and the attempt gets a warning. With
+//! `require_complete_response`, it fails instead.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use tokio::time::Instant;
 use super::{Handler, Outcome, Stop, Work};
 use crate::transport::root_cause;
 use crate::{Authorities, Error, tls};
-use punctual_wire::http_call::{KIND, LABEL, SECRET_LIST_LABEL};
+use punctual_wire::http_call::{EXTENDED_LABEL, KIND, LABEL, SECRET_LIST_LABEL};
 use punctual_wire::{HttpCall, HttpPayload, Lease};
 
 mod address_policy;
@@ -49,6 +50,7 @@ use placeholders::{Allowed, SecretExpander};
 pub use proxy::Proxy;
 use response::TargetResponse;
 use secrets::Secrets;
+pub(super) use secrets::file_of as secret_file;
 
 /// Timeout for the whole response, unless the job sets its own.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,6 +81,7 @@ pub fn claim_calls(settings: &mut super::Settings) {
     for (name, value) in [LABEL, SECRET_LIST_LABEL] {
         settings.labels.insert(name.to_owned(), value.to_owned());
     }
+    settings.add_optional_label(EXTENDED_LABEL);
 }
 
 /// The handler for HTTP jobs. It sends one request for each lease.
@@ -175,7 +178,10 @@ impl HttpHandler {
         filler: &mut SecretExpander<'_>,
     ) -> Result<Outcome, Outcome> {
         let url = request::url_of(call)?;
-        let allowed = self.address_policy.check(&lease.tenant, &url);
+        let allowed = self
+            .address_policy
+            .check(&lease.tenant, &url)
+            .and_then(|()| self.address_policy.check_host_header(&lease.tenant, call));
         allowed.map_err(|why| Outcome::fail_for_good("Forbidden", why))?;
         let mut request = request::build(lease, call, filler)?;
         let memory = self.memory.as_ref().map(|it| it.admit(lease, &mut request));
@@ -194,7 +200,12 @@ impl HttpHandler {
             .map_err(|_| Outcome::fail("Timeout", format!("no response within {timeout:?}")))?
             .map_err(|why| Outcome::fail("Connection", filler.redactor.hide(&why)))?;
         let left = timeout.saturating_sub(began.elapsed());
-        let give_up = async { _ = tokio::time::timeout(left, work.stopped()).await };
+        let give_up = async {
+            match tokio::time::timeout(left, work.stopped()).await {
+                Ok(stop) => stop.to_string(),
+                Err(_) => format!("it did not end within the timeout of {timeout:?}"),
+            }
+        };
         let answer = TargetResponse::read(response, give_up).await;
         Ok(answer.outcome(call, filler, began.elapsed()))
     }

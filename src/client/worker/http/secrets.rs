@@ -19,7 +19,8 @@ const VARIABLE: &str = "PUNCTUAL_SECRET_";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Secrets(pub(super) Option<PathBuf>);
 
-fn file_of(tenant: &str, name: &str) -> String {
+/// The path of a tenant's secret within a directory of secrets.
+pub(in crate::worker) fn file_of(tenant: &str, name: &str) -> String {
     match tenant {
         "default" => name.to_owned(),
         _ => format!("{tenant}/{name}"),

@@ -60,8 +60,7 @@ async fn serve_once(answer: String) -> (String, JoinHandle<String>) {
         while !is_whole(&sent) {
             stream.read_buf(&mut sent).await.unwrap();
         }
-        // Ignore write errors, because the client disconnects once it has read enough.
-        let _ = stream.write_all(answer.as_bytes()).await;
+        stream.write_all(answer.as_bytes()).await.unwrap();
         String::from_utf8(sent).unwrap()
     });
     (url, serving)
@@ -209,15 +208,16 @@ async fn the_status_decides() {
 }
 
 #[tokio::test]
-async fn a_long_response_is_truncated() {
+async fn a_long_response_is_read_to_its_end_and_its_start_is_stored() {
     let (outcome, _) =
-        run_http_job(json!({}), raw_response("200 OK", "", &"x".repeat(300_000))).await;
+        run_http_job(json!({}), raw_response("200 OK", "", &"x".repeat(16 << 20))).await;
     let Outcome::Success { result } = outcome else {
         panic!("{outcome:?}");
     };
     let result: Value = result.parse().unwrap();
     assert_eq!(result["output"].as_str().unwrap().len(), 1024);
     assert_eq!(result["output_truncated"], true);
+    assert!(result["warning"].is_null());
 }
 
 #[tokio::test]
@@ -281,10 +281,10 @@ const REJECTED_JOBS: &[(&str, &str, &str, bool, &str)] = &[
     ),
     (
         "default",
-        r#"{"http": {"url": "URL", "headers": {"Host": "b"}}}"#,
+        r#"{"http": {"url": "URL", "headers": {"Upgrade": "b"}}}"#,
         "Payload",
         false,
-        "Host",
+        "Upgrade",
     ),
     (
         "default",

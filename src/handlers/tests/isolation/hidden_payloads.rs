@@ -27,7 +27,10 @@ async fn a_patch_neither_quotes_hidden_text_nor_sends_it_elsewhere() {
     }
     let mine = json!({"url": "https://example.org/"});
     let replaced = json!({"url": "https://example.org/", "headers": null});
+    let other_site = json!({"headers": {"Host": "example.org"}});
     for (id, patch, status) in [
+        ("call", json!({"http": other_site}), 403),
+        ("alert", json!({"notify": {"http": other_site}}), 403),
         ("call", json!({"http": mine}), 403),
         ("call", json!({"notify": {"http": mine}}), 403),
         ("call", json!({"http": replaced}), 200),

@@ -84,6 +84,14 @@ async fn the_status_counts_when_the_body_breaks_off() {
     let broken = |status| format!("HTTP/1.1 {status}\r\ncontent-length: 100\r\n\r\nhalf");
     let result = result_of(run_http_job(json!({}), broken("200 OK")).await.0);
     assert_eq!(result["output_truncated"], true);
+    assert!(result["warning"].as_str().unwrap().contains("broke off"));
+    let strict = json!({"require_complete_response": true});
+    assert!(result_of(run_http_job(strict.clone(), ok()).await.0)["warning"].is_null());
+    let (error, retryable, _) = failed(run_http_job(strict, broken("200 OK")).await.0);
+    assert_eq!(
+        (error.kind.as_deref(), retryable),
+        (Some("IncompleteResponse"), true)
+    );
     let (error, retryable, _) = failed(run_http_job(json!({}), broken("404 Not Found")).await.0);
     assert_eq!((error.kind.as_deref(), retryable), (Some("Http"), false));
 }
@@ -100,10 +108,11 @@ async fn the_status_counts_when_the_body_never_ends() {
         stream
     };
     let (response, _still_open) = tokio::join!(handler().http.get(url).send(), serving);
-    let answer = TargetResponse::read(response.unwrap(), async {}).await;
+    let answer = TargetResponse::read(response.unwrap(), async { "too slow".into() }).await;
     let secrets = Secrets::default();
     let filler = SecretExpander::new(&secrets, "default");
     let result = result_of(answer.outcome(&HttpCall::default(), &filler, Duration::ZERO));
+    assert!(result["warning"].as_str().unwrap().ends_with("too slow"));
     assert_eq!(result["output_truncated"], true);
 }
 
@@ -335,4 +344,30 @@ fn a_request_that_cannot_be_sent_is_known_in_advance() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn a_host_header_replaces_the_default_if_that_host_is_allowed() {
+    let settings = Settings {
+        allowed: vec!["127.0.0.1".into(), "shop.test".into()],
+        ..Settings::default()
+    };
+    let handler = HttpHandler::new(settings).unwrap();
+    let (url, serving) = serve_once(ok()).await;
+    let job = |host: &str| {
+        work(
+            "default",
+            &json!({"http": {"url": url, "headers": {"Host": host}}}).to_string(),
+        )
+    };
+    for host in ["admin.test", "admin.test@shop.test", "${key}"] {
+        let (error, ..) = failed(handler.run(job(host)).await);
+        assert_eq!(error.kind.as_deref(), Some("Forbidden"), "{host}");
+    }
+    result_of(handler.run(job("Shop.test:81")).await);
+    let sent = serving.await.unwrap();
+    assert!(
+        sent.contains("\r\nhost: Shop.test:81\r\n") && !sent.contains("127.0.0.1"),
+        "{sent}"
+    );
 }
