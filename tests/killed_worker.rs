@@ -18,7 +18,7 @@ fn start(url: &str, words: &[&str]) -> Process {
     Process(started.expect("the binary starts"))
 }
 
-fn until<T>(what: &str, mut seen: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, mut seen: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         if let Some(value) = seen() {
@@ -36,16 +36,16 @@ fn submit(url: &str, file: &str) -> Option<()> {
     status.expect("the binary starts").success().then_some(())
 }
 
-/// Lists the running processes in a process group, excluding zombies.
+/// Lists the running processes in a session, excluding zombies.
 fn living(group: &str) -> Vec<String> {
     let processes = std::fs::read_dir("/proc").expect("/proc").flatten();
     processes
         .filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok())
         .filter(|stat| {
-            // The fields after the parenthesised name are the state, the parent's id and the process group.
+            // The fields after the parenthesised name are the state, the parent's id, the process group and the session.
             let fields = stat.rsplit_once(')').map(|(_, rest)| rest);
             let fields: Vec<_> = fields.unwrap_or_default().split_whitespace().collect();
-            fields.get(2) == Some(&group) && !matches!(fields.first(), Some(&"Z" | &"X"))
+            fields.get(3) == Some(&group) && !matches!(fields.first(), Some(&"Z" | &"X"))
         })
         .collect()
 }
@@ -73,9 +73,9 @@ fn the_command_of_a_killed_worker_is_gone_before_the_next_attempt() {
     until("a node that takes work", || submit(&url, work));
 
     let file = dir.path().join("groups");
-    // The job has a pipeline, and a child that ignores SIGTERM.
+    // The job has a pipeline, a second process group, and a child that ignores SIGTERM.
     let script = format!(
-        "echo $$ >> {}; (trap '' TERM; sleep 1000) & sleep 1000 | cat",
+        "echo $$ >> {}; (trap '' TERM; sleep 1000) & timeout 1000 sleep 1000 | cat",
         file.display()
     );
     let worker = [
@@ -84,7 +84,7 @@ fn the_command_of_a_killed_worker_is_gone_before_the_next_attempt() {
     let mut first = start(&url, &worker);
     let group = until("the first attempt", || groups(&file).first().cloned());
     until("all of its processes", || {
-        (living(&group).len() >= 4).then_some(())
+        (living(&group).len() >= 5).then_some(())
     });
     first.0.kill().expect("SIGKILL");
 

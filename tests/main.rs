@@ -3,6 +3,7 @@
 mod cli_workflows;
 mod client_failover;
 mod command_line;
+mod command_worker;
 mod console;
 mod dev_clock;
 mod docs;

@@ -27,6 +27,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 mod args;
 mod audit;
+mod background_output;
 mod backup;
 mod batch;
 mod bench;
@@ -81,6 +82,7 @@ mod tenant;
 mod throttle;
 mod token;
 mod tzdata;
+mod worker_signals;
 mod workers;
 
 pub use args::Arguments;
@@ -145,6 +147,7 @@ fn run(words: &[OsString]) -> ExitCode {
                 in_tenant(arguments, &matches).and_then(|arguments| dispatch(arguments, &output))
             }
         };
+        background_output::finish();
         let code = done.unwrap_or_else(|failure| {
             let failure = if output.is_json() {
                 failure

@@ -97,12 +97,13 @@ impl Output {
     }
 
     /// Creates another handle to standard output and error with the same settings, for background tasks to own.
+    /// Writing to it never blocks.
     pub(super) fn for_worker(&self) -> Self {
         Self::new(
             self.format,
             self.color,
-            Box::new(io::stdout()),
-            Box::new(io::stderr()),
+            Box::new(io::LineWriter::new(super::background_output::stdout())),
+            Box::new(io::LineWriter::new(super::background_output::stderr())),
         )
     }
 

@@ -1,25 +1,33 @@
 //! Implements `punctual worker run`, which runs a command or sends an HTTP request for each job.
 //!
-//! This module handles flags, signals and output. The client library's `worker` module does the rest.
+//! This module handles flags and output. The client library's `worker` module does the rest.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use tokio::signal::unix::{SignalKind, signal};
+use nix::unistd::{AccessFlags, access};
 
 use super::args::{Connection, pair, span};
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
+use super::worker_signals::drain_on_hangup;
+pub(super) use super::worker_signals::on_signals;
+use punctual_base::command_job::{
+    DIRECTORY_LABEL, OWN_USER_LABEL, SECRETS_LABEL, host_of, host_queue,
+};
+use punctual_base::ids::QueueId;
 use punctual_base::time::Millis;
 use punctual_client::Authorities;
 use punctual_client::worker::http::{self, HttpHandler};
 use punctual_client::worker::process::{
     AsCron, Ending, Observer, ProcessHandler, Source, Stream, USER_LABEL,
 };
-use punctual_client::worker::{self, Handler, Outcome, Settings, Shutdown, Summary, Work, Worker};
+use punctual_client::worker::{
+    self, HOST_LABEL, Handler, Outcome, Settings, Summary, Work, Worker,
+};
 
 /// The arguments of `punctual worker run`.
 #[derive(Debug, Args)]
@@ -30,11 +38,19 @@ Where they apply, so are PUNCTUAL_PARENTS (a JSON array with the result of each 
 PUNCTUAL_BATCH_ID, PUNCTUAL_HOST and, for a batch's follow-up, PUNCTUAL_ENDED_BATCH (the batch as JSON).
 Exit code 0 means success, 75 requeues the job for later, and 65 fails it permanently. Any other code, or a signal, fails the attempt.
 With --run-payload-commands every code but 0 is a failure, as under cron.
-On SIGTERM or SIGINT the worker finishes its current jobs and exits. A second signal also stops the running commands.")]
+On SIGTERM, SIGINT or SIGQUIT the worker finishes its current jobs and exits. A second signal also stops the running commands.")]
 pub(super) struct RunWorkerArgs {
     /// Queue to take jobs from. Repeat it in order of preference, or give '*' alone for all queues.
-    #[arg(long = "queue", short, required = true, value_name = "QUEUE")]
+    #[arg(
+        long = "queue",
+        short,
+        required_unless_present = "host",
+        value_name = "QUEUE"
+    )]
     queues: Vec<String>,
+    /// Name of this machine, as given to `schedule put --host`. Sets the label `host`, and the default queue cron-NAME.
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    host: Option<String>,
     /// Number of commands to run at once. The default is 1, or 100 with --run-payload-commands.
     #[arg(
         long,
@@ -50,8 +66,7 @@ pub(super) struct RunWorkerArgs {
     /// Take only jobs of this kind (default: all kinds). Repeatable.
     #[arg(long = "kind", value_name = "KIND")]
     kinds: Vec<String>,
-    /// Worker label, matched against a job's --requires and --prefers. Repeatable. To take part in schedules with
-    /// --each host, pass `--label host=$(hostname)`.
+    /// Worker label, matched against a job's --requires and --prefers. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
     /// Worker id, which must be unique for each process start (default: host name, process id and a random suffix).
@@ -60,7 +75,7 @@ pub(super) struct RunWorkerArgs {
     /// Run CMD with /bin/sh instead of as a program with arguments.
     #[arg(long, requires = "command")]
     shell: bool,
-    /// Run the command in each job's payload, as written by `import crontab`, in the user's home directory and with cron's
+    /// Run the command in each job's payload, as written by `--command` or `import crontab`, with cron's
     /// environment. Anyone who can submit to the queue can then run any command as this user. A worker running as root
     /// switches to the user named in the payload.
     #[arg(long, conflicts_with_all = ["command", "shell"])]
@@ -72,6 +87,14 @@ pub(super) struct RunWorkerArgs {
     /// are left out.
     #[arg(long, requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     inherit_environment: bool,
+    /// Directory of secrets that commands can get as variables. Each file is one secret. Tenants other than `default` use a
+    /// subdirectory with their name.
+    #[arg(long, requires = "run_payload_commands", conflicts_with_all = ["command", "http"], value_name = "DIR")]
+    command_secrets: Option<PathBuf>,
+    /// Run commands in this directory, unless the job names one. A symbolic link, such as /srv/app/current, is resolved for
+    /// each job.
+    #[arg(long, conflicts_with = "http", value_name = "DIR")]
+    directory: Option<PathBuf>,
     /// Run only commands for these users, such as ann,www-data. '*' allows any named user.
     #[arg(long, value_delimiter = ',', requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     users: Vec<String>,
@@ -104,9 +127,13 @@ pub(super) struct RunWorkerArgs {
     /// Delay before retrying a command that exited with 75.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     retry_later: Duration,
-    /// Time between SIGTERM and SIGKILL when a job is cancelled.
+    /// Time between SIGTERM and SIGKILL when a command is stopped. The job's timeout or lease can end it sooner.
     #[arg(long, default_value = "10s", value_parser = span, value_name = "DURATION")]
     kill_after: Duration,
+    /// Count exit code 0 as success even if a shutdown or cancellation interrupted the command. Use it for commands that
+    /// finish their work on SIGTERM.
+    #[arg(long, conflicts_with = "http")]
+    trust_exit_code: bool,
     /// When draining, stop commands that are still running after this duration (default: wait for them).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     drain_timeout: Option<Duration>,
@@ -135,6 +162,16 @@ fn mail_program(text: &str) -> Result<String, &'static str> {
     is_there
         .then(|| text.to_owned())
         .ok_or("give the absolute path of an existing program, such as /usr/sbin/sendmail")
+}
+
+/// Whether a command that starts in `directory` would find this program.
+fn can_run(program: &str, directory: &Path) -> bool {
+    let is_program = |path: PathBuf| path.is_file() && access(&path, AccessFlags::X_OK).is_ok();
+    if program.contains('/') {
+        return is_program(directory.join(program));
+    }
+    let search = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
+    std::env::split_paths(&search).any(|folder| is_program(directory.join(folder).join(program)))
 }
 
 /// Returns the command that runs this binary's `exec-as`. On Linux, `/proc/self/exe` still works after an upgrade has
@@ -174,8 +211,27 @@ impl RunWorkerArgs {
         }
     }
 
-    fn settings(&self) -> Settings {
-        let mut settings = Settings::for_queues(self.queues.clone());
+    fn queues(&self) -> Result<Vec<String>, Failure> {
+        let Some(own) = self.host.as_deref().map(host_queue) else {
+            return Ok(self.queues.clone());
+        };
+        if self.queues.is_empty() {
+            QueueId::new(&own).map_err(|why| {
+                Failure::usage(format!(
+                    "--host gives the invalid queue name {own:?}: {why}"
+                ))
+            })?;
+            return Ok(vec![own]);
+        }
+        // The systemd unit passes cron-%H, and cannot change the host name to lower case.
+        let queues = self.queues.iter();
+        Ok(queues
+            .map(|queue| host_of(queue).map_or_else(|| queue.clone(), host_queue))
+            .collect())
+    }
+
+    fn settings(&self) -> Result<Settings, Failure> {
+        let mut settings = Settings::for_queues(self.queues()?);
         settings.slots = self.slots;
         settings.lease = self.lease;
         settings.kinds = (!self.kinds.is_empty()).then(|| self.kinds.clone());
@@ -189,7 +245,58 @@ impl RunWorkerArgs {
         if self.http {
             http::claim_calls(&mut settings);
         }
-        settings
+        if let Source::Payload(cron) = self.source() {
+            let users = cron
+                .announced()
+                .map_err(|why| Failure::usage(format!("--users: {why}")))?;
+            settings.labels.entry(USER_LABEL.into()).or_insert(users);
+        }
+        let optional = [
+            self.host.as_deref().map(|host| (HOST_LABEL, host)),
+            (self.run_payload_commands && self.users.is_empty()).then_some(OWN_USER_LABEL),
+            self.command_secrets.as_ref().map(|_| SECRETS_LABEL),
+            self.run_payload_commands.then_some(DIRECTORY_LABEL),
+        ];
+        for label in optional.into_iter().flatten() {
+            settings.add_optional_label(label);
+        }
+        Ok(settings)
+    }
+
+    /// Likely mistakes. They do not stop the worker, because a deploy may still create what is missing.
+    fn warnings(&self, settings: &Settings) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (flag, path) in [
+            ("--directory", &self.directory),
+            ("--command-secrets", &self.command_secrets),
+        ] {
+            if let Some(path) = path.as_ref().filter(|path| !path.is_dir()) {
+                warnings.push(format!(
+                    "{flag} {} is not a directory; jobs that need it will fail",
+                    path.display()
+                ));
+            }
+        }
+        if let Some(program) = self.command.first().filter(|_| !self.shell)
+            && !can_run(program, self.directory.as_deref().unwrap_or(Path::new(".")))
+        {
+            warnings.push(format!(
+                "the program {program:?} was not found or is not executable, so every job will fail; correct its path, or add --shell for a shell line"
+            ));
+        }
+        if self.run_payload_commands
+            && self.host.is_some()
+            && let Some(own) = settings.labels.get(HOST_LABEL).map(|host| host_queue(host))
+            && !settings
+                .queues
+                .iter()
+                .any(|queue| *queue == own || queue == "*")
+        {
+            warnings.push(format!(
+                "commands for this host go to the queue {own}, which this worker does not serve; add --queue {own}, or rename the host with --label host=NAME"
+            ));
+        }
+        warnings
     }
 
     fn process_handler(&self, watch: JobReporter) -> ProcessHandler {
@@ -197,6 +304,9 @@ impl RunWorkerArgs {
         handler.retry_later = self.retry_later;
         handler.kill_after = self.kill_after;
         handler.inherit_environment = self.inherit_environment;
+        handler.directory.clone_from(&self.directory);
+        handler.secrets.clone_from(&self.command_secrets);
+        handler.trust_exit_code = self.trust_exit_code;
         handler.observer = Arc::new(watch);
         handler
     }
@@ -232,14 +342,12 @@ pub(super) async fn run(
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
-    super::logging::to_stderr("warn", punctual_config::LogFormat::Text)?;
+    super::logging::for_worker("warn", punctual_config::LogFormat::Text)?;
     let client = connection.client()?;
-    let mut settings = args.settings();
-    if let Source::Payload(cron) = args.source() {
-        let users = cron
-            .announced()
-            .map_err(|why| Failure::usage(format!("--users: {why}")))?;
-        settings.labels.entry(USER_LABEL.into()).or_insert(users);
+    let output = &output.for_worker();
+    let settings = args.settings()?;
+    for warning in args.warnings(&settings) {
+        output.note(&format!("warning: {warning}"));
     }
     // The handler owns the reporter, so the reporter needs its own output handle.
     let watch = JobReporter {
@@ -255,6 +363,7 @@ pub(super) async fn run(
         ));
     }
     let (shutdown, drain) = worker::shutdown();
+    drain_on_hangup(shutdown.clone())?;
     let signals = on_signals(shutdown, !args.quiet, output.for_worker())?;
     let health = args.health_listen.as_deref().filter(|it| !it.is_empty());
     let ended = match args.http {
@@ -293,40 +402,6 @@ fn as_json(s: &Summary) -> serde_json::Value {
         "claimed": s.claimed, "succeeded": s.succeeded, "failed": s.failed,
         "released": s.released, "lost": s.lost,
     })
-}
-
-/// Handles SIGTERM and SIGINT. The first signal drains the worker, and the second stops its jobs.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "a worker runs on its own tokio, outside the simulation"
-)]
-pub(super) fn on_signals(
-    shutdown: Shutdown,
-    tell: bool,
-    output: Output,
-) -> Result<tokio::task::JoinHandle<()>, Failure> {
-    let failed =
-        |e: std::io::Error| Failure::other(format!("cannot install the signal handlers: {e}"));
-    let mut term = signal(SignalKind::terminate()).map_err(failed)?;
-    let mut int = signal(SignalKind::interrupt()).map_err(failed)?;
-    Ok(tokio::spawn(async move {
-        for n in 0.. {
-            tokio::select! {
-                _ = term.recv() => {}
-                _ = int.recv() => {}
-            }
-            let what = if n == 0 {
-                shutdown.drain();
-                "draining: finishing the current jobs; a second signal stops them"
-            } else {
-                shutdown.stop();
-                "stopping"
-            };
-            if tell {
-                output.note(what);
-            }
-        }
-    }))
 }
 
 /// Runs HTTP jobs, and prints the outcome of each.
@@ -376,6 +451,10 @@ impl Observer for JobReporter {
             self.output
                 .write_raw(stream == Stream::Err || self.output.is_json(), bytes);
         }
+    }
+
+    fn is_behind(&self) -> bool {
+        self.pass_output && super::background_output::is_behind()
     }
 
     fn ended(&self, work: &Work, ending: &Ending, took: Duration) {

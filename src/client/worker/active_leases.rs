@@ -33,6 +33,7 @@ const PROGRESS_RETRY: Duration = Duration::from_secs(5);
 /// In a bulk task, how long a job on its last attempt waits for other jobs to join its group. It is just enough for the
 /// jobs that were claimed with it.
 const LAST_ATTEMPT_WAIT: Duration = Duration::from_millis(10);
+const SHUTDOWN_GRACE_MAX: Duration = Duration::from_secs(86_400);
 
 /// Why a handler should stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +86,8 @@ struct ActiveLeaseState {
     unconfirmed_until: Option<Instant>,
     stop: Option<Stop>,
     hard_stop_at: Option<Instant>,
+    /// The grace period that the handler has asked for in case of a shutdown.
+    shutdown_grace: Duration,
     /// When the attempt's time limit is reached, at the latest.
     time_up: Option<Instant>,
     /// The progress update to send with the next renewal.
@@ -124,12 +127,13 @@ pub(super) struct ActiveLease {
     log: Mutex<LogBuffer>,
 }
 
-/// A job's parents, batch and host.
+/// A job's parents, batch, host and required user.
 #[derive(Default)]
 pub(super) struct WorkflowLinks {
     pub(super) parents: Vec<ParentResult>,
     pub(super) batch_id: Option<String>,
     pub(super) host: Option<String>,
+    pub(super) required_user: Option<String>,
     pub(super) batch: Option<Box<Batch>>,
 }
 
@@ -140,6 +144,7 @@ impl WorkflowLinks {
             parents: std::mem::take(&mut lease.parents),
             batch_id: lease.batch_id.take(),
             host: lease.host.take(),
+            required_user: lease.required_user.take(),
             batch: lease.batch.take(),
         }
     }
@@ -170,6 +175,7 @@ impl ActiveLease {
             renew_at: if late { received } else { sent + length / 3 },
             stop: None,
             hard_stop_at: None,
+            shutdown_grace: Duration::ZERO,
             time_up: limit.map(|limit| received + limit),
             progress: None,
             is_sending_progress: false,
@@ -304,11 +310,21 @@ impl ActiveLease {
         at.saturating_duration_since(Instant::now())
     }
 
+    /// Gives the handler longer than usual to stop at a shutdown. That is safe, because the lease is still renewed.
+    pub(super) fn set_shutdown_grace(&self, grace: Duration) {
+        self.state
+            .send_modify(|s| s.shutdown_grace = grace.min(SHUTDOWN_GRACE_MAX));
+    }
+
     /// Tells the handler to stop. It is aborted after the grace period, unless the reason is a cancellation request.
     pub(super) fn stop(&self, why: Stop) {
         let grace = self.grace();
         self.state.send_modify(|s| {
             if why != Stop::CancelRequested {
+                let grace = match why {
+                    Stop::Shutdown => grace.max(s.shutdown_grace),
+                    _ => grace,
+                };
                 let hard = Instant::now() + grace;
                 s.hard_stop_at = Some(s.hard_stop_at.map_or(hard, |at| at.min(hard)));
                 s.stop = Some(why);

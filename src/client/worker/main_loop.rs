@@ -502,7 +502,7 @@ impl<H: Handler> WorkerLoop<H> {
     }
 
     fn stop_attempts(&mut self) {
-        self.stop_at = Some(Instant::now());
+        self.stop_at = None;
         for held in self.table.all() {
             held.stop(Stop::Shutdown);
         }
@@ -513,9 +513,7 @@ impl<H: Handler> WorkerLoop<H> {
             .then_some(self.claim_at);
         let report = (self.report.is_none() && !self.reports.is_empty()).then_some(self.report_at);
         let last_poll = self.claim.as_ref().and(self.last_poll_until);
-        let stop = self
-            .stop_at
-            .filter(|at| *at > Instant::now() && self.running > 0);
+        let stop = self.stop_at.filter(|_| self.running > 0);
         [claim, report, last_poll, stop, self.prefetch.overdue_at()]
             .into_iter()
             .flatten()

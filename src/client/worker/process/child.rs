@@ -1,6 +1,6 @@
 //! Starts one child process, collects its output, and stops it when necessary. The parent module's invariants apply.
 //!
-//! Invariant: [`run`] always waits for the child before it returns. Dropping its future kills the process group, and
+//! Invariant: [`run`] always waits for the child before it returns. Dropping its future kills the session, and
 //! tokio then reaps the child.
 
 use std::fmt;
@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -16,9 +17,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStdout};
 use tokio::task::JoinSet;
 
-use super::command::Command;
+use super::command::{Command, cannot_enter};
 use super::output_tail::{Output, OutputTail};
-use super::watchdog::{ProcessGroup, Watchdog};
+use super::secrets::SecretMask;
+use super::session::{self, Session};
+use super::watchdog::{SessionGuard, Watchdog};
 use super::{Observer, Stream};
 use crate::worker::{Stop, Work};
 
@@ -26,6 +29,9 @@ use crate::worker::{Stop, Work};
 const DRAIN_OUTPUT: Duration = Duration::from_millis(300);
 /// SIGKILL is sent this long before the handler would be dropped, so that the handler can still see the child exit.
 const KILL_MARGIN: Duration = Duration::from_millis(100);
+/// Time for collecting a stopped command's output and reporting its outcome.
+const REPORT_MARGIN: Duration = Duration::from_millis(500);
+const OBSERVER_POLL: Duration = Duration::from_millis(5);
 
 /// How a child process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +52,17 @@ pub enum Ending {
 }
 
 impl Ending {
-    pub(super) const fn is_success(&self) -> bool {
-        matches!(self, Self::Exited { code: Some(0), .. })
+    /// Many programs exit with 0 on SIGTERM, so that code does not prove that a stopped command finished. The timeout is the
+    /// exception, because its signal comes early, and the command did end in the time that it was given.
+    pub(super) const fn is_success(&self, trust_exit_code: bool) -> bool {
+        match self {
+            Self::Exited {
+                code: Some(0),
+                stopped,
+                ..
+            } => trust_exit_code || matches!(stopped, None | Some(Stop::TimedOut)),
+            _ => false,
+        }
     }
 }
 
@@ -77,54 +92,67 @@ impl fmt::Display for Ending {
     }
 }
 
+/// Where a command's output goes, besides the job's log and outcome, and what is masked in all of them.
+pub(super) struct OutputSettings {
+    pub(super) observer: Arc<dyn Observer>,
+    pub(super) mask: SecretMask,
+}
+
 /// Starts the command, and supervises it until it exits.
 pub(super) async fn run(
     command: &Command,
     work: &Work,
     kill_after: Duration,
-    observer: &Arc<dyn Observer>,
+    output: OutputSettings,
     guardian: &Arc<Watchdog>,
 ) -> Ending {
-    let mut group = ProcessGroup::new(guardian);
-    let mut child = match start(command, &group) {
+    work.held
+        .set_shutdown_grace(kill_after.saturating_add(REPORT_MARGIN));
+    let mut guard = SessionGuard::new(guardian);
+    let mut child = match start(command, &guard) {
         Ok(child) => child,
         Err(reason) => return Ending::NotStarted(reason),
     };
     let Some(pid) = child.id() else {
         return Ending::NotStarted("the command exited before its process id could be read".into());
     };
-    group.began(pid);
-    observer.started(work, pid);
-    let tail = Arc::new(Mutex::new(OutputTail::default()));
-    let mut pipes = attach(&mut child, command.stdin.clone(), work, &tail, observer);
+    let session = Session::of(pid);
+    guard.began(session);
+    output.observer.started(work, pid);
+    let sink = Arc::new(OutputSink {
+        work: work.clone(),
+        settings: output,
+        tail: Mutex::default(),
+        is_ending: AtomicBool::new(false),
+    });
+    let mut pipes = attach(&mut child, command.stdin.clone(), &sink);
 
-    let mut stopped = None;
-    let status = tokio::select! {
+    let stopped = tokio::select! {
         biased;
-        status = child.wait() => status,
-        why = work.stopped() => {
-            let patience = match why {
-                Stop::CancelRequested => kill_after,
-                _ => kill_after.min(work.time_left().saturating_sub(KILL_MARGIN)),
-            };
-            stopped = Some(why);
-            stop(&mut child, &group, patience, work).await
-        }
+        _ = child.wait() => None,
+        why = work.stopped() => Some(why),
     };
-    group.ended();
+    // The runtime may not have noticed yet that the command finished by itself.
+    let stopped = stopped.filter(|_| !matches!(child.try_wait(), Ok(Some(_))));
+    sink.is_ending.store(true, Ordering::Relaxed);
+    if stopped.is_some() {
+        stop(&mut child, session, kill_after, work).await;
+    }
+    let status = child.wait().await;
+    guard.ended();
     let _slow_pipes = tokio::time::timeout(DRAIN_OUTPUT, async {
         while pipes.join_next().await.is_some() {}
     })
     .await;
     pipes.shutdown().await;
-    let output = tail.lock().output();
+    let output = sink.tail.lock().output();
     match status {
         Ok(status) => exited(status, stopped, output),
         Err(error) => Ending::NotStarted(format!("cannot wait for the command to exit: {error}")),
     }
 }
 
-fn start(command: &Command, group: &ProcessGroup) -> Result<Child, String> {
+fn start(command: &Command, guard: &SessionGuard) -> Result<Child, String> {
     let Some((program, args)) = command.argv.split_first() else {
         return Err("there is no program to run".into());
     };
@@ -133,6 +161,8 @@ fn start(command: &Command, group: &ProcessGroup) -> Result<Child, String> {
         child.env_clear();
     }
     if let Some(directory) = &command.directory {
+        // A failed start would not tell whether the directory or the program is at fault.
+        std::fs::metadata(directory.join(".")).map_err(|why| cannot_enter(directory, &why))?;
         child.current_dir(directory);
     }
     child
@@ -143,17 +173,18 @@ fn start(command: &Command, group: &ProcessGroup) -> Result<Child, String> {
         .env_remove("PUNCTUAL_JWT_FILE")
         .env_remove("PUNCTUAL_HEALTH_LISTEN")
         .envs(&command.env)
-        .envs(group.mark())
+        .envs(guard.mark())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .process_group(0)
         .kill_on_drop(true);
-    let started = if command.joins_output {
-        with_one_pipe(child)
-    } else {
-        child.spawn()
-    };
+    let started = session::start_own(child.as_std_mut()).and_then(|()| {
+        if command.joins_output {
+            with_one_pipe(child)
+        } else {
+            child.spawn()
+        }
+    });
     started.map_err(|e| format!("{program:?} cannot be started: {e}"))
 }
 
@@ -165,13 +196,7 @@ fn with_one_pipe(mut command: tokio::process::Command) -> std::io::Result<Child>
     Ok(child)
 }
 
-fn attach(
-    child: &mut Child,
-    input: Vec<u8>,
-    work: &Work,
-    tail: &Arc<Mutex<OutputTail>>,
-    observer: &Arc<dyn Observer>,
-) -> JoinSet<()> {
+fn attach(child: &mut Child, input: Vec<u8>, sink: &Arc<OutputSink>) -> JoinSet<()> {
     let mut pipes = JoinSet::new();
     if let Some(mut stdin) = child.stdin.take() {
         pipes.spawn(async move {
@@ -179,69 +204,97 @@ fn attach(
             let _unread = stdin.write_all(&input).await;
         });
     }
+    let reader = |stream| StreamReader {
+        stream,
+        mask: sink.settings.mask.clone(),
+        sink: Arc::clone(sink),
+    };
     if let Some(out) = child.stdout.take() {
-        pipes.spawn(read(
-            out,
-            Stream::Out,
-            work.clone(),
-            Arc::clone(tail),
-            Arc::clone(observer),
-        ));
+        pipes.spawn(reader(Stream::Out).read(out));
     }
     if let Some(err) = child.stderr.take() {
-        pipes.spawn(read(
-            err,
-            Stream::Err,
-            work.clone(),
-            Arc::clone(tail),
-            Arc::clone(observer),
-        ));
+        pipes.spawn(reader(Stream::Err).read(err));
     }
     pipes
 }
 
-async fn read(
-    mut from: impl AsyncRead + Unpin,
-    stream: Stream,
+/// Receives both output streams of a command.
+struct OutputSink {
     work: Work,
-    tail: Arc<Mutex<OutputTail>>,
-    observer: Arc<dyn Observer>,
-) {
-    let mut buffer = vec![0; 8 << 10];
-    while let Ok(n @ 1..) = from.read(&mut buffer).await {
-        let piece = buffer.get(..n).unwrap_or_default();
-        tail.lock().push(piece);
-        work.log_bytes(piece);
-        observer.output(&work, stream, piece);
+    settings: OutputSettings,
+    tail: Mutex<OutputTail>,
+    /// The command has exited or is being stopped, so there is no time to wait for a slow observer.
+    is_ending: AtomicBool,
+}
+
+impl OutputSink {
+    fn write(&self, stream: Stream, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.tail.lock().push(bytes);
+            self.work.log_bytes(bytes);
+            self.settings.observer.output(&self.work, stream, bytes);
+        }
     }
 }
 
-/// Sends SIGTERM to the process group. Sends SIGKILL after `patience`, or earlier if the handler is about to be
-/// dropped.
-async fn stop(
-    child: &mut Child,
-    group: &ProcessGroup,
-    patience: Duration,
-    work: &Work,
-) -> std::io::Result<ExitStatus> {
-    group.signal(Signal::SIGTERM);
-    let until = tokio::time::Instant::now() + patience;
-    loop {
-        // Recompute the time left, because the lease may now end sooner than expected.
-        let left = until.saturating_duration_since(tokio::time::Instant::now());
-        let step = left.min(work.time_left().saturating_sub(KILL_MARGIN));
-        if step.is_zero() {
-            break;
-        }
-        let step = step.min(Duration::from_millis(200));
-        if let Ok(status) = tokio::time::timeout(step, child.wait()).await {
-            // The child has exited, but processes that it started may still be running.
-            group.signal(Signal::SIGKILL);
-            return status;
+struct StreamReader {
+    stream: Stream,
+    mask: SecretMask,
+    sink: Arc<OutputSink>,
+}
+
+impl StreamReader {
+    async fn read(mut self, mut from: impl AsyncRead + Unpin) {
+        let mut buffer = vec![0; 8 << 10];
+        while let Ok(n @ 1..) = from.read(&mut buffer).await {
+            let piece = buffer.get(..n).unwrap_or_default();
+            self.sink.write(self.stream, &self.mask.push(piece));
+            while self.sink.settings.observer.is_behind()
+                && !self.sink.is_ending.load(Ordering::Relaxed)
+            {
+                tokio::time::sleep(OBSERVER_POLL).await;
+            }
         }
     }
-    group.signal(Signal::SIGKILL);
-    child.wait().await
+}
+
+impl Drop for StreamReader {
+    // Reading is aborted if a background process keeps the pipe open, so `read` cannot do this.
+    fn drop(&mut self) {
+        self.sink.write(self.stream, &self.mask.finish());
+    }
+}
+
+/// Sends SIGTERM to every process of the command. Those that still run get SIGKILL after `kill_after`, or earlier if the
+/// lease is about to end.
+async fn stop(child: &mut Child, session: Session, kill_after: Duration, work: &Work) {
+    session.terminate();
+    let all_exited = async {
+        // A process that stays behind must not use up the time for reporting a success.
+        let margin = match child.wait().await {
+            Ok(status) if status.success() => REPORT_MARGIN.min(work.time_left() / 2),
+            _ => KILL_MARGIN,
+        };
+        tokio::select! {
+            () = session.emptied() => {}
+            () = lease_ends_in(margin, work) => {}
+        }
+    };
+    tokio::select! {
+        _ = tokio::time::timeout(kill_after, all_exited) => {}
+        () = lease_ends_in(KILL_MARGIN, work) => {}
+    }
+    session.kill();
+    // Let killed processes release their locks before the next attempt can start.
+    let patience = DRAIN_OUTPUT.min(work.time_left() / 2);
+    let _unkillable = tokio::time::timeout(patience, session.emptied()).await;
+}
+
+/// Waits until the handler has only `margin` left. That time moves when the lease is renewed or lost.
+async fn lease_ends_in(margin: Duration, work: &Work) {
+    while work.time_left() > margin {
+        tokio::time::sleep(work.time_left().saturating_sub(margin).min(KILL_MARGIN)).await;
+    }
 }
 
 fn exited(status: ExitStatus, stopped: Option<Stop>, output: Output) -> Ending {

@@ -2,18 +2,19 @@
 //! users, system-wide environment and locale.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nix::unistd::User;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AsCron, ProcessHandler, Source};
-use punctual_wire::{Instant, Lease};
+use super::{AsCron, ProcessHandler, Source, workflow_env};
+use crate::worker::Work;
+use punctual_wire::{CommandJob, Instant, Lease, command_job};
 
 /// A command in a job's payload, as `import crontab` writes it. It runs as under cron: in the user's home directory,
 /// with cron's minimal environment instead of the worker's. Unknown fields are rejected, so that a misunderstood
-/// command never runs.
+/// command never runs. [`CommandJob`] also has the directory and secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PayloadCommand {
@@ -59,18 +60,70 @@ pub struct Command {
     pub mail_only_on_failure: bool,
 }
 
-/// Builds the command for a lease. An error explains why the job can never run on this worker.
-pub(super) fn for_lease(handler: &ProcessHandler, lease: &Lease) -> Result<Command, String> {
-    let command = match &handler.source {
-        Source::Argv(argv) => with_payload(argv.clone(), lease),
-        Source::Shell(text) => with_payload(shell("/bin/sh", text), lease),
-        Source::Payload(cron) => from_payload(lease, cron, handler)?,
+/// The name of the secret for each environment variable that comes from one.
+pub(super) type SecretNames = BTreeMap<String, String>;
+
+/// Builds the command for a job. An error explains why the job can never run on this worker.
+pub(super) fn for_job(
+    handler: &ProcessHandler,
+    work: &Work,
+) -> Result<(Command, SecretNames), String> {
+    let fixed = |argv| {
+        (
+            with_payload(argv, work.lease(), handler),
+            SecretNames::new(),
+        )
     };
-    with_context(command, lease)
+    let (command, secrets) = match &handler.source {
+        Source::Argv(argv) => fixed(argv.clone()),
+        Source::Shell(text) => fixed(shell("/bin/sh", text)),
+        Source::Payload(cron) => from_payload(work, cron, handler)?,
+    };
+    check_names(&secrets)?;
+    Ok((with_context(command, work)?, secrets))
 }
 
-/// Checks that a command can be started, and adds the variables that describe the lease.
-pub(super) fn with_context(mut command: Command, lease: &Lease) -> Result<Command, String> {
+/// Prepares a command that the handler's caller built.
+pub(super) fn from_caller(
+    mut command: Command,
+    source: &Source,
+    work: &Work,
+) -> Result<Command, String> {
+    let user = match (&command.other_user, source) {
+        (None, _) => None,
+        (Some(name), Source::Payload(cron)) => cron.user(Some(name))?.filter(is_other),
+        (Some(name), _) => AsCron::default().user(Some(name))?.filter(is_other),
+    };
+    command.other_user = user.as_ref().map(|user| user.name.clone());
+    if user.is_some() {
+        command.directory.get_or_insert_with(|| ".".into());
+    }
+    if std::mem::take(&mut command.inherits_env) {
+        command.env = as_worker(command.env, user);
+    }
+    with_context(command, work)
+}
+
+fn is_other(user: &User) -> bool {
+    user.uid != nix::unistd::geteuid()
+}
+
+/// Whether a job was written for a worker that runs the command in its payload.
+pub(super) fn is_command_job(lease: &Lease) -> bool {
+    lease.kind == command_job::KIND
+        && CommandJob::from_payload(&lease.payload)
+            .is_ok_and(|job| job.shell.is_some() || job.argv.is_some())
+}
+
+pub(super) fn cannot_enter(directory: &Path, why: &std::io::Error) -> String {
+    format!(
+        "the command's directory {} cannot be entered: {why}",
+        directory.display()
+    )
+}
+
+/// Checks that a command can be started, and adds the variables that describe the job.
+fn with_context(mut command: Command, work: &Work) -> Result<Command, String> {
     if command.argv.first().is_none_or(String::is_empty) {
         return Err("there is no program to run".into());
     }
@@ -78,64 +131,110 @@ pub(super) fn with_context(mut command: Command, lease: &Lease) -> Result<Comman
     if command.argv.iter().any(nul) || command.env.iter().any(|(n, v)| nul(n) || nul(v)) {
         return Err("the command or its environment has a NUL byte".into());
     }
-    if let Some(name) = command.env.keys().find(|n| n.is_empty() || n.contains('=')) {
-        return Err(format!(
-            "{name:?} is not a valid name of an environment variable"
-        ));
-    }
-    command.env.extend(context(lease));
+    check_names(&command.env)?;
+    command.env.extend(context(work.lease()));
+    command
+        .env
+        .extend(workflow_env::variables(&work.held.links));
     Ok(command)
+}
+
+fn check_names(variables: &BTreeMap<String, String>) -> Result<(), String> {
+    match variables
+        .keys()
+        .find(|n| n.is_empty() || n.contains(['=', '\0']))
+    {
+        Some(name) => Err(format!(
+            "{name:?} is not a valid name of an environment variable"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn shell(program: &str, text: &str) -> Vec<String> {
     vec![program.to_owned(), "-c".to_owned(), text.to_owned()]
 }
 
-fn with_payload(argv: Vec<String>, lease: &Lease) -> Command {
+fn with_payload(argv: Vec<String>, lease: &Lease, handler: &ProcessHandler) -> Command {
     // Add a newline, so that the shell's `read line` works. JSON parsers ignore it.
     let mut stdin = lease.payload.text().as_bytes().to_vec();
     stdin.push(b'\n');
     Command {
         argv,
         inherits_env: true,
+        directory: handler.directory.clone(),
         stdin,
         ..Command::default()
     }
 }
 
-fn from_payload(lease: &Lease, cron: &AsCron, handler: &ProcessHandler) -> Result<Command, String> {
-    let payload: PayloadCommand = lease.payload.parse().map_err(|e| {
-        format!("the payload is not a command: {e}; it needs \"argv\" or \"shell\", and may have \"env\", \"stdin\" and \"user\"")
+/// Chooses between the user in the payload and the one that the job requires. Replacing a payload keeps the requirement.
+fn wanted_user<'a>(
+    named: Option<&'a str>,
+    work: &'a Work,
+    cron: &AsCron,
+) -> Result<Option<&'a str>, String> {
+    match (named, work.held.links.required_user.as_deref()) {
+        // This asks for a worker that accepts every user.
+        (_, Some("*")) => Ok(named),
+        (Some(named), Some(required))
+            if !cron.ignore_user && !required.split(',').any(|it| it == named) =>
+        {
+            Err(format!(
+                "the job requires user {required:?}, but its payload names user {named:?}; give both the same user"
+            ))
+        }
+        (_, required) => Ok(named.or(required)),
+    }
+}
+
+fn from_payload(
+    work: &Work,
+    cron: &AsCron,
+    handler: &ProcessHandler,
+) -> Result<(Command, SecretNames), String> {
+    let payload = CommandJob::from_payload(&work.lease().payload).map_err(|e| {
+        format!("the payload is not a command: {e}; it needs \"argv\" or \"shell\", and may have \"env\", \"secrets\", \"stdin\", \"directory\" and \"user\"")
     })?;
-    let user = cron.user(payload.user.as_deref())?;
-    let other_user = user
-        .as_ref()
-        .filter(|u| u.uid != nix::unistd::geteuid())
-        .map(|u| u.name.clone());
+    let user = cron.user(wanted_user(payload.user.as_deref(), work, cron)?)?;
+    let other_user = user.clone().filter(is_other);
+    let env = payload.env.unwrap_or_default();
     let argv = match (payload.argv, payload.shell) {
         (Some(argv), None) => argv,
         (None, Some(text)) => {
-            let program = payload.env.get("SHELL").filter(|s| !s.is_empty());
+            let program = env.get("SHELL").filter(|s| !s.is_empty());
             shell(program.map_or("/bin/sh", String::as_str), &text)
         }
         _ => return Err("the payload needs exactly one of \"argv\" and \"shell\"".into()),
     };
     let env = match handler.inherit_environment {
-        true => as_worker(payload.env, user.filter(|_| other_user.is_some())),
-        false => as_cron(payload.env, user),
+        true => as_worker(env, other_user.clone()),
+        false => as_cron(env, user),
     };
-    // Fall back to `/`, because users without a home directory can have cron jobs too.
-    let home = env.get("HOME").map(PathBuf::from).filter(|h| h.is_dir());
-    Ok(Command {
+    let directory = match payload.directory.map(PathBuf::from) {
+        Some(path) if path.is_absolute() => Some(path),
+        Some(_) => return Err("the command's directory must be an absolute path".into()),
+        None if handler.directory.is_some() => handler.directory.clone(),
+        None if handler.inherit_environment => Some(".".into()),
+        // `exec_as` enters the home directory after the switch.
+        None if other_user.is_some() => None,
+        None => {
+            // Fall back to `/`, because users without a home directory can have cron jobs too.
+            let home = env.get("HOME").map(PathBuf::from).filter(|h| h.is_dir());
+            Some(home.unwrap_or_else(|| "/".into()))
+        }
+    };
+    let command = Command {
         argv,
         env,
         inherits_env: false,
-        directory: (!handler.inherit_environment).then(|| home.unwrap_or_else(|| "/".into())),
+        directory,
         stdin: payload.stdin.unwrap_or_default().into_bytes(),
         joins_output: true,
-        other_user,
-        mail_only_on_failure: payload.mail_only_on_failure,
-    })
+        other_user: other_user.map(|user| user.name),
+        mail_only_on_failure: payload.mail_only_on_failure.unwrap_or_default(),
+    };
+    Ok((command, payload.secrets.unwrap_or_default()))
 }
 
 /// This process's environment variables, for commands to inherit. Of the `PUNCTUAL_` variables, which can hold tokens and

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{Command, Ending, Observer, Stream};
+use super::{Command, Observer, Stream};
 use crate::worker::Work;
 
 /// Maximum bytes of output in a mail.
@@ -27,6 +27,10 @@ pub(super) struct OutputMailer {
 impl Observer for OutputMailer {
     fn started(&self, work: &Work, pid: u32) {
         self.next.started(work, pid);
+    }
+
+    fn is_behind(&self) -> bool {
+        self.next.is_behind()
     }
 
     fn output(&self, work: &Work, stream: Stream, bytes: &[u8]) {
@@ -51,13 +55,13 @@ impl OutputMailer {
         &self,
         mail_with: &[String],
         of: &Command,
-        ending: &Ending,
+        is_success: bool,
     ) -> Result<Option<Command>, String> {
         let set = |name: &str| of.env.get(name).map(String::as_str);
         let user = set("LOGNAME").unwrap_or_default();
         let to = set("MAILTO").unwrap_or(user);
         let mut body = std::mem::take(&mut *self.body.lock());
-        if body.is_empty() || to.is_empty() || (of.mail_only_on_failure && ending.is_success()) {
+        if body.is_empty() || to.is_empty() || (of.mail_only_on_failure && is_success) {
             return Ok(None);
         }
         if body.len() > BODY_MAX {
@@ -109,6 +113,8 @@ impl OutputMailer {
         Ok(Some(Command {
             argv,
             stdin,
+            // The mail may report that the other user could not enter this directory.
+            directory: of.directory.clone().filter(|_| of.other_user.is_none()),
             ..of.clone()
         }))
     }

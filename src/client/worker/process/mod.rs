@@ -2,18 +2,18 @@
 //! this handler.
 //!
 //! Invariants:
-//! 1. Each child leads its own process group. Stopping a job signals the whole group: first SIGTERM, then SIGKILL
-//!    before the lease's deadline. If the handler is dropped, the group is killed at once.
+//! 1. Each child leads its own session. Stopping a job signals all of its processes: first SIGTERM, then SIGKILL
+//!    before the lease's deadline. If the handler is dropped, they are killed at once.
 //! 2. Every child is reaped, so no zombies remain. Pipes are closed when the child has exited, even if a background
 //!    process keeps them open.
-//! 3. If the worker crashes or is killed, a shell process kills the groups (see `watchdog`). This works in any program
-//!    that uses this handler, if `/bin/sh` exists. Processes that have left their group survive.
+//! 3. If the worker crashes or is killed, a shell process kills the sessions (see `watchdog`). This works in any program
+//!    that uses this handler, if `/bin/sh` exists. Processes that start their own session survive.
 //! 4. Standard output and error go to the job's log in order of arrival. The outcome also holds their last [`TAIL_MAX`]
 //!    bytes.
 //!
 //! | exit | outcome |
 //! | --- | --- |
-//! | 0 | success; the result holds the end of the output |
+//! | 0 | success, unless the worker stopped the command for another reason than its timeout |
 //! | 75 | requeued without using an attempt, to run after [`ProcessHandler::retry_later`] |
 //! | 65 | permanent failure, with no retry |
 //! | any other, or a signal | failure; retried as the policy says |
@@ -21,6 +21,7 @@
 //! Commands that come from a payload were written for cron, where 75 and 65 have no special meaning. For them, every
 //! non-zero code is an ordinary failure.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,9 +32,12 @@ use punctual_wire::{Json, WorkerError};
 
 mod child;
 mod command;
+mod error_line;
 mod mail;
 mod output_tail;
 mod run_as_user;
+mod secrets;
+mod session;
 mod watchdog;
 mod workflow_env;
 
@@ -48,6 +52,8 @@ pub const RETRY_LATER: i32 = 75;
 pub const NOT_RETRYABLE: i32 = 65;
 /// How long a mail program may take.
 const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
+const OTHER_COMMAND: &str = "the job has its own command, but this worker runs a fixed command instead; to run the job's \
+                             command, start the worker with --run-payload-commands";
 
 /// Where the command for each job comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +62,7 @@ pub enum Source {
     Argv(Vec<String>),
     /// A fixed shell command, run with `/bin/sh -c`. The payload goes to its standard input as JSON.
     Shell(String),
-    /// The command in each job's payload ([`PayloadCommand`]). Anyone who may submit jobs can then run anything as this
+    /// The command in each job's payload ([`punctual_wire::CommandJob`]). Anyone who may submit jobs can then run anything as this
     /// worker's user.
     Payload(AsCron),
 }
@@ -76,6 +82,11 @@ pub trait Observer: Send + Sync + 'static {
     fn started(&self, _work: &Work, _pid: u32) {}
     /// Called when a child process writes output.
     fn output(&self, _work: &Work, _stream: Stream, _bytes: &[u8]) {}
+    /// Whether the observer needs time to catch up. The worker then pauses reading the output of running commands. Use this
+    /// instead of blocking in [`Observer::output`], which would delay lease renewals.
+    fn is_behind(&self) -> bool {
+        false
+    }
     /// Called when a child process has ended, or could not be started.
     fn ended(&self, _work: &Work, _ending: &Ending, _took: Duration) {}
 }
@@ -88,12 +99,19 @@ pub struct ProcessHandler {
     pub source: Source,
     /// Delay before a job runs again after its command exits with code 75.
     pub retry_later: Duration,
-    /// Time between SIGTERM and SIGKILL after a cancellation. It is shortened if the lease is about to end.
+    /// Time between SIGTERM and SIGKILL when a command is stopped. It is shortened if the lease is about to end.
     pub kill_after: Duration,
     /// The observer to notify when a command starts, writes output or ends. Use `()` for none.
     pub observer: Arc<dyn Observer>,
     /// Whether commands from payloads get [`inherited_environment`] and the worker's directory, instead of cron's.
     pub inherit_environment: bool,
+    /// The working directory of commands that name none. Symbolic links are resolved for each job.
+    pub directory: Option<PathBuf>,
+    /// The directory of secrets for commands from payloads, with one file per secret. Tenants other than `default` use a
+    /// subdirectory with the tenant's name.
+    pub secrets: Option<PathBuf>,
+    /// Whether exit code 0 is a success even if the worker interrupted the command.
+    pub trust_exit_code: bool,
     watchdog: Arc<watchdog::Watchdog>,
 }
 
@@ -108,123 +126,156 @@ impl ProcessHandler {
             kill_after: Duration::from_secs(10),
             observer: Arc::new(()),
             inherit_environment: false,
+            directory: None,
+            secrets: None,
+            trust_exit_code: false,
             watchdog: Arc::default(),
         }
     }
 
-    async fn child(&self, command: Command, work: &Work, observer: Arc<dyn Observer>) -> Ending {
+    /// Runs a command that the caller built, with the job's `PUNCTUAL_` variables. The payload is not read. Switching to
+    /// [`Command::other_user`] needs [`Source::Payload`], and [`Command::inherits_env`] means [`inherited_environment`].
+    pub async fn run_command(&self, command: Command, work: &Work) -> Outcome {
+        match command::from_caller(command, &self.source, work) {
+            Ok(command) => self.supervise(command, Vec::new(), work, None).await,
+            Err(reason) => Outcome::fail_for_good("Payload", reason),
+        }
+    }
+
+    /// Runs a command, and mails its output. `secrets` are further environment variables.
+    async fn supervise(
+        &self,
+        command: Command,
+        secrets: Vec<(String, String)>,
+        work: &Work,
+        warning: Option<&str>,
+    ) -> Outcome {
+        let began = tokio::time::Instant::now();
+        let observer = Arc::clone(&self.observer);
+        let ending = match &self.source {
+            Source::Payload(cron) if !cron.mail_with.is_empty() => {
+                let letter = Arc::new(mail::OutputMailer::new(observer));
+                let ending = self
+                    .child(command.clone(), secrets, work, letter.clone())
+                    .await;
+                let is_success = ending.is_success(self.trust_exit_code);
+                let sent = match letter.sender(&cron.mail_with, &command, is_success) {
+                    Ok(Some(sender)) => self.mail(sender, work).await,
+                    other => other.map(drop),
+                };
+                if let Err(reason) = sent {
+                    tracing::warn!(
+                        execution = work.lease().execution_id,
+                        reason,
+                        "could not mail the command's output"
+                    );
+                }
+                ending
+            }
+            _ => self.child(command, secrets, work, observer).await,
+        };
+        let took = began.elapsed();
+        self.observer.ended(work, &ending, took);
+        self.outcome(&ending, took, warning)
+    }
+
+    async fn child(
+        &self,
+        mut command: Command,
+        secrets: Vec<(String, String)>,
+        work: &Work,
+        observer: Arc<dyn Observer>,
+    ) -> Ending {
+        let mask = secrets::SecretMask::new(secrets.iter().map(|(_, value)| value.as_str()));
+        command.env.extend(secrets);
         let command = match &self.source {
             Source::Payload(cron) => cron.switched(command),
             _ => command,
         };
-        child::run(&command, work, self.kill_after, &observer, &self.watchdog).await
+        let output = child::OutputSettings { observer, mask };
+        child::run(&command, work, self.kill_after, output, &self.watchdog).await
     }
 
-    async fn child_with_mail(&self, command: Command, work: &Work, mail_with: &[String]) -> Ending {
-        let letter = Arc::new(mail::OutputMailer::new(Arc::clone(&self.observer)));
-        let ending = self.child(command.clone(), work, letter.clone()).await;
-        let reason = match letter.sender(mail_with, &command, &ending) {
-            Ok(None) => return ending,
-            Ok(Some(sender)) => {
-                match tokio::time::timeout(MAIL_TIMEOUT, self.child(sender, work, Arc::new(())))
-                    .await
-                {
-                    Ok(sent) if sent.is_success() => return ending,
-                    Ok(ref sent @ Ending::Exited { ref output, .. }) => {
-                        format!("{sent}: {}", output.last_line())
-                    }
-                    Ok(Ending::NotStarted(reason)) => reason,
-                    Err(_) => format!("the mail program took more than {MAIL_TIMEOUT:?}"),
-                }
+    async fn mail(&self, sender: Command, work: &Work) -> Result<(), String> {
+        let sending = self.child(sender, Vec::new(), work, Arc::new(()));
+        match tokio::time::timeout(MAIL_TIMEOUT, sending).await {
+            Ok(Ending::Exited { code: Some(0), .. }) => Ok(()),
+            Ok(ref sent @ Ending::Exited { ref output, .. }) => {
+                Err(format!("{sent}: {}", output.last_line()))
             }
-            Err(reason) => reason,
+            Ok(Ending::NotStarted(reason)) => Err(reason),
+            Err(_) => Err(format!("the mail program took more than {MAIL_TIMEOUT:?}")),
+        }
+    }
+
+    const fn is_fixed(&self) -> bool {
+        !matches!(self.source, Source::Payload(_))
+    }
+
+    /// Converts a command's exit into the job's outcome. A success carries the `warning` in its result.
+    fn outcome(&self, ending: &Ending, took: Duration, warning: Option<&str>) -> Outcome {
+        let Ending::Exited {
+            code,
+            stopped,
+            output,
+            ..
+        } = ending
+        else {
+            return Outcome::fail("NotStarted", ending.to_string());
         };
-        tracing::warn!(
-            execution = work.lease().execution_id,
-            reason,
-            "could not mail the command's output"
-        );
-        ending
+        if ending.is_success(self.trust_exit_code) {
+            let mut result = json!({
+                "exit_code": 0,
+                "took_ms": millis(took),
+                "output": output.text,
+                "output_truncated": output.truncated,
+            });
+            let signalled = stopped.as_ref().map(|why| {
+                format!(
+                    "the command exited with 0 after SIGTERM, so its work may be unfinished: {why}"
+                )
+            });
+            if let Some(warning) = warning.or(signalled.as_deref()) {
+                result["warning"] = warning.into();
+            }
+            return Outcome::success_with(&result);
+        }
+        match (*code, stopped) {
+            // Cron has no special exit codes, and never restarts an interrupted run.
+            _ if !self.is_fixed() => failure(ending, took, true),
+            (Some(RETRY_LATER), None) => Outcome::Release {
+                delay: self.retry_later,
+                reason: format!("exit status {RETRY_LATER}: {}", output.last_line()),
+            },
+            (_, Some(Stop::Shutdown)) => Outcome::Release {
+                delay: Duration::ZERO,
+                reason: ending.to_string(),
+            },
+            _ => failure(ending, took, *code != Some(NOT_RETRYABLE)),
+        }
     }
 }
 
 impl Handler for ProcessHandler {
     async fn run(&self, work: Work) -> Outcome {
-        match command::for_lease(self, work.lease()) {
-            Ok(command) => self.run_command(command, &work).await,
-            Err(reason) => Outcome::fail_for_good("Payload", reason),
-        }
-    }
-}
-
-impl ProcessHandler {
-    /// Runs a command that the caller built, with the job's `PUNCTUAL_` variables. The payload is not read. Switching to
-    /// [`Command::other_user`] needs [`Source::Payload`].
-    pub async fn run_command(&self, command: Command, work: &Work) -> Outcome {
-        let mut command = match command::with_context(command, work.lease()) {
-            Ok(command) => command,
+        let lease = work.lease();
+        let (command, secret_names) = match command::for_job(self, &work) {
+            Ok(found) => found,
             Err(reason) => return Outcome::fail_for_good("Payload", reason),
         };
-        command
-            .env
-            .extend(workflow_env::variables(&work.held.links));
-        let began = tokio::time::Instant::now();
-        let ending = match &self.source {
-            Source::Payload(cron) if !cron.mail_with.is_empty() => {
-                self.child_with_mail(command, work, &cron.mail_with).await
+        let mut values = Vec::new();
+        for (variable, name) in secret_names {
+            match secrets::read(self.secrets.as_deref(), &lease.tenant, &name) {
+                Ok(value) => values.push((variable, value)),
+                // An operator can add the secret before the next attempt.
+                Err(reason) => return Outcome::fail("Secret", reason),
             }
-            _ => self.child(command, work, Arc::clone(&self.observer)).await,
-        };
-        let took = began.elapsed();
-        self.observer.ended(work, &ending, took);
-        let knows_codes = !matches!(self.source, Source::Payload(_));
-        outcome(&ending, took, knows_codes.then_some(self.retry_later))
-    }
-}
-
-/// Converts a command's exit into the job's outcome. If `retry_later` is `None`, exit codes 75 and 65 have no special
-/// meaning.
-fn outcome(ending: &Ending, took: Duration, retry_later: Option<Duration>) -> Outcome {
-    if let (
-        Some(delay),
-        Ending::Exited {
-            code: Some(RETRY_LATER),
-            stopped: None,
-            output,
-            ..
-        },
-    ) = (retry_later, ending)
-    {
-        return Outcome::Release {
-            delay,
-            reason: format!("exit status {RETRY_LATER}: {}", output.last_line()),
-        };
-    }
-    match ending {
-        Ending::NotStarted(reason) => Outcome::fail("NotStarted", reason),
-        Ending::Exited {
-            code: Some(0),
-            output,
-            ..
-        } => Outcome::success_with(&json!({
-            "exit_code": 0,
-            "took_ms": millis(took),
-            "output": output.text,
-            "output_truncated": output.truncated,
-        })),
-        // A worker shutdown requeues the job without using an attempt. Cron commands are excluded, because cron never
-        // restarts an interrupted run.
-        Ending::Exited {
-            stopped: Some(Stop::Shutdown),
-            ..
-        } if retry_later.is_some() => Outcome::Release {
-            delay: Duration::ZERO,
-            reason: ending.to_string(),
-        },
-        Ending::Exited { code, .. } => {
-            let retryable = *code != Some(NOT_RETRYABLE) || retry_later.is_none();
-            failure(ending, took, retryable)
         }
+        let warning = (self.is_fixed() && command::is_command_job(lease)).then_some(OTHER_COMMAND);
+        if let Some(warning) = warning {
+            tracing::warn!(execution = lease.execution_id, "{warning}");
+        }
+        self.supervise(command, values, &work, warning).await
     }
 }
 

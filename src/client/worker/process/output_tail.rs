@@ -24,12 +24,11 @@ pub struct Output {
 }
 
 impl Output {
-    /// The last non-blank line of the output, truncated and without terminal codes. It is used in one-line error
+    /// The last line before any stack trace, truncated and without terminal codes. It is used in one-line error
     /// messages.
     pub(super) fn last_line(&self) -> String {
         let text = punctual_wire::terminal::plain(self.text.as_bytes());
-        let line = text.lines().rev().find(|l| !l.trim().is_empty());
-        line.unwrap_or_default().trim().chars().take(200).collect()
+        super::error_line::find(&text).chars().take(200).collect()
     }
 }
 

@@ -11,13 +11,15 @@ use std::os::unix::process::CommandExt;
 
 use nix::unistd::{self, User};
 
-use super::command::Command;
+use super::command::{Command, cannot_enter};
 use super::watchdog::MARK;
 
 /// The worker label that lists the users whose commands the worker can run. Jobs require it to find a suitable worker.
-pub const USER_LABEL: &str = "user";
+pub const USER_LABEL: &str = punctual_wire::command_job::USER_LABEL;
 /// Prefix that hides a command's environment variables until the user has been switched.
 const WRAPPED: &str = "PUNCTUAL_FOR_COMMAND_";
+/// The variable that names the directory to enter after the switch. Without it, the command starts in `HOME`.
+const DIRECTORY: &str = "PUNCTUAL_COMMAND_DIRECTORY";
 
 /// Settings for running the commands in job payloads as cron would.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,7 +70,7 @@ impl AsCron {
                     "the command is for user {name:?}, who is not among this worker's --users"
                 ),
                 None => {
-                    "this worker runs commands only for its --users, but the job names no user; import the job again with --user"
+                    "this worker runs commands only for its --users, but the job names no user; save or import the job again with --user"
                         .into()
                 }
             });
@@ -96,7 +98,12 @@ impl AsCron {
                 .into_iter()
                 .map(|(name, value)| (format!("{WRAPPED}{name}"), value))
                 .collect();
-            command.directory = Some("/".into());
+            if let Some(directory) = command.directory.replace("/".into()) {
+                let directory = std::path::absolute(&directory).unwrap_or(directory);
+                command
+                    .env
+                    .insert(DIRECTORY.into(), directory.to_string_lossy().into_owned());
+            }
         }
         command
     }
@@ -133,6 +140,10 @@ pub fn exec_as(name: &str, argv: &[String]) -> Result<Infallible, String> {
             }
             command.env(name, value);
         }
+    }
+    if let Some(directory) = std::env::var_os(DIRECTORY) {
+        std::env::set_current_dir(&directory)
+            .map_err(|why| cannot_enter(directory.as_ref(), &why))?;
     }
     command.envs(std::env::var_os(MARK).map(|mark| (MARK, mark)));
     Err(format!("{program:?} cannot be started: {}", command.exec()))

@@ -9,11 +9,15 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::command::for_lease;
+use super::command::for_job;
 use super::*;
 use crate::worker::active_leases::ActiveLease;
 use punctual_base::time::Timestamp;
 use punctual_wire::Lease;
+
+mod payloads;
+#[cfg(target_os = "linux")]
+mod stopping;
 
 fn lease(payload: &str) -> Lease {
     Lease {
@@ -258,13 +262,14 @@ async fn assert_gone(group: u32) {
 }
 
 fn payload(text: &str, ignore_user: bool) -> Result<Command, String> {
-    for_lease(
+    for_job(
         &ProcessHandler::new(Source::Payload(AsCron {
             ignore_user,
             ..AsCron::default()
         })),
-        &lease(text),
+        &work(text),
     )
+    .map(|(command, _)| command)
 }
 
 #[test]
@@ -394,12 +399,16 @@ fn the_payload_has_no_effect_before_the_user_switch() {
     )
     .unwrap();
     command.other_user = Some("ann".into());
-    let first = AsCron {
+    let mut first = AsCron {
         switch_with: vec!["/switch".into()],
         ..AsCron::default()
     }
     .switched(command);
     assert_eq!(first.argv, ["/switch", "ann", "id"]);
+    assert_eq!(
+        first.env.remove("PUNCTUAL_COMMAND_DIRECTORY").unwrap(),
+        "/tmp"
+    );
     assert!(
         first
             .env

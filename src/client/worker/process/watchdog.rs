@@ -1,14 +1,14 @@
 //! Kills a worker's commands if the worker itself dies. Otherwise they would keep running alongside the job's next
 //! attempt.
 //!
-//! The watchdog is a shell process that reads from a pipe which process groups are running. When the worker ends for
-//! any reason, the pipe closes, and the watchdog kills the remaining groups and exits.
+//! The watchdog is a shell process that reads from a pipe which sessions are running. When the worker ends for
+//! any reason, the pipe closes, and the watchdog kills the remaining sessions and exits.
 //!
 //! Invariants:
-//! 1. A command is registered before it starts, by a marker in its environment, and by its process group as soon as
+//! 1. A command is registered before it starts, by a marker in its environment, and by its session as soon as
 //!    that exists. The marker works only where `/proc` shows environments, which means Linux.
-//! 2. The watchdog kills no unrelated process. A process id is not reused while its group exists, and a group is
-//!    unregistered once its leader has been reaped. An id could be reused only between the worker's death and the kill.
+//! 2. The watchdog kills no unrelated process. A process id is not reused while its session exists, and a session is
+//!    unregistered once its job has ended. An id could be reused only between the worker's death and the kill.
 //! 3. The watchdog survives signals meant for the worker: it has its own process group and name, and ignores terminal
 //!    signals. If it is killed anyway, the next command starts a new one, which is told about all running commands.
 
@@ -18,17 +18,16 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use parking_lot::Mutex;
 use tokio::process::{Child, Command};
 
+use super::session::Session;
 use crate::random_id;
 
 /// The environment variable that marks each started command with a unique id, so that the watchdog can find it.
 pub(super) const MARK: &str = "PUNCTUAL_START";
 
-/// The watchdog's shell script. The input line `+ ID` registers a process group or an environment marker, and `- ID`
+/// The watchdog's shell script. The input line `+ ID` registers a session or an environment marker, and `- ID`
 /// unregisters it.
 const SCRIPT: &str = r#"# Ends the commands of a worker that was killed.
 trap '' HUP INT QUIT TERM
@@ -39,19 +38,39 @@ while read -r change one; do
     -) live="${live%% "$one" *} ${live#* "$one" }" ;;
   esac
 done
+kill_sessions() {
+  for one; do kill -s KILL -- "-$one"; done
+  # Look again after each kill, in case a process started another group meanwhile.
+  for pass in 1 2 3 4 5 6 7 8 9 10; do
+    found=
+    for file in /proc/[0-9]*/stat; do
+      read -r stat <"$file" || continue
+      stat=${stat##*) }
+      group=${stat#* * }
+      session=${group#* }
+      case " $* " in
+        *" ${session%% *} "*) kill -s KILL -- "-${group%% *}" && [ "${stat%% *}" != Z ] && found=yes ;;
+      esac
+    done
+    [ "$found" ] || break
+  done
+}
+sessions=
 for one in $live; do
   case $one in
     *=*) set -- "$@" -e "$one" ;;
-    *) kill -s KILL -- "-$one" ;;
+    *) sessions="$sessions $one" ;;
   esac
 done
+[ "$sessions" ] && kill_sessions $sessions
 [ $# = 0 ] && exit
 # The worker died while it started a command: that may still be about to take on its environment.
 sleep 1
 for one in $(grep -lF "$@" /proc/[0-9]*/environ); do
   one=${one#/proc/}
   one=${one%/environ}
-  kill -s KILL -- "-$one" "$one"
+  kill -s KILL "$one"
+  kill_sessions "$one"
 done"#;
 
 /// The worker's handle to the watchdog process. All commands of a handler share it.
@@ -61,7 +80,7 @@ pub(super) struct Watchdog(Mutex<WatchdogState>);
 #[derive(Default)]
 struct WatchdogState {
     shell: Option<WatchdogProcess>,
-    /// The process groups and environment markers that are registered with the watchdog.
+    /// The sessions and environment markers that are registered with the watchdog.
     live: BTreeSet<String>,
 }
 
@@ -129,24 +148,24 @@ impl WatchdogProcess {
     }
 }
 
-/// The process group of one command. Dropping it before [`ProcessGroup::ended`] kills the group. If the worker dies
-/// first, the watchdog kills the group.
-pub(super) struct ProcessGroup {
+/// The session of one command. Dropping it before [`SessionGuard::ended`] kills its processes. If the worker dies
+/// first, the watchdog kills them.
+pub(super) struct SessionGuard {
     watchdog: Arc<Watchdog>,
-    /// The id registered with the watchdog: first the environment marker, then the process group id.
+    /// The id registered with the watchdog: first the environment marker, then the session id.
     known_as: String,
-    leader: Option<Pid>,
+    session: Option<Session>,
 }
 
-impl ProcessGroup {
-    /// Registers a command before it starts. Its environment must include [`ProcessGroup::mark`].
+impl SessionGuard {
+    /// Registers a command before it starts. Its environment must include [`SessionGuard::mark`].
     pub(super) fn new(guardian: &Arc<Watchdog>) -> Self {
         let known_as = format!("{MARK}={}", random_id());
         guardian.change(None, Some(&known_as));
         Self {
             watchdog: Arc::clone(guardian),
             known_as,
-            leader: None,
+            session: None,
         }
     }
 
@@ -155,31 +174,25 @@ impl ProcessGroup {
         self.known_as.split_once('=')
     }
 
-    /// Records that the command has started as the group's leader, with process id `pid`.
-    pub(super) fn began(&mut self, pid: u32) {
-        let leader = i32::try_from(pid).ok().filter(|pid| *pid > 1);
-        self.leader = leader.map(Pid::from_raw);
-        let mark = std::mem::replace(&mut self.known_as, pid.to_string());
+    /// Records that the command has started as the leader of `session`.
+    pub(super) fn began(&mut self, session: Session) {
+        self.session = Some(session);
+        let mark = std::mem::replace(&mut self.known_as, session.0.to_string());
         self.watchdog.change(Some(&mark), Some(&self.known_as));
     }
 
-    pub(super) fn signal(&self, signal: Signal) {
-        if let Some(leader) = self.leader {
-            // An error means that every process in the group has already exited.
-            let _gone = killpg(leader, signal);
-        }
-    }
-
-    /// Unregisters the group after its leader has been reaped, because the process id can now be reused.
+    /// Unregisters the session when the job has ended, because its id can now be reused.
     pub(super) fn ended(&mut self) {
-        self.leader = None;
+        self.session = None;
         self.watchdog.change(Some(&self.known_as), None);
     }
 }
 
-impl Drop for ProcessGroup {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.signal(Signal::SIGKILL);
+        if let Some(session) = self.session {
+            session.kill();
+        }
         self.ended();
     }
 }
@@ -190,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    fn sleeper(group: &ProcessGroup) -> Child {
+    fn sleeper(group: &SessionGuard) -> Child {
         Command::new("sleep")
             .arg("1000")
             .envs(group.mark())
@@ -200,10 +213,10 @@ mod tests {
             .unwrap()
     }
 
-    fn running(guardian: &Arc<Watchdog>) -> (ProcessGroup, Child) {
-        let mut group = ProcessGroup::new(guardian);
+    fn running(guardian: &Arc<Watchdog>) -> (SessionGuard, Child) {
+        let mut group = SessionGuard::new(guardian);
         let child = sleeper(&group);
-        group.began(child.id().unwrap());
+        group.began(Session::of(child.id().unwrap()));
         (group, child)
     }
 
@@ -245,8 +258,8 @@ mod tests {
     async fn a_command_that_was_being_started_is_found_by_its_mark() {
         let guardian = Arc::default();
         let (group, other) = (
-            ProcessGroup::new(&guardian),
-            ProcessGroup::new(&Arc::default()),
+            SessionGuard::new(&guardian),
+            SessionGuard::new(&Arc::default()),
         );
         let (child, mut spared) = (sleeper(&group), sleeper(&other));
         worker_ends(&guardian).await;

@@ -1,0 +1,154 @@
+//! Tests `punctual worker` as a process: its signals, output, environment, warnings and systemd unit.
+
+#![cfg(target_os = "linux")]
+#![allow(clippy::expect_used, reason = "a test fails by panicking")]
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use crate::killed_worker::until;
+use crate::processes::{Process, free_address, punctual};
+
+struct Site {
+    _node: Process,
+    url: String,
+    dir: tempfile::TempDir,
+}
+
+fn spawn(command: &mut Command) -> Process {
+    Process(command.spawn().expect("the binary starts"))
+}
+
+impl Site {
+    fn start() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let listen = free_address().to_string();
+        let mut serve = punctual(&[
+            "serve",
+            "--dev",
+            "--listen",
+            &listen,
+            "--log-level",
+            "error",
+        ]);
+        let node = spawn(serve.arg("--data-dir").arg(dir.path().join("data")));
+        Self {
+            _node: node,
+            url: format!("http://{listen}"),
+            dir,
+        }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = punctual(&Vec::from_iter(line.split_whitespace()));
+        command
+            .env("PUNCTUAL_SERVER", &self.url)
+            .current_dir(&self.dir);
+        command
+    }
+
+    /// Repeats a command until it succeeds and prints `wanted`.
+    fn shows(&self, line: &str, wanted: &str) -> String {
+        until(wanted, || {
+            let done = self.command(line).stdout(Stdio::piped()).output().ok()?;
+            let text = String::from_utf8(done.stdout).ok()?;
+            (done.status.success() && text.contains(wanted)).then_some(text)
+        })
+    }
+
+    fn submit(&self, id: &str, payload: &Value) {
+        let job =
+            json!({"execution_id": id, "kind": "command", "queue": "cron-db1", "payload": payload});
+        std::fs::write(self.dir.path().join("job.json"), job.to_string()).expect("a file");
+        self.shows("execution submit --file job.json", id);
+    }
+}
+
+#[test]
+fn ordinary_signals_and_unread_output_do_not_end_a_job() {
+    let site = Site::start();
+    let script = "head -c 200000 /dev/zero; head -c 200000 /dev/zero >&2; touch began; until [ -e go ]; do sleep 0.1; done";
+    site.submit("job", &json!({"shell": "true"}));
+    let mut command = site.command("worker --host db1 --pass-output --shell --");
+    let mut worker = spawn(
+        command
+            .arg(script)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped()),
+    );
+    until("the job's start", || {
+        site.dir.path().join("began").exists().then_some(())
+    });
+    for signal in [Signal::SIGUSR1, Signal::SIGQUIT, Signal::SIGHUP] {
+        kill(Pid::from_raw(worker.0.id().cast_signed()), signal).expect("a signal");
+    }
+    std::fs::write(site.dir.path().join("go"), "").expect("a file");
+    let shown = site.shows("execution get job", "succeeded");
+    assert!(
+        shown
+            .lines()
+            .any(|line| line.starts_with("warning") && line.ends_with("--run-payload-commands"))
+    );
+    drop((worker.0.stdout.take(), worker.0.stderr.take()));
+    assert!(until("the worker's exit", || worker.0.try_wait().ok()?).success());
+}
+
+#[test]
+fn commands_inherit_the_environment_without_secrets() {
+    let site = Site::start();
+    site.submit(
+        "job",
+        &json!({"shell": "env | grep -e COLOUR -e PUNCTUAL; ls"}),
+    );
+    // With `user`, these are as many labels as a worker can have.
+    let labels = (0..31).map(|n| format!("--label=l{n}=x"));
+    let mut command =
+        site.command("worker --host db1 --run-payload-commands --inherit-environment");
+    let _worker = spawn(
+        command
+            .args(labels)
+            .env("COLOUR", "red")
+            .env("PUNCTUAL_SECRET_KEY", "s3cret"),
+    );
+    let shown = site.shows("execution get job", "COLOUR=red");
+    assert!(
+        shown.contains("job.json") && !shown.contains("s3cret"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn the_packaged_worker_is_a_host_even_if_its_name_has_capitals() {
+    let unit = include_str!("../config/package/punctual-cron.service");
+    let setting = |start| {
+        unit.lines()
+            .find_map(|line| line.strip_prefix(start))
+            .expect("a setting")
+    };
+    assert_eq!(setting("OOMPolicy="), "continue");
+    let line = setting("ExecStart=/usr/bin/punctual")
+        .replace("${QUEUE}", setting("Environment=QUEUE="))
+        .replace("${USERS}", "*")
+        .replace("%H", "DB1");
+    let site = Site::start();
+    for (options, host) in [("", "DB1"), ("--label host=primary", "primary")] {
+        let _worker = spawn(&mut site.command(&line.replace("$OPTIONS", options)));
+        assert!(site.shows("host list", host).contains("cron-db1"));
+    }
+}
+
+#[test]
+fn a_worker_whose_program_is_missing_warns_and_starts() {
+    let url = format!("http://{}", free_address());
+    let mut command = punctual(&["worker", "--server", &url, "-q", "q", "--", "./no-such"]);
+    let mut worker = spawn(command.stderr(Stdio::piped()));
+    let mut lines = BufReader::new(worker.0.stderr.take().expect("a pipe")).lines();
+    for wanted in ["warning: the program \"./no-such\"", "serves q"] {
+        let line = lines.next().expect("a line").expect("text");
+        assert!(line.contains(wanted), "{line}");
+    }
+}
