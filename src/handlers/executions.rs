@@ -313,6 +313,7 @@ async fn list(
         let (listing, indexed_label) = paging::listing_for(&api.replica, no, label);
         search.indexed_label = indexed_label;
         let source = ExecutionPager {
+            query: &query,
             listing: &listing,
             tenant: no,
             schedule: schedule.as_ref(),

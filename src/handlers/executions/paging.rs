@@ -20,6 +20,8 @@ use punctual_validate::problem::Error;
 const OPEN: u8 = b'o';
 /// The first byte of a pagination position that points into the finished executions.
 const FINAL: u8 = b'f';
+/// Lists leave out executions with this label, unless a filter asks for particular jobs.
+const UNLISTED_LABEL: &str = "punctual.unlisted";
 
 /// Reads the unfinished and then the finished executions as one filtered list.
 pub(super) struct ExecutionPager<'a> {
@@ -28,6 +30,7 @@ pub(super) struct ExecutionPager<'a> {
     pub(super) schedule: Option<&'a ScheduleId>,
     pub(super) selector: &'a JobSelector,
     pub(super) search: &'a ExecutionSearch,
+    pub(super) query: &'a ListQuery,
 }
 
 impl ExecutionPager<'_> {
@@ -63,13 +66,24 @@ impl ExecutionPager<'_> {
         Ok(shown)
     }
 
+    fn lists(&self, found: &StoredExecution) -> bool {
+        let filters = ["queue", "kind", "label", "schedule", "prefix"];
+        let is_hidden = found
+            .execution()
+            .template
+            .labels
+            .contains_key(UNLISTED_LABEL)
+            && found.state() != ExecutionState::DeadLettered
+            && filters.iter().all(|name| self.query.filter(name).is_none());
+        !is_hidden && self.selector.matches(found) && self.search.matches(found)
+    }
+
     fn open(
         &self,
         before: Option<&[u8]>,
         size: PageLimits,
     ) -> Result<ListPage<StoredExecution>, Error> {
-        let keep =
-            |found: &StoredExecution| self.selector.matches(found) && self.search.matches(found);
+        let keep = |found: &StoredExecution| self.lists(found);
         Ok(match self.schedule {
             Some(schedule) => {
                 self.listing
@@ -86,8 +100,7 @@ impl ExecutionPager<'_> {
         before: Option<&[u8]>,
         size: PageLimits,
     ) -> Result<ListPage<StoredExecution>, Error> {
-        let keep =
-            |found: &StoredExecution| self.selector.matches(found) && self.search.matches(found);
+        let keep = |found: &StoredExecution| self.lists(found);
         Ok(match self.schedule {
             Some(schedule) => {
                 self.listing

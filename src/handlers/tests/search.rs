@@ -98,3 +98,15 @@ async fn defaults_are_served_with_the_limits() {
         .map(|name| &limits["defaults"][name]);
     assert_eq!(json!(served), json!(["3d", 100, "1d"]));
 }
+
+#[tokio::test]
+async fn unlisted_executions_appear_only_when_a_filter_asks_for_them() {
+    let node = TestNode::leading();
+    submit(&node, "job", "q", false).await;
+    let ping = json!({"execution_id": "ping", "kind": "a", "queue": "c", "labels": {"punctual.unlisted": ""}});
+    node.ask("POST", EXECUTIONS, &ping.to_string())
+        .await
+        .must(201);
+    assert_eq!(found(&node, "state=ready").await, "job");
+    assert_eq!(found(&node, "queue=c").await, "ping");
+}
