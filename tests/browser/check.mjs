@@ -6,6 +6,7 @@ import { createServer } from 'node:http';
 import { readFileSync } from 'node:fs';
 import { chromium } from 'playwright-core';
 import { chainsAndBatches } from './batches.mjs';
+import { commands } from './commands.mjs';
 import { dailyWork } from './daily.mjs';
 import { startIncident } from './incident.mjs';
 import { onCall } from './on-call.mjs';
@@ -258,6 +259,7 @@ const token = punctual('token', 'create', 'on-call', '--role', 'operator', '--ro
 await dailyWork({ base, visitor, says, press, token });
 const teamPages = await chainsAndBatches({ base, headers, punctual, visitor, says, press, token });
 Object.assign(teamPages, await onCall({ base, api, punctual, visitor, says, press, token }));
+await commands({ base, headers, api, visitor, says, press, pictures });
 const incident = await startIncident({ api, punctual, nodes, node, visitor, says, press, token });
 pages.running = incident.path;
 

@@ -48,6 +48,7 @@ export async function onCall({ base, api, punctual, visitor, says, press, token 
 
   const form = '/do/createSchedule?tenant=billing';
   await page.goto(base + form);
+  await field('Job for my workers').check();
   assert(!await field('Maximum attempts').isVisible());
   for (const [label, offered] of [['Queue', 'invoices'], ['Time zone', 'Europe/Berlin'], ['Notification channels', 'night']]) {
     assert((await field(label).evaluate(it => [...it.list.options].map(option => option.value))).includes(offered), label);

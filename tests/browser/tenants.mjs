@@ -17,6 +17,7 @@ export async function tenants({ punctual, visitor, says, press, pictures }) {
     assert.match(team.url(), /\/t\/billing\//);
   }
   await follow(team, 'New schedule');
+  await team.getByLabel('Job for my workers').check();
   for (const [label, text] of [['Cron expression', '61 * * * *'], ['Time zone', 'Europe/Nowhere'], ['Payload', '{']]) {
     await team.getByLabel(label, { exact: true }).fill(text);
   }

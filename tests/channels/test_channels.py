@@ -140,6 +140,20 @@ def received(path, count=1):
 
 
 class Messages(unittest.TestCase):
+    def test_a_failed_command_is_named_with_its_host_and_without_its_arguments(self):
+        node.run(f"channel put command --type webhook --url {web.url}/webhook/command")
+        node.start(["worker", "--host", "db1", "--run-payload-commands"])
+        node.run("execution submit --host db1 --command 'false -psesame' --notify-channel command")
+        message = until("the message", lambda: web.at("/webhook/command"))[0].json()
+        self.assertIn("Command: false on db1.", message["text"])
+        self.assertNotIn("sesame", str(message))
+
+    def test_a_failed_http_job_quotes_the_response(self):
+        node.run(f"channel put response --type webhook --url {web.url}/webhook/response")
+        node.run(f"execution submit --get {node.url}/v1/queues/missing --notify-channel response")
+        message = until("the message", lambda: web.at("/webhook/response"))[0].json()
+        self.assertRegex(message["text"], "Response: .*queue.not.found")
+
     def test_every_type_delivers_a_test_message(self):
         for name in put_all("test"):
             self.assertIn("delivered", node.run(f"channel test {name}").stdout)

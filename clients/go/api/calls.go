@@ -914,6 +914,46 @@ type CollectionSummary struct {
 	UnfinishedPlans []string `json:"unfinished_plans"`
 }
 
+// CommandJob: A command that a worker with `--run-payload-commands` runs. It needs either `shell` or `argv`.
+type CommandJob struct {
+	// A program and its arguments, which run without a shell.
+	Argv []string `json:"argv,omitempty"`
+
+	// The working directory, as an absolute path. Default: the user's home directory.
+	Directory *string `json:"directory,omitempty"`
+
+	// Environment variables. Their values are stored in the cluster, so use `secrets` for passwords.
+	Env map[string]string `json:"env,omitempty"`
+
+	// The host that runs the command. It sets the job's queue to `cron-HOST`, which that host's worker serves.
+	Host *string `json:"host,omitempty"`
+
+	// Whether a worker with `--mail-with` mails the output only if the command fails.
+	MailOnlyOnFailure *bool `json:"mail_only_on_failure,omitempty"`
+
+	// Environment variables that come from secrets. Each value names a file in the worker's `--command-secrets`
+	// directory.
+	Secrets map[string]string `json:"secrets,omitempty"`
+
+	// A shell line. It runs with `/bin/sh -c`, or with the shell in the variable `SHELL` of `env`.
+	Shell *string `json:"shell,omitempty"`
+
+	// The command's standard input. Default: empty.
+	Stdin *string `json:"stdin,omitempty"`
+
+	// The user to run the command as. Default: the worker's own user, if the worker allows that.
+	User *string `json:"user,omitempty"`
+}
+
+// CommandSummary: Identifies a command without its arguments, which may be secret.
+type CommandSummary struct {
+	// The host that runs the command. Absent if the job does not name one.
+	Host *string `json:"host,omitempty"`
+
+	// The name of the program, such as `pg_dump`.
+	Program string `json:"program"`
+}
+
 // CompleteItem: One lease whose work is done, with its result.
 type CompleteItem struct {
 	// The lease's attempt number.
@@ -1324,6 +1364,9 @@ type Execution struct {
 
 	// Why the execution was created, such as a schedule's occurrence or a submission.
 	Cause Cause `json:"cause"`
+
+	// The program and host, if the job is a command.
+	CommandSummary *CommandSummary `json:"command_summary,omitempty"`
 
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key"`
@@ -1818,6 +1861,10 @@ type HTTPCall struct {
 	// Default: POST with a body, GET without.
 	Method *string `json:"method,omitempty"`
 
+	// Fail the attempt if the response breaks off or outlasts the timeout. The retry policy may then send the request
+	// again. Default: the status decides, and the attempt gets a warning.
+	RequireCompleteResponse *bool `json:"require_complete_response,omitempty"`
+
 	// Statuses to retry, in addition to 408, 425, 429 and 500 to 599.
 	RetryOn []int64 `json:"retry_on,omitempty"`
 
@@ -2020,6 +2067,9 @@ type Lease struct {
 
 	// The queue from which the execution was claimed.
 	Queue string `json:"queue"`
+
+	// The value of the worker label `user` that the job requires. A command must not run as another user.
+	RequiredUser *string `json:"required_user,omitempty"`
 
 	// Name of the schedule that created the execution. `null` if it was submitted directly.
 	ScheduleID *string `json:"schedule_id"`
@@ -4230,6 +4280,10 @@ type Schedule struct {
 	// share. `rule` must then be empty.
 	AfterSchedules []string `json:"after_schedules,omitempty"`
 
+	// A command that a worker runs for each execution, instead of `kind` and `payload`. By default, it gets one
+	// attempt. Omitted in the basic view.
+	Command *CommandJob `json:"command,omitempty"`
+
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key,omitempty"`
 
@@ -4288,7 +4342,7 @@ type Schedule struct {
 	// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
 	PauseAfterFailures *int64 `json:"pause_after_failures,omitempty"`
 
-	// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
+	// The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
 	// Workers that get its executions first.
@@ -4395,6 +4449,10 @@ type SchedulePatch struct {
 	// share. `rule` must then be empty.
 	AfterSchedules []string `json:"after_schedules,omitempty"`
 
+	// A command that a worker runs for each execution, instead of `kind` and `payload`. By default, it gets one
+	// attempt. Omitted in the basic view.
+	Command *CommandJob `json:"command,omitempty"`
+
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key,omitempty"`
 
@@ -4453,7 +4511,7 @@ type SchedulePatch struct {
 	// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
 	PauseAfterFailures *int64 `json:"pause_after_failures,omitempty"`
 
-	// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
+	// The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
 	// Workers that get its executions first.
@@ -4523,6 +4581,9 @@ const ScheduleStateCompleted ScheduleState = "completed"
 
 // ScheduleStatus: The current status of a schedule.
 type ScheduleStatus struct {
+	// The program and host, if the job is a command.
+	CommandSummary *CommandSummary `json:"command_summary,omitempty"`
+
 	// When the schedule was completed.
 	CompletedAt *time.Time `json:"completed_at"`
 
@@ -4736,11 +4797,14 @@ type SubmitBatchResult struct {
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
-// SubmitExecution: A request to create an execution. Only `kind` or `http` is required.
+// SubmitExecution: A request to create an execution. Only `kind`, `http` or `command` is required.
 type SubmitExecution struct {
 	// Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same
 	// batch.
 	After []string `json:"after,omitempty"`
+
+	// A command for a worker to run, instead of `kind` and `payload`. By default, it gets one attempt.
+	Command *CommandJob `json:"command,omitempty"`
 
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key,omitempty"`
@@ -5100,6 +5164,10 @@ type TriggerResult struct {
 
 // TriggerSchedule: Request body of `:trigger`; optional.
 type TriggerSchedule struct {
+	// Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
+	// token must be allowed to read payloads.
+	Command json.RawMessage `json:"command,omitempty"`
+
 	// Overrides the schedule's overlap policy for this execution.
 	Overlap *Overlap `json:"overlap,omitempty"`
 
@@ -7453,6 +7521,8 @@ type ListSchedulesOptions struct {
 	Prefix string `query:"prefix"`
 
 	Contains string `query:"contains"`
+
+	Command string `query:"command"`
 
 	Queue string `query:"queue"`
 

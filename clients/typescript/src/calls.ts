@@ -731,6 +731,36 @@ export interface CollectionSummary {
   unfinished_plans: string[];
 }
 
+/** A command that a worker with `--run-payload-commands` runs. It needs either `shell` or `argv`. */
+export interface CommandJob {
+  /** A program and its arguments, which run without a shell. */
+  argv?: string[] | null;
+  /** The working directory, as an absolute path. Default: the user's home directory. */
+  directory?: string | null;
+  /** Environment variables. Their values are stored in the cluster, so use `secrets` for passwords. */
+  env?: Record<string, string> | null;
+  /** The host that runs the command. It sets the job's queue to `cron-HOST`, which that host's worker serves. */
+  host?: string | null;
+  /** Whether a worker with `--mail-with` mails the output only if the command fails. */
+  mail_only_on_failure?: boolean | null;
+  /** Environment variables that come from secrets. Each value names a file in the worker's `--command-secrets` directory. */
+  secrets?: Record<string, string> | null;
+  /** A shell line. It runs with `/bin/sh -c`, or with the shell in the variable `SHELL` of `env`. */
+  shell?: string | null;
+  /** The command's standard input. Default: empty. */
+  stdin?: string | null;
+  /** The user to run the command as. Default: the worker's own user, if the worker allows that. */
+  user?: string | null;
+}
+
+/** Identifies a command without its arguments, which may be secret. */
+export interface CommandSummary {
+  /** The host that runs the command. Absent if the job does not name one. */
+  host?: string | null;
+  /** The name of the program, such as `pg_dump`. */
+  program: string;
+}
+
 /** One lease whose work is done, with its result. */
 export interface CompleteItem {
   /** The lease's attempt number. */
@@ -1050,6 +1080,8 @@ export interface Execution {
   cancel: CancelRequested | null;
   /** Why the execution was created, such as a schedule's occurrence or a submission. */
   cause: Cause;
+  /** The program and host, if the job is a command. */
+  command_summary?: CommandSummary | null;
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key: string | null;
   /** When the execution was created. */
@@ -1443,6 +1475,11 @@ export interface HttpCall {
   headers?: Record<string, string> | null;
   /** Default: POST with a body, GET without. */
   method?: string | null;
+  /**
+   * Fail the attempt if the response breaks off or outlasts the timeout. The retry policy may then send the request
+   * again. Default: the status decides, and the attempt gets a warning.
+   */
+  require_complete_response?: boolean | null;
   /** Statuses to retry, in addition to 408, 425, 429 and 500 to 599. */
   retry_on?: number[] | null;
   /**
@@ -1626,6 +1663,8 @@ export interface Lease {
   progress: Json;
   /** The queue from which the execution was claimed. */
   queue: string;
+  /** The value of the worker label `user` that the job requires. A command must not run as another user. */
+  required_user?: string | null;
   /** Name of the schedule that created the execution. `null` if it was submitted directly. */
   schedule_id: string | null;
   /** The tenant that owns the execution. */
@@ -3348,6 +3387,11 @@ export interface Schedule {
    * share. `rule` must then be empty.
    */
   after_schedules?: string[] | null;
+  /**
+   * A command that a worker runs for each execution, instead of `kind` and `payload`. By default, it gets one attempt.
+   * Omitted in the basic view.
+   */
+  command?: CommandJob | null;
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key?: string | null;
   /** Free text, at most 1 KiB. */
@@ -3389,7 +3433,7 @@ export interface Schedule {
   past?: PastPolicy | null;
   /** The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never. */
   pause_after_failures?: number | null;
-  /** The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs. */
+  /** The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`. */
   payload?: Json;
   /** Workers that get its executions first. */
   prefers?: Preference | null;
@@ -3484,6 +3528,11 @@ export interface SchedulePatch {
    * share. `rule` must then be empty.
    */
   after_schedules?: string[] | null;
+  /**
+   * A command that a worker runs for each execution, instead of `kind` and `payload`. By default, it gets one attempt.
+   * Omitted in the basic view.
+   */
+  command?: CommandJob | null;
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key?: string | null;
   /** Free text, at most 1 KiB. */
@@ -3525,7 +3574,7 @@ export interface SchedulePatch {
   past?: PastPolicy | null;
   /** The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never. */
   pause_after_failures?: number | null;
-  /** The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs. */
+  /** The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`. */
   payload?: Json;
   /** Workers that get its executions first. */
   prefers?: Preference | null;
@@ -3578,6 +3627,8 @@ export type ScheduleState = "active" | "paused" | "completed";
 
 /** The current status of a schedule. */
 export interface ScheduleStatus {
+  /** The program and host, if the job is a command. */
+  command_summary?: CommandSummary | null;
   /** When the schedule was completed. */
   completed_at: Instant | null;
   /** When the schedule was created. */
@@ -3744,13 +3795,15 @@ export interface SubmitBatchResult {
   warnings?: Warning[];
 }
 
-/** A request to create an execution. Only `kind` or `http` is required. */
+/** A request to create an execution. Only `kind`, `http` or `command` is required. */
 export interface SubmitExecution {
   /**
    * Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same
    * batch.
    */
   after?: string[] | null;
+  /** A command for a worker to run, instead of `kind` and `payload`. By default, it gets one attempt. */
+  command?: CommandJob | null;
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key?: string | null;
   /** From 0s to 3650d. */
@@ -4042,6 +4095,11 @@ export interface TriggerResult {
 
 /** Request body of `:trigger`; optional. */
 export interface TriggerSchedule {
+  /**
+   * Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
+   * token must be allowed to read payloads.
+   */
+  command?: Json;
   /** Overrides the schedule's overlap policy for this execution. */
   overlap?: Overlap | null;
   /** Overrides the schedule's payload for this execution. */
@@ -6149,6 +6207,7 @@ export abstract class Calls {
       calendar?: string | null;
       prefix?: string | null;
       contains?: string | null;
+      command?: string | null;
       queue?: string | null;
       kind?: string | null;
       label?: string | null;

@@ -411,3 +411,36 @@ async fn neither_a_release_nor_a_new_class_avoids_the_approval_of_deletions() {
         assert_eq!(admin.switch("a", "pause").await, 200);
     }
 }
+
+#[tokio::test]
+async fn the_command_field_is_applied_hidden_and_checked_by_policies() {
+    let admin = TestUser::admin().await;
+    policy(&admin, "p", json!({"rules": {"denied_commands": ["rm *"]}})).await;
+    let manifests = |command| {
+        let spec =
+            json!({"rule": {"cron": "@daily"}, "command": command, "overlap": {"policy": "allow"}});
+        json!([with(job("a", 0), "spec", spec)])
+    };
+    for command in [json!({"shell": "rm -r x"}), json!({"argv": ["rm", "x"]})] {
+        let plan = admin.plan(manifests(command), &[]).await;
+        assert_eq!(plan["findings"][0]["rule"], "denied_commands");
+    }
+    let command = json!({"shell": "dump -psesame", "host": "db1", "env": {"MAILTO": ""}});
+    let plan = admin.plan(manifests(command.clone()), &[]).await;
+    assert_eq!(plan["warnings"][0]["code"], "no_command_worker");
+    let viewer = admin.add_user("viewer", "viewer").await;
+    let path = format!("/v1/plans/{}/changes", plan["plan_hash"].as_str().unwrap());
+    let shown = viewer.get(&path).await.to_string();
+    assert!(
+        shown.contains("spec.command.shell") && !shown.contains("sesame"),
+        "{shown}"
+    );
+    assert_eq!(admin.decide("apply", &plan).await, "succeeded");
+    let stored = admin.get("/v1/tenants/default/schedules/a").await;
+    assert_eq!(stored["command"], command);
+    assert_eq!(stored["overlap"]["policy"], "allow");
+    assert_eq!(
+        admin.plan(manifests(command), &[]).await["changes"],
+        json!([])
+    );
+}

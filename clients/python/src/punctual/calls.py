@@ -699,6 +699,40 @@ class CollectionSummary(TypedDict):
     """Ids of the plans that are partly applied and have made no progress for 10 seconds."""
 
 
+class CommandJob(TypedDict):
+    """A command that a worker with `--run-payload-commands` runs. It needs either `shell` or `argv`."""
+
+    argv: NotRequired[list[str] | None]
+    """A program and its arguments, which run without a shell."""
+    directory: NotRequired[str | None]
+    """The working directory, as an absolute path. Default: the user's home directory."""
+    env: NotRequired[dict[str, str] | None]
+    """Environment variables. Their values are stored in the cluster, so use `secrets` for passwords."""
+    host: NotRequired[str | None]
+    """The host that runs the command. It sets the job's queue to `cron-HOST`, which that host's worker serves."""
+    mail_only_on_failure: NotRequired[bool | None]
+    """Whether a worker with `--mail-with` mails the output only if the command fails."""
+    secrets: NotRequired[dict[str, str] | None]
+    """Environment variables that come from secrets. Each value names a file in the worker's `--command-secrets`
+    directory.
+    """
+    shell: NotRequired[str | None]
+    """A shell line. It runs with `/bin/sh -c`, or with the shell in the variable `SHELL` of `env`."""
+    stdin: NotRequired[str | None]
+    """The command's standard input. Default: empty."""
+    user: NotRequired[str | None]
+    """The user to run the command as. Default: the worker's own user, if the worker allows that."""
+
+
+class CommandSummary(TypedDict):
+    """Identifies a command without its arguments, which may be secret."""
+
+    host: NotRequired[str | None]
+    """The host that runs the command. Absent if the job does not name one."""
+    program: str
+    """The name of the program, such as `pg_dump`."""
+
+
 class CompleteItem(TypedDict):
     """One lease whose work is done, with its result."""
 
@@ -1021,6 +1055,8 @@ class Execution(TypedDict):
     """Who requested the execution's cancellation, when and why."""
     cause: Cause
     """Why the execution was created, such as a schedule's occurrence or a submission."""
+    command_summary: NotRequired[CommandSummary | None]
+    """The program and host, if the job is a command."""
     concurrency_key: str | None
     """Limits how many executions with the same key run together in the tenant."""
     created_at: Instant | None
@@ -1425,6 +1461,10 @@ class HttpCall(TypedDict):
     """Request headers. `${NAME}` in a value is replaced by the secret of that name, which only the sending process knows."""
     method: NotRequired[str | None]
     """Default: POST with a body, GET without."""
+    require_complete_response: NotRequired[bool | None]
+    """Fail the attempt if the response breaks off or outlasts the timeout. The retry policy may then send the request
+    again. Default: the status decides, and the attempt gets a warning.
+    """
     retry_on: NotRequired[list[int] | None]
     """Statuses to retry, in addition to 408, 425, 429 and 500 to 599."""
     secrets: NotRequired[list[str] | None]
@@ -1607,6 +1647,8 @@ class Lease(TypedDict):
     """The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work."""
     queue: str
     """The queue from which the execution was claimed."""
+    required_user: NotRequired[str | None]
+    """The value of the worker label `user` that the job requires. A command must not run as another user."""
     schedule_id: str | None
     """Name of the schedule that created the execution. `null` if it was submitted directly."""
     tenant: str
@@ -3364,6 +3406,10 @@ class Schedule(TypedDict):
     """Runs the schedule after these schedules of the same tenant (its parents), once for each nominal time that they
     share. `rule` must then be empty.
     """
+    command: NotRequired[CommandJob | None]
+    """A command that a worker runs for each execution, instead of `kind` and `payload`. By default, it gets one
+    attempt. Omitted in the basic view.
+    """
     concurrency_key: NotRequired[str | None]
     """Limits how many executions with the same key run together in the tenant."""
     description: NotRequired[str | None]
@@ -3405,7 +3451,7 @@ class Schedule(TypedDict):
     pause_after_failures: NotRequired[int | None]
     """The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never."""
     payload: NotRequired[Json]
-    """The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs."""
+    """The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`."""
     prefers: NotRequired[Preference | None]
     """Workers that get its executions first."""
     priority: NotRequired[int | None]
@@ -3500,6 +3546,10 @@ class SchedulePatch(TypedDict):
     """Runs the schedule after these schedules of the same tenant (its parents), once for each nominal time that they
     share. `rule` must then be empty.
     """
+    command: NotRequired[CommandJob | None]
+    """A command that a worker runs for each execution, instead of `kind` and `payload`. By default, it gets one
+    attempt. Omitted in the basic view.
+    """
     concurrency_key: NotRequired[str | None]
     """Limits how many executions with the same key run together in the tenant."""
     description: NotRequired[str | None]
@@ -3541,7 +3591,7 @@ class SchedulePatch(TypedDict):
     pause_after_failures: NotRequired[int | None]
     """The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never."""
     payload: NotRequired[Json]
-    """The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs."""
+    """The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`."""
     prefers: NotRequired[Preference | None]
     """Workers that get its executions first."""
     priority: NotRequired[int | None]
@@ -3594,6 +3644,8 @@ ScheduleState = Literal["active", "paused", "completed"]
 class ScheduleStatus(TypedDict):
     """The current status of a schedule."""
 
+    command_summary: NotRequired[CommandSummary | None]
+    """The program and host, if the job is a command."""
     completed_at: Instant | None
     """When the schedule was completed."""
     created_at: Instant | None
@@ -3769,12 +3821,14 @@ class SubmitBatchResult(TypedDict):
 
 
 class SubmitExecution(TypedDict):
-    """A request to create an execution. Only `kind` or `http` is required."""
+    """A request to create an execution. Only `kind`, `http` or `command` is required."""
 
     after: NotRequired[list[str] | None]
     """Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same
     batch.
     """
+    command: NotRequired[CommandJob | None]
+    """A command for a worker to run, instead of `kind` and `payload`. By default, it gets one attempt."""
     concurrency_key: NotRequired[str | None]
     """Limits how many executions with the same key run together in the tenant."""
     delay: NotRequired[Span | None]
@@ -4083,6 +4137,10 @@ class TriggerResult(TypedDict):
 class TriggerSchedule(TypedDict):
     """Request body of `:trigger`; optional."""
 
+    command: NotRequired[Json]
+    """Changes to the schedule's command for this run, as a JSON merge patch, such as `{"env": {"DAY": "monday"}}`. The
+    token must be allowed to read payloads.
+    """
     overlap: NotRequired[Overlap | None]
     """Overrides the schedule's overlap policy for this execution."""
     payload: NotRequired[Json]
@@ -6659,6 +6717,7 @@ class Calls:
         calendar: str | None = None,
         prefix: str | None = None,
         contains: str | None = None,
+        command: str | None = None,
         queue: str | None = None,
         kind: str | None = None,
         label: str | None = None,
@@ -6678,6 +6737,7 @@ class Calls:
                 "calendar": calendar,
                 "prefix": prefix,
                 "contains": contains,
+                "command": command,
                 "queue": queue,
                 "kind": kind,
                 "label": label,

@@ -14,7 +14,7 @@ async fn claim(site: &ClusterFixture, queue: &str, labels: Value) -> Vec<Value> 
 }
 
 fn yearly(command: Value) -> Value {
-    json!({"rule": {"cron": "@yearly"}, "command": command})
+    json!({"rule": {"cron": "@yearly", "time_zone": "UTC"}, "command": command})
 }
 
 #[tokio::test(start_paused = true)]
