@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import secrets
+import shutil
 import socket
 import subprocess
 import threading
@@ -75,6 +76,33 @@ def queue():
 @pytest.fixture
 def app(client, queue):
     return punctual.App(queue, client=client, queue=queue)
+
+
+@pytest.fixture(scope="session")
+def redis_url(tmp_path_factory):
+    # The program's name decides whether it is a server.
+    program, port = shutil.which("redis-server") or shutil.which("redis-check-rdb"), free_port()
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--logfile", "log"]
+    process = subprocess.Popen(command, executable=program, cwd=tmp_path_factory.mktemp("redis"))
+
+    def is_ready():
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    try:
+        until(is_ready)
+        yield f"redis://127.0.0.1:{port}"
+    finally:
+        process.kill()
+        process.wait()
+
+
+@pytest.fixture
+def celery_site(client, redis_url):
+    from celery_site import Site
+
+    with contextlib.closing(Site(client, redis_url)) as site:
+        yield site
 
 
 @contextlib.contextmanager

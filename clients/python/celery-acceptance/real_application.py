@@ -1,0 +1,98 @@
+"""Runs Paperless-ngx on Punctual with three added settings, and uses it through its HTTP API. Argument: its checkout.
+
+It signs pickled messages, replaces its pool child after each task, and uses chords, beat and `ping`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import secrets
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import brokers
+import httpx
+import processes
+from PIL import Image, ImageDraw
+
+import punctual
+
+SETTINGS = """
+from paperless.settings import *
+
+CELERY_BROKER_TRANSPORT = "punctual.celery:Transport"
+CELERY_BROKER_URL = "{url}"
+CELERY_BEAT_SCHEDULER = "punctual.celery:Scheduler"
+"""
+
+
+def start(stack: contextlib.ExitStack, broker: brokers.Broker) -> httpx.Client:
+    home, source = stack.enter_context(tempfile.TemporaryDirectory()), str(Path(sys.argv[1], "src").resolve())
+    Path(home, "on_punctual.py").write_text(SETTINGS.format(url=broker.url))
+    password = secrets.token_hex(16)
+    environment = {
+        **brokers.ENVIRONMENT,
+        "PYTHONPATH": f"{brokers.ENVIRONMENT['PYTHONPATH']}:{home}",
+        "DJANGO_SETTINGS_MODULE": "on_punctual",
+        "PAPERLESS_REDIS": stack.enter_context(brokers.running("redis")).url,
+        "PAPERLESS_SECRET_KEY": secrets.token_hex(32),
+        "PAPERLESS_ADMIN_PASSWORD": password,
+        "PAPERLESS_EMAIL_TASK_CRON": "* * * * *",
+    }
+    for name in ("DATA_DIR", "MEDIA_ROOT", "CONSUMPTION_DIR", "SCRATCH_DIR"):
+        Path(home, name).mkdir()
+        environment[f"PAPERLESS_{name}"] = f"{home}/{name}"
+    for words in ("manage.py migrate -v0", "manage.py manage_superuser", "-m punctual.celery check paperless"):
+        subprocess.run([sys.executable, *words.split()], cwd=source, env=environment, check=True)
+    [port] = processes.free_ports(1)
+    for words in (
+        "-m celery -A paperless worker",
+        "-m celery -A paperless beat",
+        f"manage.py runserver --noreload 127.0.0.1:{port}",
+    ):
+        process = stack.enter_context(processes.started([sys.executable, *words.split()], environment, source))
+    processes.wait_for_port(port, process)
+    return httpx.Client(base_url=f"http://127.0.0.1:{port}/api/", auth=("admin", password), timeout=120, trust_env=False)
+
+
+def scan(text: str) -> bytes:
+    page, file = Image.new("L", (900, 300), "white"), io.BytesIO()
+    ImageDraw.Draw(page).text((50, 100), text, font_size=60)
+    page.save(file, "PDF", resolution=200)
+    return file.getvalue()
+
+
+def use(web: httpx.Client, client: punctual.Client) -> None:
+    def wait_for(kind: str, state: str, count: int = 1) -> None:
+        what = f"{count} {state} of {kind}"
+        brokers.until(what, lambda: len(client.list_executions("default", kind=kind, state=state)["items"]) >= count, 1)
+        processes.log(what)
+
+    def get(path: str) -> Any:
+        return web.get(path).raise_for_status().json()
+
+    for content in (scan("Invoice for apples"), scan("Receipt for pears"), b"%PDF-1.4\nbroken"):
+        web.post("documents/post_document/", files={"document": ("scan.pdf", content)}).raise_for_status()
+    wait_for("documents.tasks.consume_file", "succeeded", 2)
+    wait_for("documents.tasks.consume_file", "dead_lettered")
+    # Splitting is a chord whose body deletes the original.
+    [found] = get("documents/?query=apples")["results"]
+    split = {"documents": [found["id"]], "method": "split", "parameters": {"pages": "1", "delete_originals": True}}
+    web.post("documents/bulk_edit/", json=split).raise_for_status()
+    wait_for("documents.bulk_edit.delete", "succeeded")
+    [part] = get("documents/?query=apples")["results"]
+    if part["id"] == found["id"]:
+        raise RuntimeError("the split did not replace the document")
+    wait_for("paperless_mail.tasks.process_mail_accounts", "succeeded")
+    brokers.until("the status page's ping", lambda: get("status/")["tasks"]["celery_status"] == "OK", 1)
+    processes.log("the status page shows the worker")
+
+
+if __name__ == "__main__":
+    processes.exit_on_sigterm()
+    with brokers.running("punctual") as node, contextlib.ExitStack() as started:
+        use(start(started, node), punctual.Client(f"127.0.0.1:{node.port}"))

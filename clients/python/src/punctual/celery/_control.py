@@ -1,0 +1,104 @@
+"""Carries Celery's remote control: `inspect`, `ping`, `revoke` and their replies.
+
+Each listener claims from one shared queue, with labels that name its exchange and its mailbox. A broadcast is one job for
+each listener that the server lists. The sender cancels the jobs that nobody takes, because an expired job raises an alert.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import threading
+from collections.abc import Sequence
+from datetime import timedelta
+from time import monotonic
+from typing import Any
+
+from ..calls import Execution
+from ..client import pages
+from ..errors import Error, Refused
+from ..job import _instant
+from . import _config, _messages
+from ._config import Cluster
+from ._messages import Message
+
+QUEUE = "celery.control"
+#: The kind of a job that has a worker discard a cancelled task.
+REVOKED = "celery.revoked"
+_EXCHANGE, _NODE, _MAILBOX = "celery.exchange", "celery.node", "celery.mailbox"
+_UNLISTED = {"punctual.unlisted": "true"}
+_DELIVERY_SECONDS = 3.0
+# The server lists dead workers too. A live one claims several times within this time.
+_SILENCE_MAX = timedelta(seconds=10)
+
+
+def is_control(name: str) -> bool:
+    """Whether an exchange or queue belongs to kombu's remote control."""
+    return name.endswith(".pidbox")
+
+
+def listener_labels(queue: str, exchange: str, routing_key: str) -> dict[str, str]:
+    """Only a queue for replies has a routing key."""
+    node = queue.removesuffix(f".{exchange}")
+    return {_EXCHANGE: _config.label(exchange), _NODE: _config.label(node), _MAILBOX: routing_key or secrets.token_hex(16)}
+
+
+def _listeners(cluster: Cluster, exchange: str) -> list[dict[str, str]]:
+    workers = [(_instant(one["last_seen_at"]), one["labels"]) for one in pages(cluster.client.list_workers, page_size=1_000)]
+    if not workers:
+        return []
+    live_since = max(seen_at for seen_at, _ in workers) - _SILENCE_MAX
+    wanted = {**cluster.labels, _EXCHANGE: _config.label(exchange)}.items()
+    return [labels for seen_at, labels in workers if seen_at > live_since and wanted <= labels.items()]
+
+
+def broadcast(cluster: Cluster, exchange: str, message: Message) -> None:
+    command = _messages.own_body(message)
+    if command["method"] == "revoke" and not (command.get("destination") or command.get("pattern")):
+        task_ids = command["arguments"]["task_id"]
+        for task_id in task_ids if isinstance(task_ids, (list, tuple, set)) else [task_ids]:
+            _revoke(cluster, task_id)
+    nodes = set(map(_config.label, command.get("destination") or ()))
+    mailboxes = [labels[_MAILBOX] for labels in _listeners(cluster, exchange) if not nodes or labels[_NODE] in nodes]
+    # A task that is sent after a command must not overtake it. A caller that collects replies waits anyway.
+    send(cluster, mailboxes, message, waits="reply_to" not in command)
+
+
+def send(cluster: Cluster, mailboxes: Sequence[str], message: Message, waits: bool = False) -> None:
+    # The timeout applies only if the sender dies too.
+    fields = {"queue": QUEUE, "kind": QUEUE, "labels": _UNLISTED, "timeouts": {"start": "1m"}}
+    sent = [
+        _messages.submit(cluster, {**fields, "requires": {**cluster.labels, _MAILBOX: mailbox}}, message)
+        for mailbox in mailboxes
+    ]
+    if waits:
+        _cancel_undelivered(cluster, sent)
+    elif sent:
+        threading.Thread(target=_cancel_undelivered, args=(cluster, sent), daemon=False, name="punctual-control").start()
+
+
+def _cancel_undelivered(cluster: Cluster, sent: Sequence[str]) -> None:
+    client, until = cluster.client, monotonic() + _DELIVERY_SECONDS
+    with contextlib.suppress(Error):
+        for execution_id in sent:
+            wait_ms = max(int((until - monotonic()) * 1000), 0)
+            if not client.get_execution(cluster.tenant, execution_id, wait_ms=wait_ms)["finished_at"]:
+                client.cancel_execution(cluster.tenant, execution_id, {"reason": "the recipient has gone"})
+
+
+def _revoke(cluster: Cluster, task_id: str) -> None:
+    """Cancels the task's open jobs. Workers alone would forget the id after three hours or a restart."""
+    client, label = cluster.client, f"{_messages.TASK_ID}={_config.label(task_id)}"
+    for job in list(pages(client.list_executions, cluster.tenant, label=label, state="waiting,ready,backing_off,leased")):
+        if client.cancel_execution(cluster.tenant, job["execution_id"], {"reason": "revoked"})["outcome"] == "cancelled":
+            # A worker must still see the message, to store REVOKED, send `task_revoked` and fail the task's chord.
+            notice = {"queue": job["queue"], "kind": REVOKED, "priority": 9, "labels": _UNLISTED, "requires": cluster.labels}
+            client.call("POST", f"/v1/tenants/{cluster.tenant}/executions", {**notice, "payload": _payload(cluster, job)})
+
+
+def _payload(cluster: Cluster, job: Execution) -> Any:
+    """The job's payload, or a message without a body if the token may not read it."""
+    with contextlib.suppress(Refused):
+        if payload := cluster.client.get_execution(cluster.tenant, job["execution_id"], view="full").get("payload"):
+            return payload
+    return {"text": "", "headers": {"task": job["kind"], "id": job["labels"][_messages.TASK_ID]}, "properties": {}}

@@ -1,0 +1,154 @@
+"""Punctual as Celery's beat: the same times as Celery's, and replicas that die or are replaced."""
+
+import contextlib
+import copy
+import random
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from celery import Celery, schedules
+from celery.beat import ScheduleEntry
+from conftest import PATIENCE, until
+
+from punctual.celery import Scheduler, Unsupported, _schedules
+
+pytestmark = pytest.mark.celery
+ZONES = ["UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Sydney"]
+# The days before the clock changes in these zones.
+EVES = [(3, 13), (3, 27), (4, 3), (10, 2), (10, 30), (11, 6)]
+
+
+def random_field(draw, low, high):
+    first, last = sorted(draw.sample(range(low, high + 1), 2))
+    return draw.choice(["*", "*", first, f"{first},{last}", f"{first}-{last}", f"{last}-{first}", f"*/{draw.randint(2, 6)}"])
+
+
+def random_schedule(draw):
+    if draw.random() < 0.2:
+        return schedules.schedule(draw.choice([1.5, 59, 90, 3_600, 9_000, 86_400, 200_000]), relative=draw.random() < 0.5)
+    limits = [(0, 59), (0, draw.choice([4, 23])), (0, 6), (1, 28), (1, 12)][: draw.choice([2, 5])]
+    return schedules.crontab(*[random_field(draw, *one) for one in limits])
+
+
+def celery_times(schedule, now, count):
+    schedule, times = copy.copy(schedule), [now]
+    schedule.nowfun = lambda: times[-1].astimezone(schedule.tz)
+    for _ in range(count):
+        times.append(times[-1] + schedule.remaining_estimate(schedule.now()))
+    return times[1:]
+
+
+def is_extra(entry, occurrence):
+    """The one difference, which the guide lists: of 02:15 and 02:45 in a skipped hour, Celery runs only the first."""
+    local, times = datetime.fromisoformat(occurrence["local"][:19]), entry.schedule
+    return occurrence["reason"] == "shifted" and local.hour not in times.hour and local.minute > min(times.minute) > 0
+
+
+@pytest.mark.parametrize("zone", ZONES)
+def test_the_times_are_celerys(client, zone):
+    draw, app = random.Random(zone), Celery()
+    app.conf.timezone = zone
+    for _ in range(100):
+        entry = ScheduleEntry("entry", "task", schedule=random_schedule(draw), app=app)
+        now = datetime(2027, *draw.choice(EVES), tzinfo=timezone.utc) + timedelta(seconds=draw.randrange(50_000))
+        rule = _schedules.rule(entry, now)
+        preview = client.preview_schedule({"rule": rule, "after": now.isoformat(), "count": 60})
+        ours = [datetime.fromisoformat(one["nominal_at"]) for one in preview["occurrences"] if not is_extra(entry, one)]
+        assert ours and ours == celery_times(entry.schedule, now, len(ours)), (entry, now, rule)
+
+
+class Lunar(schedules.crontab):
+    pass
+
+
+def test_other_schedules_are_rejected_by_name(celery_site):
+    # The constructor of `solar` needs the package ephem.
+    solar = object.__new__(schedules.solar)
+    solar.nowfun = None
+    for schedule, text in [
+        (solar, "solar"),
+        (Lunar(), "Lunar"),
+        (schedules.crontab(nowfun=datetime.now), "nowfun"),
+        (0.5, "1 s or more"),
+    ]:
+        celery_site.configure(beat_schedule={"a": {"task": "a", "schedule": 5}, "odd": {"task": "a", "schedule": schedule}})
+        with pytest.raises(Unsupported, match=f"'odd' .*{text}"):
+            Scheduler(celery_site.app).tick()
+    assert stored(celery_site) == {}
+
+
+def stored(site):
+    return {one["schedule_id"].partition(".")[2]: one["rule"] for one in site.client.list_schedules(site.tenant)["items"]}
+
+
+@pytest.fixture
+def site(celery_site, redis_url):
+    """Keeps Redis as its broker."""
+    celery_site.configure(
+        broker_transport=None,
+        broker_url=redis_url,
+        broker_transport_options={"global_keyprefix": celery_site.tenant},
+        beat_scheduler="punctual.celery:Scheduler",
+        punctual_url=celery_site.url,
+    )
+    return celery_site
+
+
+@pytest.mark.extended
+def test_a_replica_that_dies_while_sending_loses_no_firing(site):
+    site.configure(beat_schedule={"Every second": {"task": "echo", "schedule": 1, "args": [7]}}, dies_after_sending=True)
+    site.worker("solo")
+    assert site.start("beat").wait(PATIENCE) == -9
+    site.configure(dies_after_sending=False)
+    replicas = [site.start("beat"), site.start("beat")]
+    until(lambda: site.jobs()[0]["state"] == "succeeded")
+    site.client.pause_schedule(site.tenant, site.jobs()[0]["schedule_id"], {})
+    until(lambda: {job["state"] for job in site.jobs()} == {"succeeded"})
+    times = sorted(datetime.fromisoformat(job["nominal_at"]) for job in site.jobs())
+    assert times == [times[0] + timedelta(seconds=n) for n in range(len(times))]
+    sent = [job["result"]["task_id"] for job in site.jobs()]
+    assert len(set(sent)) == len(sent)
+    until(lambda: sorted(site.echoed()) == sorted([sent[0], *sent]))
+    assert site.app.AsyncResult(sent[0]).get(PATIENCE) == 7
+    for replica in replicas:
+        replica.terminate()
+        assert replica.wait(PATIENCE) == 0
+
+
+@pytest.mark.extended
+def test_late_firings_and_late_tasks_expire(site):
+    site.configure(beat_schedule={"tick": {"task": "echo", "schedule": 1, "options": {"expires": 0.001}}})
+    first = site.start("beat")
+    sent, *_ = until(lambda: site.jobs(state="succeeded"))
+    first.terminate()
+    first.wait(PATIENCE)
+    until(lambda: len(site.jobs(state="ready")) > 1)
+    missed = site.jobs(state="ready")[0]["execution_id"]
+    site.start("beat"), site.worker("solo")
+    assert site.client.get_execution(site.tenant, missed, wait_ms=60_000)["state"] == "cancelled"
+    until(lambda: site.app.AsyncResult(sent["result"]["task_id"]).state == "REVOKED")
+
+
+def test_the_version_that_still_runs_wins(site):
+    def deploy(**intervals):
+        site.configure(
+            beat_schedule={name: {"task": "echo", "schedule": hours * 3_600} for name, hours in intervals.items()}
+        )
+        scheduler = Scheduler(site.app)
+        scheduler.tick()
+        until(lambda: scheduler._version in scheduler._running_versions())
+        return scheduler
+
+    def intervals():
+        return {name: rule["every"] for name, rule in stored(site).items()}
+
+    with contextlib.closing(deploy(kept=1, changed=1, old=1)) as old:
+        kept = stored(site)["kept"]
+        with contextlib.closing(deploy(kept=1, changed=2, new=1)) as new:
+            for scheduler in (old, new) * 3:
+                scheduler._sync_schedules()
+            assert intervals() == {"kept": "1h", "changed": "2h", "old": "1h", "new": "1h"}
+        until(old._sync_schedules)
+        assert intervals() == {"kept": "1h", "changed": "1h", "old": "1h"}
+        assert stored(site)["kept"] == kept
+        assert site.jobs() == []
