@@ -272,3 +272,72 @@ fn holiday_files_and_audit_exports_are_read_as_windows_saves_them() {
         "{report}"
     );
 }
+
+#[test]
+fn importing_again_keeps_the_settings_that_the_file_cannot_express() {
+    let node = Node::start();
+    for (source, text) in [
+        ("crontab --time-zone UTC", "0 2 * * * /bin/backup\n"),
+        (
+            "systemd --time-zone UTC",
+            include_str!("fixtures/import/systemctl-cat.txt"),
+        ),
+        ("kubernetes", include_str!("fixtures/import/chart.yaml")),
+        (
+            "eventbridge",
+            include_str!("fixtures/import/get-schedule.json"),
+        ),
+    ] {
+        let first = node.import(source, "file", text);
+        let id = of_jobs(&first, "/schedule/schedule_id")[0];
+        let edited = node.ask(&format!(
+            "schedule set {id} --attempt-timeout 1m --priority 8 --label team=db --notify-on failed --notify-queue alerts"
+        ));
+        assert_eq!(edited["priority"], 8, "{source}");
+        let second = node.import(source, "file", text);
+        assert_eq!(of_jobs(&second, "/outcome")[0], "unchanged", "{second}");
+    }
+}
+
+#[test]
+fn a_named_line_keeps_its_settings_and_never_takes_another_schedule() {
+    let node = Node::start();
+    let import = |text: &str| {
+        node.write("tab", text);
+        node.ask("import crontab tab --time-zone UTC --apply")
+    };
+    let first = import("RANDOM_DELAY=5\n0 2 * * * /bin/backup\n");
+    let id = of_jobs(&first, "/schedule/schedule_id")[0];
+    let mut payload = first["jobs"][0]["schedule"]["payload"].clone();
+    payload["directory"] = json!("/srv");
+    payload["secrets"] = json!({"PASSWORD": "db"});
+    let requires = json!({"command-directory": "yes", "command-secrets": "yes"});
+    let edit = json!({"payload": payload, "requires": requires, "overlap": {"policy": "skip"},
+        "timeouts": {"start": "20h"}, "description": "0 2 * * * /bin/backup"});
+    node.write("edit.json", &edit.to_string());
+    node.ask(&format!("schedule set {id} --file edit.json"));
+    node.ask(&format!("schedule pause {id}"));
+    for (line, outcome) in [
+        ("0 2 * * * /bin/backup", "renamed"),
+        ("0 3 * * * /bin/dump", "updated"),
+    ] {
+        let done = import(&format!("# punctual: name=backup\n{line}\n"));
+        assert_eq!(of_jobs(&done, "/outcome"), [outcome], "{done}");
+    }
+    assert!(node.ask(&format!("schedule get {id}")).is_null());
+    let named = node.ask("schedule get backup");
+    (payload["shell"], payload["env"]) = (json!("/bin/dump"), json!({}));
+    assert_eq!(
+        (&named["payload"], &named["requires"]),
+        (&payload, &requires)
+    );
+    assert_eq!(named["overlap"]["policy"], "skip");
+    assert_eq!(named["timeouts"]["start"], "20h");
+    assert_eq!(named["status"]["state"], "paused");
+    assert_ne!(named["rule"]["jitter"], "5m");
+    assert_eq!(named["description"].as_str().unwrap_or_default(), "");
+
+    node.ask("schedule put mine --every 1h");
+    assert!(import("# punctual: name=mine\n0 4 * * * /bin/x\n").is_null());
+    assert_eq!(node.ask("schedule get mine")["rule"]["every"], "1h");
+}

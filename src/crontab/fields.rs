@@ -102,6 +102,9 @@ pub(super) fn split(
         };
         return Ok((time, rest));
     }
+    if flavour == Flavour::Supercronic {
+        return super::supercronic::split(text);
+    }
     let count = count(text, dialect)?;
     let (fields, rest) = take(text, count);
     if fields.len() < count {
@@ -118,7 +121,7 @@ pub(super) fn split(
     Ok((time, rest))
 }
 
-fn take(text: &str, count: usize) -> (Vec<&str>, &str) {
+pub(super) fn take(text: &str, count: usize) -> (Vec<&str>, &str) {
     let mut rest = text;
     let mut fields = Vec::with_capacity(count);
     for _ in 0..count {
@@ -153,8 +156,8 @@ fn count(text: &str, dialect: Dialect) -> Result<usize, String> {
     let n = if seen == 6 { "six" } else { "seven" };
     Err(format!(
         "has {n} time fields, but cron reads five and would run {sixth:?} as the command. Write five fields, or pass \
-         --dialect seconds if the first field holds seconds (ofelia, go-crond, node-cron), or --dialect years if the last \
-         field is the year (supercronic)"
+         --dialect seconds if the first field holds seconds (ofelia, go-crond, node-cron), --dialect years if the last \
+         field is the year, or --flavour supercronic"
     ))
 }
 

@@ -11,7 +11,7 @@
 //!    and a suggested fix.
 //! 2. Every line is accounted for: [`Plan::lines`] is the sum of the jobs, the rejected lines and [`Plan::ignored`].
 //! 3. Importing the same file again changes nothing, and an edited line updates its existing schedule (see `origin`).
-//! 4. Variable assignments apply to the lines below them, as in cron.
+//! 4. Variable assignments apply to the lines below them, as in cron. Under supercronic, they apply to all lines.
 
 #![cfg_attr(
     test,
@@ -38,6 +38,7 @@ mod fields;
 pub mod line;
 mod origin;
 mod plan;
+mod supercronic;
 mod user_column;
 
 pub use fields::{ALIASES, MONTHS, WEEKDAYS, looks_like_field};
@@ -51,6 +52,9 @@ pub const KIND: &str = "command";
 pub const SOURCE_LABEL: (&str, &str) = ("source", "crontab");
 /// The label that records which machine and file an imported schedule came from.
 pub const ORIGIN_LABEL: &str = "origin";
+/// The label that records the overlap policy that an import chose, unless that was `allow`. With it, the next import can
+/// tell a change of flavour from a user's own setting.
+pub const OVERLAP_LABEL: &str = "imported-overlap";
 
 /// Whether the word after the time fields is a user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,7 +68,7 @@ pub enum UserColumn {
     No,
 }
 
-/// The cron implementation that runs the file today. The two common ones on Linux differ in some details.
+/// The cron implementation that runs the file today.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Flavour {
@@ -72,6 +76,8 @@ pub enum Flavour {
     Debian,
     /// cronie, used by Fedora, Red Hat, SUSE, Arch and others.
     Cronie,
+    /// supercronic, used in containers. It has its own time fields, whatever the [`Dialect`].
+    Supercronic,
 }
 
 /// Which time fields the lines have.
@@ -133,6 +139,12 @@ pub struct Job {
     pub line: usize,
     /// Name of the schedule; empty until [`name`] gives it one.
     pub schedule_id: String,
+    /// The name from a comment `# punctual: name=NAME` directly above the line.
+    pub given_name: Option<String>,
+    /// The schedule that the line had before it got [`Self::given_name`].
+    pub renamed_from: Option<String>,
+    /// Whether a run may start while the previous one is still running.
+    pub may_overlap: bool,
     /// The cron expression, in Punctual's syntax.
     pub cron: String,
     /// The IANA time zone of the expression.
@@ -164,8 +176,6 @@ pub struct Refusal {
     pub reason: String,
 }
 
-/// Maximum length of a schedule's description, in bytes.
-const DESCRIPTION_MAX: usize = 1_000;
 /// Maximum number of bytes to quote from a rejected line.
 const SHOWN_MAX: usize = 80;
 
@@ -213,8 +223,7 @@ impl Job {
         Value::Object(payload)
     }
 
-    /// Builds the schedule's JSON for the API. As in cron, each run has one attempt, missed runs are skipped, and runs
-    /// may overlap.
+    /// Builds the schedule's JSON for the API. As in cron, each run has one attempt, and missed runs are skipped.
     #[must_use]
     pub fn schedule(&self, queue: &str, origin: &str, wait_for_worker: Millis) -> Value {
         let (label, value) = SOURCE_LABEL;
@@ -222,9 +231,8 @@ impl Job {
         if let (Some(rule), 1..) = (rule.as_object_mut(), self.random_delay) {
             rule.insert("jitter".into(), json!(format!("{}m", self.random_delay)));
         }
-        json!({
+        let mut schedule = json!({
             "schedule_id": self.schedule_id,
-            "description": self.description(),
             "kind": KIND,
             "queue": queue,
             "payload": self.payload(),
@@ -235,19 +243,12 @@ impl Job {
             "misfire": {"policy": "skip"},
             "overlap": {"policy": "allow"},
             "retry": {"max_attempts": 1},
-        })
-    }
-
-    fn description(&self) -> String {
-        let user = self
-            .user
-            .as_deref()
-            .map(|u| format!(" {u}"))
-            .unwrap_or_default();
-        shorten(
-            &format!("{}{user} {}", self.cron, self.command),
-            DESCRIPTION_MAX,
-        )
+        });
+        if !self.may_overlap {
+            schedule["overlap"]["policy"] = json!("skip");
+            schedule["labels"][OVERLAP_LABEL] = json!("skip");
+        }
+        schedule
     }
 }
 

@@ -59,6 +59,15 @@ pub fn read(text: &str) -> Line<'_> {
     }
 }
 
+/// Returns the name in a comment of the form `# punctual: name=NAME`.
+pub(super) fn given_name(text: &str) -> Option<&str> {
+    let mut rest = text;
+    for part in ["#", "punctual:", "name", "="] {
+        rest = rest.trim_start().strip_prefix(part)?;
+    }
+    Some(rest.trim())
+}
+
 /// Splits `text` into its first word and the rest, dropping the blanks between them.
 pub fn split_word(text: &str) -> (&str, &str) {
     match text.find(BLANKS) {

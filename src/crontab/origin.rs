@@ -24,6 +24,8 @@ pub struct Known {
     pub paused_for: Option<String>,
     /// The schedule's payload, as [`Job::payload`] wrote it.
     pub payload: Value,
+    /// The whole schedule, as the API returns it.
+    pub schedule: Value,
 }
 
 /// The user, command and standard input that identify a job. Its times, time zone and variables may change between
@@ -78,10 +80,23 @@ impl Job {
 ///
 /// A job reuses the existing schedule with the same user, command, input and expression. Failing that, it reuses one
 /// that differs only in the expression, if the match is unambiguous. All other jobs get new ids.
+///
+/// A name from a comment takes precedence. If it is new, the matching schedule becomes [`Job::renamed_from`].
 pub fn name(jobs: &mut [&mut Job], origin: &str, known: &[Known]) {
     let mut left: Vec<&Known> = known.iter().collect();
     let mut named = vec![false; jobs.len()];
     for (job, named) in jobs.iter_mut().zip(&mut named) {
+        let has_name = |k: &&Known| Some(&k.schedule_id) == job.given_name.as_ref();
+        if let Some(at) = left.iter().position(has_name) {
+            job.schedule_id.clone_from(&left.remove(at).schedule_id);
+            *named = true;
+        }
+    }
+    for (job, named) in jobs
+        .iter_mut()
+        .zip(&mut named)
+        .filter(|(_, named)| !**named)
+    {
         let same = |k: &&Known| k.work() == job.work() && k.cron == job.cron;
         if let Some(at) = left.iter().position(same) {
             job.schedule_id.clone_from(&left.remove(at).schedule_id);
@@ -105,9 +120,23 @@ pub fn name(jobs: &mut [&mut Job], origin: &str, known: &[Known]) {
         }
     }
     let mut taken: BTreeSet<String> = known.iter().map(|k| k.schedule_id.clone()).collect();
+    taken.extend(jobs.iter().filter_map(|job| job.given_name.clone()));
     for (job, _) in jobs.iter_mut().zip(named).filter(|(_, named)| !*named) {
-        job.schedule_id = fresh(job, origin, &taken);
-        taken.insert(job.schedule_id.clone());
+        // If the schedule's user or command was edited on the server, only its id still points to the line.
+        let first_id = fresh(job, origin, &BTreeSet::new());
+        let was_edited = |k: &&Known| k.schedule_id == first_id && k.work() != job.work();
+        if let Some(at) = left.iter().position(was_edited) {
+            job.schedule_id.clone_from(&left.remove(at).schedule_id);
+        } else if job.given_name.is_none() {
+            job.schedule_id = fresh(job, origin, &taken);
+            taken.insert(job.schedule_id.clone());
+        }
+    }
+    for job in jobs {
+        if let Some(name) = &job.given_name {
+            let old = std::mem::replace(&mut job.schedule_id, name.clone());
+            job.renamed_from = Some(old).filter(|old| !old.is_empty() && old != name);
+        }
     }
 }
 

@@ -3,10 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use super::line::{BLANKS, Line, Setting, as_debian, ends_in_quotes, percent, read, split_word};
+use punctual_base::ids::ScheduleId;
+
+use super::line::{
+    BLANKS, Line, Setting, as_debian, ends_in_quotes, given_name, percent, read, split_word,
+};
 use super::user_column::{CrontabLocation, begins_with_user, column, is_user, place};
 use super::{
     Check, Dialect, Flavour, Job, Options, Plan, Refusal, UserColumn, detect_format, fields,
+    supercronic,
 };
 
 /// cronie's default `PATH`. The worker defaults to Debian's shorter one.
@@ -39,6 +44,16 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
                 reader.reject(i + 1, &String::from_utf8_lossy(bytes), reason.clone());
             }
         }
+    }
+    reader.name_jobs(&texts);
+    if reader.plan.flavour == Flavour::Supercronic {
+        return reader.with_global_variables();
+    }
+    if options.dialect == Dialect::Years {
+        reader.note(
+            "--dialect years changes only the syntax. Under supercronic, jobs also inherit its environment and directory, runs \
+             do not overlap, and variables and CRON_TZ apply to the whole file; for that, pass --flavour supercronic instead",
+        );
     }
     if marked {
         reader
@@ -102,12 +117,20 @@ impl<'a> CrontabParser<'a> {
         check: &'a Check<'a>,
     ) -> Self {
         let texts = || lines.iter().filter_map(|l| l.as_ref().ok().copied());
-        let place = place(options.path);
+        let place = place(
+            options
+                .path
+                .filter(|_| options.flavour != Some(Flavour::Supercronic)),
+        );
         // The cron implementation is not known yet. Assuming cronie is safe, because Debian's cron splits a line into
         // the same words.
         let after_time = |text: &'a str| fields::split(text, options.dialect, Flavour::Cronie).ok();
+        let wish = match (options.user_column, options.flavour) {
+            (UserColumn::Auto, Some(Flavour::Supercronic)) => UserColumn::No,
+            (wish, _) => wish,
+        };
         let (user_column, user_column_reason) = column(
-            options.user_column,
+            wish,
             &place,
             texts().filter_map(|text| match read(text) {
                 Line::Job { text, .. } => after_time(text).map(|(_, rest)| rest),
@@ -152,9 +175,15 @@ impl<'a> CrontabParser<'a> {
     }
 
     fn line(&mut self, number: usize, text: &str) {
-        let done = match read(text) {
+        let is_supercronic = self.plan.flavour == Flavour::Supercronic;
+        let line = match is_supercronic {
+            true => supercronic::read(text),
+            false => read(text),
+        };
+        let done = match line {
             Line::Empty => Ok(()),
             Line::Setting(_) if self.is_anacrontab => Ok(()),
+            Line::Setting(setting) if is_supercronic => self.global_setting(setting),
             Line::Setting(setting) => self.setting(setting),
             Line::Bad(reason) => Err(reason),
             Line::Job { text, .. } if self.is_anacrontab => {
@@ -172,6 +201,77 @@ impl<'a> CrontabParser<'a> {
             Ok(()) => self.plan.ignored += 1,
             Err(reason) => self.reject(number, text, reason),
         }
+    }
+
+    /// Gives jobs the names in the comments above them. A name never skips a line, or it would move to the next job
+    /// when its own is commented out.
+    fn name_jobs(&mut self, texts: &[Result<&str, String>]) {
+        let text_of = |line: usize| texts.get(line - 1)?.as_ref().ok().copied();
+        let mut names: BTreeMap<usize, &str> = (1..=texts.len())
+            .filter_map(|line| Some((line + 1, given_name(text_of(line)?)?)))
+            .collect();
+        let mut used = BTreeMap::new();
+        for mut job in std::mem::take(&mut self.plan.jobs) {
+            let name = names.remove(&job.line);
+            let problem = name.and_then(|name| match ScheduleId::new(name) {
+                Err(why) => Some(format!(
+                    "the name in the comment above it is invalid: {why}"
+                )),
+                Ok(_) => used.insert(name, job.line).map(|other| {
+                    format!("line {other} also has the name {name:?}; choose another name")
+                }),
+            });
+            job.given_name = name.map(str::to_owned);
+            match problem {
+                Some(reason) => {
+                    self.reject(job.line, text_of(job.line).unwrap_or_default(), reason)
+                }
+                None => self.plan.jobs.push(job),
+            }
+        }
+        self.plan.refusals.sort_by_key(|refusal| refusal.line);
+        for refusal in &self.plan.refusals {
+            names.remove(&refusal.line);
+        }
+        self.plan.notes.extend(names.keys().map(|below| {
+            format!(
+                "the name in line {} is ignored, because the next line is not a job",
+                below - 1
+            )
+        }));
+    }
+
+    /// Records a variable of supercronic, for [`Self::with_global_variables`].
+    fn global_setting(&mut self, Setting { name, value, .. }: Setting<'_>) -> Result<(), String> {
+        self.env.insert(name.to_owned(), value.to_owned());
+        if !self.plan.jobs.is_empty() {
+            self.note("as in supercronic, the last value of a variable or of CRON_TZ applies to every job, also to those above it");
+        }
+        match name {
+            "CRON_TZ" => return (self.check)("0 0 * * *", self.global_zone()),
+            "TZ" => self.note("TZ= only sets the environment of the commands; to change when they run, use CRON_TZ="),
+            "USER" => self.note("USER= only sets a variable; it does not change who runs the commands"),
+            "MAILTO" if !value.is_empty() => self.note("MAILTO= only sets a variable, as in supercronic"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn global_zone(&self) -> &str {
+        match self.env.get("CRON_TZ").map(String::as_str) {
+            None | Some("Local") => self.options.time_zone,
+            Some("") => "UTC",
+            Some(zone) => zone,
+        }
+    }
+
+    fn with_global_variables(mut self) -> Plan {
+        let zone = self.global_zone().to_owned();
+        for job in &mut self.plan.jobs {
+            job.env.clone_from(&self.env);
+            job.time_zone.clone_from(&zone);
+        }
+        self.plan
     }
 
     fn reject(&mut self, line: usize, text: &str, reason: String) {
@@ -262,8 +362,9 @@ impl<'a> CrontabParser<'a> {
         let mut notes = time.notes;
         let (user, rest) = self.user(rest, &mut notes)?;
         let (mail_only_on_failure, rest) = self.flags(rest, &mut notes)?;
+        let is_supercronic = self.plan.flavour == Flavour::Supercronic;
         let (command, stdin) = match self.options.dialect {
-            Dialect::Unix => percent(rest, self.plan.flavour),
+            Dialect::Unix if !is_supercronic => percent(rest, self.plan.flavour),
             // Only in Unix cron does `%` start the command's input. Schedulers with six or seven time fields treat it
             // as an ordinary character.
             _ => (rest.trim_end().to_owned(), None),
@@ -288,6 +389,9 @@ impl<'a> CrontabParser<'a> {
         let mut job = Job {
             line,
             schedule_id: String::new(),
+            given_name: None,
+            renamed_from: None,
+            may_overlap: !is_supercronic,
             cron: time.cron,
             time_zone,
             random_delay: self.random_delay(),
@@ -324,7 +428,9 @@ impl<'a> CrontabParser<'a> {
                         "the command begins with the user name {word:?}, and cron would look for a program of that name; for \
                          a system crontab, pass --user-column yes"
                     );
-                    if self.options.user_column == UserColumn::Auto {
+                    if self.options.user_column == UserColumn::Auto
+                        && self.plan.flavour != Flavour::Supercronic
+                    {
                         return Err(text);
                     }
                     notes.push(text);

@@ -2,6 +2,7 @@
 
 mod cases;
 mod origins;
+mod supercronic;
 
 use super::*;
 
@@ -229,5 +230,5 @@ fn schedules_have_one_attempt_skip_missed_runs_and_may_overlap() {
         schedule["payload"],
         json!({"shell": "backup | gzip", "env": {"SHELL": "/bin/bash"}, "stdin": "in\n"})
     );
-    assert_eq!(schedule["description"], "30 2 * * 1 backup | gzip");
+    assert_eq!(schedule.get("description"), None);
 }

@@ -130,6 +130,10 @@ pub struct Entry {
     pub runs: String,
     /// Whether the job is suspended or disabled in the source scheduler.
     pub paused: bool,
+    /// Whether the user chose the schedule's id, so that an unrelated schedule may already have it.
+    pub is_named: bool,
+    /// The id of the schedule that this one replaces under a new name.
+    pub renamed_from: Option<String>,
     /// Notes for the user about this schedule.
     pub notes: Vec<String>,
 }
@@ -212,6 +216,8 @@ impl Reading {
             schedule: job.schedule(queue, origin, wait_for_worker),
             runs: job.command.clone(),
             paused: false,
+            is_named: job.given_name.is_some(),
+            renamed_from: job.renamed_from.clone(),
             notes: job.notes.clone(),
         });
         Self {

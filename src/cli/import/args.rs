@@ -8,6 +8,8 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::args::span;
 use crate::compare::CronLibrary;
+use crate::failure::Failure;
+use punctual_base::time::Millis;
 use punctual_crontab::{self as crontab, Options};
 use punctual_import::Format;
 
@@ -67,9 +69,16 @@ pub(crate) struct SourceHostArgs {
     /// the default is the current user.
     #[arg(long, value_name = "USER", value_parser = NonEmptyStringValueParser::new())]
     pub(super) user: Option<String>,
-    /// How long a run waits for a worker before it expires.
-    #[arg(long, default_value = "1m", value_parser = span, value_name = "DURATION")]
-    pub(super) wait_for_worker: Duration,
+    /// How long a run waits for a worker before it expires (default: 1m, or the existing schedule's setting).
+    #[arg(long, value_parser = span, value_name = "DURATION")]
+    pub(super) wait_for_worker: Option<Duration>,
+}
+
+impl SourceHostArgs {
+    pub(super) fn wait(&self) -> Millis {
+        self.wait_for_worker
+            .map_or(super::WAIT_FOR_WORKER, Millis::from)
+    }
 }
 
 /// The arguments of `punctual import crontab`.
@@ -103,6 +112,16 @@ impl ImportCommand {
         }
     }
 
+    /// Whether `--wait-for-worker` was given.
+    pub(super) const fn sets_wait(&self) -> bool {
+        match self {
+            Self::Crontab(CrontabArgs { machine, .. }) | Self::Systemd { machine, .. } => {
+                machine.wait_for_worker.is_some()
+            }
+            _ => false,
+        }
+    }
+
     /// The value of the `source` label on the imported schedules.
     pub(super) const fn source(&self) -> &'static str {
         match self {
@@ -116,7 +135,7 @@ impl ImportCommand {
 
 /// The values of `--user-column`.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-enum UserColumn {
+pub(crate) enum UserColumn {
     /// Detect from the path and the content.
     #[default]
     Auto,
@@ -128,11 +147,13 @@ enum UserColumn {
 
 /// The values of `--flavour`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Flavour {
+pub(crate) enum Flavour {
     /// Debian, Ubuntu and their derivatives.
     Debian,
     /// Fedora, Red Hat, SUSE, Arch and others.
     Cronie,
+    /// supercronic, as used in containers.
+    Supercronic,
 }
 
 /// The values of `--dialect`.
@@ -143,25 +164,47 @@ enum Dialect {
     Unix,
     /// Six fields, starting with seconds (ofelia, go-crond, node-cron).
     Seconds,
-    /// Six fields, ending with the year (supercronic).
+    /// Six fields, ending with the year. For supercronic, use --flavour supercronic.
     Years,
+}
+
+impl From<Flavour> for crontab::Flavour {
+    fn from(flavour: Flavour) -> Self {
+        match flavour {
+            Flavour::Debian => Self::Debian,
+            Flavour::Cronie => Self::Cronie,
+            Flavour::Supercronic => Self::Supercronic,
+        }
+    }
+}
+
+impl From<UserColumn> for crontab::UserColumn {
+    fn from(column: UserColumn) -> Self {
+        match column {
+            UserColumn::Auto => Self::Auto,
+            UserColumn::Yes => Self::Yes,
+            UserColumn::No => Self::No,
+        }
+    }
 }
 
 impl CrontabArgs {
     pub(super) fn flavour(&self) -> Option<crontab::Flavour> {
-        self.flavour.map(|f| match f {
-            Flavour::Debian => crontab::Flavour::Debian,
-            Flavour::Cronie => crontab::Flavour::Cronie,
-        })
+        self.flavour.map(Into::into)
+    }
+
+    pub(super) fn check_dialect(&self) -> Result<(), Failure> {
+        match (self.flavour, self.dialect) {
+            (Some(Flavour::Supercronic), Dialect::Seconds) => Err(Failure::usage(
+                "supercronic reads a sixth field as the year; pass either --flavour supercronic or --dialect seconds",
+            )),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn options<'a>(&self, path: Option<&'a str>, time_zone: &'a str) -> Options<'a> {
         Options {
-            user_column: match self.user_column {
-                UserColumn::Auto => crontab::UserColumn::Auto,
-                UserColumn::Yes => crontab::UserColumn::Yes,
-                UserColumn::No => crontab::UserColumn::No,
-            },
+            user_column: self.user_column.into(),
             flavour: self.flavour(),
             dialect: match self.dialect {
                 Dialect::Unix => crontab::Dialect::Unix,

@@ -221,7 +221,7 @@ fn why_skipped(name: &str, is_system: bool, flavour: Option<Flavour>) -> Option<
     let plain = name
         .bytes()
         .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-'));
-    if is_system && !plain && flavour != Some(Flavour::Cronie) {
+    if is_system && !plain && matches!(flavour, None | Some(Flavour::Debian)) {
         return Some(DOTTED);
     }
     None

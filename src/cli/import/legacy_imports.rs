@@ -12,12 +12,12 @@ use punctual_crontab::Known;
 
 pub(super) async fn take_over(
     files: &mut [ParsedFile],
-    earlier: &PreviousImports,
+    earlier: &mut PreviousImports,
     queue: &str,
     client: &Client,
 ) -> Result<(), Error> {
     let known = earlier.values().flatten();
-    let known: BTreeSet<&str> = known.map(|it| it.schedule_id.as_str()).collect();
+    let known: BTreeSet<String> = known.map(|it| it.schedule_id.clone()).collect();
     let plans = files.iter().filter_map(|file| file.plan.as_ref());
     let mut jobs = plans.flat_map(|plan| &plan.jobs);
     if jobs.all(|job| known.contains(job.schedule_id.as_str())) {
@@ -37,7 +37,13 @@ pub(super) async fn take_over(
             let is_same = |old: &Known| old.is_line_of(job, plan.flavour);
             let mut places = candidates.iter();
             if let Some(at) = places.position(|old| is_same(old) && old.queue == queue) {
-                entry.schedule["schedule_id"] = candidates.remove(at).schedule_id.into();
+                let old = candidates.remove(at);
+                if !entry.is_named {
+                    entry.schedule["schedule_id"] = old.schedule_id.as_str().into();
+                } else if entry.id() != old.schedule_id {
+                    entry.renamed_from = Some(old.schedule_id.clone());
+                }
+                earlier.entry(file.origin.clone()).or_default().push(old);
             } else if let Some(old) = candidates.first() {
                 entry.notes.push(format!(
                     "the schedule {} of an earlier import runs the same command ({}, queue {}); delete it if this line replaces it",

@@ -25,16 +25,19 @@ use punctual_import::{self as import, Context, Entry, Format, Reading};
 mod args;
 mod files;
 mod legacy_imports;
+mod merge;
 mod report;
-mod server;
+pub(super) mod server;
 
-pub(super) use args::ImportCommand;
 use args::{CrontabArgs, ImportFileArgs, SourceHostArgs};
+pub(super) use args::{Flavour, ImportCommand, UserColumn};
 use files::InputFile;
 use report::{ImportInputs, ImportReport};
 
 /// Maximum number of jobs in one import.
 const JOBS_MAX: usize = 10_000;
+/// How long a run waits for a worker by default.
+pub(super) const WAIT_FOR_WORKER: Millis = Millis::minutes(1);
 /// How long a dry run looks for a server.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -75,31 +78,26 @@ pub(super) async fn run(
     if let ImportCommand::Crontab(tab) = &what
         && tab.compare.is_some()
     {
-        return match crontabs(tab, args, found.sources, &PreviousImports::new(), &zones)?.as_slice()
-        {
-            [
-                ParsedFile {
-                    plan: Some(plan), ..
-                },
-            ] => compare::crontab(plan, &zones, output),
-            _ => Err(Failure::usage("--compare works with exactly one file")),
-        };
+        let files = crontabs(tab, args, found.sources, &PreviousImports::new(), &zones)?;
+        return compare_file(&files, &zones, output);
     }
     let earlier = previous_imports(&what, &found.origins, &client).await?;
-    let (reached, earlier) = (earlier.is_some(), earlier.unwrap_or_default());
+    let (reached, mut earlier) = (earlier.is_some(), earlier.unwrap_or_default());
     let now = match reached {
         true => server::time(&client).await,
         false => now(),
     };
     let mut files = read(&what, found.sources, &earlier, &zones, now)?;
     if reached {
-        legacy_imports::take_over(&mut files, &earlier, &args.queue, &client).await?;
+        legacy_imports::take_over(&mut files, &mut earlier, &args.queue, &client).await?;
     }
     let entries: Vec<&Entry> = files.iter().flat_map(|f| &f.reading.entries).collect();
     check_job_limit(entries.len())?;
     let outcomes = match reached {
         true => {
-            let sending = server::send(&entries, &earlier, args.apply, &client);
+            let known: Vec<&Known> = earlier.values().flatten().collect();
+            let changes = server::changes(&entries, &known, what.sets_wait(), &client).await?;
+            let sending = server::send(&changes, args.apply, &client);
             let look = async || (None, format!("sending {} schedules", entries.len()));
             Progress::new(output).during(sending, look).await?
         }
@@ -127,6 +125,17 @@ pub(super) async fn run(
     } else {
         Code::Ok
     })
+}
+
+fn compare_file(files: &[ParsedFile], zones: &ZoneData, output: &Output) -> Result<Code, Failure> {
+    match files {
+        [
+            ParsedFile {
+                plan: Some(plan), ..
+            },
+        ] => compare::crontab(plan, zones, output),
+        _ => Err(Failure::usage("--compare works with exactly one file")),
+    }
 }
 
 /// Fetches the schedules that were imported earlier from the sources in `origins`. Returns `None` if a dry run cannot
@@ -173,7 +182,7 @@ fn read(
             queue: &what.files().queue,
             time_zone: &time_zone,
             user: machine.and_then(|m| m.user.as_deref()),
-            wait_for_worker: machine.map_or(Millis::ZERO, |m| m.wait_for_worker.into()),
+            wait_for_worker: machine.map_or(Millis::ZERO, SourceHostArgs::wait),
             zones,
             now,
         };
@@ -195,6 +204,7 @@ fn crontabs(
     earlier: &PreviousImports,
     zones: &ZoneData,
 ) -> Result<Vec<ParsedFile>, Failure> {
+    tab.check_dialect()?;
     let time_zone = zone_of(&tab.machine)?;
     let check = |cron: &str, zone: &str| compile(cron, zone, zones).map(drop);
     let read = |source: &InputFile| {
@@ -205,6 +215,11 @@ fn crontabs(
         );
         let own = files::own_user().filter(|_| source.path.is_none() && args.origin.is_none());
         plan.belongs_to(tab.machine.user.as_deref().or(own.as_deref()));
+        if plan.flavour == crontab::Flavour::Supercronic {
+            let note = "supercronic gives jobs its own environment and directory; for the same effect, start the worker there \
+                with --run-payload-commands --inherit-environment";
+            plan.notes.push(note.into());
+        }
         plan
     };
     let mut plans: Vec<Plan> = sources.iter().map(read).collect();
@@ -224,12 +239,7 @@ fn crontabs(
         );
     }
     let file = |(source, plan): (InputFile, Plan)| ParsedFile {
-        reading: Reading::of_crontab(
-            &plan,
-            &args.queue,
-            &source.origin,
-            tab.machine.wait_for_worker.into(),
-        ),
+        reading: Reading::of_crontab(&plan, &args.queue, &source.origin, tab.machine.wait()),
         name: source.name,
         origin: source.origin,
         plan: Some(plan),
@@ -237,7 +247,7 @@ fn crontabs(
     Ok(sources.into_iter().zip(plans).map(file).collect())
 }
 
-fn check_job_limit(jobs: usize) -> Result<(), Failure> {
+pub(super) fn check_job_limit(jobs: usize) -> Result<(), Failure> {
     if jobs > JOBS_MAX {
         return Err(Failure::usage(format!(
             "cannot import more than {JOBS_MAX} jobs at once; split the files over several imports"
@@ -247,7 +257,8 @@ fn check_job_limit(jobs: usize) -> Result<(), Failure> {
 }
 
 fn find_orphans(earlier: PreviousImports, entries: &[&Entry]) -> Vec<OrphanedSchedule> {
-    let there: BTreeSet<&str> = entries.iter().map(|e| e.id()).collect();
+    let renamed = entries.iter().filter_map(|e| e.renamed_from.as_deref());
+    let there: BTreeSet<&str> = entries.iter().map(|e| e.id()).chain(renamed).collect();
     let all = earlier.into_iter().flat_map(|(origin, known)| {
         known.into_iter().map(move |known| OrphanedSchedule {
             origin: origin.clone(),
@@ -295,7 +306,7 @@ async fn prune(gone: &mut [OrphanedSchedule], apply: bool, client: &Client) -> R
     Ok(())
 }
 
-fn compile(cron: &str, zone: &str, zones: &ZoneData) -> Result<CompiledRule, String> {
+pub(super) fn compile(cron: &str, zone: &str, zones: &ZoneData) -> Result<CompiledRule, String> {
     let mut rule = RuleSpec::new(When::Cron(cron.to_owned()));
     rule.time_zone = Some(zone.to_owned());
     CompiledRule::new(&rule, zones, "default/crontab").map_err(|errors| {

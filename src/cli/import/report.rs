@@ -343,6 +343,7 @@ fn how_read(plan: &Plan) -> String {
     let flavour = match plan.flavour {
         Flavour::Debian => "Debian's cron",
         Flavour::Cronie => "cronie",
+        Flavour::Supercronic => "supercronic",
     };
     format!(
         "parsed {column} ({}), using the syntax of {flavour} ({}); ",

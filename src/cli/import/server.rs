@@ -1,12 +1,13 @@
 //! Sends an import's requests to the server: lists the schedules of earlier imports, and saves, pauses or deletes
 //! schedules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::import::{PreviousImports, now};
+use crate::import::merge::{has_hidden_settings, merge};
+use crate::import::now;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_client::{Client, Error, ListFilter, PutCondition};
 use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
@@ -21,7 +22,7 @@ const BATCH_MAX: usize = 1_000;
 const SUSPENDED: &str = "suspended in the file that it was imported from";
 
 /// Lists the schedules that earlier imports of `origin` created.
-pub(super) async fn known(
+pub(crate) async fn known(
     origin: &str,
     source: &str,
     client: &Client,
@@ -55,6 +56,7 @@ async fn list(
                 continue;
             }
             known.push(Known {
+                schedule: json!(schedule),
                 schedule_id: schedule.schedule_id.unwrap_or_default(),
                 queue: schedule.queue.unwrap_or_default(),
                 cron: schedule.rule.in_short(),
@@ -75,50 +77,109 @@ async fn list(
     }
 }
 
+/// A schedule to save.
+pub(crate) struct Change<'a> {
+    entry: &'a Entry,
+    /// The job's current schedule, which may have another name.
+    known: Option<&'a Known>,
+    /// The file's settings, and the current ones that the file cannot express.
+    pub(crate) schedule: Value,
+}
+
+impl Change<'_> {
+    fn paused_for(&self) -> Option<&str> {
+        self.known?.paused_for.as_deref()
+    }
+
+    /// The reason for pausing the schedule before it is saved, if it needs that.
+    fn new_pause(&self) -> Option<&str> {
+        match self.paused_for() {
+            None => self.entry.paused.then_some(SUSPENDED),
+            reason => reason.filter(|_| self.entry.renamed_from.is_some()),
+        }
+    }
+}
+
+/// Merges each entry with its `known` schedule. Fails if a name from a comment belongs to another job.
+pub(crate) async fn changes<'a>(
+    entries: &[&'a Entry],
+    known: &[&'a Known],
+    sets_wait: bool,
+    client: &Client,
+) -> Result<Vec<Change<'a>>, Failure> {
+    let by_id: BTreeMap<&str, &Known> =
+        known.iter().map(|k| (k.schedule_id.as_str(), *k)).collect();
+    let mut names = BTreeSet::new();
+    let mut changes = Vec::new();
+    for &entry in entries {
+        let id = entry.id();
+        let is_new = !by_id.contains_key(id);
+        if entry.is_named && (!names.insert(id) || (is_new && is_taken(entry, client).await?)) {
+            return Err(Failure::usage(format!(
+                "line {}: the name {id:?} belongs to a schedule that is not from this file; choose another name, or delete that schedule",
+                entry.line
+            )));
+        }
+        let known = by_id
+            .get(entry.renamed_from.as_deref().unwrap_or(id))
+            .copied();
+        let schedule = match known {
+            Some(known) if has_hidden_settings(&entry.schedule, &known.schedule) => {
+                return Err(Failure::usage(format!(
+                    "the schedule {id} has settings that this token cannot read, so the import would remove them; use a token with --payloads"
+                )));
+            }
+            Some(known) => merge(&entry.schedule, &known.schedule, sets_wait),
+            None => entry.schedule.clone(),
+        };
+        changes.push(Change {
+            entry,
+            known,
+            schedule,
+        });
+    }
+    Ok(changes)
+}
+
+/// Whether a schedule of another origin, or of none, has the entry's id.
+async fn is_taken(entry: &Entry, client: &Client) -> Result<bool, Error> {
+    let labels = match client.v1().get_schedule(entry.id()).await {
+        Err(error) if error.status() == Some(404) => return Ok(false),
+        found => json!(found?.value.labels),
+    };
+    Ok(labels[ORIGIN_LABEL] != entry.schedule["labels"][ORIGIN_LABEL])
+}
+
 /// Saves the imported schedules if `apply` is set, and otherwise sends them as a dry run.
-pub(super) async fn send(
-    entries: &[&Entry],
-    earlier: &PreviousImports,
+pub(crate) async fn send(
+    changes: &[Change<'_>],
     apply: bool,
     client: &Client,
 ) -> Result<Vec<ScheduleResult>, Failure> {
-    let known: BTreeMap<&str, &Known> = earlier
-        .values()
-        .flatten()
-        .map(|k| (k.schedule_id.as_str(), k))
-        .collect();
-    let paused_for = |entry: &Entry| known.get(entry.id()).and_then(|k| k.paused_for.as_deref());
-    let pauses = |entry: &Entry| entry.paused && paused_for(entry).is_none();
-    for entry in entries.iter().filter(|e| apply && pauses(e)) {
-        pause(entry, known.contains_key(entry.id()), client).await?;
+    for change in changes.iter().filter(|_| apply) {
+        if let Some(reason) = change.new_pause() {
+            let exists = change.known.is_some() && change.entry.renamed_from.is_none();
+            pause(change.entry, exists, reason, client).await?;
+        }
     }
     let mut outcomes = Vec::new();
-    for batch in entries.chunks(BATCH_MAX) {
-        let schedules: Vec<Value> = batch.iter().map(|e| e.schedule.clone()).collect();
-        outcomes.append(
-            &mut client
-                .v1()
-                .put_schedules(&schedules, !apply)
-                .await?
-                .value
-                .items,
-        );
+    for batch in changes.chunks(BATCH_MAX) {
+        let schedules: Vec<&Value> = batch.iter().map(|change| &change.schedule).collect();
+        let saved = client.v1().put_schedules(&schedules, !apply).await?;
+        outcomes.extend(saved.value.items);
     }
-    for (entry, result) in entries
-        .iter()
-        .zip(&mut outcomes)
-        .filter(|(_, r)| r.outcome.is_some())
-    {
-        if pauses(entry) {
-            result.outcome = Some(
-                if known.contains_key(entry.id()) {
-                    "paused"
-                } else {
-                    "created"
-                }
-                .into(),
-            );
-        } else if !entry.paused && paused_for(entry) == Some(SUSPENDED) {
+    let results = changes.iter().zip(&mut outcomes);
+    for (change, result) in results.filter(|(_, r)| r.outcome.is_some()) {
+        let entry = change.entry;
+        if let Some(old) = &entry.renamed_from {
+            // This needs no `--prune`, because the line would otherwise run twice.
+            if apply {
+                remove(old, client).await?;
+            }
+            result.outcome = Some("renamed".into());
+        } else if change.new_pause().is_some() {
+            result.outcome = Some(change.known.map_or("created", |_| "paused").into());
+        } else if !entry.paused && change.paused_for() == Some(SUSPENDED) {
             client
                 .v1()
                 .resume_schedule(entry.id(), &ResumeSchedule::default(), !apply)
@@ -131,7 +192,7 @@ pub(super) async fn send(
 
 /// Pauses an imported schedule. The API cannot create a paused schedule, so a new one first gets a far-future rule,
 /// which keeps it from firing before the pause.
-async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error> {
+async fn pause(entry: &Entry, exists: bool, reason: &str, client: &Client) -> Result<(), Error> {
     if !exists {
         let mut idle = entry.schedule.clone();
         idle["rule"] = json!({"at": "2199-01-01T00:00:00Z"});
@@ -141,7 +202,7 @@ async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error
             .await?;
     }
     let pause = PauseSchedule {
-        reason: Some(SUSPENDED.into()),
+        reason: Some(reason.to_owned()).filter(|reason| !reason.is_empty()),
         until: None,
     };
     client
@@ -152,7 +213,7 @@ async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error
 }
 
 /// Deletes a schedule whose job is no longer in the input. It is not an error if the schedule is already gone.
-pub(super) async fn remove(schedule: &str, client: &Client) -> Result<(), Failure> {
+pub(crate) async fn remove(schedule: &str, client: &Client) -> Result<(), Failure> {
     match client.delete_schedule(schedule, None).await {
         Err(error) if error.status() != Some(404) => Err(error.into()),
         _ => Ok(()),
@@ -161,7 +222,7 @@ pub(super) async fn remove(schedule: &str, client: &Client) -> Result<(), Failur
 
 /// Returns the server's time, rounded down to a second, by previewing a rule that fires every second. Falls back to
 /// this machine's time.
-pub(super) async fn time(client: &Client) -> Timestamp {
+pub(crate) async fn time(client: &Client) -> Timestamp {
     let ask = json!({"rule": {"cron": "* * * * * *", "time_zone": "UTC"}, "count": 1});
     let answer = client.preview(&ask).await.ok();
     let next = answer.and_then(|a| Some(a.value.occurrences.first()?.nominal_at));

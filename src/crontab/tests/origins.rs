@@ -17,7 +17,7 @@ fn import(text: &str, origin: &str, known: &[Known]) -> (Vec<String>, Vec<Known>
         queue: "default".into(),
         cron: j.cron.clone(),
         payload: j.payload(),
-        paused_for: None,
+        ..Known::default()
     }));
     (ids, left, gone)
 }
@@ -94,4 +94,24 @@ fn a_line_that_left_the_file_is_named() {
     let (left, _, gone) = import("0 2 * * * a\n", "o", &known);
     assert_eq!(left, [ids[1].clone()]);
     assert_eq!(gone, [ids[0].clone(), ids[2].clone()]);
+}
+
+#[test]
+fn a_comment_names_only_the_job_directly_below_it() {
+    let plan = read(
+        "# punctual: name=a\n@daily /x\n# punctual: name=off\n# @daily /y\n@daily /z\n# name: prose\n@daily /p\n\
+         #punctual: name = a\n@daily /again\n# punctual: name=Not valid\n@daily /bad\n",
+    );
+    let names: Vec<_> = plan.jobs.iter().map(|j| j.given_name.as_deref()).collect();
+    assert_eq!(names, [Some("a"), None, None]);
+    let rejected: Vec<_> = plan.refusals.iter().map(|r| r.line).collect();
+    assert_eq!(rejected, [9, 11]);
+    assert!(plan.notes[0].contains("line 3 is ignored"), "{plan:?}");
+}
+
+#[test]
+fn a_line_keeps_a_schedule_whose_user_was_set_on_the_server() {
+    let (ids, mut known, _) = import("@daily /x\n", "o", &[]);
+    known[0].payload["user"] = json!("ann");
+    assert_eq!(import("@daily /x\n", "o", &known).0, ids);
 }

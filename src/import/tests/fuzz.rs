@@ -88,7 +88,12 @@ fn read_crontab(file: &[u8]) -> Reading {
     let mut dice = SeededRng(xxh3_64(file));
     let options = Options {
         user_column: *dice.pick(&[UserColumn::Auto, UserColumn::Yes, UserColumn::No]),
-        flavour: *dice.pick(&[None, Some(Flavour::Debian), Some(Flavour::Cronie)]),
+        flavour: *dice.pick(&[
+            None,
+            Some(Flavour::Debian),
+            Some(Flavour::Cronie),
+            Some(Flavour::Supercronic),
+        ]),
         dialect: *dice.pick(&[
             Dialect::Unix,
             Dialect::Unix,
