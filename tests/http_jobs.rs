@@ -22,7 +22,7 @@ fn serve(listen: &str, data: &tempfile::TempDir) -> Process {
 }
 
 /// Reads one request and responds with 200. Returns the request's header lines and body.
-fn serve_request(stream: &TcpStream) -> Option<(Vec<String>, String)> {
+pub(crate) fn serve_request(stream: &TcpStream) -> Option<(Vec<String>, String)> {
     let request = read_request(stream)?;
     let thanks = b"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\nthanks";
     (&mut &*stream).write_all(thanks).expect("an answer");

@@ -5,6 +5,7 @@ mod client_failover;
 mod command_line;
 mod command_worker;
 mod console;
+mod cron;
 mod dev_clock;
 mod docs;
 mod http_jobs;

@@ -304,9 +304,14 @@ fn only_the_libraries_use_their_compatibility_modules() {
     let mut found = Vec::new();
     for (path, text) in &sources {
         let is_library = path.starts_with("src/wire/") || path.starts_with("src/client/");
-        // The node's own worker uses `LeaseCalls` and `Work`, whose stable signatures use the types of earlier
+        // The built-in workers use `LeaseCalls` and `Work`, whose stable signatures use the types of earlier
         // releases.
-        let is_worker = ["src/channels/lib.rs", "src/node/http_calls.rs"].contains(&path.as_str());
+        let is_worker = [
+            "src/channels/lib.rs",
+            "src/cli/cron/replicas.rs",
+            "src/node/http_calls.rs",
+        ]
+        .contains(&path.as_str());
         if is_test_file(path) || is_library || is_worker {
             continue;
         }

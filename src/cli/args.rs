@@ -244,6 +244,8 @@ pub(super) enum CliCommand {
     Problem(super::problem::ProblemCommand),
     /// Run a server node.
     Serve(Box<super::serve::ServeArgs>),
+    /// Run a crontab, with history, logs, alerts and the console. It needs no server or configuration.
+    Cron(Box<super::cron::CronArgs>),
     /// Measure a cluster's throughput and latency.
     Bench(super::bench::BenchArgs),
     /// Check or print a node's configuration.

@@ -17,7 +17,7 @@ const GROUPS: &[(&str, &str)] = &[
         "Everyday",
         "status problem schedule execution batch worker queue channel preview",
     ),
-    ("Schedules", "import calendar host forecast tzdata"),
+    ("Schedules", "cron import calendar host forecast tzdata"),
     (
         "Limits and bulk changes",
         "operation throttle brake key kind",

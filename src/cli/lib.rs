@@ -42,6 +42,7 @@ mod concurrency_key;
 mod config;
 mod conformance;
 mod control;
+mod cron;
 mod dead_letters;
 mod execution;
 pub mod exit;
@@ -179,6 +180,9 @@ fn run(words: &[OsString]) -> ExitCode {
 /// If the token is limited to one tenant, selects that tenant, unless `--tenant` or `PUNCTUAL_TENANT` names one.
 fn in_tenant(mut arguments: Arguments, matches: &ArgMatches) -> Result<Arguments, Failure> {
     let is_named = matches.value_source("tenant") != Some(ValueSource::DefaultValue);
+    if let CliCommand::Cron(cron) = &mut arguments.noun {
+        cron.note_sources(matches);
+    }
     if !is_named && arguments.noun.uses_tenant() {
         // An import can be previewed offline.
         let needs_server = !matches!(arguments.noun, CliCommand::Import(_));
@@ -223,6 +227,11 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         CliCommand::Login(args) => block_on(login::login(&args, &connection, output)),
         CliCommand::Logout => block_on(login::logout(&connection, output)),
         CliCommand::Serve(serve) => serve::run(&serve, output),
+        CliCommand::Cron(args) => block_on(orphans::reaping(Box::pin(cron::run(
+            &args,
+            &connection,
+            output,
+        )))),
         CliCommand::Config(verb) => config::run(&verb, output),
         CliCommand::Store(verb) => store::run(&verb, &connection, output),
         CliCommand::Backup(verb) => block_on(backup::run(verb, &connection, output)),

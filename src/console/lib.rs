@@ -46,6 +46,7 @@ const STYLE: &str = concat!(
 );
 const SCRIPT: &str = concat!(
     include_str!("assets/console.js"),
+    include_str!("assets/sign-in.js"),
     include_str!("assets/execution.js")
 );
 

@@ -41,6 +41,7 @@ mod store_maintenance;
 pub use data_dir_lock::{DataDir, DataDirError};
 pub use environment::environment;
 pub use settings::own_address;
+pub use stop::Embedding;
 
 use certificates::Certificates;
 use punctual_api::access::{BootstrapToken, Credential};
@@ -104,8 +105,31 @@ pub fn run(
 ) -> Result<(), NodeError> {
     reload::defer_hangup()?;
     full_disk::wait(&config);
-    run_node(config, tell, background, reread)
+    run_node(config, tell, background, reread, None)
         .inspect_err(|error| full_disk::restart_if_full(error))
+}
+
+/// Like [`run`], for a node in a process that handles termination signals itself. The configuration must have an
+/// `admin_token_file`.
+///
+/// # Errors
+/// [`NodeError`] if the node cannot start.
+pub fn run_embedded(
+    config: ServeConfig,
+    background: Background,
+    embedding: Embedding,
+) -> Result<(), NodeError> {
+    full_disk::wait(&config);
+    let unchanged = config.clone();
+    let reread = std::sync::Arc::new(move || Ok(unchanged.clone()));
+    run_node(
+        config,
+        Box::new(|_| {}),
+        background,
+        reread,
+        Some(embedding),
+    )
+    .inspect_err(|error| full_disk::restart_if_full(error))
 }
 
 fn run_node(
@@ -113,6 +137,7 @@ fn run_node(
     tell: Tell,
     background: Background,
     reread: Reread,
+    embedding: Option<Embedding>,
 ) -> Result<(), NodeError> {
     let first = first_token(&config, tell)?;
     logging::install(&config.log).map_err(NodeError::Config)?;
@@ -141,7 +166,7 @@ fn run_node(
         &data,
         files.store,
         first,
-        (background, reread),
+        (background, reread, embedding),
         raft_handle,
     ));
     // A flush or checkpoint may still occupy a thread. It can be abandoned, because its data is already durable.

@@ -17,7 +17,7 @@ use crate::manual_clock::clock_of;
 use crate::read_failures::{ReadFailureHandler, stop_if_damaged};
 use crate::resource_limits::recent_free_bytes;
 use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
-use crate::stop::{ShutdownSignals, end_process, raft_hook};
+use crate::stop::{Embedding, ShutdownSignals, StopRequest, end_process, raft_hook};
 use crate::{DataDir, NodeError, disk, memory, reload, store_maintenance};
 use punctual_api::access::BootstrapToken;
 use punctual_api::access::first_token::maintain_access;
@@ -55,12 +55,12 @@ pub(super) async fn serve(
     data: &DataDir,
     open_files: u16,
     first: BootstrapToken,
-    (background, reread): (crate::Background, crate::Reread),
+    (background, reread, embedding): (crate::Background, crate::Reread, Option<Embedding>),
     raft_handle: Handle,
 ) -> Result<(), NodeError> {
     let reloader = reload::SettingsReloader::listen(reread)?;
     let issuers = issuers(&config)?;
-    let signals = ShutdownSignals::listen()?;
+    let signals = StopRequest::listen(embedding)?;
     let listener = listening(config.listen, punctual_http::listen(config.listen))?;
     let store = memory::store_limits(&config).with_open_files(open_files);
     let (replica, unreadable, rocks) = open_state(&config, data, store.clone())?;
@@ -167,22 +167,18 @@ fn start_maintenance(
 
 /// Waits for a signal to stop, then stops accepting work and transfers leadership.
 async fn shut_down_on_signal(
-    mut signals: ShutdownSignals,
+    request: StopRequest,
     calls: Arc<BuiltInHttpWorker>,
     node: Arc<TokioNode>,
     api: Arc<Api>,
     rt: Arc<dyn Runtime>,
 ) {
-    let signal = signals.next().await;
-    tracing::info!(
-        signal,
-        "stopping: finishing requests in progress (a second signal stops at once)"
-    );
+    let signals = request.wait(&api).await;
     super::full_disk::disable_restart();
     api.begin_stop();
     calls.drain();
     hand_over(node.as_ref()).await;
-    let _ends_with_the_process = rt.spawn("second signal", end_on(signals));
+    let _ends_with_the_process = signals.map(|it| rt.spawn("second signal", end_on(it)));
 }
 
 async fn hand_over(node: &dyn Consensus) {

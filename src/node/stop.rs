@@ -4,10 +4,14 @@
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 
 use crate::NodeError;
+use punctual_api::Api;
+use punctual_api::access::first_token::has_admin;
 use punctual_base::fault::Fault;
 use punctual_config::ServeConfig;
 use punctual_raft::StopHook;
@@ -165,6 +169,51 @@ fn join_config(config: &ServeConfig, new: u64) -> String {
         lines.push("peer_port_unprotected = true".to_owned());
     }
     lines.join("\n")
+}
+
+/// Connects a node to the program that embeds it.
+pub struct Embedding {
+    /// Gets a message when the node listens and has an admin token.
+    pub ready: oneshot::Sender<()>,
+    /// Stops the node when its sender is used or dropped.
+    pub stop: oneshot::Receiver<()>,
+}
+
+/// The source of the request to stop the node.
+pub(super) enum StopRequest {
+    Signals(ShutdownSignals),
+    Program(Embedding),
+}
+
+impl StopRequest {
+    pub(super) fn listen(embedding: Option<Embedding>) -> Result<Self, NodeError> {
+        match embedding {
+            Some(embedding) => Ok(Self::Program(embedding)),
+            None => ShutdownSignals::listen().map(Self::Signals),
+        }
+    }
+
+    /// Waits for the request. If it was a signal, returns the listener for a second one.
+    pub(super) async fn wait(self, api: &Api) -> Option<ShutdownSignals> {
+        match self {
+            Self::Signals(mut signals) => {
+                let signal = signals.next().await;
+                tracing::info!(
+                    signal,
+                    "stopping: finishing requests in progress (a second signal stops at once)"
+                );
+                Some(signals)
+            }
+            Self::Program(Embedding { ready, stop }) => {
+                while !has_admin(api) && !ready.is_closed() {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                let _may_have_left = ready.send(());
+                let _sent_or_dropped = stop.await;
+                None
+            }
+        }
+    }
 }
 
 /// Listens for SIGTERM and SIGINT.

@@ -1,6 +1,7 @@
 //! Runs the commands of the README and the tutorials in order, in one shell for each page.
 //!
 //! - A `sh` or `bash` block is run. Each command must succeed, unless its line says `# exit code N`.
+//! - A command marked `# stop it with Ctrl-C` gets that signal when it has printed its greeting.
 //! - A `python` block that starts with `# NAME.py` is saved under that name.
 //! - The lines of a `text` block must appear in the output, up to a `…`.
 //!
@@ -38,6 +39,10 @@ fn script(page: &str) -> String {
 }
 
 fn checked(line: &str) -> String {
+    if let Some(command) = line.strip_suffix("# stop it with Ctrl-C") {
+        let wait = "until grep -q ^Hello output; do kill -0 $!; sleep 0.1; done";
+        return format!("XDG_STATE_HOME=$PWD {command} &\n{wait}; kill -INT $!; wait $!\n");
+    }
     match line.split_once("# exit code ") {
         Some((command, rest)) => {
             let code = rest.split(':').next().unwrap_or(rest);
@@ -60,15 +65,16 @@ fn checkout(dir: &Path, port: &Port) {
     executable(
         &dir.join("target/quick/punctual"),
         &format!(
-            "[ \"$1\" != serve ] || exec '{binary}' \"$@\" --listen {address}\n\
+            "[[ $1 != serve && $1 != cron ]] || exec '{binary}' \"$@\" --listen {address}\n\
              exec '{binary}' --timeout 60s \"$@\""
         ),
     );
     // These scripts would build Punctual and rerun this test, so their stubs only check that they exist.
-    for name in ["scripts/demo", "scripts/test"] {
+    for name in ["scripts/build", "scripts/demo", "scripts/test"] {
         let real = root().join(name);
         executable(&dir.join(name), &format!("test -x '{}'", real.display()));
     }
+    symlink(root().join("config"), dir.join("config")).expect("a link");
     symlink(root().join("clients"), dir.join("clients")).expect("a link");
 }
 

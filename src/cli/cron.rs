@@ -1,0 +1,284 @@
+//! Implements `punctual cron`, which runs one crontab with a worker and, unless it joins a cluster, an embedded node.
+//!
+//! `file` reads the crontab, `sync` saves its schedules, and `jobs` runs their commands. `replicas` decides which file
+//! wins during a deploy.
+//!
+//! Invariants:
+//! 1. A command, with its user, variables and input, comes from the local file, never from a payload.
+//! 2. A file with any rejected line changes nothing.
+//! 3. The embedded node stops after the worker, so that the last runs are recorded.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::args::{Connection, span};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::import::{Flavour, UserColumn};
+use crate::output::Output;
+use crate::worker_signals::{drain_on_hangup, on_signals};
+use punctual_base::ids::QueueId;
+use punctual_client::worker::{self, Drain, Settings, Worker};
+use punctual_client::{Backoff, Client};
+
+mod embedded_node;
+mod file;
+mod jobs;
+mod notify;
+mod replicas;
+mod sync;
+
+use embedded_node::EmbeddedNode;
+use file::CrontabFile;
+use sync::{Occasion, Schedules};
+
+/// The label that the jobs require, so that no other worker claims them.
+const WORKER_LABEL: &str = "crontab";
+/// Maximum number of commands that run at once.
+const SLOTS: u32 = 1_000;
+/// How long a signal lets the node finish starting. RocksDB aborts a process that exits while it is in use, but the node may
+/// also be waiting for the clock or for disk space.
+const START_GRACE: Duration = Duration::from_secs(30);
+
+/// The arguments of `punctual cron`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Jobs inherit this process's environment and directory. The file is reloaded when it changes, and on SIGUSR2.
+On SIGTERM or SIGINT, running jobs finish first. A second signal stops them. See docs/guides/run-a-crontab.md.")]
+pub(super) struct CronArgs {
+    /// The crontab. A comment `# punctual: name=backup` names the job below it.
+    file: PathBuf,
+    /// Check the file and exit.
+    #[arg(long)]
+    test: bool,
+    /// Send failures and recoveries to this Slack, Discord, Teams, ntfy.sh or webhook URL.
+    #[arg(
+        long,
+        env = "PUNCTUAL_CRON_NOTIFY",
+        hide_env_values = true,
+        value_name = "URL"
+    )]
+    notify: Option<String>,
+    /// Start a job even if its previous run has not ended.
+    #[arg(long)]
+    overlapping: bool,
+    /// The cron implementation whose syntax the file has.
+    #[arg(long, value_enum, default_value = "supercronic")]
+    flavour: Flavour,
+    /// Whether each line has a user name before the command, as in /etc/crontab. Supercronic's files have none.
+    #[arg(long, value_enum, default_value_t)]
+    user_column: UserColumn,
+    /// Time zone of the jobs, unless the file sets CRON_TZ (default: TZ, or this machine's zone).
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Use the cluster at --server instead of an embedded node. Each run happens on one of the replicas with this name.
+    #[arg(long, value_parser = name, conflicts_with_all = ["listen", "data_dir"])]
+    name: Option<String>,
+    /// Address for the API and the console (default: 127.0.0.1:7070, or a free port if that is in use).
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    listen: Option<SocketAddr>,
+    /// Directory for history, logs and the admin token (default: one for each crontab, in ~/.local/state/punctual).
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// At shutdown, stop jobs that are still running after this duration (default: wait for them).
+    #[arg(long, value_parser = span, value_name = "DURATION")]
+    drain_timeout: Option<Duration>,
+    /// Do not print a line when a job starts or ends. Its output is still printed.
+    #[arg(long)]
+    quiet: bool,
+    #[arg(skip)]
+    server_source: Option<ValueSource>,
+    #[arg(skip)]
+    has_tenant: bool,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    let checked = QueueId::new(text).and(QueueId::new(&format!("crontab-{text}")));
+    checked
+        .map(|_| text.to_owned())
+        .map_err(|why| why.to_string())
+}
+
+impl CronArgs {
+    /// Records which of the global options the user gave.
+    pub(super) fn note_sources(&mut self, matches: &ArgMatches) {
+        self.server_source = matches.value_source("server");
+        self.has_tenant = matches.value_source("tenant") != Some(ValueSource::DefaultValue);
+    }
+
+    /// The name of the jobs' queue, channel and origin. It has no host name, which would differ in each container.
+    fn group(&self) -> String {
+        self.name
+            .as_ref()
+            .map_or("crontab".into(), |name| format!("crontab-{name}"))
+    }
+
+    /// The value of [`WORKER_LABEL`]. Tenants share queues, so it names the tenant.
+    fn worker_label(&self, client: &Client) -> String {
+        format!("{}/{}", client.tenant(), self.group())
+    }
+
+    fn notify_url(&self) -> Option<&str> {
+        self.notify.as_deref().filter(|url| !url.is_empty())
+    }
+
+    fn check_server(&self, output: &Output) -> Result<(), Failure> {
+        match (&self.name, self.server_source) {
+            (None, Some(ValueSource::CommandLine)) => Err(Failure::usage(
+                "--server needs --name NAME, which all replicas of this crontab share",
+            )),
+            (Some(_), Some(ValueSource::DefaultValue)) => Err(Failure::usage(
+                "--name needs the cluster's URL in --server or PUNCTUAL_SERVER",
+            )),
+            // The variable may be meant for the jobs.
+            (None, Some(ValueSource::EnvVariable)) => {
+                output.note("warning: this process runs every job itself; to share the cluster in PUNCTUAL_SERVER with replicas, pass --name");
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) async fn run(
+    args: &CronArgs,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let file = CrontabFile::open(args, output)?;
+    if args.test {
+        let jobs = file.plan().jobs.len();
+        match output.is_json() {
+            true => output.json(&serde_json::json!({"jobs": jobs})),
+            false => output.line(&format!("{} is valid: {jobs} job(s)", args.file.display())),
+        }
+        return Ok(Code::Ok);
+    }
+    args.check_server(output)?;
+    let output = &output.for_worker();
+    let (shutdown, drain) = worker::shutdown();
+    drain_on_hangup(shutdown.clone())?;
+    let _signals = on_signals(shutdown, !args.quiet, output.for_worker())?;
+    let reload = signal(SignalKind::user_defined2())
+        .map_err(|e| Failure::other(format!("cannot install the signal handlers: {e}")))?;
+    let runner = Runner {
+        args,
+        output,
+        file,
+        drain: drain.clone(),
+        reload,
+    };
+    if args.name.is_some() {
+        crate::logging::for_worker("warn", punctual_config::LogFormat::Text)?;
+        let client = tokio::select! {
+            client = until_available(output, async || join(args, connection).await) => client?,
+            () = drain.requested() => return Ok(Code::Ok),
+        };
+        return runner.run(&client).await;
+    }
+    let abandoned = async {
+        drain.requested().await;
+        tokio::time::sleep(START_GRACE).await;
+    };
+    let node = tokio::select! {
+        node = EmbeddedNode::start(args, connection, output) => node?,
+        () = abandoned => return Ok(Code::Ok),
+    };
+    let ended = runner.run(&node.client).await;
+    notify::flush(&node.client).await;
+    node.stop().await.and(ended)
+}
+
+async fn join(args: &CronArgs, connection: &Connection) -> Result<Client, Failure> {
+    let mut connection = connection.clone();
+    if !args.has_tenant {
+        connection.use_tenant_of_token(true).await?;
+    }
+    let client = connection.client()?;
+    // Lines are matched with their schedules by the commands in the payloads.
+    match client.v1().own_token().await {
+        Ok(own) if !own.value.payloads => Err(Failure::usage(
+            "the token cannot read payloads; create it with --role producer --role worker --payloads",
+        )),
+        Err(error) if error.is_transient() => Err(error.into()),
+        _ => Ok(client),
+    }
+}
+
+/// Repeats `attempt` while the cluster is unavailable, because a container may start before its cluster.
+async fn until_available<T>(
+    output: &Output,
+    mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut backoff = Backoff::default();
+    loop {
+        match attempt().await {
+            Err(Failure::Request(error)) if error.is_transient() => {
+                output.note(&format!("warning: waiting for the server: {error}"));
+                tokio::time::sleep(backoff.next(error.retry_after())).await;
+            }
+            done => return done,
+        }
+    }
+}
+
+struct Runner<'a> {
+    args: &'a CronArgs,
+    output: &'a Output,
+    file: CrontabFile<'a>,
+    drain: Drain,
+    reload: Signal,
+}
+
+impl Runner<'_> {
+    /// Saves the schedules, then runs their jobs and follows the file until the worker has drained.
+    async fn run(self, client: &Client) -> Result<Code, Failure> {
+        let Self {
+            args,
+            output,
+            file,
+            drain,
+            reload,
+        } = self;
+        let mut schedules = Schedules::new(args, client, output);
+        let start = async || {
+            notify::put_channel(args, client, output).await?;
+            schedules.sync(file.plan(), Occasion::Start).await
+        };
+        tokio::select! {
+            started = until_available(output, start) => started?,
+            () = drain.requested() => return Ok(Code::Ok),
+        }
+        let mut settings = Settings::for_queues([args.group()]);
+        settings.slots = SLOTS;
+        settings.drain_timeout = args.drain_timeout;
+        settings.kinds = Some(vec![punctual_crontab::KIND.into()]);
+        settings
+            .labels
+            .insert(WORKER_LABEL.into(), args.worker_label(client));
+        let handler = jobs::LocalJobs::new(args, client, schedules.loaded(), output);
+        let calls = replicas::VersionedClient {
+            client: client.clone(),
+            loaded: schedules.loaded(),
+        };
+        let working = Worker::new(settings, calls, handler)
+            .without_prefetch()
+            .run(drain.clone());
+        let following = async {
+            tokio::select! {
+                () = schedules.follow(file, reload) => {}
+                () = drain.requested() => {}
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            ended = working => Ok(ended.map(|_| Code::Ok)?),
+            never = following => never,
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Reads the crontab, and notices when it changes.
+//!
+//! It polls the content, because Kubernetes and many editors replace a file instead of writing to it.
+
+use std::time::Duration;
+
+use super::CronArgs;
+use crate::failure::Failure;
+use crate::import::{check_job_limit, compile};
+use crate::output::Output;
+use crate::request_body::read_bytes;
+use punctual_calendar::ZoneData;
+use punctual_crontab::{self as crontab, Dialect, Options, Plan};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The file's bytes, or the reason why it cannot be read.
+type Content = Result<Vec<u8>, String>;
+
+pub(super) struct CrontabFile<'a> {
+    args: &'a CronArgs,
+    /// Whether the file can be read again, which a pipe cannot.
+    is_regular: bool,
+    content: Content,
+    /// The latest valid content.
+    plan: Plan,
+}
+
+impl<'a> CrontabFile<'a> {
+    pub(super) fn open(args: &'a CronArgs, output: &Output) -> Result<Self, Failure> {
+        let bytes = read_bytes(&args.file)?;
+        Ok(Self {
+            args,
+            is_regular: args.file.is_file(),
+            plan: parse(args, &bytes, output)?,
+            content: Ok(bytes),
+        })
+    }
+
+    pub(super) const fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    fn read(&self) -> Content {
+        match self.is_regular {
+            true => read_bytes(&self.args.file).map_err(|why| why.lines().join("\n")),
+            false => self.content.clone(),
+        }
+    }
+
+    /// Waits until two polls in a row find the same new content, so that a file is not loaded while it is being written.
+    pub(super) async fn changed(&self) {
+        let mut previous = self.content.clone();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let current = self.read();
+            if current != self.content && current == previous {
+                return;
+            }
+            previous = current;
+        }
+    }
+
+    pub(super) fn reload(&mut self, output: &Output) -> Result<(), Failure> {
+        self.content = self.read();
+        let bytes = self.content.as_ref().map_err(Failure::usage)?;
+        self.plan = parse(self.args, bytes, output)?;
+        Ok(())
+    }
+}
+
+/// Parses the crontab and prints its notes. The error lists every rejected line.
+fn parse(args: &CronArgs, bytes: &[u8], output: &Output) -> Result<Plan, Failure> {
+    let zones = ZoneData::bundled();
+    let path = std::path::absolute(&args.file).unwrap_or_default();
+    let time_zone = args
+        .time_zone
+        .clone()
+        .map_or_else(|| local_zone(&zones), Ok)?;
+    let options = Options {
+        user_column: args.user_column.into(),
+        flavour: Some(args.flavour.into()),
+        dialect: Dialect::Unix,
+        path: path.to_str(),
+        time_zone: &time_zone,
+    };
+    let plan = crontab::plan(bytes, &options, &|cron, zone| {
+        compile(cron, zone, &zones).map(drop)
+    });
+    check_job_limit(plan.jobs.len())?;
+    let file = args.file.display();
+    let rejected = plan.refusals.iter().map(|it| (it.line, it.reason.clone()));
+    // `--test` may run as another user than the jobs will.
+    let jobs = plan.jobs.iter().filter(|_| !args.test);
+    let users = jobs.filter_map(|job| Some((job.line, super::jobs::other_user(job).err()?)));
+    let errors: Vec<String> = rejected
+        .chain(users)
+        .map(|(line, why)| format!("{file} line {line}: {why}"))
+        .collect();
+    if !errors.is_empty() {
+        return Err(Failure::usage(errors.join("\n")));
+    }
+    for note in &plan.notes {
+        let note = match note.starts_with("MAILTO") {
+            true => "MAILTO sends no mail; to report failures, pass --notify URL",
+            false => note,
+        };
+        output.note(&format!("{file}: note: {note}"));
+    }
+    for job in &plan.jobs {
+        for note in &job.notes {
+            output.note(&format!("{file} line {}: note: {note}", job.line));
+        }
+    }
+    Ok(plan)
+}
+
+/// The zone in `TZ`, or else the machine's. A container often has no zone files, and is then in UTC.
+fn local_zone(zones: &ZoneData) -> Result<String, Failure> {
+    let variable = std::env::var_os("TZ").unwrap_or_default();
+    let variable = variable
+        .to_str()
+        .unwrap_or_default()
+        .trim_start_matches(':');
+    if zones.names().any(|name| name == variable) {
+        return Ok(variable.to_owned());
+    }
+    let system = jiff::tz::TimeZone::system();
+    let epoch = jiff::Timestamp::UNIX_EPOCH;
+    let is_utc = system.to_offset(epoch).seconds() == 0 && system.following(epoch).next().is_none();
+    let name = system
+        .iana_name()
+        .or((is_utc && variable.is_empty()).then_some("UTC"));
+    name.map(str::to_owned).ok_or_else(|| {
+        Failure::usage("the zone in TZ or /etc/localtime has no IANA name; pass --time-zone Europe/Berlin, or UTC")
+    })
+}

@@ -1,0 +1,158 @@
+//! Keeps the server's schedules equal to the crontab, as `import crontab --prune --apply` would.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::signal::unix::Signal;
+
+use super::file::CrontabFile;
+use super::jobs::{Loaded, stored_payload};
+use super::replicas::{self, Rollout};
+use super::{CronArgs, WORKER_LABEL, notify, until_available};
+use crate::failure::Failure;
+use crate::import::{WAIT_FOR_WORKER, server};
+use crate::output::Output;
+use punctual_client::{Client, Error};
+use punctual_crontab::{self as crontab, Known, Plan};
+use punctual_import::{Entry, Reading};
+
+/// How often a replica compares its file with the cluster's schedules.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why the schedules are being compared with the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Occasion {
+    Start,
+    Reload,
+    Recheck,
+}
+
+pub(super) struct Schedules<'a> {
+    args: &'a CronArgs,
+    client: &'a Client,
+    output: &'a Output,
+    loaded: Arc<Mutex<Loaded>>,
+    rollout: Rollout,
+}
+
+impl<'a> Schedules<'a> {
+    pub(super) fn new(args: &'a CronArgs, client: &'a Client, output: &'a Output) -> Self {
+        Self {
+            args,
+            client,
+            output,
+            loaded: Arc::default(),
+            rollout: Rollout::default(),
+        }
+    }
+
+    pub(super) fn loaded(&self) -> Arc<Mutex<Loaded>> {
+        Arc::clone(&self.loaded)
+    }
+
+    /// Applies each change of the file. Never returns.
+    pub(super) async fn follow(&mut self, mut file: CrontabFile<'_>, mut reload: Signal) {
+        let output = self.output;
+        let mut accepted = file.plan().clone();
+        loop {
+            let occasion = tokio::select! {
+                () = file.changed() => Occasion::Reload,
+                _ = reload.recv() => Occasion::Reload,
+                () = tokio::time::sleep(RECHECK_INTERVAL), if self.args.name.is_some() => Occasion::Recheck,
+            };
+            let done = async {
+                if occasion == Occasion::Recheck {
+                    return self.sync(&accepted, occasion).await;
+                }
+                file.reload(output)?;
+                until_available(output, async || self.sync(file.plan(), occasion).await).await?;
+                accepted.clone_from(file.plan());
+                Ok(())
+            };
+            if let Err(failure) = done.await {
+                output.failure(&failure);
+                output.note("the previous jobs stay in effect");
+            }
+        }
+    }
+
+    /// Saves the plan's schedules, unless a newer replica's take precedence, and gives its lines to the worker.
+    pub(super) async fn sync(&mut self, plan: &Plan, occasion: Occasion) -> Result<(), Failure> {
+        let group = self.args.group();
+        let known = server::known(&group, crontab::SOURCE_LABEL.1, self.client).await?;
+        let mut plan = plan.clone();
+        for job in &mut plan.jobs {
+            job.may_overlap = self.args.overlapping;
+        }
+        let version = replicas::version(&plan);
+        crontab::name(
+            &mut plan.jobs.iter_mut().collect::<Vec<_>>(),
+            &group,
+            &known,
+        );
+        let mut entries = Reading::of_crontab(&plan, &group, &group, WAIT_FOR_WORKER).entries;
+        for (entry, job) in entries.iter_mut().zip(&plan.jobs) {
+            entry.schedule["payload"] = stored_payload(job);
+        }
+        let jobs = plan
+            .jobs
+            .into_iter()
+            .map(|job| (job.schedule_id.clone(), job));
+        let new = Loaded {
+            jobs: jobs.collect(),
+            version,
+        };
+        let file = self.args.file.display();
+        if self.args.name.is_some() {
+            replicas::label(&mut entries, &new.version, &known);
+        }
+        if self
+            .rollout
+            .should_save(&new, &known, occasion, self.client)
+            .await?
+        {
+            self.save(&entries, &known).await?;
+            for old in known
+                .iter()
+                .filter(|it| !new.jobs.contains_key(&it.schedule_id))
+            {
+                server::remove(&old.schedule_id, self.client).await?;
+            }
+            self.output
+                .note(&format!("loaded {} job(s) from {file}", entries.len()));
+        } else if occasion == Occasion::Start {
+            self.output.note(&format!(
+                "a newer version has replaced {file}; its schedules stay while a replica runs it"
+            ));
+        }
+        *self.loaded.lock() = new;
+        Ok(())
+    }
+
+    async fn save(&self, entries: &[Entry], known: &[Known]) -> Result<(), Failure> {
+        let entries: Vec<&Entry> = entries.iter().collect();
+        let known: Vec<&Known> = known.iter().collect();
+        let mut changes = server::changes(&entries, &known, false, self.client).await?;
+        for (change, entry) in changes.iter_mut().zip(&entries) {
+            // Unlike an import, the file decides the whole command and where it runs.
+            change.schedule["payload"] = entry.schedule["payload"].clone();
+            change.schedule["requires"] =
+                json!({WORKER_LABEL: self.args.worker_label(self.client)});
+            notify::subscribe(&mut change.schedule, self.args);
+        }
+        // The dry run keeps a line that only the server rejects from leaving the file half applied.
+        for apply in [false, true] {
+            let results = server::send(&changes, apply, self.client).await?;
+            for (entry, item) in entries.iter().zip(results) {
+                if let Some(mut problem) = item.result.problem {
+                    let file = self.args.file.display();
+                    problem.detail = format!("{file} line {}: {}", entry.line, problem.detail);
+                    return Err(Error::Problem(problem.into()).into());
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,252 @@
+//! Tests `punctual cron` with real processes. Most jobs are due in a distant year, and the tests trigger them.
+
+#![allow(
+    clippy::expect_used,
+    clippy::disallowed_methods,
+    reason = "a test fails by panicking, and waits for real processes"
+)]
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use crate::processes::{Process, TIMEOUT, free_address, punctual};
+
+struct Machine {
+    directory: tempfile::TempDir,
+    listen: String,
+}
+
+fn job(name: &str, command: &str) -> String {
+    format!("# punctual: name={name}\n0 0 0 1 1 * 2099 {command}\n")
+}
+
+fn terminate(process: &Process) {
+    kill(Pid::from_raw(process.0.id().cast_signed()), Signal::SIGTERM).expect("a signal");
+}
+
+impl Machine {
+    fn new() -> Self {
+        Self {
+            directory: tempfile::tempdir().expect("a directory"),
+            listen: free_address().to_string(),
+        }
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        let draft = self.directory.path().join("draft");
+        fs::write(&draft, text).expect("a file");
+        fs::rename(draft, self.directory.path().join(file)).expect("a rename");
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.directory.path().join(file)).unwrap_or_default()
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = punctual(&line.split(' ').collect::<Vec<_>>());
+        command
+            .args(["--timeout", "60s"])
+            .current_dir(&self.directory)
+            .env("PUNCTUAL_SERVER", format!("http://{}", self.listen))
+            .env("PUNCTUAL_TOKEN", self.read("data/admin-token"));
+        command
+    }
+
+    /// Starts `punctual cron`, and waits until it has printed `ready`. All processes write to the file `log`.
+    fn cron(&self, arguments: &str, ready: &str) -> Process {
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.directory.path().join("log"))
+            .expect("a file");
+        let mut command = self.command(&format!("cron {arguments}"));
+        command
+            .envs([
+                ("INHERITED", "yes"),
+                ("SHELL", "/bin/false"),
+                ("TZ", "UTC"),
+                ("PUNCTUAL_INSECURE_NO_AUTH", "true"),
+            ])
+            .stdout(log.try_clone().expect("a file"))
+            .stderr(log);
+        self.printing(ready, || {
+            Process(command.spawn().expect("the binary starts"))
+        })
+    }
+
+    fn embedded(&self, flags: &str) -> Process {
+        self.cron(
+            &format!("tab --data-dir data --listen {}{flags}", self.listen),
+            "loaded",
+        )
+    }
+
+    fn ask(&self, line: &str) -> Value {
+        let done = self
+            .command(line)
+            .args(["-o", "json"])
+            .stdout(Stdio::piped())
+            .output();
+        let text = done.expect("the binary starts").stdout;
+        let values = serde_json::Deserializer::from_slice(&text).into_iter();
+        values.map_while(Result::ok).last().unwrap_or_default()
+    }
+
+    fn until(&self, what: &str, mut is_done: impl FnMut() -> bool) {
+        let began = Instant::now();
+        while !is_done() {
+            assert!(
+                began.elapsed() < TIMEOUT,
+                "no {what} in:\n{}",
+                self.read("log")
+            );
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    /// Runs `action`, and waits until the log has `text` once more.
+    fn printing<T>(&self, text: &str, action: impl FnOnce() -> T) -> T {
+        let count = || self.read("log").matches(text).count();
+        let before = count();
+        let result = action();
+        self.until(text, || count() > before);
+        result
+    }
+
+    fn names(&self) -> Vec<Value> {
+        let page = self.ask("schedule list");
+        let items = page["items"].as_array().expect("a list").iter();
+        items.map(|it| it["schedule_id"].clone()).collect()
+    }
+}
+
+#[test]
+fn only_the_file_decides_what_runs_and_a_broken_file_changes_nothing() {
+    let machine = Machine::new();
+    machine.write(
+        "tab",
+        &(job("a", "echo $INHERITED $LATE $(ls tab) 5%") + "LATE=private\n"),
+    );
+    let _cron = machine.embedded("");
+    machine.printing("yes private tab 5%", || {
+        machine.ask("schedule trigger a --wait")
+    });
+    assert!(
+        !machine
+            .ask("schedule get a")
+            .to_string()
+            .contains("private")
+    );
+    let anonymous = machine
+        .command("schedule list")
+        .env_remove("PUNCTUAL_TOKEN")
+        .output();
+    assert!(String::from_utf8_lossy(&anonymous.expect("output").stderr).contains("401"));
+    assert!(!machine.read("log").contains("#token="));
+    for request in [
+        "schedule trigger a",
+        "execution submit --queue crontab --kind command",
+    ] {
+        let run = machine.ask(&format!(
+            r#"{request} --wait --payload {{"shell":"id>other"}}"#
+        ));
+        assert!(run.to_string().contains("NotInCrontab"), "{run}");
+    }
+    assert_eq!(machine.read("other"), "");
+
+    machine.ask("schedule set a --attempt-timeout 1h");
+    machine.printing("tab line 3: minute", || {
+        machine.write("tab", &(job("b", "true") + "61 * * * * x\n"))
+    });
+    assert_eq!(machine.names(), ["a"]);
+    machine.printing("yes private", || machine.ask("schedule trigger a --wait"));
+    machine.printing("loaded", || machine.write("tab", &job("a", "echo edited")));
+    machine.printing("edited", || machine.ask("schedule trigger a --wait"));
+    assert_eq!(machine.ask("schedule get a")["timeouts"]["attempt"], "1h");
+}
+
+#[test]
+fn a_job_that_fails_during_the_drain_is_recorded_and_reported() {
+    let machine = Machine::new();
+    let hook = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let notify = format!(
+        " --notify http://{}/",
+        hook.local_addr().expect("an address")
+    );
+    let receiver =
+        std::thread::spawn(move || crate::http_jobs::serve_request(&hook.accept().ok()?.0));
+    machine.write(
+        "tab",
+        &job(
+            "a",
+            "until [ -e go ]; do sleep 0.1; done; echo disk full; exit 3",
+        ),
+    );
+    let mut cron = machine.embedded(&notify);
+    machine.printing("started", || machine.ask("schedule trigger a"));
+    machine.printing("draining", || terminate(&cron));
+    machine.write("go", "");
+    machine.until("exit", || cron.0.try_wait().expect("a status").is_some());
+    assert!(cron.0.wait().expect("a status").success());
+
+    let _again = machine.embedded(" --overlapping");
+    machine.until("notification", || receiver.is_finished());
+    let (_, body) = receiver.join().expect("no panic").expect("a request");
+    assert!(body.contains("disk full"), "{body}");
+    let schedule = machine.ask("schedule get a");
+    assert_eq!(schedule["status"]["totals"]["dead_lettered"], 1);
+    assert_eq!(schedule["overlap"]["policy"], "allow");
+    assert!(schedule["notify"]["on"].is_null(), "{schedule}");
+}
+
+#[test]
+fn replicas_share_runs_and_an_old_one_restores_no_old_lines() {
+    let machine = Machine::new();
+    machine.write("tab", "");
+    let _cluster = machine.embedded("");
+    let token = machine
+        .ask("token create shop --role producer --role worker --payloads --for-queue crontab-shop");
+    machine.write("token", token["secret"].as_str().expect("a token"));
+    let tick =
+        "# punctual: name=tick\n* * * * * * * echo $PUNCTUAL_NOMINAL_AT $PUNCTUAL_TOKEN >> ticks\n";
+    machine.write("old", &(job("gone", "true") + tick));
+    machine.write("new", &(job("added", "echo only new") + tick));
+    let replica =
+        |file, ready| machine.cron(&format!("{file} --name shop --token-file token"), ready);
+    let _replicas = [
+        replica("old", "loaded"),
+        replica("new", "loaded"),
+        replica("old", "a newer version"),
+    ];
+    assert_eq!(machine.names(), ["added", "tick"]);
+    machine.printing("only new", || machine.ask("schedule trigger added"));
+    let before = machine.read("ticks").lines().count();
+    machine.until("ticks", || {
+        machine.read("ticks").lines().count() >= before + 2
+    });
+    let ticks = machine.read("ticks");
+    assert!(
+        ticks.lines().is_sorted_by(|a, b| a < b) && !ticks.contains("punctual_"),
+        "{ticks}"
+    );
+}
+
+#[test]
+fn a_signal_while_the_node_starts_is_a_clean_exit() {
+    let machine = Machine::new();
+    machine.write("tab", "");
+    let line = format!(
+        "cron tab --time-zone UTC --data-dir data --listen {}",
+        machine.listen
+    );
+    let mut cron = Process(machine.command(&line).spawn().expect("the binary starts"));
+    machine.until("lock file", || !machine.read("data/LOCK").is_empty());
+    terminate(&cron);
+    assert!(cron.0.wait().expect("a status").success());
+}
