@@ -240,6 +240,12 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "408, 425, 429 and 500 to 599 are always retried.",
         FieldKind::List,
     ),
+    field(
+        "/http/require_complete_response",
+        "Require a complete response",
+        "If true, a response that breaks off or outlasts the timeout fails the attempt.",
+        FieldKind::Boolean,
+    ),
     STDIN.starts("More command settings"),
     ARGV,
     ATTEMPTS.starts("Failures"),

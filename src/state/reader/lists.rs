@@ -120,7 +120,7 @@ impl ListReader {
                 let stored = bytes.len() + status.len();
                 let status: ScheduleStatus = value::decode(&status)?;
                 out.push(keep(&schedule, &status).then(|| {
-                    let weight = size.weigh(&mut schedule.spec.template.payload, stored);
+                    let weight = size.weigh(&mut schedule.spec.template, stored);
                     (weight, (schedule, status))
                 }));
             }
@@ -142,7 +142,7 @@ impl ListReader {
     ) -> Result<Option<ListPage<Schedule>>, Fault> {
         let convert = |bytes: &[u8]| -> Result<SizedItem<Schedule>, Fault> {
             let mut schedule: Schedule = value::decode(bytes)?;
-            let weight = size.weigh(&mut schedule.spec.template.payload, bytes.len());
+            let weight = size.weigh(&mut schedule.spec.template, bytes.len());
             Ok((weight, schedule))
         };
         let present = self.view.get(Family::Live, &keys::schedule(tenant, id))?;

@@ -3,8 +3,10 @@
 //!
 //! Invariant: an empty page accepts one item of any size, so that pagination always makes progress.
 
+use punctual_base::command_job;
 use punctual_base::{limits, width};
 use punctual_model::execution::{Execution, StoredPayload};
+use punctual_model::schedule::JobTemplate;
 
 use crate::reader::StoredExecution;
 
@@ -74,11 +76,11 @@ impl PageLimits {
     }
 
     /// Returns how many bytes an item of `stored` bytes counts towards the page's limit. If payloads were not
-    /// requested, clears `payload` and does not count it.
-    pub(super) fn weigh(&self, payload: &mut Vec<u8>, stored: usize) -> usize {
-        match self.payloads {
+    /// requested, clears the job's payload and does not count it. A command keeps its payload, because lists name its program.
+    pub(super) fn weigh(&self, job: &mut JobTemplate, stored: usize) -> usize {
+        match self.payloads || job.kind.as_str() == command_job::KIND {
             true => stored,
-            false => stored.saturating_sub(std::mem::take(payload).len()),
+            false => stored.saturating_sub(std::mem::take(&mut job.payload).len()),
         }
     }
 
@@ -87,7 +89,7 @@ impl PageLimits {
             StoredPayload::Body { len } if self.payloads => width::to_usize(len.into()),
             _ => 0,
         };
-        self.weigh(&mut execution.template.payload, stored) + apart
+        self.weigh(&mut execution.template, stored) + apart
     }
 }
 
