@@ -20,3 +20,7 @@ mod release_736b044 {
 mod release_deb716f9 {
     include!("compatibility/deb716f9/library.in");
 }
+
+mod release_05482e69 {
+    include!("compatibility/05482e69/library.in");
+}

@@ -151,7 +151,7 @@ def finish(node, state):
 
 
 def begin_one_time(work):
-    """Two managed one-time jobs succeed. The first is so old that its schedule has been removed."""
+    """Two managed one-time jobs succeed. The first is so old that feature level 3 has removed its schedule."""
     rules = {}
     for name, age in (("seed", "8d"), ("migrate", "1m")):
         rules[name] = {"at": work.in_a_minute()}
@@ -160,7 +160,8 @@ def begin_one_time(work):
         work.node.advance("1m")
         work.complete(work.claim(name))
         work.node.advance(age)
-    until("the removal", lambda: [s["schedule_id"] for s in work.get("schedules")["items"]] == ["migrate"])
+    kept = ["migrate"] if work.node.get("/v1/cluster")["feature_level"] == 3 else ["migrate", "seed"]
+    until("the removal", lambda: [s["schedule_id"] for s in work.get("schedules")["items"]] == kept)
     return rules
 
 

@@ -10,6 +10,7 @@ import tempfile
 from pathlib import Path
 
 import names
+import open_problems
 import open_work
 import openapi
 from node import running
@@ -53,6 +54,9 @@ def populate(node):
     """Stores one of each kind of object. Returns what a later release has to show and accept."""
     routes = node.get("/openapi.json")["paths"]
     begun, begun_paths = open_work.begin(node) if "/v1/tenants/{tenant}/batches" in routes else (None, [])
+    has_problems = "/v1/problems" in routes
+    if has_problems:
+        open_problems.begin(node)
     node.request("PUT", TENANT, {"weight": 3, "max_leased": 50})
     node.request("PUT", "/v1/queues/mail", {"max_leased": 9, "allowed_tenants": ["acme"]})
     node.request("PUT", f"{TENANT}/keys/printer", {"max_leased": 2})
@@ -95,6 +99,7 @@ def populate(node):
         "lease": live,
         "repeat": {"path": EXECUTIONS, "body": keyed, "key": "once", "execution_id": first["execution_id"]},
         "open_work": begun,
+        "open_problems": has_problems,
         "responses": {path: node.get(path) for path in paths + begun_paths},
     }
 

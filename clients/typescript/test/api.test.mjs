@@ -49,6 +49,8 @@ const entryPoints = [
   ["api/released/index.d.ts", "../dist/index.d.ts"],
   ["api/released/0.2.0/index.d.ts", "../dist/index.d.ts"],
   ["api/released/0.2.0/testing.d.ts", "../dist/testing.d.ts"],
+  ["api/released/0.3.0/index.d.ts", "../dist/index.d.ts"],
+  ["api/released/0.3.0/testing.d.ts", "../dist/testing.d.ts"],
 ];
 const samples = breakingChanges([
   ...entryPoints.map((pair) => pair.map((path) => fileURLToPath(new URL(path, import.meta.url)))),
@@ -56,7 +58,7 @@ const samples = breakingChanges([
 ]);
 const library = samples.splice(0, entryPoints.length);
 
-test("the public APIs of releases 0.1.0 and 0.2.0 are still there", () => {
+test("the public APIs of all releases are still there", () => {
   assert.deepEqual(library.flat(), []);
 });
 
