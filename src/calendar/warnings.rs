@@ -23,6 +23,7 @@ pub const WARNINGS: &[&str] = &[
     "depends_on_executions",
     "every_minute",
     "every_second",
+    "fixed_offset_zone",
     "interval_phase",
     "no_time_zone",
     "short_months",
@@ -67,6 +68,7 @@ impl CompiledRule {
             RuleKind::Every(grid) => out.extend(self.phase(grid)),
             RuleKind::After(_) | RuleKind::At(_) | RuleKind::Repeat(_) | RuleKind::Rrule(_) => {}
         }
+        out.extend(fixed_offset_zone(self.zone.name()));
         out.sort_by_key(|w| w.code);
         out
     }
@@ -132,6 +134,22 @@ fn warning(code: &'static str, detail: impl Into<String>) -> Warning {
         code,
         detail: detail.into(),
     }
+}
+
+/// Warns about zones whose names people use for a region, although they keep its winter time all year.
+fn fixed_offset_zone(name: &str) -> Option<Warning> {
+    let (region, fixed) = match name {
+        "EST" => ("America/New_York", "America/Panama"),
+        "MST" => ("America/Denver", "America/Phoenix"),
+        "HST" => ("America/Adak", "Pacific/Honolulu"),
+        "GMT" => ("Europe/London", "UTC"),
+        _ => return None,
+    };
+    let detail = format!(
+        "the time zone {name} has no daylight saving time; to follow the clock changes, use a zone such as {region}, or use \
+         {fixed} to keep the same offset all year"
+    );
+    Some(warning("fixed_offset_zone", detail))
 }
 
 fn days(rule: &CronRule, e: &CronExpr, out: &mut Vec<Warning>) {

@@ -3,6 +3,7 @@
 //!
 //! Invariant: every day in the file becomes an excluded day, unless a filter, a note or an error explains why not.
 
+mod ambiguous_rows;
 mod date_list;
 mod ical_events;
 mod ical_file;

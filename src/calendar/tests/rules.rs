@@ -299,6 +299,10 @@ fn warnings_say_what_might_surprise() {
         (cron("* 0 * * *", "UTC"), vec!["every_minute"]),
         (cron("* */12 * * *", "UTC"), vec!["every_minute"]),
         (cron("* 9-17 * * *", "UTC"), vec![]),
+        (cron("0 9 * * *", "EST"), vec!["fixed_offset_zone"]),
+        (cron("0 9 * * *", "MST"), vec!["fixed_offset_zone"]),
+        (cron("0 9 * * *", "EST5EDT"), vec![]),
+        (cron("0 9 * * *", "America/Panama"), vec![]),
         (quartz, vec!["weekday_numbers"]),
         (
             RuleSpec::new(When::AfterEnd(Millis::minutes(5))),

@@ -6,12 +6,13 @@
 
 use serde_json::{Map, Value};
 
-use super::selection::Labels;
+use super::ambiguous_rows::{check_structure, workday_mark};
+use super::selection::{Action, Labels};
 use super::{DaySet, ParsedHolidays, compact_date, day_of, shorten};
 
 const HOW: &str = "write one date on each line, with the year first: 2032-12-24";
 
-const SEPARATORS: [char; 4] = [',', ';', '|', '\t'];
+pub(super) const SEPARATORS: [char; 4] = [',', ';', '|', '\t'];
 
 /// Parses `text` if it is a JSON object with dates as keys.
 pub(super) fn names_by_date(text: &str) -> Option<Map<String, Value>> {
@@ -39,7 +40,7 @@ pub(super) fn read(text: &str, found: &mut ParsedHolidays) -> Result<(), String>
     Ok(())
 }
 
-fn add(day: i64, name: &str, found: &mut ParsedHolidays) {
+fn add(day: i64, name: &str, found: &mut ParsedHolidays) -> Action {
     let is_padding = |c: char| c.is_whitespace() || c == '"' || SEPARATORS.contains(&c);
     let labels = Labels {
         name: name.trim_matches(is_padding).replace('\n', " "),
@@ -47,6 +48,7 @@ fn add(day: i64, name: &str, found: &mut ParsedHolidays) {
     };
     let action = found.selection.action(&labels);
     found.add(action, &labels, &DaySet::from([day]));
+    action
 }
 
 /// Splits the text into rows, each with the number of its first line. A quoted field may contain line breaks.
@@ -83,7 +85,13 @@ fn read_rows(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
         Err(_) => rows(text),
     };
     let mut headings = Vec::new();
+    let (mut heading, mut has_plain_date) = (String::new(), false);
     for (number, row) in rows {
+        let starts_with =
+            |marks: &[&str]| marks.iter().any(|mark| row.trim_start().starts_with(mark));
+        if starts_with(&["//", "/*", "<!--"]) {
+            continue;
+        }
         let mut is_quoted = false;
         let starts_comment = |c: char| {
             is_quoted ^= c == '"';
@@ -93,12 +101,33 @@ fn read_rows(text: &str, found: &mut ParsedHolidays) -> Result<(), String> {
         let words = line.split(|c: char| c.is_whitespace() || ",;|\"'=[]".contains(c));
         let dates: Vec<&str> = words.filter(|word| looks_like_date(word)).collect();
         let wrong = |why: String| Err(format!("line {number}: {why}; {HOW}"));
+        check_structure(line).map_err(|why| format!("line {number}: {why}"))?;
+        let is_json = starts_with(&["{", "[\"", "[{"]) || line.trim() == "[";
+        if is_json && has_plain_date {
+            return Err(format!(
+                "line {number}: JSON begins below a line with a date; remove the text above it"
+            ));
+        }
+        has_plain_date |= !is_json && !dates.is_empty() && !line.contains("\":");
         match dates[..] {
             [] if !line.contains(char::is_alphanumeric) => {}
-            [] if found.events.is_empty() => headings.push(number.to_string()),
+            [] if found.events.is_empty() => {
+                headings.push(number.to_string());
+                line.clone_into(&mut heading);
+            }
             [] => return wrong("has no date".into()),
             [date] => match day(date) {
-                Some(day) => add(day, &line.replacen(date, "", 1), found),
+                Some(day) => {
+                    let action = add(day, &line.replacen(date, "", 1), found);
+                    if let Some(mark) =
+                        workday_mark(line, &heading).filter(|_| action == Action::Exclude)
+                    {
+                        return Err(format!(
+                            "line {number}: {:?} marks {date} as a working day; remove such rows, or select them with --skip or --workdays",
+                            shorten(mark)
+                        ));
+                    }
+                }
                 None => return wrong(format!("{date:?} is not a valid date in this format")),
             },
             _ => return wrong("has several dates, which may be a list or a range".into()),

@@ -317,3 +317,38 @@ fn names_may_be_json_values_or_quoted_fields() {
             .contains("2032-01-01")
     );
 }
+
+#[test]
+fn a_date_that_may_not_be_a_holiday_is_rejected() {
+    for (text, expected) in [
+        (
+            "kind: Calendar\nspec:\n  include_dates: [2032-01-03]",
+            "line 1: this is a manifest",
+        ),
+        ("include_dates = [2032-01-03]", "include_dates"),
+        ("workdays:\n- 2032-01-03", "workdays"),
+        ("# a\n{\"include_dates\": [\"2032-01-03\"]}", "line 2"),
+        ("Saved 2031-05-05\n[\"2032-01-03\"]", "JSON begins"),
+        ("date,is_holiday\n2032-01-02,false", "working day"),
+        ("Name;Date;Open\n\"a;b\";2032-01-02;Yes", "working day"),
+        ("2032-01-02: false", "working day"),
+        (r#"[{"date": "2032-01-02", "holiday": 0}]"#, "working day"),
+    ] {
+        let error = read(text).unwrap_err();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn comments_other_columns_and_filtered_rows_are_no_obstacle() {
+    for (text, skip) in [
+        ("// saved 2031-05-05\n[\"2032-01-01\"]", ""),
+        ("date,country,fixed\n2032-01-01,NO,false", ""),
+        ("date,is_workday\n2032-01-01,false", ""),
+        ("date,holiday\n2032-01-01,true\n2032-01-02,false", "false"),
+        ("holidays:\n  - 2032-01-01", ""),
+    ] {
+        let found = holidays::read(text, filters("", skip, ""), NOW).unwrap();
+        assert_eq!(found.exclude_dates, ["2032-01-01"], "{text}");
+    }
+}
