@@ -74,7 +74,21 @@ pub(crate) fn local(text: &str) -> String {
     }
 }
 
-/// Rewrites the timestamps in a message from the API into the console's format.
+/// Splits advice into text and `punctual` commands, alternately. Other backticks stay, because they can be part of a name.
+pub(crate) fn split_commands(mut text: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    while let Some((before, quoted)) = text.find("`punctual ").map(|at| text.split_at(at))
+        && let Some((command, rest)) = quoted.trim_start_matches('`').split_once('`')
+    {
+        parts.extend([before, command]);
+        text = rest;
+    }
+    parts.push(text);
+    parts
+}
+
+/// Rewrites timestamps into the console's format. Do not use it for a message that can quote users, such as an error or
+/// the reason for a pause.
 pub(crate) fn prose(text: &str) -> String {
     let word = |word: &str| {
         let (timestamp, rest) = word.split_at(word.find('Z')? + 1);

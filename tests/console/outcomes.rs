@@ -1,4 +1,4 @@
-//! Tests that a schedule's page tells the truth about skipped and deleted runs.
+//! Tests that the console tells the truth about failed, skipped and deleted runs.
 
 use serde_json::{Value, json};
 
@@ -15,6 +15,48 @@ fn call(browser: &Browser, method: &str, path: &str, body: &Value) -> Value {
         .expect("a response");
     assert!(page.status < 300, "{path}: {}", page.body);
     serde_json::from_str(&page.body).unwrap_or_default()
+}
+
+#[test]
+fn a_problem_shows_the_text_of_users_as_written() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev", "--clock", "manual"]);
+    let api = |method, path: &str, body| call(&browser, method, path, &body);
+    let (path, message) = (
+        "tenants/default/schedules/a",
+        "no row at 2027-01-02T03:04:05.678Z",
+    );
+    api(
+        "PUT",
+        path,
+        json!({"rule": {"at": "2090-01-01T00:00:00Z"}, "queue": "q"}),
+    );
+    api("POST", &format!("{path}:trigger"), json!({}));
+    let claim = api(
+        "POST",
+        "queues/q/leases:claim",
+        json!({"worker_id": "w", "wait_ms": 30_000}),
+    );
+    let lease = &claim["leases"][0];
+    let item = json!({
+        "execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"],
+        "error": {"type": "Missing", "message": message}, "retryable": false,
+    });
+    api(
+        "POST",
+        "leases:fail",
+        json!({"worker_id": "w", "leases": [item]}),
+    );
+    api(
+        "PUT",
+        "tenants/default/keys/a%60b%60c%60",
+        json!({"max_leased": 1}),
+    );
+    api("POST", "tenants/default/keys/a%60b%60c%60:pause", json!({}));
+    let job = json!({"kind": "k", "queue": "held", "concurrency_key": "a`b`c`"});
+    api("POST", "tenants/default/executions", job);
+    api("POST", "dev/clock:advance", json!({"by": "10m"}));
+    browser.shows("/problems", &[message, "a`b`c`; see <code>punctual "], &[]);
 }
 
 #[test]
