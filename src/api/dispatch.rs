@@ -174,10 +174,7 @@ impl Api {
             RouteMatch::Nothing => {
                 return Err(Error::new(
                     Code::RouteNotFound,
-                    format!(
-                        "there is no endpoint {} {}; see /docs",
-                        request.method, request.path
-                    ),
+                    self.routes.not_found(&request.method, &request.path),
                 ));
             }
         };

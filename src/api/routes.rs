@@ -3,6 +3,7 @@
 //! Invariants: a method and path match at most one route. Every route is in the OpenAPI document, which a test checks.
 
 mod matching;
+mod nearest;
 
 use std::sync::Arc;
 

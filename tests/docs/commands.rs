@@ -93,6 +93,7 @@ fn run(path: &str) -> String {
         .open(&log)
         .expect("a file");
     let script = format!("PATH=$PWD/target/quick:$PATH\n{}", script(&page));
+    let script = script.replace("127.0.0.1:7070", &port.address.to_string());
     let mut shell = Command::new("timeout")
         .args(["300", "bash", "-eu", "-c", &script])
         .current_dir(&dir)
@@ -153,4 +154,10 @@ fn the_application_tutorial_works() {
 fn the_git_tutorial_works_from_its_first_step() {
     let output = run("docs/tutorials/schedules-in-git.md");
     assert!(output.contains("pruned"), "{output}");
+}
+
+#[test]
+fn the_curl_tutorial_works() {
+    let output = run("docs/tutorials/curl.md");
+    assert!(output.contains("30 5 * * *"), "{output}");
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::nearest::Vocabulary;
 use crate::routes::Route;
 use punctual_validate::query::percent_decode;
 
@@ -97,6 +98,7 @@ pub enum RouteMatch<'a> {
 pub struct Routes {
     rows: Vec<(Vec<PathSegment>, Route)>,
     root: TrieNode,
+    vocabulary: Vocabulary,
 }
 
 impl Routes {
@@ -107,11 +109,17 @@ impl Routes {
             parts.iter().map(PathSegment::rank).collect::<Vec<_>>()
         });
         let mut root = TrieNode::default();
+        let mut vocabulary = Vocabulary::default();
         for (number, (parts, route)) in rows.iter_mut().enumerate() {
             route.number = number;
             root.insert(parts, number);
+            vocabulary.add(route);
         }
-        Self { rows, root }
+        Self {
+            rows,
+            root,
+            vocabulary,
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Route> {
@@ -129,6 +137,22 @@ impl Routes {
             true => RouteMatch::Nothing,
             false => RouteMatch::OtherMethods(methods),
         }
+    }
+
+    /// The error message for a path that matches no route. It suggests the nearest one.
+    pub(crate) fn not_found(&self, method: &str, path: &str) -> String {
+        let advice = match self.vocabulary.nearest(self.iter(), method, path) {
+            Some(route) => format!(
+                "did you mean {} {}? For all endpoints, ",
+                route.method, route.pattern
+            ),
+            None => String::new(),
+        };
+        let tenant = match advice.contains("{tenant}") && !path.contains("/tenants/") {
+            true => ". The built-in tenant is named default",
+            false => "",
+        };
+        format!("there is no endpoint {method} {path}; {advice}see /docs{tenant}")
     }
 
     /// Finds the route without decoding its path parameters, so nothing is allocated.
