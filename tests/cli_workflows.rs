@@ -82,6 +82,66 @@ impl Node {
 }
 
 #[test]
+fn an_unknown_api_path_names_the_nearest_endpoint() {
+    let node = Node::start();
+    for (guess, expected) in [
+        ("GET /v1/schedules", "GET /v1/tenants/{tenant}/schedules?"),
+        ("POST /api/v1/jobs", "POST /v1/tenants/{tenant}/schedules?"),
+        ("GET /v1/jobs/backup", "/schedules/{schedule}?"),
+        ("GET /v1/jobs/backup/executions", "{schedule}/occurrences?"),
+        ("POST /v1/tenants/a/schedules/b/pause", "{schedule}:pause?"),
+        ("POST /v1/runs/a/kill", "{execution}:cancel?"),
+        ("GET /v1/tenants/a/schedules/b/logs", "{execution}/logs?"),
+        ("GET /v1/tenants/a/shedules/", "{tenant}/schedules?"),
+        ("GET /v1/tenants/a/queues", "GET /v1/queues?"),
+        ("GET /health", "GET /healthz?"),
+        ("GET /v1/xyzzy", "/v1/xyzzy; see /docs"),
+    ] {
+        let request = guess.replace(' ', " $PUNCTUAL_SERVER");
+        node.assert_prints(&format!("curl -sS -X {request}"), expected);
+    }
+}
+
+#[test]
+fn a_job_is_run_read_and_stopped_by_the_name_of_its_schedule() {
+    let node = Node::start();
+    node.assert_prints(
+        r#"
+        punctual worker -q q --label host=a --lease 6s -- sh -c 'echo begun; exec sleep 60' >/dev/null 2>&1 &
+        trap "kill -KILL $!" EXIT
+        has() { punctual execution list --schedule $1 --state $2 | grep " $2 "; }
+        until punctual hosts ls | grep '^a '; do sleep 0.1; done
+        punctual job put one --at 2090-01-01T00:00:00Z --queue q
+        punctual job put each --at 2090-01-01T00:00:00Z --queue q --each host
+        for name in one each; do
+          punctual run $name
+          until punctual logs $name | grep begun; do sleep 0.1; done
+          punctual kill $name
+          until has $name cancelled; do sleep 0.1; done
+        done
+        punctual schedule stop one
+        "#,
+        "schedule one has no running job",
+    );
+    node.assert_prints(
+        "punctual schedule set one --queue idle --timeout 1h",
+        "--attempt-timeout",
+    );
+    node.assert_prints("punctual run one; punctual kill one", "not started: 1");
+    node.assert_prints("punctual kill one --all", "is cancelled");
+    node.assert_prints(
+        "punctual execution submit --kind k --id Job-1 --attempt-timeout 7m -o json",
+        r#""attempt":"7m""#,
+    );
+    node.assert_prints(
+        "punctual logs Job-1; punctual kill Job-1",
+        "Job-1 is cancelled",
+    );
+    node.assert_prints("! punctual kill other", "schedule_not_found");
+    node.assert_prints("! punctual execution cancel one", "punctual kill NAME");
+}
+
+#[test]
 fn the_pages_on_feed_and_history_do_what_they_say() {
     let node = Node::start();
     let run = |page: &str| {

@@ -257,6 +257,8 @@ pub(super) enum CliCommand {
     /// Submit, inspect, retry and cancel executions (job runs).
     #[command(subcommand)]
     Execution(execution::ExecutionCommand),
+    #[command(flatten)]
+    Shortcut(super::shortcuts::Shortcut),
     /// Track a group of jobs as a whole, and run another job when all have ended.
     #[command(subcommand)]
     Batch(super::batch::BatchCommand),
@@ -354,6 +356,7 @@ impl CliCommand {
                 | Self::Bench(_)
                 | Self::Schedule(_)
                 | Self::Execution(_)
+                | Self::Shortcut(_)
                 | Self::Batch(_)
                 | Self::Host(_)
                 | Self::Operation(_)

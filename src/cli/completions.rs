@@ -88,7 +88,7 @@ fn wanted(matches: &ArgMatches, noun: &str) -> Option<(&'static str, &'static st
 pub(super) async fn names(words: &[String]) -> Option<Vec<String>> {
     let (typed, before) = words.split_last()?;
     let line = before.iter().map(String::as_str).chain([MARK]);
-    let matches = Arguments::command()
+    let matches = super::guesses::with_aliases(Arguments::command())
         .ignore_errors(true)
         .try_get_matches_from(line)
         .ok()?;

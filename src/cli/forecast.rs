@@ -16,8 +16,8 @@ const SHOWN: usize = 10;
 /// The arguments of `punctual forecast`.
 #[derive(Debug, Args)]
 pub(super) struct ForecastArgs {
-    /// Start of the forecast (default: now).
-    #[arg(long, value_name = "TIME")]
+    /// Start of the forecast: a local time of day (02:00), a duration from now (2h) or a timestamp (default: now).
+    #[arg(long, value_name = "TIME", value_parser = super::args::future)]
     start: Option<Instant>,
     /// Length of the forecast in minutes (default: one day). More than 60 are grouped by hour.
     #[arg(long, value_name = "N")]

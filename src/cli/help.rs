@@ -15,7 +15,7 @@ pub(super) const GLOBAL: &str =
 const GROUPS: &[(&str, &str)] = &[
     (
         "Everyday",
-        "status problem schedule execution batch worker queue channel preview",
+        "status problem schedule run logs kill execution batch worker queue channel preview",
     ),
     ("Schedules", "cron import calendar host forecast tzdata"),
     (
@@ -37,7 +37,7 @@ const GROUPS: &[(&str, &str)] = &[
 /// Builds the CLI's clap definition. The help lists the global options only if `at_top`, which means that no subcommand
 /// was given.
 pub(super) fn command(at_top: bool) -> Command {
-    let mut command = Arguments::command();
+    let mut command = super::guesses::with_aliases(Arguments::command());
     if let Some(commit) = option_env!("PUNCTUAL_COMMIT") {
         let version = format!("{} ({commit})", env!("CARGO_PKG_VERSION"));
         command = command.long_version(&*version.leak());

@@ -51,6 +51,7 @@ mod failure;
 mod feed;
 mod field_diff;
 mod forecast;
+mod guesses;
 mod help;
 mod host;
 mod http_job;
@@ -77,10 +78,13 @@ mod run_worker;
 mod schedule;
 mod serve;
 mod settings;
+mod shortcuts;
 mod status;
+mod stop;
 mod store;
 mod tenant;
 mod throttle;
+mod time_limit;
 mod token;
 mod tzdata;
 mod worker_signals;
@@ -118,7 +122,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run(words: &[OsString]) -> ExitCode {
-    let matches = match help::command(words.len() <= 2).try_get_matches_from(words) {
+    let parsed = help::command(words.len() <= 2).try_get_matches_from(words);
+    let matches = match parsed.map_err(|error| guesses::with_tips(error, words)) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() && is_about_plan(words) => {
             output::usage(&error);
@@ -149,6 +154,10 @@ fn run(words: &[OsString]) -> ExitCode {
             }
         };
         background_output::finish();
+        // After a failure, scripts expect standard error to hold only the error.
+        if let Some(warning) = guesses::timeout_warning(&matches).filter(|_| done.is_ok()) {
+            output.note(&warning);
+        }
         let code = done.unwrap_or_else(|failure| {
             let failure = if output.is_json() {
                 failure
@@ -160,6 +169,11 @@ fn run(words: &[OsString]) -> ExitCode {
                 false => failure,
             };
             output.failure(&failure);
+            if !output.is_json() {
+                for tip in guesses::tips_after(&failure, words) {
+                    output.note(&format!("  tip: {tip}"));
+                }
+            }
             failure.code()
         });
         // With `--watch`, keep trying while the cluster is unavailable, so that the user sees it recover.
@@ -253,6 +267,7 @@ async fn run_with_client(
     let done = match noun {
         CliCommand::Schedule(verb) => schedule::run(verb, &client, output).await,
         CliCommand::Execution(verb) => execution::run(verb, &client, output).await,
+        CliCommand::Shortcut(verb) => shortcuts::run(verb, &client, output).await,
         CliCommand::Batch(verb) => batch::run(verb, &client, output).await,
         CliCommand::Host(verb) => host::run(verb, &client, output).await,
         CliCommand::Operation(verb) => operation::run(verb, &client, output).await,

@@ -81,6 +81,13 @@ pub(super) enum ScheduleCommand {
         #[command(flatten)]
         args: logs::LogArgs,
     },
+    /// Stop a schedule's running jobs. The schedule keeps firing; `pause` prevents that.
+    Stop {
+        /// Schedule name.
+        schedule: String,
+        #[command(flatten)]
+        args: super::stop::StopArgs,
+    },
     /// Run a schedule for each of its times in a past range. Times that already ran run again, unless you pass --skip-succeeded.
     Backfill(operation::BackfillArgs),
     /// Explain why a schedule does or does not fire, and why its waiting executions have not started.
@@ -211,6 +218,9 @@ pub(super) async fn run(
         ScheduleCommand::Trigger(trigger) => return self::trigger(trigger, client, output).await,
         ScheduleCommand::Logs { schedule, args } => {
             return logs::of_schedule(&schedule, args, client, output).await;
+        }
+        ScheduleCommand::Stop { schedule, args } => {
+            super::stop::schedule(&schedule, args, client, output).await?
         }
         ScheduleCommand::Backfill(range) => operation::backfill(range, client, output).await?,
         ScheduleCommand::Explain { schedule } => {

@@ -55,6 +55,8 @@ pub(crate) struct JobArgs {
     /// Maximum number of attempts, including the first.
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
+    #[command(flatten)]
+    time_limit: crate::time_limit::TimeLimitArgs,
     /// Allow only one unfinished execution with this key.
     #[arg(long, value_name = "KEY")]
     unique_key: Option<String>,
@@ -89,6 +91,7 @@ impl JobArgs {
         body.set_in("retry", "max_attempts", self.max_attempts);
         body.set_in("unique", "key", self.unique_key);
         body.set_in("unique", "on_conflict", self.on_conflict);
+        self.time_limit.apply_to(&mut body);
         self.placement.apply_to(&mut body);
         body.add_pairs("labels", &self.labels);
         Ok(body)
