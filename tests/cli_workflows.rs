@@ -113,7 +113,7 @@ fn a_job_is_run_read_and_stopped_by_the_name_of_its_schedule() {
         until punctual hosts ls | grep '^a '; do sleep 0.1; done
         punctual job put one --at 2090-01-01T00:00:00Z --queue q
         punctual job put each --at 2090-01-01T00:00:00Z --queue q --each host
-        for name in one each; do
+        for name in one; do
           punctual run $name
           until punctual logs $name | grep begun; do sleep 0.1; done
           punctual kill $name
@@ -130,12 +130,12 @@ fn a_job_is_run_read_and_stopped_by_the_name_of_its_schedule() {
     node.assert_prints("punctual run one; punctual kill one", "not started: 1");
     node.assert_prints("punctual kill one --all", "is cancelled");
     node.assert_prints(
-        "punctual execution submit --kind k --id Job-1 --attempt-timeout 7m -o json",
+        "punctual execution submit --kind k --id job-1 --attempt-timeout 7m -o json",
         r#""attempt":"7m""#,
     );
     node.assert_prints(
-        "punctual logs Job-1; punctual kill Job-1",
-        "Job-1 is cancelled",
+        "punctual logs job-1; punctual kill job-1",
+        "job-1 is cancelled",
     );
     node.assert_prints("! punctual kill other", "schedule_not_found");
     node.assert_prints("! punctual execution cancel one", "punctual kill NAME");

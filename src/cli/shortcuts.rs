@@ -65,8 +65,7 @@ pub(super) async fn run(
 async fn is_execution(name: &str, client: &Client) -> Result<bool, Failure> {
     let exists = |result: Result<(), punctual_client::Error>| match result {
         Ok(()) => Ok(true),
-        // A valid id can be an invalid schedule name.
-        Err(error) if matches!(error.status(), Some(400 | 404 | 422)) => Ok(false),
+        Err(error) if error.status() == Some(404) => Ok(false),
         Err(error) => Err(Failure::from(error)),
     };
     Ok(!exists(client.v1().get_schedule(name).await.map(drop))?

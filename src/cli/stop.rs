@@ -35,12 +35,7 @@ pub(super) async fn schedule(
     filter.list.state = Some("waiting,ready,leased,backing_off".to_owned());
     loop {
         let page = client.v1().list_executions(&filter).await?.value;
-        // Cancelling a run on every host also cancels the job of each host.
-        for run in page
-            .items
-            .into_iter()
-            .filter(|it| it.host.is_none() || it.batch_id.is_none())
-        {
+        for run in page.items {
             match run.started_at {
                 Some(_) => started.push(run.execution_id),
                 None => waiting.push(run.execution_id),

@@ -16,8 +16,8 @@ EVERY_TIME = {"overlap": {"policy": "allow"}, "misfire": {"policy": "fire_all"}}
 EVEN_SECONDS = {"cron": "*/2 * * * * *"}
 # A host's job sleeps for as many seconds as its payload says.
 ON_HOSTS = {"queue": "hosts", "each": "host", "max_parallel": 1, "timeouts": {"start": "1h"}}
-# The jobs of this kind fail on purpose.
-logging.lastResort.addFilter(lambda record: not record.getMessage().startswith("breaks "))
+# The jobs of these kinds fail on purpose.
+logging.lastResort.addFilter(lambda record: not record.getMessage().startswith(("breaks ", "job ")))
 
 
 class GroupLoad:

@@ -19,7 +19,7 @@ const SYNONYMS: &[(&str, &str)] = &[
         "schedules",
         "job jobs cron crons cronjob cronjobs task tasks timers",
     ),
-    ("executions", "job jobs runs history"),
+    ("executions", "runs history"),
     ("occurrences", "executions runs history"),
     ("trigger", "run start execute"),
     ("cancel", "kill stop abort"),
