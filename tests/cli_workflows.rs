@@ -113,7 +113,7 @@ fn a_job_is_run_read_and_stopped_by_the_name_of_its_schedule() {
         until punctual hosts ls | grep '^a '; do sleep 0.1; done
         punctual job put one --at 2090-01-01T00:00:00Z --queue q
         punctual job put each --at 2090-01-01T00:00:00Z --queue q --each host
-        for name in one; do
+        for name in one each; do
           punctual run $name
           until punctual logs $name | grep begun; do sleep 0.1; done
           punctual kill $name

@@ -16,7 +16,7 @@ use punctual_wire::{ExecutionState, LogEntry};
 const POLL: Duration = Duration::from_secs(20);
 
 /// Options of the commands that print a log.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct LogArgs {
     /// Keep printing new output, also of retries, until the execution finishes.
     #[arg(long, short)]
@@ -82,6 +82,8 @@ pub(super) async fn of_schedule(
         let open = client.v1().list_executions(&filter).await?.value.items;
         let newest = open
             .into_iter()
+            // A run on every host is `waiting` while its hosts work.
+            .filter(|it| it.state != ExecutionState::Waiting || it.started_at.is_some())
             .max_by_key(|execution| execution.due_at.map(|at| at.0));
         Ok::<_, Failure>(newest.map(|execution| execution.execution_id))
     };
@@ -99,8 +101,8 @@ pub(super) async fn of_schedule(
         let is_on_every_host = schedule.value.each.is_some();
         let last = schedule.value.status.and_then(|status| status.last);
         id = last.map(|last| last.execution_id);
-        if let Some(run) = id.as_ref().filter(|_| is_on_every_host) {
-            output.note(&format!("each host has its own execution and log; to list them: punctual batch members {run}"));
+        if is_on_every_host && let Some(run) = newest("waiting").await?.or_else(|| id.clone()) {
+            return of_hosts(&run, args, client, output).await;
         }
     }
     let Some(id) = id else {
@@ -114,6 +116,50 @@ pub(super) async fn of_schedule(
     };
     output.note(&format!("execution {id}"));
     of_execution(&id, args, client, output).await
+}
+
+/// Prints the log of each host that has started in a run on every host.
+async fn of_hosts(
+    run: &str,
+    args: LogArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    output.note(&format!("execution {run}"));
+    let mut cursor: Option<String> = None;
+    loop {
+        let page = match client
+            .list_batch_members(run, None, None, cursor.as_deref())
+            .await
+        {
+            // A run that ended before it started has no hosts.
+            Err(error) if error.status() == Some(404) => {
+                return of_execution(run, args, client, output).await;
+            }
+            result => result?.value,
+        };
+        for member in page.items {
+            output.note(&format!(
+                "host {} ({})",
+                member.host.unwrap_or_default(),
+                member.state
+            ));
+            if let Some(id) = member.execution_id {
+                match of_execution(&id, args.clone(), client, output).await {
+                    Err(failure) if failure.code() == Code::NotFound => {
+                        output.note(&format!("{id} is no longer in the history"))
+                    }
+                    result => {
+                        result?;
+                    }
+                }
+            }
+        }
+        cursor = page.next_cursor;
+        if cursor.is_none() || output.is_closed() {
+            return Ok(Code::Ok);
+        }
+    }
 }
 
 /// Prints all output of a new execution until it finishes or `wait` is over. The exit code tells its outcome.
