@@ -23,6 +23,7 @@ import punctual
 
 SETTINGS = """
 from paperless.settings import *
+from paperless.settings import _CHANNELS_REDIS_URL
 
 CELERY_BROKER_TRANSPORT = "punctual.celery:Transport"
 CELERY_BROKER_URL = "{url}"
@@ -46,7 +47,13 @@ def start(stack: contextlib.ExitStack, broker: brokers.Broker) -> httpx.Client:
     for name in ("DATA_DIR", "MEDIA_ROOT", "CONSUMPTION_DIR", "SCRATCH_DIR"):
         Path(home, name).mkdir()
         environment[f"PAPERLESS_{name}"] = f"{home}/{name}"
-    for words in ("manage.py migrate -v0", "manage.py manage_superuser", "-m punctual.celery check paperless"):
+    Path(home, "DATA_DIR/index").mkdir()
+    for words in (
+        "manage.py migrate -v0",
+        "manage.py manage_superuser",
+        "manage.py document_index reindex --if-needed",
+        "-m punctual.celery check paperless",
+    ):
         subprocess.run([sys.executable, *words.split()], cwd=source, env=environment, check=True)
     [port] = processes.free_ports(1)
     for words in (
@@ -80,16 +87,19 @@ def use(web: httpx.Client, client: punctual.Client) -> None:
     wait_for("documents.tasks.consume_file", "succeeded", 2)
     wait_for("documents.tasks.consume_file", "dead_lettered")
     # Splitting is a chord whose body deletes the original.
-    [found] = get("documents/?query=apples")["results"]
+    found, other = get("documents/")["results"]
+    processes.log(f"recognised {found['content']!r} and {other['content']!r}")
     split = {"documents": [found["id"]], "method": "split", "parameters": {"pages": "1", "delete_originals": True}}
     web.post("documents/bulk_edit/", json=split).raise_for_status()
     wait_for("documents.bulk_edit.delete", "succeeded")
-    [part] = get("documents/?query=apples")["results"]
-    if part["id"] == found["id"]:
+    remaining = [document["id"] for document in get("documents/")["results"]]
+    if len(remaining) != 2 or found["id"] in remaining:
         raise RuntimeError("the split did not replace the document")
     wait_for("paperless_mail.tasks.process_mail_accounts", "succeeded")
     brokers.until("the status page's ping", lambda: get("status/")["tasks"]["celery_status"] == "OK", 1)
     processes.log("the status page shows the worker")
+    if get("documents/?query=apples")["count"] != 1:
+        raise RuntimeError("the search does not find the document")
 
 
 if __name__ == "__main__":

@@ -20,14 +20,14 @@ import brokers
 import processes
 
 CANVAS, TASKS, INSPECT = (f"t/integration/test_{name}.py" for name in ("canvas", "tasks", "inspect"))
-# The tests mostly wait, so these parts run side by side, each with its own servers.
+# These run many tasks against a deadline, so they get the machine to themselves. They need an optimised server.
+TIMED = "(large or fail_multiple_on_body_failure)"
+# The other tests mostly wait, so these parts run side by side, each with its own servers.
 PARTS = {
-    "chords": [f"{CANVAS}::test_chord", "-k", "not large"],
-    "canvas": [CANVAS, f"--deselect={CANVAS}::test_chord::", "-k", "not large"],
+    "chords": [f"{CANVAS}::test_chord", "-k", f"not {TIMED}"],
+    "canvas": [CANVAS, f"--deselect={CANVAS}::test_chord::", "-k", f"not {TIMED}"],
     "tasks": [TASKS, INSPECT],
 }
-# These run a thousand tasks against a deadline, so they get the machine to themselves.
-LARGE = [CANVAS, "-k", "large"]
 # docs/guides/celery.md explains each.
 DIFFERENCES = {f"{INSPECT}::test_Inspect::test_scheduled"}
 REPORTS = Path(os.environ["CELERY_TOOLS"])
@@ -80,7 +80,7 @@ def main() -> None:
         runs = {name: [pool.submit(run, name, *part) for part in PARTS.items()] for name in ("redis", "punctual")}
         wait([*runs["redis"], *runs["punctual"]])
         for name, parts in runs.items():
-            parts.append(pool.submit(run, name, "large", LARGE))
+            parts.append(pool.submit(run, name, "timed", [CANVAS, "-k", TIMED]))
             results = {test: has_passed for part in parts for test, has_passed in part.result().items()}
             passed[name] = {test for test in results if results[test]}
             processes.log(f"{name}: {len(passed[name])} of {len(results)} tests passed")

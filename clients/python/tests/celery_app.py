@@ -6,13 +6,9 @@ import signal
 import sys
 import time
 
-import billiard.pool
 from celery import Celery, signals
 from celery.exceptions import Ignore, Reject
 from kombu import Exchange, Queue
-
-# With any broker, the children of a busy worker that is stopped may wait 30 seconds before they exit.
-billiard.pool.GUARANTEE_MESSAGE_CONSUMPTION_RETRY_LIMIT = 30
 
 
 def record(task):

@@ -125,6 +125,8 @@ def test_a_revoked_task_never_starts(site):
 def test_inspect_and_ping(site):
     assert site.app.control.ping(limit=1, timeout=PATIENCE) == [{"w0@test": {"ok": "pong"}}]
     assert "echo" in site.app.control.inspect(["w0@test"], timeout=PATIENCE).registered()["w0@test"]
+    assert site.jobs(queue="celery.control")
+    assert "celery.control" not in {job["queue"] for job in site.jobs()}
 
 
 @pytest.mark.extended

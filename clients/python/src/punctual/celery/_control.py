@@ -30,6 +30,8 @@ _UNLISTED = {"punctual.unlisted": "true"}
 _DELIVERY_SECONDS = 3.0
 # The server lists dead workers too. A live one claims several times within this time.
 _SILENCE_MAX = timedelta(seconds=10)
+# The ticket of the thread's last command. It is the mailbox for the replies, so late ones cannot reach the next command.
+_asked = threading.local()
 
 
 def is_control(name: str) -> bool:
@@ -40,7 +42,8 @@ def is_control(name: str) -> bool:
 def listener_labels(queue: str, exchange: str, routing_key: str) -> dict[str, str]:
     """Only a queue for replies has a routing key."""
     node = queue.removesuffix(f".{exchange}")
-    return {_EXCHANGE: _config.label(exchange), _NODE: _config.label(node), _MAILBOX: routing_key or secrets.token_hex(16)}
+    mailbox = _asked.ticket if routing_key else secrets.token_hex(16)
+    return {_EXCHANGE: _config.label(exchange), _NODE: _config.label(node), _MAILBOX: mailbox}
 
 
 def _listeners(cluster: Cluster, exchange: str) -> list[dict[str, str]]:
@@ -54,6 +57,7 @@ def _listeners(cluster: Cluster, exchange: str) -> list[dict[str, str]]:
 
 def broadcast(cluster: Cluster, exchange: str, message: Message) -> None:
     command = _messages.own_body(message)
+    _asked.ticket = command.get("ticket")
     if command["method"] == "revoke" and not (command.get("destination") or command.get("pattern")):
         task_ids = command["arguments"]["task_id"]
         for task_id in task_ids if isinstance(task_ids, (list, tuple, set)) else [task_ids]:

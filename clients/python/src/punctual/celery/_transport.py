@@ -29,6 +29,8 @@ _warn_once = cache(log.warning)
 
 Callback = Callable[[Any], None]
 _LISTEN_SECONDS = 10.0
+# Stands for all consumers of ordinary queues.
+_QUEUES = "queues"
 
 
 class Channel(virtual.Channel):
@@ -96,7 +98,7 @@ class Channel(virtual.Channel):
     def _publish_control(self, message: Message, exchange: str, routing_key: str) -> None:
         try:
             if routing_key:
-                return _control.send(self._cluster, [routing_key], message)
+                return _control.send(self._cluster, [message["headers"]["ticket"]], message)
             _control.broadcast(self._cluster, exchange, message)
         except _messages.MessageTooLarge as error:
             # A starting worker sends all the revoked ids that it knows, and must start even if they are too many.
@@ -137,6 +139,7 @@ class Channel(virtual.Channel):
 
     def basic_cancel(self, consumer_tag: str) -> None:
         if mailbox := self._mailboxes.pop(consumer_tag, None):
+            self._transport.consumers.discard(consumer_tag)
             mailbox.close()
         self._subscriptions = {queue: one for queue, one in self._subscriptions.items() if one[0] != consumer_tag}
         self._update_receiver()
@@ -170,19 +173,20 @@ class Channel(virtual.Channel):
         def on_claim(deliveries: list[Delivery]) -> None:
             for delivery in deliveries:
                 if message := self._message(delivery):
-                    self._transport.call_soon(partial(callback, message), is_message=True)
                     delivery.end(COMPLETE)
+                    self._transport.call_soon(partial(callback, message), consumer=consumer_tag)
 
         exchange, routing_key, _ = next(self.state.queue_bindings(queue))
         labels = _control.listener_labels(queue, exchange, routing_key)
         mailbox = self._mailboxes[consumer_tag] = Receiver(self._cluster, _config.Options(), labels, on_claim)
+        self._transport.consumers.add(consumer_tag)
         mailbox.consume([_control.QUEUE])
         if not routing_key:
             # A worker that says it is ready must receive broadcasts.
             mailbox.is_listed.wait(_LISTEN_SECONDS)
 
     def _on_claim(self, deliveries: list[Delivery]) -> None:
-        self._transport.call_soon(*(partial(self._dispatch, delivery) for delivery in deliveries), is_message=True)
+        self._transport.call_soon(*(partial(self._dispatch, delivery) for delivery in deliveries), consumer=_QUEUES)
 
     def _dispatch(self, delivery: Delivery) -> None:
         subscription = self._subscriptions.get(delivery.lease["queue"])
@@ -232,7 +236,9 @@ class Transport(virtual.Transport):
 
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
-        self._inbox: deque[tuple[Callable[[], None], bool]] = deque()
+        self._inbox: deque[tuple[Callable[[], None], str | None]] = deque()
+        #: Calls for other consumers are dropped. A surplus reply would count towards the limit of the next command.
+        self.consumers: set[str | None] = {None, _QUEUES}
         # Other threads write to the second socket to wake the consuming thread.
         self._sockets: tuple[socket.socket, socket.socket] | None = None
         self._is_woken = False
@@ -266,9 +272,9 @@ class Transport(virtual.Transport):
             self._sockets, self._is_woken = socket.socketpair(), False
         return self._sockets[0]
 
-    def call_soon(self, *calls: Callable[[], None], is_message: bool = False) -> None:
-        """Wakes the consuming thread, and runs the calls there."""
-        self._inbox.extend([(call, is_message) for call in calls])
+    def call_soon(self, *calls: Callable[[], None], consumer: str | None = None) -> None:
+        """Wakes the consuming thread, and runs the calls there. With `consumer`, each call delivers a message."""
+        self._inbox.extend([(call, consumer) for call in calls])
         if not self._is_woken and (sockets := self._sockets):
             self._is_woken = True
             with contextlib.suppress(OSError):  # the connection is being closed
@@ -281,17 +287,23 @@ class Transport(virtual.Transport):
     def _on_readable(self) -> None:
         self._wait(0)
         for _ in range(len(self._inbox)):
-            self._inbox.popleft()[0]()
+            self._run_next()
         self.on_wake()
+
+    def _run_next(self) -> bool:
+        """Returns whether it delivered a message."""
+        call, consumer = self._inbox.popleft()
+        if consumer not in self.consumers:
+            return False
+        call()
+        return consumer is not None
 
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         """Delivers one message, because kombu counts replies by these calls."""
         until = None if timeout is None else monotonic() + timeout
         while True:
             while self._inbox:
-                call, is_message = self._inbox.popleft()
-                call()
-                if is_message:
+                if self._run_next():
                     return self.call_soon()
             self.on_wake()
             self._wait(None if until is None else max(until - monotonic(), 0))

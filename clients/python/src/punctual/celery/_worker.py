@@ -9,10 +9,11 @@ from __future__ import annotations
 import logging
 from collections import deque
 from functools import lru_cache, partial
+from time import monotonic
 from typing import Any, Callable
 
 from celery import bootsteps, signals
-from celery.exceptions import Ignore, Retry
+from celery.exceptions import Ignore, Retry, WorkerShutdown
 from celery.worker import state
 from celery.worker.consumer.mingle import Mingle
 
@@ -24,6 +25,7 @@ log = logging.getLogger("punctual")
 
 _RETRY_SECONDS = 0.25
 _CHILD_POLL_SECONDS = 0.02
+_ACCEPT_SECONDS = 10.0
 _LOST = (
     "the worker died or lost its lease after it had started the task, so the outcome is unknown. "
     "Without acks_late, the task does not start again"
@@ -54,6 +56,9 @@ class Step(bootsteps.StartStopStep):
         self._is_paused = self._has_timer = False
         self._wake: Callable[[], None] = lambda: None
         self._execute, consumer.on_task_request = consumer.on_task_request, self._enqueue
+        self._is_leaving = False
+        if consumer.hub:
+            consumer.loop = partial(self._run_loop, consumer.loop)
         # By the position of the message among their arguments.
         for name, position, error in (
             ("on_decode_error", 0, "DecodeError"),
@@ -76,12 +81,17 @@ class Step(bootsteps.StartStopStep):
         if self._channel and self._channel.receiver:
             self._channel.receiver.release_unstarted()
 
-    def shutdown(self, consumer: Any) -> None:
-        # A stopping pool drops the tasks that it has not begun. After a cold shutdown, it is unknown which those are.
-        if not _is_set(state.should_terminate) and not consumer.pool.active:
-            for delivery, request in self._running.copy().items():
-                if not request.time_start:
-                    self.end(delivery, UNSTARTED)
+    def _run_loop(self, loop: Callable[..., None], *arguments: Any) -> None:
+        try:
+            loop(*arguments)
+        except WorkerShutdown:
+            # A stopping pool forgets the tasks whose start it has not heard of, although a child may be running them.
+            self._is_leaving = True
+            until, turns = monotonic() + _ACCEPT_SECONDS, self._consumer.hub.create_loop()
+            while monotonic() < until and not all(request.time_start for request in self._running.copy().values()):
+                self._wake_after(_CHILD_POLL_SECONDS)
+                next(turns, None)
+            raise
 
     def end(self, delivery: Delivery, report: Report, cancel_reason: str | None = None) -> None:
         delivery.end(report, cancel_reason)
@@ -131,7 +141,7 @@ class Step(bootsteps.StartStopStep):
         if receiver and receiver.is_drained and state.should_stop is None:
             log.warning("an operator drained this worker; it stops when its running tasks have finished")
             state.should_stop = 0
-        if not self._waiting or self._is_paused or _is_stopping():
+        if not self._waiting or self._is_paused or self._is_leaving or _is_stopping():
             return
         batch = [self._waiting.popleft() for _ in range(min(self._free_slots(), len(self._waiting)))]
         once = [one.message.punctual for one in batch if not (one.task.acks_late or one.message.punctual.report)]
@@ -170,13 +180,9 @@ class Step(bootsteps.StartStopStep):
             self.end(delivery, failure("TaskRevokedError", reason), reason)
 
 
-def _is_set(flag: object) -> bool:
-    """Celery's shutdown flags hold an exit code, which may be 0."""
-    return flag is not None and flag is not False
-
-
 def _is_stopping() -> bool:
-    return _is_set(state.should_stop) or _is_set(state.should_terminate)
+    """Celery's shutdown flags hold an exit code, which may be 0."""
+    return any(flag is not None and flag is not False for flag in (state.should_stop, state.should_terminate))
 
 
 def _discard(handler: Callable[..., Any], position: int, name: str, *arguments: Any) -> Any:
