@@ -383,11 +383,12 @@ fn a_schedule_runs_on_the_workers_host_and_passes_results_down_a_chain() {
         punctual schedule put rotate --at 2099-01-01T00:00:00Z --each host
         punctual schedule put extract --after-schedule rotate
         punctual schedule put report --after-schedule extract
-        punctual schedule trigger rotate --wait
+        punctual schedule trigger rotate --follow
         until grep '^report' ran; do sleep 0.1; done
         grep -F "rotate on [$(uname -n)]" ran
         punctual schedule chain report"#
     ));
+    assert!(said.contains(" (succeeded)"), "{said}");
     assert!(said.contains("output of extract"), "{said}");
     assert!(said.contains("triggered manually"), "{said}");
 }

@@ -164,11 +164,15 @@ fn only_the_file_decides_what_runs_and_a_broken_file_changes_nothing() {
     machine.printing("tab line 3: minute", || {
         machine.write("tab", &(job("b", "true") + "61 * * * * x\n"))
     });
+    machine.printing("is empty", || machine.write("tab", ""));
+    machine.ask("schedule set a --directory /elsewhere");
     assert_eq!(machine.names(), ["a"]);
     machine.printing("yes private", || machine.ask("schedule trigger a --wait"));
     machine.printing("loaded", || machine.write("tab", &job("a", "echo edited")));
     machine.printing("edited", || machine.ask("schedule trigger a --wait"));
     assert_eq!(machine.ask("schedule get a")["timeouts"]["attempt"], "1h");
+    machine.printing("loaded", || machine.ask("schedule delete a"));
+    assert_eq!(machine.names(), ["a"]);
 }
 
 #[test]

@@ -1,14 +1,18 @@
 //! Warns about commands that no known worker could run.
 
+use std::collections::BTreeMap;
+
 use crate::Api;
 use punctual_base::command_job::{
     ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, USER_LABEL, host_of,
 };
 use punctual_base::ids::{Kind, TenantNo};
-use punctual_model::execution::Labels;
+use punctual_model::execution::{ExecutionState, Labels};
 use punctual_model::host::{self, HostWorker};
-use punctual_model::schedule::JobTemplate;
-use punctual_validate::convert::command_job::{command_out, default_queue, worker_labels};
+use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus};
+use punctual_validate::convert::command_job::{
+    CRONTAB_LABEL, command_out, default_queue, worker_labels,
+};
 use punctual_wire::{CommandJob, Json, Warning};
 
 /// Checks a stored job, if it is a command or looks as if it was meant to be one.
@@ -23,6 +27,29 @@ pub(crate) fn stored_job_warning(
     }
     command_out(&Json::from_stored(&job.payload), &job.requires, queue)?;
     worker_warning(api, tenant, queue, job.kind.as_str(), &job.requires)
+}
+
+/// Warns if a command's oldest run still has an earlier definition and waits for a worker. By default it blocks all later
+/// runs, so correcting the schedule is not enough.
+pub(crate) fn outdated_run_warning(
+    api: &Api,
+    row: &Schedule,
+    status: &ScheduleStatus,
+) -> Option<Warning> {
+    let job = &row.spec.template;
+    let id = status.open.first().filter(|_| job.kind.as_str() == KIND)?;
+    let found = api.replica.read().execution(row.tenant, id).ok()??;
+    let generation = found.execution().occurrence.as_ref()?.generation;
+    let is_outdated =
+        generation < row.generation && found.execution().template.requires != job.requires;
+    (is_outdated && found.state() == ExecutionState::Ready).then(|| Warning {
+        code: "outdated_run".to_owned(),
+        detail: format!(
+            "the run {id} has the earlier settings and still waits for a worker, which can block later runs; cancel it \
+             with `punctual kill {} --all`",
+            row.id
+        ),
+    })
 }
 
 /// The fields of a submission or schedule that decide which workers can run its command.
@@ -61,23 +88,12 @@ fn worker_warning(
     let admits = |worker: &HostWorker, requires: &Labels| {
         host::admits(worker.kinds.as_ref(), &worker.labels, &kind, requires)
     };
-    let (mut serving, others): (Vec<_>, Vec<_>) = known_workers(api, tenant, queue)
-        .into_iter()
-        .partition(|worker| serves(worker, queue));
+    let workers = known_workers(api, tenant, queue);
+    let mut serving: Vec<_> = workers.iter().filter(|it| serves(it, queue)).collect();
     let detail = if serving.iter().any(|worker| admits(worker, requires)) {
-        let others = others
-            .iter()
-            .filter(|it| queue == ALL_HOSTS_QUEUE && admits(it, requires));
-        let is_served = |name| {
-            serving
-                .iter()
-                .any(|it| host::name_in(&it.labels) == Some(name))
-        };
-        let mut names = others.filter_map(|it| host::name_in(&it.labels));
-        let name = names.find(|name| !is_served(*name))?;
-        format!(
-            "the command will not run on the host {name}, because its worker serves no queue that starts with cron-"
-        )
+        (queue == ALL_HOSTS_QUEUE).then(|| hosts_left_out(&workers, &kind, requires))??
+    } else if requires.contains_key(CRONTAB_LABEL) {
+        "no `punctual cron` process with this job's crontab is connected".to_owned()
     } else {
         serving.retain(|worker| worker.labels.contains_key(USER_LABEL));
         let is_missing = |(name, value): &(&String, &String)| {
@@ -99,6 +115,53 @@ fn worker_warning(
     Some(Warning {
         code: "no_command_worker".to_owned(),
         detail,
+    })
+}
+
+/// Describes the hosts that a command for all hosts selects, but whose workers cannot run it.
+fn hosts_left_out(workers: &[HostWorker], kind: &Kind, requires: &Labels) -> Option<String> {
+    let needs = [
+        USER_LABEL,
+        OWN_USER_LABEL.0,
+        DIRECTORY_LABEL.0,
+        SECRETS_LABEL.0,
+    ];
+    let mut reasons = BTreeMap::new();
+    for worker in workers
+        .iter()
+        .filter(|it| it.labels.contains_key(USER_LABEL))
+    {
+        let lacks = |(name, value): &(&String, &String)| {
+            let label = Labels::from([((*name).clone(), (*value).clone())]);
+            !host::admits(worker.kinds.as_ref(), &worker.labels, kind, &label)
+        };
+        let missing: Vec<_> = requires.iter().filter(lacks).collect();
+        // Other labels, such as role=web, exclude hosts on purpose.
+        let is_selected = missing
+            .iter()
+            .all(|(name, _)| needs.contains(&name.as_str()));
+        let Some(name) = host::name_in(&worker.labels).filter(|_| is_selected) else {
+            continue;
+        };
+        let reason = match (missing.first(), worker.host_queue()) {
+            (Some((label, value)), _) => label_advice(label, value),
+            (None, None) => "its worker serves no queue that starts with cron-".to_owned(),
+            (None, Some(_)) => {
+                reasons.insert(name, None);
+                continue;
+            }
+        };
+        reasons.entry(name).or_insert(Some(reason));
+    }
+    let mut left_out = reasons
+        .into_iter()
+        .filter_map(|(name, reason)| Some((name, reason?)));
+    let (name, reason) = left_out.next()?;
+    Some(match left_out.count() {
+        0 => format!("the command will not run on the host {name}: {reason}"),
+        more => format!(
+            "the command will not run on the host {name} and {more} more; on {name}, {reason}"
+        ),
     })
 }
 
@@ -149,6 +212,7 @@ fn start_advice(queue: &str) -> String {
     )
 }
 
+/// Says what to do if no worker has this required label.
 fn label_advice(name: &str, value: &str) -> String {
     match (name, value) {
         OWN_USER_LABEL => "the worker runs only commands that name a user; add --user".to_owned(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::access::CallerPermissions;
 use crate::actions::schedules::upcoming;
 use crate::chains;
-use crate::command_warnings::stored_job_warning;
+use crate::command_warnings::{outdated_run_warning, stored_job_warning};
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
 use crate::request::Call;
@@ -372,6 +372,8 @@ pub fn read_schedule_of(
     if let Some(told) = &mut shown.status {
         let warnings = delivery_warnings(api, tenant.as_str(), &row.spec.template);
         told.warnings.extend(warnings);
+        told.warnings
+            .extend(outdated_run_warning(api, &current, &status));
         told.warnings.extend(stored_job_warning(
             api,
             tenant.as_str(),

@@ -25,6 +25,7 @@ use crate::worker_signals::{drain_on_hangup, on_signals};
 use punctual_base::ids::QueueId;
 use punctual_client::worker::{self, Drain, Settings, Worker};
 use punctual_client::{Backoff, Client};
+use punctual_validate::convert::command_job::CRONTAB_LABEL as WORKER_LABEL;
 
 mod embedded_node;
 mod file;
@@ -37,8 +38,6 @@ use embedded_node::EmbeddedNode;
 use file::CrontabFile;
 use sync::{Occasion, Schedules};
 
-/// The label that the jobs require, so that no other worker claims them.
-const WORKER_LABEL: &str = "crontab";
 /// Maximum number of commands that run at once.
 const SLOTS: u32 = 1_000;
 /// How long a signal lets the node finish starting. RocksDB aborts a process that exits while it is in use, but the node may

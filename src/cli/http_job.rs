@@ -31,7 +31,7 @@ pub(super) struct HttpArgs {
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header, conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     headers: Vec<(String, String)>,
     /// Fill in only this secret; any other ${NAME} stays text. Repeatable.
-    #[arg(long = "secret", value_name = "NAME", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
+    #[arg(long = "secret", value_name = "NAME", value_parser = secret_name, conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     secrets: Vec<String>,
     /// Fill in no secrets; every ${NAME} stays text.
     #[arg(long, conflicts_with_all = ["secrets", "payload", "payload_file"], help_heading = HEADING)]
@@ -49,11 +49,21 @@ pub(super) struct HttpArgs {
     require_complete_response: Option<bool>,
 }
 
+fn secret_name(text: &str) -> Result<String, &'static str> {
+    match text.contains('=') {
+        true => Err("this flag is for HTTP jobs; for a command, use --secret-env NAME=SECRET"),
+        false => Ok(text.to_owned()),
+    }
+}
+
 impl HttpArgs {
     /// Rejects HTTP flags without a URL. Used by commands that define a whole job, rather than change part of one.
     pub(super) fn require_url(&self) -> Result<(), Failure> {
         let call = self.read();
         match call.url.is_none() && call != HttpCall::default() {
+            true if !self.secrets.is_empty() => Err(Failure::usage(
+                "--secret is for HTTP jobs, and this job has no URL; add --post URL, or use --secret-env NAME=SECRET for a command",
+            )),
             true => Err(Failure::usage(
                 "the HTTP job has no URL; add --post URL, --get URL or --call METHOD URL",
             )),

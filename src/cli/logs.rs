@@ -173,7 +173,20 @@ pub(super) async fn follow_to_end(
         follow: true,
         attempt: Some("all".to_owned()),
     };
-    let following = of_execution(id, args, client, output);
+    let following = async {
+        let run = async |wait| client.v1().get_execution(id, wait).await;
+        if run(Duration::ZERO).await?.value.each.is_none() {
+            return of_execution(id, args, client, output).await;
+        }
+        // Hosts start at different times, so their logs are printed when all have ended.
+        while run(Duration::from_secs(5))
+            .await?
+            .value
+            .finished_at
+            .is_none()
+        {}
+        of_hosts(id, args, client, output).await
+    };
     match wait {
         Some(wait) => tokio::time::timeout(wait, following)
             .await

@@ -127,7 +127,8 @@ pub(super) struct RunWorkerArgs {
     /// Delay before retrying a command that exited with 75.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     retry_later: Duration,
-    /// Time between SIGTERM and SIGKILL when a command is stopped. The job's timeout or lease can end it sooner.
+    /// Time between SIGTERM and SIGKILL when a command is stopped. Before a job's timeout, or when its lease is lost, it
+    /// is at most 5s.
     #[arg(long, default_value = "10s", value_parser = span, value_name = "DURATION")]
     kill_after: Duration,
     /// Count exit code 0 as success even if a shutdown or cancellation interrupted the command. Use it for commands that

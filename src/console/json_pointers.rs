@@ -8,6 +8,9 @@ use serde::Serialize;
 use crate::actions::{FieldKind, FormField};
 use crate::formatting;
 
+/// The field whose values can have line breaks and outer spaces. Such values are written as JSON strings.
+const VARIABLES: &str = "/command/env";
+
 /// A JSON value that can be edited by JSON pointer. Untouched values keep their exact text, including long numbers and
 /// field order.
 #[derive(Clone, Debug, Serialize)]
@@ -55,6 +58,15 @@ pub(crate) fn at(json: &Json, pointer: &str) -> Option<Json> {
 }
 
 impl FormField {
+    fn pair_text(&self, value: &str) -> String {
+        let needs_quotes =
+            value.trim() != value || value.starts_with('"') || value.contains(char::is_control);
+        match needs_quotes && self.place == VARIABLES {
+            true => serde_json::Value::from(value).to_string(),
+            false => value.to_owned(),
+        }
+    }
+
     /// Returns this field's value in `object` as the text for its form input.
     pub(crate) fn text_of(&self, object: &Json) -> String {
         let Some(json) = at(object, self.place).filter(|json| !json.is_null()) else {
@@ -64,7 +76,7 @@ impl FormField {
             let pairs: BTreeMap<String, String> = json.parse().unwrap_or_default();
             let lines = pairs
                 .iter()
-                .map(|(name, value)| format!("{name}{separator}{value}"));
+                .map(|(name, value)| format!("{name}{separator}{}", self.pair_text(value)));
             return lines.collect::<Vec<_>>().join("\n");
         }
         if self.kind == FieldKind::Events {
@@ -88,7 +100,7 @@ impl FormField {
             return Ok(Json::default());
         }
         if let FieldKind::Pairs(separator) = self.kind {
-            return pairs(text, separator);
+            return pairs(text, separator, self.place == VARIABLES);
         }
         if matches!(self.kind, FieldKind::List | FieldKind::Events) {
             let words = text.split([',', ' ']).filter(|word| !word.is_empty());
@@ -116,13 +128,17 @@ pub(crate) fn event_list<'a>(lists: impl Iterator<Item = &'a str>) -> String {
     Vec::from_iter(words).join(", ")
 }
 
-fn pairs(text: &str, separator: &str) -> Result<Json, String> {
+fn pairs(text: &str, separator: &str, has_quotes: bool) -> Result<Json, String> {
     let mut pairs = BTreeMap::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let Some((name, value)) = line.split_once(separator.trim()) else {
             return Err(format!("Write each line as name{separator}value."));
         };
-        if pairs.insert(name.trim(), value.trim()).is_some() {
+        let quoted = serde_json::from_str::<String>(value)
+            .ok()
+            .filter(|_| has_quotes);
+        let value = quoted.unwrap_or_else(|| value.trim().to_owned());
+        if pairs.insert(name.trim(), value).is_some() {
             return Err(format!("{} is given twice.", name.trim()));
         }
     }

@@ -154,3 +154,18 @@ fn a_linear_chart_draws_failures_as_their_true_share() {
     let html = chart.to_string();
     assert!(html.contains("v-60h") && html.contains("v-12h"), "{html}");
 }
+
+#[test]
+fn a_form_keeps_variables_exactly() {
+    let action = crate::actions::Action::named("triggerSchedule").unwrap();
+    let field = action
+        .fields
+        .iter()
+        .find(|it| it.place == "/command/env")
+        .unwrap();
+    let env = serde_json::json!({"M": "a\nb=c", "Q": "\"q\"", "S": " x ", "T": "plain"});
+    let job =
+        punctual_wire::Json::from_value(&serde_json::json!({"command": {"env": env}})).unwrap();
+    let read = field.value_of(&field.text_of(&job)).unwrap();
+    assert_eq!(read.parse::<serde_json::Value>().unwrap(), env);
+}

@@ -89,6 +89,12 @@ pub fn spell_out(manifest: &mut Manifest, queues: &DefaultsByQueue) {
                 _ => json!({}),
             };
         }
+        // The host implies the queue, and naming both would make the host harder to change.
+        if spec["command"]["host"].is_string()
+            && let Some(fields) = spec.as_object_mut()
+        {
+            fields.remove("queue");
+        }
         manifest.spec = Json::from_stored(spec.to_string().as_bytes());
     }
 }

@@ -75,6 +75,7 @@ pub(super) fn complete_patch(
         // Validation reports the contradiction.
         (None, Some(_)) if sets("payload") || sets("http") => {}
         (None, Some(changes)) => {
+            stored.requires.iter().try_for_each(check_editable)?;
             raw = raw_command(stored);
             match &raw {
                 Some(old) => merged.command = Some(command_job::patched(old.clone(), changes)?),
@@ -101,6 +102,14 @@ pub(super) fn complete_patch(
         }
     }
     raw.map_or(Ok(()), |old| store_raw(merged, &old))
+}
+
+fn check_editable(requires: &Labels) -> Result<(), Error> {
+    if requires.contains_key(command_job::CRONTAB_LABEL) {
+        let detail = "cannot be changed here, because `punctual cron` takes it from its crontab; edit that file instead";
+        return Err(invalid("/command", detail));
+    }
+    Ok(())
 }
 
 fn raw_command(schedule: &v1::Schedule) -> Option<CommandJob> {
@@ -175,6 +184,7 @@ pub(super) fn prepare_trigger(
             return Err(invalid("/command", detail));
         }
         (Some(old), Some(changes), None) => {
+            check_editable(&job.requires)?;
             let new = command_job::patched(old.clone(), changes.text())?;
             if new.host.as_deref().map(str::to_ascii_lowercase) != old.host {
                 let detail = "cannot change for one run; change the schedule, or submit the command as an execution";

@@ -64,6 +64,13 @@ impl<'a> CrontabFile<'a> {
     pub(super) fn reload(&mut self, output: &Output) -> Result<(), Failure> {
         self.content = self.read();
         let bytes = self.content.as_ref().map_err(Failure::usage)?;
+        // `generate > crontab` empties the file first. Deleting the jobs would lose their pauses and settings.
+        if bytes.is_empty() && !self.plan.jobs.is_empty() {
+            return Err(Failure::usage(format!(
+                "{} is empty; to remove all jobs, leave a comment in it",
+                self.args.file.display()
+            )));
+        }
         self.plan = parse(self.args, bytes, output)?;
         Ok(())
     }

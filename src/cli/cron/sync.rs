@@ -18,7 +18,7 @@ use punctual_client::{Client, Error};
 use punctual_crontab::{self as crontab, Known, Plan};
 use punctual_import::{Entry, Reading};
 
-/// How often a replica compares its file with the cluster's schedules.
+/// How often the file is compared with the schedules.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why the schedules are being compared with the file.
@@ -60,7 +60,7 @@ impl<'a> Schedules<'a> {
             let occasion = tokio::select! {
                 () = file.changed() => Occasion::Reload,
                 _ = reload.recv() => Occasion::Reload,
-                () = tokio::time::sleep(RECHECK_INTERVAL), if self.args.name.is_some() => Occasion::Recheck,
+                () = tokio::time::sleep(RECHECK_INTERVAL) => Occasion::Recheck,
             };
             let done = async {
                 if occasion == Occasion::Recheck {
@@ -108,11 +108,16 @@ impl<'a> Schedules<'a> {
         if self.args.name.is_some() {
             replicas::label(&mut entries, &new.version, &known);
         }
-        if self
-            .rollout
-            .should_save(&new, &known, occasion, self.client)
-            .await?
-        {
+        let should_save = match self.args.name {
+            Some(_) => {
+                self.rollout
+                    .should_save(&new, &known, occasion, self.client)
+                    .await?
+            }
+            // Bring back a schedule that was deleted although its line is still there.
+            None => occasion != Occasion::Recheck || known.len() < new.jobs.len(),
+        };
+        if should_save {
             self.save(&entries, &known).await?;
             for old in known
                 .iter()

@@ -97,6 +97,8 @@ pub(super) async fn run(
         true => {
             let known: Vec<&Known> = earlier.values().flatten().collect();
             let changes = server::changes(&entries, &known, what.sets_wait(), &client).await?;
+            let notes = changes.iter().filter_map(server::Change::overwritten);
+            notes.for_each(|note| output.note(&note));
             let sending = server::send(&changes, args.apply, &client);
             let look = async || (None, format!("sending {} schedules", entries.len()));
             Progress::new(output).during(sending, look).await?

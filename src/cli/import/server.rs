@@ -87,6 +87,34 @@ pub(crate) struct Change<'a> {
 }
 
 impl Change<'_> {
+    /// Names the parts of the stored command that the file overwrites, because they may have been set by hand.
+    pub(super) fn overwritten(&self) -> Option<String> {
+        let old = &self.known?.schedule["payload"];
+        let new = &self.schedule["payload"];
+        let parts = [
+            ("shell", "command"),
+            ("argv", "command"),
+            ("user", "user"),
+            ("stdin", "input"),
+        ];
+        let parts = parts
+            .into_iter()
+            .filter(|(field, _)| !old[field].is_null() && old[field] != new[field]);
+        let variables = old["env"].as_object().into_iter().flatten();
+        let variables = variables.filter(|(name, value)| new["env"][name.as_str()] != **value);
+        let names: Vec<_> = parts
+            .map(|(_, name)| name.to_owned())
+            .chain(variables.map(|(name, _)| format!("variable {name}")))
+            .collect();
+        let id = self.entry.id();
+        (!names.is_empty()).then(|| {
+            format!(
+                "{id}: the file replaces or removes its {}",
+                names.join(", ")
+            )
+        })
+    }
+
     fn paused_for(&self) -> Option<&str> {
         self.known?.paused_for.as_deref()
     }
@@ -116,7 +144,7 @@ pub(crate) async fn changes<'a>(
         let is_new = !by_id.contains_key(id);
         if entry.is_named && (!names.insert(id) || (is_new && is_taken(entry, client).await?)) {
             return Err(Failure::usage(format!(
-                "line {}: the name {id:?} belongs to a schedule that is not from this file; choose another name, or delete that schedule",
+                "line {}: the name {id:?} belongs to a schedule that is not from this file; choose another name or --tenant, or delete that schedule",
                 entry.line
             )));
         }

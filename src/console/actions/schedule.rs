@@ -38,7 +38,7 @@ const DIRECTORY: FormField = text(
 const VARIABLES: FormField = field(
     "/command/env",
     "Variables",
-    "One NAME=value per line.",
+    "One NAME=value per line. In double quotes, a value can have outer spaces and \\n.",
     FieldKind::Pairs("="),
 );
 const SECRETS: FormField = field(

@@ -19,6 +19,9 @@ use punctual_model::execution::Labels;
 use punctual_wire::http_call::is_secret_name;
 use punctual_wire::{CommandJob, Json, limits};
 
+/// The label that the jobs of `punctual cron` require, so that no other worker claims them.
+pub const CRONTAB_LABEL: &str = "crontab";
+
 /// The queue of a job that names none, if its command decides that.
 #[must_use]
 pub fn default_queue(command: Option<&CommandJob>, is_on_each_host: bool) -> Option<String> {

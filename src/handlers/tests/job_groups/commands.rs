@@ -53,6 +53,7 @@ async fn only_a_worker_that_can_run_the_command_gets_it() {
         command[field] = value;
         assert!(warning(command).await.contains(advice), "{field}");
     }
+    assert!(warning(plain).await.contains("punctual kill a --all"));
     let current = json!({"user": "*", "command-directory": "yes"});
     assert_eq!(claim(&site, "cron-db1", current).await.len(), 1);
 }
@@ -116,4 +117,28 @@ async fn the_field_is_rejected_until_every_node_is_upgraded() {
         .ask("PUT", "schedules/a", yearly(json!({"shell": "job"})))
         .await;
     assert_eq!(response.must(409).code(), "upgrade_unfinished");
+}
+
+#[tokio::test(start_paused = true)]
+async fn saving_names_a_selected_host_that_cannot_run_the_command() {
+    let site = ClusterFixture::new(3405).await;
+    claim(
+        &site,
+        "cron-a",
+        json!({"host": "a", "user": "*", "command-secrets": "yes", "role": "db"}),
+    )
+    .await;
+    claim(&site, "cron-b", json!({"host": "b", "user": "*"})).await;
+    let mut schedule = yearly(json!({"shell": "job", "user": "root", "secrets": {"A": "a"}}));
+    schedule["each"] = json!("host");
+    let saved = site.put("job", schedule.clone()).await;
+    assert!(
+        saved.to_string().contains("host b: secrets need"),
+        "{saved}"
+    );
+    schedule["requires"] = json!({"role": "db"});
+    assert_eq!(
+        site.put("job", schedule).await["status"]["warnings"],
+        json!([])
+    );
 }

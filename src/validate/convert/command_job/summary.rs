@@ -10,7 +10,8 @@ use punctual_wire::{CommandJob, CommandSummary, Json};
 
 /// Commands that only prepare for the next one, and so do not identify a job.
 const PREPARATIONS: &[&str] = &[
-    "cd", "test", "[", "command", "export", "set", "umask", "sleep", "source", ".",
+    "cd", "test", "[", "command", "export", "set", "umask", "sleep", "source", ".", "trap", "true",
+    "for",
 ];
 /// Programs that run another one: the name, the options without a value, those with a value, and the number of operands.
 const WRAPPERS: &[(&str, &[&str], &[&str], usize)] = &[
@@ -88,7 +89,12 @@ fn program(words: &[String]) -> Option<&str> {
     let mut words = words.iter().map(String::as_str).peekable();
     let mut found = None;
     loop {
-        let is_syntax = |word: &str| ["{", "}", "!", "if", "then", "fi"].contains(&word);
+        let is_syntax = |word: &str| {
+            [
+                "{", "}", "!", "if", "then", "fi", "while", "until", "do", "done",
+            ]
+            .contains(&word)
+        };
         let Some(word) = words.find(|word| !word.contains('=') && !is_syntax(word)) else {
             return found;
         };
@@ -187,6 +193,8 @@ mod tests {
             ("sudo -p secret job", "sudo"),
             (">/tmp/secret job", "sh"),
             ("sleep 60", "sleep"),
+            ("trap 'a; b' TERM; for x in secret; do job $x; done", "job"),
+            ("timeout 9 sleep 1; true", "sleep"),
         ] {
             assert_eq!(main_program(&simple_commands(line)), name, "{line}");
         }
