@@ -126,6 +126,10 @@ fn every_action_matches_an_openapi_endpoint_and_its_fields() {
                         .unwrap_or(next);
                 }
                 assert!(!next.is_null(), "{at}");
+                if (action.call, name) == ("triggerSchedule", "command") {
+                    // The field is a merge patch of this type.
+                    next = serde_json::json!({"$ref": "#/components/schemas/CommandJob"});
+                }
                 schema = resolve(&next);
             }
             if let ("/each" | "/type", FieldKind::Choice(words)) = (field.place, field.kind) {
