@@ -76,6 +76,9 @@ use punctual_validate::convert::filters::reversed;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::Instant;
 
+/// The label of housekeeping jobs. Lists leave them out by default, and their waiting is no problem.
+const UNLISTED_LABEL: &str = "punctual.unlisted";
+
 /// All routes of the API.
 #[must_use]
 pub fn all() -> Vec<Route> {

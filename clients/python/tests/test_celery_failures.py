@@ -167,3 +167,28 @@ def test_tls_and_a_token_for_one_tenant(tmp_path, redis_url, spawn):
         assert site.outcomes(site.send("fail", "retry"), 2) == ["cancelled: retried", "succeeded"]
         assert site.app.control.ping(limit=1, timeout=PATIENCE)
         until(lambda: revoked.state == "REVOKED")
+
+
+def test_a_worker_starts_and_drains_a_full_quota(celery_site):
+    site = celery_site
+    site.worker("solo", 1, "-Q", "other", "--without-mingle")
+    site.run("echo", queue="other")
+    results = [site.send("echo") for _ in range(2)]
+    site.client.put_tenant(site.tenant, {"open_executions_max": 2})
+    with pytest.raises(punctual.Error, match="cannot send a control message"):
+        site.app.control.ping()
+    site.worker()
+    for result in results:
+        assert site.outcomes(result) == ["succeeded"]
+
+
+def test_a_task_is_terminated_although_a_limit_blocks_the_broadcast(celery_site, caplog):
+    site = celery_site
+    site.configure(broker_transport_options={"lease": LEASE * 2})
+    site.worker("prefork", 1, "--without-mingle")
+    running = site.blocked()
+    site.client.put_tenant(site.tenant, {"max_leased": 1})
+    site.app.control.heartbeat()
+    assert "a control message is dropped" in caplog.text
+    site.app.control.revoke(running.id, terminate=True)
+    assert site.outcomes(running) == ["cancelled: revoked and terminated with SIGTERM"]

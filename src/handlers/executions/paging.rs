@@ -1,7 +1,7 @@
 //! Pages through executions as one list: first the unfinished ones, then the finished ones, each with the newest id
 //! first.
 
-use crate::range_filter;
+use crate::{UNLISTED_LABEL, range_filter};
 use punctual_api::cursor::ListQuery;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::execution::ExecutionState;
@@ -20,8 +20,6 @@ use punctual_validate::problem::Error;
 const OPEN: u8 = b'o';
 /// The first byte of a pagination position that points into the finished executions.
 const FINAL: u8 = b'f';
-/// Lists leave out executions with this label, unless a filter asks for particular jobs.
-const UNLISTED_LABEL: &str = "punctual.unlisted";
 
 /// Reads the unfinished and then the finished executions as one filtered list.
 pub(super) struct ExecutionPager<'a> {

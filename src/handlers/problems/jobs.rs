@@ -143,6 +143,7 @@ impl Finder<'_> {
         let reader = &self.api.replica.read();
         if let Some((job, is_leased)) = self.suspect(reader, tenant, id)?
             && !is_leased
+            && !job.template.labels.contains_key(crate::UNLISTED_LABEL)
             && let Some(found) = (Diagnosis {
                 reader,
                 now: self.now,

@@ -109,4 +109,15 @@ async fn unlisted_executions_appear_only_when_a_filter_asks_for_them() {
         .must(201);
     assert_eq!(found(&node, "state=ready").await, "job");
     assert_eq!(found(&node, "queue=c").await, "ping");
+    node.wait(Millis::hours(1));
+    let problems = node
+        .ask("GET", "/v1/problems", "")
+        .await
+        .must(200)
+        .body
+        .to_string();
+    assert!(
+        problems.contains("queue q") && !problems.contains("queue c"),
+        "{problems}"
+    );
 }

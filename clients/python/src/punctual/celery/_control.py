@@ -7,6 +7,7 @@ each listener that the server lists. The sender cancels the jobs that nobody tak
 from __future__ import annotations
 
 import contextlib
+import logging
 import secrets
 import threading
 from collections.abc import Sequence
@@ -16,15 +17,19 @@ from typing import Any
 
 from ..calls import Execution
 from ..client import pages
-from ..errors import Error, Refused
+from ..errors import Error, Refused, Unavailable
 from ..job import _instant
 from . import _config, _messages
 from ._config import Cluster
 from ._messages import Message
 
+log = logging.getLogger("punctual")
+
 QUEUE = "celery.control"
 #: The kind of a job that has a worker discard a cancelled task.
 REVOKED = "celery.revoked"
+#: Starts the reason for cancelling a job whose task is to be terminated. The signal follows.
+TERMINATE = "revoked and terminated with "
 _EXCHANGE, _NODE, _MAILBOX = "celery.exchange", "celery.node", "celery.mailbox"
 _UNLISTED = {"punctual.unlisted": "true"}
 _DELIVERY_SECONDS = 3.0
@@ -32,6 +37,10 @@ _DELIVERY_SECONDS = 3.0
 _SILENCE_MAX = timedelta(seconds=10)
 # The ticket of the thread's last command. It is the mailbox for the replies, so late ones cannot reach the next command.
 _asked = threading.local()
+
+
+class OverLimit(Error):
+    """A quota leaves no space for a control message. kombu would retry a connection error for ever."""
 
 
 def is_control(name: str) -> bool:
@@ -59,9 +68,11 @@ def broadcast(cluster: Cluster, exchange: str, message: Message) -> None:
     command = _messages.own_body(message)
     _asked.ticket = command.get("ticket")
     if command["method"] == "revoke" and not (command.get("destination") or command.get("pattern")):
-        task_ids = command["arguments"]["task_id"]
+        arguments = command["arguments"]
+        task_ids = arguments["task_id"]
+        reason = f"{TERMINATE}{arguments.get('signal') or 'SIGTERM'}" if arguments.get("terminate") else "revoked"
         for task_id in task_ids if isinstance(task_ids, (list, tuple, set)) else [task_ids]:
-            _revoke(cluster, task_id)
+            _revoke(cluster, task_id, reason)
     nodes = set(map(_config.label, command.get("destination") or ()))
     mailboxes = [labels[_MAILBOX] for labels in _listeners(cluster, exchange) if not nodes or labels[_NODE] in nodes]
     # A task that is sent after a command must not overtake it. A caller that collects replies waits anyway.
@@ -71,14 +82,20 @@ def broadcast(cluster: Cluster, exchange: str, message: Message) -> None:
 def send(cluster: Cluster, mailboxes: Sequence[str], message: Message, waits: bool = False) -> None:
     # The timeout applies only if the sender dies too.
     fields = {"queue": QUEUE, "kind": QUEUE, "labels": _UNLISTED, "timeouts": {"start": "1m"}}
-    sent = [
-        _messages.submit(cluster, {**fields, "requires": {**cluster.labels, _MAILBOX: mailbox}}, message)
-        for mailbox in mailboxes
-    ]
-    if waits:
-        _cancel_undelivered(cluster, sent)
-    elif sent:
-        threading.Thread(target=_cancel_undelivered, args=(cluster, sent), daemon=False, name="punctual-control").start()
+    sent: list[str] = []
+    try:
+        for mailbox in mailboxes:
+            requires = {**cluster.labels, _MAILBOX: mailbox}
+            sent.append(_messages.submit(cluster, {**fields, "requires": requires}, message))
+    except Unavailable as error:
+        if error.elsewhere:
+            raise
+        raise OverLimit(f"cannot send a control message: {error}") from error
+    finally:
+        if waits:
+            _cancel_undelivered(cluster, sent)
+        elif sent:
+            threading.Thread(target=_cancel_undelivered, args=(cluster, sent), daemon=False, name="punctual-control").start()
 
 
 def _cancel_undelivered(cluster: Cluster, sent: Sequence[str]) -> None:
@@ -86,15 +103,18 @@ def _cancel_undelivered(cluster: Cluster, sent: Sequence[str]) -> None:
     with contextlib.suppress(Error):
         for execution_id in sent:
             wait_ms = max(int((until - monotonic()) * 1000), 0)
-            if not client.get_execution(cluster.tenant, execution_id, wait_ms=wait_ms)["finished_at"]:
+            job = client.get_execution(cluster.tenant, execution_id, wait_ms=wait_ms)
+            if not job["finished_at"]:
+                if job["waiting_for"] not in (None, "a worker"):
+                    log.warning("a control message is dropped, because it has to wait for %s", job["waiting_for"])
                 client.cancel_execution(cluster.tenant, execution_id, {"reason": "the recipient has gone"})
 
 
-def _revoke(cluster: Cluster, task_id: str) -> None:
+def _revoke(cluster: Cluster, task_id: str, reason: str) -> None:
     """Cancels the task's open jobs. Workers alone would forget the id after three hours or a restart."""
     client, label = cluster.client, f"{_messages.TASK_ID}={_config.label(task_id)}"
     for job in list(pages(client.list_executions, cluster.tenant, label=label, state="waiting,ready,backing_off,leased")):
-        if client.cancel_execution(cluster.tenant, job["execution_id"], {"reason": "revoked"})["outcome"] == "cancelled":
+        if client.cancel_execution(cluster.tenant, job["execution_id"], {"reason": reason})["outcome"] == "cancelled":
             # A worker must still see the message, to store REVOKED, send `task_revoked` and fail the task's chord.
             notice = {"queue": job["queue"], "kind": REVOKED, "priority": 9, "labels": _UNLISTED, "requires": cluster.labels}
             client.call("POST", f"/v1/tenants/{cluster.tenant}/executions", {**notice, "payload": _payload(cluster, job)})

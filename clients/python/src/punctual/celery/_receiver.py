@@ -58,7 +58,7 @@ def failure(name: str, message: str, stack: str | None = None, retryable: bool =
 class Delivery:
     """One lease."""
 
-    is_start_sent = has_started = is_lost = is_cancelled = False
+    is_start_sent = has_started = is_lost = is_cancelled = is_cancel_handled = False
     report: Report | None = None
     cancel_reason: str | None = None
 
@@ -125,6 +125,11 @@ class Receiver:
         for delivery in deliveries:
             delivery.is_start_sent = True
         return self._renew_once(self._cluster.client, deliveries, {"progress": STARTED})
+
+    def reason_for_cancelling(self, delivery: Delivery) -> str:
+        path = f"/v1/tenants/{delivery.lease['tenant']}/executions/{delivery.lease['execution_id']}"
+        cancel = self._cluster.client.call("GET", path, once_within=2.0)["cancel"] or {}
+        return cancel.get("reason") or ""
 
     def release_unstarted(self) -> None:
         """Also stops claiming."""

@@ -16,7 +16,8 @@ def rule(entry: Any, now: datetime) -> dict[str, Any]:
     """An interval counts from `now`. Raises `Unsupported` if no rule has the same times."""
     schedule, kind = entry.schedule, type(entry.schedule)
     if kind not in (schedules.crontab, schedules.schedule) or schedule.nowfun:
-        what = "a custom nowfun" if kind in (schedules.crontab, schedules.schedule) else f"a {kind.__name__} schedule"
+        is_known = kind in (schedules.crontab, schedules.schedule)
+        what = "a custom nowfun" if is_known else f"a schedule of the class {kind.__name__}"
         raise Unsupported(f"beat entry {entry.name!r} has {what}; use a crontab or an interval, or Celery's own beat")
     if kind is schedules.crontab:
         return _crontab(schedule)

@@ -100,8 +100,8 @@ class Channel(virtual.Channel):
             if routing_key:
                 return _control.send(self._cluster, [message["headers"]["ticket"]], message)
             _control.broadcast(self._cluster, exchange, message)
-        except _messages.MessageTooLarge as error:
-            # A starting worker sends all the revoked ids that it knows, and must start even if they are too many.
+        except (_messages.MessageTooLarge, _control.OverLimit) as error:
+            # A worker must start even if its greeting, with all revoked ids, is too large or the tenant's quota is full.
             if not routing_key and _messages.own_body(message)["method"] != "hello":
                 raise
             log.error("a control message is dropped: %s", error)

@@ -6,6 +6,7 @@ progress, and only after that does it run. A worker that receives a job with thi
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections import deque
 from functools import lru_cache, partial
@@ -18,6 +19,7 @@ from celery.worker import state
 from celery.worker.consumer.mingle import Mingle
 
 from .._reports import Report, _message, _stack
+from ..errors import Error
 from . import _check, _config, _control
 from ._receiver import COMPLETE, ITEMS_MAX, STARTED, UNSTARTED, Delivery, failure
 
@@ -26,6 +28,7 @@ log = logging.getLogger("punctual")
 _RETRY_SECONDS = 0.25
 _CHILD_POLL_SECONDS = 0.02
 _ACCEPT_SECONDS = 10.0
+_CANCEL_POLL_SECONDS = 1.0
 _LOST = (
     "the worker died or lost its lease after it had started the task, so the outcome is unknown. "
     "Without acks_late, the task does not start again"
@@ -57,6 +60,7 @@ class Step(bootsteps.StartStopStep):
         self._wake: Callable[[], None] = lambda: None
         self._execute, consumer.on_task_request = consumer.on_task_request, self._enqueue
         self._is_leaving = False
+        self._cancel_timer: Any = None
         if consumer.hub:
             consumer.loop = partial(self._run_loop, consumer.loop)
         # By the position of the message among their arguments.
@@ -73,6 +77,9 @@ class Step(bootsteps.StartStopStep):
         transport = consumer.connection.transport
         self._channel, self._wake = consumer.task_consumer.channel, transport.call_soon
         self._resume()
+        if self._cancel_timer:
+            self._cancel_timer.cancel()
+        self._cancel_timer = consumer.timer.call_repeatedly(_CANCEL_POLL_SECONDS, self._terminate_revoked)
         self._channel.on_task, transport.on_wake = self._receive, self._start_tasks
 
     def stop(self, consumer: Any) -> None:
@@ -161,6 +168,19 @@ class Step(bootsteps.StartStopStep):
             delivery.has_started = True
             self._running[delivery] = request
             self._execute(request)
+
+    def _terminate_revoked(self) -> None:
+        """A limit or a pause can hold back the broadcast of `revoke`, but not the cancellation of the task's job."""
+        for delivery, request in self._running.copy().items():
+            if delivery.is_cancelled and not delivery.is_cancel_handled:
+                # The threads and solo pools cannot terminate a task.
+                with contextlib.suppress(Error, NotImplementedError):
+                    reason = delivery.receiver.reason_for_cancelling(delivery)
+                    delivery.is_cancel_handled = True
+                    if reason.startswith(_control.TERMINATE) and request.id not in state.revoked:
+                        state.revoked.add(request.id)
+                        signal = reason.removeprefix(_control.TERMINATE)
+                        request.terminate(self._consumer.pool, int(signal) if signal.isdigit() else signal)
 
     def _wake_after(self, seconds: float) -> None:
         if not self._has_timer:
