@@ -15,7 +15,8 @@ The task of an `argument` row returns text that describes what it received. So d
 has another version of the task than its producer. The task of a `result` row returns the value, and `read` describes it.
 
 Today's outcome may differ from a release's only if `marks` has that release, with "corrected: REASON", or with "conflict"
-where 0.2.0 and 0.3.0 give an unannotated value different types. If it differs from all releases, `expect` states it.
+where 0.2.0 and 0.3.0 differ in a type that no annotation decides. If it differs from all releases, `expect` states it.
+`plain` states what 0.2.0 reads of a result that no release could store.
 """
 
 from __future__ import annotations
@@ -121,14 +122,19 @@ def faults(row: Any, seen: Outcomes, releases: list[str]) -> Iterator[str]:
         yield f"expected {row.get('expect')}"
     for release in releases:
         then, mark = seen[release, release], marks.get(release, "")
-        is_conflict = (release, mark) == ("0.2.0", "conflict") and today == seen["0.3.0", "0.3.0"] != ERROR
+        is_conflict = (
+            (release, mark) == ("0.2.0", "conflict")
+            and ERROR not in (then, today)
+            and seen["0.3.0", "0.3.0"] in (today, ERROR)
+        )
         if mark and not (is_conflict or mark.startswith("corrected: ")):
             yield f"the mark {mark!r} does not apply to {release}"
         if bool(mark) != (today != then):
             yield f"marked, but the same as in {release}" if mark else f"differs from {release}"
-        if seen[release, CURRENT] not in [then, today, *delivered(seen[release, other] for other in releases)]:
+        plain = row.get("plain") if (release, row["kind"]) == ("0.2.0", "result") else None
+        if seen[release, CURRENT] not in [then, today, plain, *delivered(seen[release, other] for other in releases)]:
             yield f"today's worker fails or misreads a job of {release}"
-        allowed = [today, WAITS, *([then] if is_conflict and then != ERROR else [])]
+        allowed = [today, WAITS, *([then] if is_conflict else [])]
         # A producer cannot know the worker's version of a task, nor what the task will return.
         if row["kind"] != "argument":
             allowed += [seen[other, release] for other in releases]
