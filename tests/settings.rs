@@ -192,3 +192,40 @@ fn trigger_waits_and_everyday_words_select_states_and_times() {
     let paused = node.json("schedule pause broken --until 2h");
     assert!(paused["status"]["paused"]["until"].is_string(), "{paused}");
 }
+
+#[test]
+fn every_command_that_reads_manifests_shows_the_warnings_about_their_rules() {
+    let (node, dir) = (Node::start(), tempfile::tempdir().expect("a directory"));
+    // The rare warning comes after many schedules that lack a time zone.
+    let manifests = (0..=120).map(|n| {
+        let cron = if n == 120 { "0 9 1-7 * MON" } else { "0 9 * * *" };
+        json!({"kind": "Schedule", "name": format!("default/s{n}"), "spec": {"rule": {"cron": cron}}})
+    });
+    fs::write(
+        dir.path().join("jobs.json"),
+        Value::from_iter(manifests).to_string(),
+    )
+    .expect("a file");
+    for verb in ["validate", "diff -c ops", "plan -c ops", "apply -c ops"] {
+        for form in ["", "-o json", "--format md"] {
+            if (verb, form) == ("validate", "--format md") {
+                continue;
+            }
+            let line = format!("{verb} {form} --server {}", node.url);
+            let mut command = punctual(&Vec::from_iter(line.split_whitespace()));
+            let ended = command
+                .arg(dir.path())
+                .env("PUNCTUAL_TOKEN", &node.token)
+                .output()
+                .expect("the binary runs");
+            let shown = String::from_utf8_lossy(if form.is_empty() {
+                &ended.stderr
+            } else {
+                &ended.stdout
+            });
+            for part in ["default/s120: ", "day_match", "and 115 more"] {
+                assert!(shown.contains(part), "{line}: {ended:?}");
+            }
+        }
+    }
+}

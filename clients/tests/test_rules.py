@@ -7,11 +7,14 @@ a string argument `text`. It carries out the JSON command in PUNCTUAL_COMMAND, a
 
 - `enqueue` enqueues each of `jobs`, into the library's test fake if `fake` is true, and with the request timeout
   `timeout_ms` if there is one. A job's argument is its `text`, `repeat` times. For each job the driver prints `id`, `error`,
-  or `skip` if the language cannot express the job.
+  or `skip` if the language cannot express the job. With `hooks`, its hook also prints `hook: "enqueued"` and `id`.
 - `result` enqueues a job and prints `id`. After a line on standard input, it waits `timeout_ms` for the result, and prints
   `error`.
 - `entry_points` prints `names`: every way to run a worker.
 - `work` runs a worker for `punctual worker test` through `entry_point`.
+- `serve` runs a worker with `slots`, `lease_ms` and `confirm` for the task `probe` in `queue`. The task sleeps for `ms`,
+  whatever tries to stop it. Its argument `act` then makes it `return` that number, `fail`, or `kill` its process. Hooks print
+  `hook: "succeeded"` with `id` and `result`, or `hook: "failed"` with `id` and `final`.
 """
 
 from __future__ import annotations
@@ -25,10 +28,12 @@ import sys
 import tempfile
 import time
 import unittest
+import urllib.error
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 # Wide, because the machine may be loaded; nothing waits so long unless it fails.
@@ -39,6 +44,7 @@ TOO_LONG = 20.0
 driver: list[str]
 node: subprocess.Popen[bytes]
 server: str
+direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def free_address() -> str:
@@ -61,7 +67,6 @@ def setUpModule() -> None:
     node = subprocess.Popen(serve, env=environment(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     unittest.addModuleCleanup(node.wait)
     unittest.addModuleCleanup(node.kill)
-    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     end = time.monotonic() + PATIENCE
     while time.monotonic() < end and node.poll() is None:
         with suppress(OSError), direct.open(f"{server}/readyz", timeout=PATIENCE):
@@ -125,6 +130,12 @@ class Rules(unittest.TestCase):
         assert same == chosen == holder, (holder, same, chosen)
         assert all(word in other.get("error", "") for word in ("first", "second", "user-42")), other
 
+    def test_the_enqueued_hook_gets_the_id_of_each_new_job(self) -> None:
+        jobs = [job(), job(unique_key="hooked"), job(unique_key="hooked")]
+        lines = run({"do": "enqueue", "fake": False, "hooks": True, "jobs": jobs})
+        plain, unique, _ = (line["id"] for line in lines if "hook" not in line)
+        assert [line["id"] for line in lines if "hook" in line] == [plain, unique], lines
+
     def test_an_unknown_option_is_reported(self) -> None:
         (line,) = enqueue(job(no_such_option=1))
         assert "no_such_option" in line.get("error", line.get("warning", "")), line
@@ -178,6 +189,132 @@ class Rules(unittest.TestCase):
             runs = dict(zip(line["names"], pool.map(play, line["names"])))
         failed = {name: ended.stdout + ended.stderr for name, ended in runs.items() if ended.returncode != 0}
         assert not failed, failed
+
+
+def executions(path: str, body: object = None) -> tuple[Any, int]:
+    """Returns the response's body, and a write's log index."""
+    data = None if body is None else json.dumps(body).encode()
+    url = f"{server}/v1/tenants/default/executions{path}"
+    with direct.open(urllib.request.Request(url, data, {"content-type": "application/json"}), timeout=PATIENCE) as response:
+        return json.load(response), int(response.headers.get("x-log-index", 0))
+
+
+def final_reason(job_id: str) -> str | None:
+    reason: str | None = executions(f"/{job_id}")[0]["final_reason"]
+    return reason
+
+
+def probe(act: str, ms: int = 0, timeout: str | None = None, **retry: object) -> dict[str, Any]:
+    return {
+        "kind": "probe",
+        "payload": {"act": act, "ms": ms},
+        "retry": {"initial_backoff": "0s", **retry},
+        "timeouts": {"attempt": timeout},
+    }
+
+
+class BadJobs(unittest.TestCase):
+    """Runs the library's worker against a real node."""
+
+    def setUp(self) -> None:
+        box = tempfile.TemporaryDirectory(prefix="punctual-rules-")
+        self.addCleanup(box.cleanup)
+        self.output, self.log = Path(box.name, "output"), Path(box.name, "log")
+        self.queue = self.id().rpartition(".")[2]
+
+    def submit(self, *jobs: dict[str, Any]) -> list[str]:
+        response, _ = executions(":batch", {"items": [{**one, "queue": self.queue} for one in jobs]})
+        return [item["execution_id"] for item in response["items"]]
+
+    def serve(self, slots: int, lease_ms: int = 30_000, confirm: str = "together", **more: str) -> subprocess.Popen[bytes]:
+        command = {"do": "serve", "queue": self.queue, "slots": slots, "lease_ms": lease_ms, "confirm": confirm}
+        variables = environment(PUNCTUAL_COMMAND=json.dumps(command), PUNCTUAL_SERVER=server, **more)
+        with self.output.open("a") as output, self.log.open("a") as log:
+            worker = subprocess.Popen(driver, env=variables, stdin=subprocess.DEVNULL, stdout=output, stderr=log)
+        self.addCleanup(worker.wait)
+        self.addCleanup(worker.kill)
+        return worker
+
+    def hooks(self) -> list[Any]:
+        return [json.loads(line) for line in self.output.read_text().split("\n")[:-1] if line.startswith("{")]
+
+    def until(self, condition: Callable[[], object]) -> None:
+        end = time.monotonic() + PATIENCE
+        while not condition():
+            assert time.monotonic() < end, self.output.read_text() + self.log.read_text()
+            time.sleep(0.1)
+
+    def test_only_the_job_that_kills_its_worker_is_poison(self) -> None:
+        jobs = self.submit(probe("kill", 200, max_lease_losses=2), *[probe("return", 1_000, max_lease_losses=2)] * 2)
+        workers: list[subprocess.Popen[bytes]] = []
+
+        def supervise() -> bool:
+            if not workers or workers[-1].poll() is not None:
+                workers.append(self.serve(slots=5, lease_ms=5_000))
+            return all(map(final_reason, jobs))
+
+        self.until(supervise)
+        reasons = list(map(final_reason, jobs))
+        assert reasons == ["poison", "completed", "completed"], reasons
+
+    def test_overdue_handlers_are_logged_and_replaced_and_then_fail_the_liveness_check(self) -> None:
+        address = free_address()
+
+        def liveness() -> int:
+            try:
+                with direct.open(f"http://{address}/healthz", timeout=PATIENCE):
+                    return 200
+            except urllib.error.HTTPError as error:
+                error.close()
+                return error.code
+
+        worker = self.serve(slots=1, PUNCTUAL_HEALTH_LISTEN=address)
+        hang = probe("return", 900_000, timeout="3s", max_attempts=1)
+        (hung,) = self.submit(hang)
+        self.until(lambda: any("overdue" in line and hung in line for line in self.log.read_text().splitlines()))
+        (quick,) = self.submit(probe("return"))
+        self.until(lambda: final_reason(quick) == "completed")
+        assert liveness() == 200
+        self.submit(hang)
+        self.until(lambda: liveness() == 503)
+        worker.terminate()
+        self.until(lambda: worker.poll() is not None)
+
+    def log_entries(self, count: int, confirm: str) -> int:
+        """Runs jobs with one attempt, and returns how many log entries that took."""
+        self.submit(*[probe("return", max_attempts=1)] * count)
+        marker = {"kind": "marker", "queue": "unserved"}
+        _, before = executions("", marker)
+        self.serve(slots=50, confirm=confirm)
+        self.until(lambda: len(self.hooks()) == count)
+        assert {line["hook"] for line in self.hooks()} == {"succeeded"}
+        return executions("", marker)[1] - before
+
+    def test_jobs_with_one_attempt_are_confirmed_together(self) -> None:
+        entries = self.log_entries(500, "together")
+        assert entries < 250, entries
+
+    def test_single_confirmation_is_an_option(self) -> None:
+        entries = self.log_entries(30, "singly")
+        assert entries >= 30, entries
+
+    def test_hooks_hear_of_each_attempt_and_whether_a_failure_is_final(self) -> None:
+        succeeds, *failing = self.submit(
+            probe("return", 7),
+            probe("fail", max_attempts=2),
+            probe("fail", initial_backoff="1h", max_elapsed="1s"),
+            probe("return", 900_000, timeout="3s", initial_backoff="1h"),
+            probe("return", 900_000, timeout="3s", max_attempts=1),
+            probe("return", 900_000, timeout="3s", initial_backoff="1h", max_elapsed="1s"),
+        )
+        worker = self.serve(slots=10)
+        self.until(lambda: len(self.hooks()) >= 7)
+        worker.terminate()
+        self.until(lambda: worker.poll() is not None)
+        heard = self.hooks()
+        assert [line for line in heard if line["id"] == succeeds] == [{"hook": "succeeded", "id": succeeds, "result": 7}]
+        finals = [sorted(line["final"] for line in heard if line["id"] == one) for one in failing]
+        assert finals == [[False, True], [True], [False], [True], [True]], finals
 
 
 if __name__ == "__main__":

@@ -13,7 +13,8 @@ use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus};
 use punctual_validate::convert::command_job::{
     CRONTAB_LABEL, command_out, default_queue, worker_labels,
 };
-use punctual_wire::{CommandJob, Json, Warning};
+use punctual_validate::convert::payload::payload_out;
+use punctual_wire::{CommandJob, Warning};
 
 /// Checks a stored job, if it is a command or looks as if it was meant to be one.
 pub(crate) fn stored_job_warning(
@@ -25,7 +26,7 @@ pub(crate) fn stored_job_warning(
     if job.kind.as_str() != KIND && host_of(queue).is_none() {
         return None;
     }
-    command_out(&Json::from_stored(&job.payload), &job.requires, queue)?;
+    command_out(&payload_out(&job.payload), &job.requires, queue)?;
     worker_warning(api, tenant, queue, job.kind.as_str(), &job.requires)
 }
 

@@ -115,7 +115,7 @@ pub fn http_worker_runs(api: &Api) -> Option<bool> {
     Some(enabled_worker(api)?.is_running())
 }
 
-/// Rejects options of HTTP jobs while an older node could become the leader, because its next edit would drop them.
+/// Rejects new options of a job while an older node could become the leader, because its next edit would drop them.
 pub(crate) fn check_feature_level(api: &Api, template: &JobTemplate) -> Result<(), Error> {
     for ((label, _), feature, detail) in [
         (
@@ -137,7 +137,7 @@ pub(crate) fn check_feature_level(api: &Api, template: &JobTemplate) -> Result<(
             return Err(Error::new(Code::UpgradeUnfinished, detail));
         }
     }
-    Ok(())
+    crate::actions::executions::check_payload_level(api, &template.payload)
 }
 
 /// Prepares the payload that a trigger gives to a schedule with `template`. A request without `http.secrets` gets the

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::access::{CallerPermissions, Credential};
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::{Actor, Expect};
 use punctual_state::dry_run::DryRunState;
+use punctual_validate::convert::trace;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_validate::{body, defaults};
@@ -42,6 +44,7 @@ pub const HEADERS: &[&str] = &[
     "last-event-id",
     "prefer",
     "traceparent",
+    "tracestate",
 ];
 
 impl Request {
@@ -240,6 +243,19 @@ impl Call {
         is_traceparent(text).then(|| text.to_owned())
     }
 
+    /// The caller's `traceparent` and `tracestate` headers, in their stored form.
+    #[must_use]
+    pub fn trace_context(&self, api: &crate::Api) -> Option<String> {
+        let parent = self.traceparent()?;
+        let lines = self
+            .request
+            .headers
+            .iter()
+            .filter(|(name, _)| name == "tracestate");
+        let lines: Vec<&str> = lines.map(|(_, line)| line.as_str()).collect();
+        trace_context(api, &parent, &lines.join(","))
+    }
+
     /// Whether the caller only wants to know what would happen.
     ///
     /// # Errors
@@ -362,8 +378,16 @@ pub fn invalid_name(what: &str, code: Code, why: &punctual_base::ids::InvalidNam
     }
 }
 
+/// Returns a trace context in its stored form, or `None` if `parent` is invalid.
+#[must_use]
+pub fn trace_context(api: &crate::Api, parent: &str, state: &str) -> Option<String> {
+    let keeps_state =
+        !state.is_empty() && feature::TRACE_STATE.is_in(api.replica.published().level);
+    is_traceparent(parent).then(|| trace::stored(parent, if keeps_state { state } else { "" }))
+}
+
 /// Whether `text` has the form of a W3C trace context.
-pub(crate) fn is_traceparent(text: &str) -> bool {
+fn is_traceparent(text: &str) -> bool {
     let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     text.split('-').map(str::len).eq([2, 32, 16, 2])
         && text.bytes().all(|byte| byte == b'-' || is_hex(byte))

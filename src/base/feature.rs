@@ -136,6 +136,12 @@ pub const SIZED_STEPS: Feature = Feature(4);
 /// The state machine enforces limits that the leader derives from its memory limit.
 pub const STATE_LIMITS: Feature = Feature(4);
 
+/// Jobs that may have crashed their worker are marked, so that the leader can run them apart.
+pub const CRASH_SUSPECTS: Feature = Feature(5);
+/// A stored payload can include a client library's type notes.
+pub const PAYLOAD_TYPES: Feature = Feature(5);
+/// A stored trace context can include `tracestate`.
+pub const TRACE_STATE: Feature = Feature(5);
 /// A schedule remembers that it was written with the field `command`, and a command for all hosts runs in each host's own
 /// queue.
 pub const COMMAND_JOBS: Feature = Feature(5);

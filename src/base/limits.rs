@@ -420,7 +420,7 @@ fields! {
     ScheduleBatch { items: BATCH_ITEMS, }
     ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, }
     SendResult { retry_after_ms: LIMIT_VALUE, }
-    SubmitBatch { items: BATCH_ITEMS, idempotency_keys: BATCH_ITEMS, traceparents: BATCH_ITEMS, }
+    SubmitBatch { items: BATCH_ITEMS, idempotency_keys: BATCH_ITEMS, traceparents: BATCH_ITEMS, tracestates: BATCH_ITEMS, }
     SubmitExecution {
         after: AFTER,
         execution_id: NAME_CHARACTERS,

@@ -60,6 +60,9 @@ pub(super) struct RunWorkerArgs {
     )]
     #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     slots: u32,
+    /// Give one of the queues its own slots. The other queues share --slots. Repeatable.
+    #[arg(long, value_name = "QUEUE=N", value_parser = queue_slots)]
+    queue_slots: Vec<(String, u32)>,
     /// Lease duration. The worker renews the lease after each third of it.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     lease: Duration,
@@ -154,6 +157,13 @@ pub(super) struct RunWorkerArgs {
         required_unless_present_any = ["run_payload_commands", "http"]
     )]
     command: Vec<String>,
+}
+
+fn queue_slots(text: &str) -> Result<(String, u32), &'static str> {
+    let parsed = text
+        .split_once('=')
+        .and_then(|(queue, slots)| Some((queue.to_owned(), slots.parse().ok()?)));
+    parsed.ok_or("write a queue and its number of slots, such as email=4")
 }
 
 /// Checks at startup that the mail program exists, so that a typo is found before any mail is lost.
@@ -366,21 +376,16 @@ pub(super) async fn run(
     let (shutdown, drain) = worker::shutdown();
     drain_on_hangup(shutdown.clone())?;
     let signals = on_signals(shutdown, !args.quiet, output.for_worker())?;
-    let health = args.health_listen.as_deref().filter(|it| !it.is_empty());
     let ended = match args.http {
         true => {
             let calls = args.http_handler(connection, watch)?;
-            Worker::new(settings, client, calls)
-                .health_listen(health)
-                .without_prefetch()
+            configured(Worker::new(settings, client, calls), &args)
                 .run(drain)
                 .await
         }
         false => {
             let processes = args.process_handler(watch);
-            Worker::new(settings, client, processes)
-                .health_listen(health)
-                .without_prefetch()
+            configured(Worker::new(settings, client, processes), &args)
                 .run(drain)
                 .await
         }
@@ -396,6 +401,14 @@ pub(super) async fn run(
         ));
     }
     Ok(Code::Ok)
+}
+
+fn configured<H: Handler>(mut worker: Worker<H>, args: &RunWorkerArgs) -> Worker<H> {
+    for (queue, slots) in &args.queue_slots {
+        worker = worker.queue_slots(queue, *slots);
+    }
+    let health = args.health_listen.as_deref().filter(|it| !it.is_empty());
+    worker.health_listen(health).without_prefetch()
 }
 
 fn as_json(s: &Summary) -> serde_json::Value {

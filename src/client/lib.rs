@@ -164,6 +164,7 @@ pub struct Client {
     /// Whether the token comes from a file that is read again after a 401.
     rereads_token: bool,
     key_limits: Arc<task::KeyLimitCache>,
+    enqueue_hooks: Vec<task::EnqueueHook>,
 }
 
 /// The API methods that use the types in [`wire::v1`], which have all current fields. Get it from [`Client::v1`]. All
@@ -209,6 +210,7 @@ impl Client {
             },
             rereads_token: from_file.is_some(),
             key_limits: Arc::default(),
+            enqueue_hooks: Vec::new(),
             servers: Arc::new(servers),
             options,
             forces: false,
@@ -243,6 +245,18 @@ impl Client {
             batcher: None,
             ..self.clone()
         }
+    }
+
+    /// Returns a clone that calls `hook` with the id and submission of each new job that a task enqueues through it. The hook
+    /// is not called if a unique key or an id returned an existing job.
+    #[must_use]
+    pub fn on_enqueued(
+        &self,
+        hook: impl Fn(&str, &wire::SubmitExecution) + Send + Sync + 'static,
+    ) -> Self {
+        let mut clone = self.clone();
+        clone.enqueue_hooks.push(Arc::new(hook));
+        clone
     }
 
     /// Enum values that this client and its clones have received from a newer server and do not know; at most 32. Typed

@@ -40,7 +40,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::Instant;
 
 use crate::{Answer, Client, Error};
-use punctual_wire::{Cancel, CancelResult, Execution, ExecutionState, Span, SubmitExecution};
+use punctual_wire::{Cancel, CancelResult, Execution, ExecutionState, Span, SubmitExecution, v1};
 
 mod bulk;
 mod job_builder;
@@ -48,10 +48,14 @@ mod registry;
 mod values;
 
 pub use bulk::Bulk;
-pub(crate) use job_builder::KeyLimitCache;
 pub use job_builder::NewJob;
+pub(crate) use job_builder::{EnqueueHook, KeyLimitCache};
 pub use registry::{TaskError, Tasks};
 use values::RoundTripCheck;
+pub(crate) use values::without_note;
+
+/// Decides whether an error is worth retrying; see [`Task::retry_on`].
+pub type ErrorFilter = fn(&(dyn std::error::Error + 'static)) -> bool;
 
 /// Extra time allowed for the server's response to arrive after a long poll ends.
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
@@ -68,6 +72,7 @@ pub struct Task<A, R = ()> {
     key_limit: Option<u32>,
     is_unique_by_args: bool,
     retries_invalid_arguments: bool,
+    retry_on: Option<ErrorFilter>,
     /// Functions that check that the arguments and the result survive a JSON round trip; see [`Task::checked`].
     read_back: Option<(RoundTripCheck<A>, RoundTripCheck<R>)>,
 }
@@ -105,8 +110,37 @@ impl<A, R> Task<A, R> {
             key_limit: None,
             is_unique_by_args: false,
             retries_invalid_arguments: false,
+            retry_on: None,
             read_back: None,
         }
+    }
+
+    /// Copies all options from `base`, so that tasks can share their defaults. Options that are set afterwards override them.
+    #[must_use]
+    pub const fn defaults<B, S>(self, base: &Task<B, S>) -> Self {
+        Self {
+            kind: self.kind,
+            read_back: self.read_back,
+            queue: base.queue,
+            max_attempts: base.max_attempts,
+            priority: base.priority,
+            timeout: base.timeout,
+            expires_after: base.expires_after,
+            concurrency_key: base.concurrency_key,
+            key_limit: base.key_limit,
+            is_unique_by_args: base.is_unique_by_args,
+            retries_invalid_arguments: base.retries_invalid_arguments,
+            retry_on: base.retry_on,
+        }
+    }
+
+    /// Retries an error that leaves the task through `?` only if `filter` accepts it or one of its causes, as in
+    /// `retry_on(|error| error.is::<std::io::Error>())`. Any other makes the job a dead letter at once.
+    /// [`TaskError::retryable`], panics and timeouts are still retried.
+    #[must_use]
+    pub const fn retry_on(mut self, filter: ErrorFilter) -> Self {
+        self.retry_on = Some(filter);
+        self
     }
 
     /// Sets the queue.
@@ -281,7 +315,7 @@ impl<R: DeserializeOwned> JobHandle<R> {
         let began = Instant::now();
         loop {
             let left = timeout.saturating_sub(began.elapsed());
-            let read = self.client.get_execution(&self.id, left);
+            let read = self.client.v1().get_execution(&self.id, left);
             let read = tokio::time::timeout(left.saturating_add(RESPONSE_TIME), read).await;
             let silent = |_| Error::Unavailable {
                 server: self.client.servers.current().1.to_owned(),
@@ -300,12 +334,13 @@ impl<R: DeserializeOwned> JobHandle<R> {
                     return Err(ResultError::Unreadable(serde::de::Error::custom(why)));
                 }
                 ExecutionState::Succeeded => {
-                    return values::decode_result(&execution.result)
+                    return values::check_note(execution.result_types.as_ref())
+                        .and_then(|()| values::decode_result(&execution.result))
                         .map_err(ResultError::Unreadable);
                 }
                 // A newer server may have final states that this version does not know.
                 state if state.is_final() || execution.finished_at.is_some() => {
-                    return Err(ResultError::Failed(Box::new(execution)));
+                    return Err(ResultError::Failed(Box::new(execution.into())));
                 }
                 _ if began.elapsed() >= timeout => return Err(ResultError::TimedOut),
                 _ => {}
@@ -316,7 +351,7 @@ impl<R: DeserializeOwned> JobHandle<R> {
 
 /// Whether the server hid the result because the token may not read it. A hidden result is `null`, which looks like
 /// `None`, but the response then also lacks the `payload` field.
-fn is_hidden(execution: &Execution, text: &str) -> bool {
+fn is_hidden(execution: &v1::Execution, text: &str) -> bool {
     let fields = || serde_json::from_str::<BTreeMap<String, IgnoredAny>>(text);
     execution.result.is_null() && fields().is_ok_and(|fields| !fields.contains_key("payload"))
 }

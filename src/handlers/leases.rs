@@ -236,7 +236,8 @@ async fn respond_to_claim(
         None => None,
     };
     let reply = move |api: &Api| {
-        let answer = lease::claimed_out(&claimed, &items, &api.replica.memory());
+        let mut answer = lease::claimed_out(&claimed, &items, &api.replica.memory());
+        lease::add_final_states(api, &items, &mut answer.reports)?;
         let mut reply = claim_response::reply(api, answer, &claimed.leases)?;
         if let Some(permit) = claimed.memory {
             reply.body = memory::holding(reply.body, permit);
@@ -387,9 +388,10 @@ async fn submit_reports(
         index = index.max(reported.index);
     }
     results.drain(..chunks.min(results.len()));
-    let results = fill_denied(&heard, results);
+    let mut results = lease::results_out(&references, &fill_denied(&heard, results));
+    lease::add_final_states(&api, &references, &mut results)?;
     let answer = wire::ReportResults {
-        results: lease::results_out(&references, &results),
+        results,
         drain,
         server_time: Some(api.leader.now().into()),
     };

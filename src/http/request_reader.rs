@@ -295,7 +295,9 @@ pub(super) fn request(
 ) -> Result<Request, Error> {
     let mut headers = Vec::new();
     for (name, value) in &head.headers {
-        if HEADERS.contains(&name.as_str()) {
+        // Another system's invalid `tracestate` must not fail the request.
+        let is_ignored = name == "tracestate" && value.to_str().is_err();
+        if HEADERS.contains(&name.as_str()) && !is_ignored {
             let text = value
                 .to_str()
                 .map_err(|_| Error::parameter(format!("header:{name}"), "must be visible ASCII"))?;

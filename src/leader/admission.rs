@@ -18,6 +18,7 @@ mod tenant_order;
 mod tenant_slot_limits;
 mod unloading;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admission::grant_conditions::{
@@ -84,8 +85,8 @@ pub use tenant_slot_limits::TenantSlotUsage;
 
 /// The filter and remaining limits of a worker's request for jobs, while the leader picks jobs for it.
 pub struct JobPickRequest<'a> {
-    /// Selects the jobs that the worker accepts.
-    pub filter: &'a ClaimFilter,
+    /// Selects the jobs that the worker accepts. It narrows when a crash suspect is picked.
+    pub filter: Cow<'a, ClaimFilter>,
     /// Leases still wanted.
     pub max: usize,
     /// Payload bytes still allowed.
@@ -242,6 +243,9 @@ impl Admission {
                     if let Some(shares) = &mut want.shares {
                         shares.take(tenant);
                     }
+                    if item.hint.suspicion > want.filter.holds {
+                        want.filter.to_mut().holds = item.hint.suspicion;
+                    }
                     picked.push(item);
                 }
                 JobPickResult::Held => {}
@@ -285,9 +289,9 @@ impl Admission {
         let mut under_way = std::mem::take(&mut self.under_way);
         let picked = std::mem::take(&mut self.picked);
         self.with(queue, tenant, |sharer| {
-            let Some((order, value)) = sharer.ready.find(want.filter, now) else {
-                opens_at = sharer.ready.opens_at(want.filter);
-                sharer.ready.look_deeper(want.filter);
+            let Some((order, value)) = sharer.ready.find(&want.filter, now) else {
+                opens_at = sharer.ready.opens_at(&want.filter);
+                sharer.ready.look_deeper(&want.filter);
                 return;
             };
             let order = order.clone();
@@ -312,7 +316,7 @@ impl Admission {
             let Some(hint) = sharer.ready.take(&order) else {
                 return;
             };
-            sharer.ready.look_before(want.filter, &order);
+            sharer.ready.look_before(&want.filter, &order);
             want.bytes = want.bytes.saturating_sub(bytes);
             want.first = false;
             sharer.last_used = picks;

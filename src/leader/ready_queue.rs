@@ -42,6 +42,7 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::LineValue;
 use punctual_model::execution::Labels;
 use punctual_model::policy::Preference;
+use punctual_model::suspicion::Suspicion;
 
 /// Initial number of rows scanned for a page.
 const PAGE: usize = 256;
@@ -80,6 +81,7 @@ struct JobClass {
     kind: Kind,
     requires: Labels,
     prefers: Option<Box<Preference>>,
+    suspicion: Option<Suspicion>,
     /// The priority rank. Set only if waiting time matters, which is with ageing or preferred workers.
     rank: Option<u8>,
     /// The jobs' concurrency key, if it has limits or had some when this group of jobs was created.
@@ -404,9 +406,7 @@ impl ReadyQueue {
 
     /// Requests more jobs from the store that match `filter`, or any jobs if it is `None`.
     fn want_more(&mut self, filter: Option<&ClaimFilter>) {
-        self.refill_empty_classes(|class| {
-            filter.is_none_or(|f| f.admits(&class.kind, &class.requires))
-        });
+        self.refill_empty_classes(|class| filter.is_none_or(|f| f.admits_class(class)));
         self.search(filter, None);
     }
 

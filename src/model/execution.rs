@@ -112,7 +112,7 @@ pub struct Execution {
     pub payload: StoredPayload,
     /// Forbids a second open execution with the same key in the tenant.
     pub unique_key: Option<String>,
-    /// W3C trace context of the creator.
+    /// W3C trace context of the creator. From feature level 5, a space and the `tracestate` may follow.
     pub traceparent: Option<String>,
     /// Hash of the submission. When a client-chosen id is reused, it distinguishes a repeated request from a conflict.
     pub fingerprint: u64,
@@ -179,9 +179,20 @@ pub struct Execution {
     pub links: Option<Box<Links>>,
     /// Whether the problem index lists the execution, because it was retried or postponed.
     pub is_watched: bool,
+    /// Whether the last attempt lost its lease or timed out, so that the job may have crashed its worker. Giving the job
+    /// back does not change this.
+    pub is_suspect: bool,
 }
 
 impl Execution {
+    /// Whether losing the next lease would make the execution a dead letter.
+    #[must_use]
+    pub const fn ends_at_next_loss(&self) -> bool {
+        let retry = &self.template.retry;
+        self.attempts_started.saturating_add(1) >= retry.max_attempts
+            || self.lease_losses_in_row.saturating_add(1) >= retry.max_lease_losses
+    }
+
     /// The batch that the execution belongs to.
     #[must_use]
     pub fn membership(&self) -> Option<&Membership> {

@@ -59,7 +59,7 @@ impl HostWorker {
 }
 
 /// Whether a worker with these kinds and labels may take work of `kind` that requires these labels. A worker's label can have
-/// several values (`ann,bob`) or all (`*`).
+/// several values (`ann,bob`) or all (`*`). See also [`if_present`].
 #[must_use]
 pub fn admits(
     kinds: Option<&BTreeSet<Kind>>,
@@ -68,8 +68,11 @@ pub fn admits(
     requires: &Labels,
 ) -> bool {
     let has = |(name, value): (&String, &String)| {
-        let shown = labels.get(name);
-        shown.is_some_and(|s| s == value || s == "*" || s.split(',').any(|one| one == value))
+        let (shown, optional) = (labels.get(name), if_present(name, value));
+        let value = optional.unwrap_or(value);
+        shown.map_or(optional.is_some(), |s| {
+            s == value || s == "*" || s.split(',').any(|one| one == value)
+        })
     };
     // An application may use the kind `http-call` for its own jobs. Those lack the HTTP label, and HTTP workers must
     // not take them.
@@ -77,6 +80,15 @@ pub fn admits(
     kinds.is_none_or(|k| k.contains(kind))
         && requires.iter().all(has)
         && !(is_own_work && http_job::has_label(labels))
+}
+
+/// Returns the value of a requirement that binds only workers that have the label. The client libraries write it as
+/// `punctual.NAME=VALUE?`, to keep a job from their own older versions but not from other programs.
+#[must_use]
+pub fn if_present<'a>(name: &str, value: &'a str) -> Option<&'a str> {
+    value
+        .strip_suffix('?')
+        .filter(|_| name.starts_with("punctual."))
 }
 
 /// The host name in a worker's labels; `None` if the label is missing, a list of values or `*`.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::execution::AttemptOutcome;
 use crate::log::LogState;
+use crate::suspicion::Suspicion;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -53,6 +54,8 @@ pub struct Lease {
     /// When the attempt next exceeds a `running_longer_than` notification threshold, on the cluster's replicated clock;
     /// `None`: never.
     pub overdue_at: Option<Timestamp>,
+    /// Whether the job may have crashed an earlier worker.
+    pub suspicion: Option<Suspicion>,
 }
 
 impl Lease {

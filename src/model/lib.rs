@@ -42,5 +42,6 @@ pub mod queue;
 pub mod retention;
 pub mod rows;
 pub mod schedule;
+pub mod suspicion;
 pub mod tenant;
 pub mod throttle;

@@ -41,7 +41,8 @@ pub const GENERATIONS_MAX: u64 = punctual_base::limits::GENERATIONS_KEPT.max;
 pub struct JobTemplate {
     /// Handler that a worker must have.
     pub kind: Kind,
-    /// JSON text of the payload; empty means `null`. At most 256 KiB.
+    /// JSON text of the payload; empty means `null`. From feature level 5, a NUL byte and the JSON text of
+    /// `payload_types` may follow. At most 256 KiB in all.
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
     /// 0–9, 9 highest.

@@ -213,6 +213,7 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         spared: 0,
         delivery_id: None,
         is_watched: false,
+        is_suspect: false,
         links: None,
     };
     if execution.template.is_http_job() && context.has(feature::DELIVERY_IDS) {

@@ -28,6 +28,7 @@ use punctual_model::command::outcome::{Effect, GrantRefusal, GrantResult, Grante
 use punctual_model::due::DueKind;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
+use punctual_model::suspicion::Suspicion;
 use punctual_store::{Family, Row, keys};
 
 /// Leases each requested execution that is still ready and not blocked.
@@ -160,9 +161,7 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
     let now = context.now;
     let timeouts = &execution.template.timeouts;
     let started_at = execution.started_at.unwrap_or(now);
-    let retry = &execution.template.retry;
-    let is_last = execution.attempts_started.saturating_add(1) >= retry.max_attempts
-        || execution.lease_losses_in_row.saturating_add(1) >= retry.max_lease_losses;
+    let is_last = execution.ends_at_next_loss();
     let if_last = command.last_attempt_confirmation.filter(|_| is_last);
     Lease {
         tenant: execution.tenant,
@@ -188,6 +187,7 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
         overdue_at: overdue::next_limit(context.state, execution, Millis::ZERO)
             .map(|d| now.plus(d)),
         log: None,
+        suspicion: Suspicion::of(execution),
     }
 }
 

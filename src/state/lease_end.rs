@@ -16,9 +16,9 @@ use crate::operations;
 use crate::parked_executions;
 use crate::retries::{self, RetryDecision, RetryHint};
 use punctual_base::fault::Fault;
-use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_base::{feature, http_job};
 use punctual_model::command::outcome::Effect;
 use punctual_model::due::DueKind;
 use punctual_model::execution::{
@@ -169,6 +169,12 @@ fn count_attempt(
 ) -> Result<RetryDecision, Fault> {
     let spent = execution.attempts_started;
     retries::count_attempt(execution, lease, end.outcome);
+    if context.has(feature::CRASH_SUSPECTS) && !retries::is_release(end.outcome) {
+        // A crash looks like a timeout if the time limit ends before the lease. HTTP workers run no user code.
+        execution.is_suspect = (retries::is_loss(end.outcome)
+            || end.outcome == AttemptOutcome::AttemptTimeout)
+            && !http_job::has_label(&execution.template.requires);
+    }
     if is_spared {
         execution.attempts_started = spent;
         execution.spared = execution.spared.saturating_add(1);

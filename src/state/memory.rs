@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! 1. The state equals what [`MemoryState::load`] would read from the store after the same entry.
-//! 2. `key_leased`, `claims` and `leases_by_worker` are derived from `leases`, and change only in
+//! 2. `key_leased`, `claims`, `suspects` and `leases_by_worker` are derived from `leases`, and change only in
 //!    [`MemoryState::insert_lease`] and [`MemoryState::remove_lease`]. `queue_totals` is derived from `counts` and
 //!    changes with it. `tokens_by_hash` is derived from `tokens`.
 
@@ -37,6 +37,7 @@ use punctual_model::lease::Lease;
 use punctual_model::notification::Notify;
 use punctual_model::operation::{Operation, OperationId};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue, QueueSpec};
+use punctual_model::suspicion::process_of;
 use punctual_model::tenant::{Tenant, TenantSpec, TenantUsage};
 use punctual_model::throttle::Throttle;
 use punctual_store::keys;
@@ -109,6 +110,8 @@ pub struct MemoryState {
     pub(crate) claims: BTreeMap<u64, u32>,
     /// Derived: live leases by worker.
     pub leases_by_worker: BTreeMap<WorkerId, BTreeSet<LeaseKey>>,
+    /// Derived: the live leases of jobs that may have crashed an earlier worker, by worker process.
+    pub(crate) suspects: BTreeMap<String, BTreeSet<LeaseKey>>,
 }
 
 impl MemoryState {
@@ -335,6 +338,10 @@ impl MemoryState {
                 .entry(claim_hash(&lease.worker, request))
                 .or_default() += 1;
         }
+        if lease.suspicion.is_some() {
+            let held = self.suspects.entry(process_of(&lease.worker).into());
+            held.or_default().insert(key.clone());
+        }
         self.leases_by_worker
             .entry(lease.worker.clone())
             .or_default()
@@ -368,6 +375,15 @@ impl MemoryState {
             }
         }
         remove_from(&mut self.leases_by_worker, &lease.worker, key);
+        if lease.suspicion.is_some() {
+            remove_from(&mut self.suspects, &process_of(&lease.worker).into(), key);
+        }
+    }
+
+    /// The leases that a worker's process holds on jobs that may have crashed an earlier worker.
+    pub fn suspects_of(&self, worker: &WorkerId) -> impl Iterator<Item = &Lease> {
+        let keys = self.suspects.get(process_of(worker)).into_iter().flatten();
+        keys.filter_map(|key| self.leases.get(key).map(AsRef::as_ref))
     }
 
     /// Returns a live lease for changing fields that no index depends on, such as deadlines and progress. The caller

@@ -4,6 +4,7 @@
 
 mod batches_and_chains;
 pub mod lists;
+mod lost_leases;
 mod problems;
 mod upcoming;
 

@@ -7,6 +7,8 @@
 
 mod late_reports;
 
+pub(crate) use late_reports::tenants_with_id;
+
 use crate::apply::{Apply, ApplyResult};
 use crate::context::Context;
 use crate::lease_end::{self, LeaseEnd, StateAfterLease};

@@ -36,6 +36,9 @@ object! {
         /// The job's input, which the worker receives. Omitted in the basic view.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub payload: Option<Json>,
+        /// The type notes that a client library submitted with `payload`, by language. Omitted in the basic view.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_types: Option<Json>,
         /// Priority from 0 to 9. Higher priorities run first.
         pub priority: u8,
         /// Limits how many executions with the same key run together in the tenant.
@@ -67,6 +70,9 @@ object! {
         pub otherwise: Option<Otherwise>,
         /// W3C trace context of the request that created the execution.
         pub traceparent: Option<String>,
+        /// The W3C `tracestate` that came with `traceparent`, up to 512 bytes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub tracestate: Option<String>,
         /// The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final.
         pub state: ExecutionState,
         /// When the execution entered this state.

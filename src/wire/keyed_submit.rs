@@ -22,6 +22,9 @@ object! {
         /// invalid one is ignored.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub traceparents: Option<Vec<Option<String>>>,
+        /// One W3C `tracestate` or `null` for each item. It belongs to the item's entry in `traceparents`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub tracestates: Option<Vec<Option<String>>>,
     }
 }
 

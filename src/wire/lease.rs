@@ -106,6 +106,9 @@ object! {
         pub cause: Cause,
         /// The job's input, as it was submitted; at most 256 KiB.
         pub payload: Json,
+        /// The type notes that a client library submitted with `payload`, by language. Other workers can ignore them.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_types: Option<Json>,
         /// Duration of the lease. Each renewal restarts this duration.
         pub lease_ms: u64,
         /// Time left on the lease when the response was created.
@@ -130,6 +133,9 @@ object! {
         pub labels: BTreeMap<String, String>,
         /// W3C trace context of the request that created the execution.
         pub traceparent: Option<String>,
+        /// The W3C `tracestate` that came with `traceparent`, up to 512 bytes.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub tracestate: Option<String>,
         /// The executions that this one ran after, with their results: the runs of its schedule's parents, or the executions in
         /// its `after`.
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -451,7 +457,7 @@ pub struct ReportResult {
     /// Whether this repeats a report that was already accepted. Only with `ok`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
-    /// State of the execution now. Only with `ok`.
+    /// State of the execution now. With `lease_lost`, only if the end of that lease finished the execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<ExecutionState>,
     /// Time left of the lease, after a renewal.

@@ -33,6 +33,10 @@ object! {
         /// The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub payload: Option<Json>,
+        /// A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+        /// payload's size limit. A patch replaces it as a whole, and removes it if it changes only `payload`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_types: Option<Json>,
         /// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub http: Option<HttpCall>,
@@ -365,6 +369,9 @@ pub struct TriggerSchedule {
     /// Overrides the schedule's payload for this execution.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     pub payload: Option<Json>,
+    /// A client library's type notes for this request's `payload`, by language.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_types: Option<Json>,
     /// Overrides the schedule's overlap policy for this execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,

@@ -13,6 +13,8 @@ use crate::{
 
 /// The entry of [`SubmitExecution::requires`] that holds the command as JSON. No label can have this name.
 const COMMAND_ENTRY: &str = "punctual=command";
+/// Like [`COMMAND_ENTRY`], for `payload_types`.
+const TYPES_ENTRY: &str = "punctual=payload-types";
 
 /// A key that only one open execution of the tenant may hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -24,20 +26,21 @@ pub struct Unique {
     pub on_conflict: Option<OnConflict>,
 }
 
-/// Declares [`SubmitExecution`] and its JSON form, which also has `command`. Released programs list all fields of the
-/// struct, so it cannot gain one.
+/// Declares [`SubmitExecution`] and its JSON form, which also has `command` and `payload_types`. Released programs list
+/// all fields of the struct, so it cannot gain one.
 macro_rules! submission {
     (@convert $($(#[$_meta:meta])* pub $field:ident: $_type:ty,)+) => {
         impl From<SubmissionJson> for SubmitExecution {
             fn from(json: SubmissionJson) -> Self {
                 let plain = Self { $($field: json.$field,)+ };
+                let plain = json.payload_types.iter().fold(plain, Self::with_payload_types);
                 json.command.iter().fold(plain, Self::with_command)
             }
         }
 
         impl From<SubmitExecution> for SubmissionJson {
             fn from(mut it: SubmitExecution) -> Self {
-                Self { command: it.take_command(), $($field: it.$field,)+ }
+                Self { command: it.take_command(), payload_types: it.take_payload_types(), $($field: it.$field,)+ }
             }
         }
     };
@@ -55,6 +58,10 @@ macro_rules! submission {
             /// A command for a worker to run, instead of `kind` and `payload`. By default, it gets one attempt.
             #[serde(skip_serializing_if = "Option::is_none")]
             command: Option<CommandJob>,
+            /// A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+            /// payload's size limit.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            payload_types: Option<Json>,
         }
 
         submission!(@convert $($fields)+);
@@ -154,6 +161,22 @@ impl SubmitExecution {
         self.requires
             .take_if(|all| all.remove(COMMAND_ENTRY).is_some() && all.is_empty());
         Some(command)
+    }
+
+    /// Adds a client library's type notes for the payload. Call it after setting `requires`.
+    #[must_use]
+    pub fn with_payload_types(mut self, types: &Json) -> Self {
+        let requires = self.requires.get_or_insert_default();
+        requires.insert(TYPES_ENTRY.to_owned(), types.text().to_owned());
+        self
+    }
+
+    /// Removes the payload's type notes and returns them.
+    pub fn take_payload_types(&mut self) -> Option<Json> {
+        let types = Json::from_text(self.requires.as_ref()?.get(TYPES_ENTRY)?.clone()).ok()?;
+        self.requires
+            .take_if(|all| all.remove(TYPES_ENTRY).is_some() && all.is_empty());
+        Some(types)
     }
 }
 

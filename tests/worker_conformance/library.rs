@@ -43,6 +43,7 @@ pub(super) async fn main() {
     let client = Client::from_env().expect("a client");
     match command["do"].as_str() {
         Some("entry_points") => say(&json!({"names": ["drain_on_signals", "no_shutdown"]})),
+        Some("serve") => serve(&command).await,
         Some("enqueue") => {
             let options = Options {
                 deadline: timeout.unwrap_or_else(|| Options::default().deadline),
@@ -53,6 +54,7 @@ pub(super) async fn main() {
                 options,
             )
             .expect("a client");
+            let client = with_hook(client, command["hooks"] == true);
             for job in command["jobs"].as_array().expect("jobs") {
                 say(&match (
                     command["fake"].as_bool(),
@@ -93,6 +95,52 @@ pub(super) async fn main() {
                 .expect("a clean end");
         }
     }
+}
+
+fn with_hook(client: Client, is_wanted: bool) -> Client {
+    match is_wanted {
+        true => client.on_enqueued(|id, _| say(&json!({"hook": "enqueued", "id": id}))),
+        false => client,
+    }
+}
+
+async fn serve(command: &Value) {
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .init();
+    let tasks = Tasks::new().register(&Task::new("probe"), probe);
+    let mut settings = tasks.settings(u32::deserialize(&command["slots"]).expect("a number"));
+    settings.queues = vec![command["queue"].as_str().expect("a queue").into()];
+    settings.lease = Duration::from_millis(command["lease_ms"].as_u64().expect("a number"));
+    let mut worker = Worker::new(settings, Client::from_env().expect("a client"), tasks)
+        .on_succeeded(|work, result| async move {
+            say(&json!({"hook": "succeeded", "id": work.lease().execution_id, "result": result}));
+        })
+        .on_failed(|work, failure| async move {
+            say(&json!({"hook": "failed", "id": work.lease().execution_id, "final": failure.is_final}));
+        });
+    if command["confirm"] == "singly" {
+        worker = worker.confirm_singly();
+    }
+    let threads = tokio::runtime::Runtime::new().expect("a runtime");
+    let ended = threads
+        .spawn(worker.run(worker::drain_on_signals().expect("signal handlers")))
+        .await;
+    threads.shutdown_background();
+    ended.expect("no panic").expect("a clean end");
+}
+
+async fn probe(job: Value, _: Work) -> Result<u64, TaskError> {
+    let ms = job["ms"].as_u64().expect("a number");
+    if ms > 0 {
+        tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(ms)));
+    }
+    match job["act"].as_str() {
+        Some("fail") => return Err("the payload asks for a failure".into()),
+        Some("kill") => nix::sys::signal::raise(nix::sys::signal::SIGKILL)?,
+        _ => {}
+    }
+    Ok(ms)
 }
 
 /// Prints JSON on a new line, because the test harness may have left a line unfinished.

@@ -333,8 +333,9 @@ type Batch struct {
 	// The tenant that owns the batch.
 	Tenant string `json:"tenant"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-	// out for lack of memory. Only in the response to a write, and only if there are any.
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -416,8 +417,9 @@ type Brake struct {
 	// Set by the server; ignored in requests.
 	Status *BrakeStatus `json:"status,omitempty"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-	// out for lack of memory. Only in the response to a write, and only if there are any.
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 
 	// Number of recent attempts to evaluate.
@@ -1438,6 +1440,9 @@ type Execution struct {
 	// The job's input, which the worker receives. Omitted in the basic view.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
+	// The type notes that a client library submitted with `payload`, by language. Omitted in the basic view.
+	PayloadTypes json.RawMessage `json:"payload_types,omitempty"`
+
 	// Workers that get the first chance to claim the execution.
 	Prefers *Preference `json:"prefers,omitempty"`
 
@@ -1501,6 +1506,9 @@ type Execution struct {
 	// W3C trace context of the request that created the execution.
 	Traceparent *string `json:"traceparent"`
 
+	// The W3C `tracestate` that came with `traceparent`, up to 512 bytes.
+	Tracestate *string `json:"tracestate,omitempty"`
+
 	// Whether the error, result or progress was truncated to its size limit.
 	Truncated bool `json:"truncated"`
 
@@ -1514,8 +1522,9 @@ type Execution struct {
 	// details.
 	WaitingFor *string `json:"waiting_for"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-	// out for lack of memory. Only in the response to a write, and only if there are any.
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -2059,6 +2068,9 @@ type Lease struct {
 	// The job's input, as it was submitted; at most 256 KiB.
 	Payload json.RawMessage `json:"payload"`
 
+	// The type notes that a client library submitted with `payload`, by language. Other workers can ignore them.
+	PayloadTypes json.RawMessage `json:"payload_types,omitempty"`
+
 	// The error of the previous attempt, or `null`.
 	PreviousError json.RawMessage `json:"previous_error"`
 
@@ -2079,6 +2091,9 @@ type Lease struct {
 
 	// W3C trace context of the request that created the execution.
 	Traceparent *string `json:"traceparent"`
+
+	// The W3C `tracestate` that came with `traceparent`, up to 512 bytes.
+	Tracestate *string `json:"tracestate,omitempty"`
 }
 
 // LeaseRef: The fields that identify a lease.
@@ -2981,8 +2996,9 @@ type Plan struct {
 	// The plan's status at its latest evaluation.
 	Status PlanStatus `json:"status"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-	// out for lack of memory. Only in the response to a write, and only if there are any.
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -3795,7 +3811,7 @@ type ReportResult struct {
 	// Whether this repeats a report that was already accepted. Only with `ok`.
 	Replayed *bool `json:"replayed,omitempty"`
 
-	// State of the execution now. Only with `ok`.
+	// State of the execution now. With `lease_lost`, only if the end of that lease finished the execution.
 	State *ExecutionState `json:"state,omitempty"`
 
 	// Whether the report or renewal was accepted.
@@ -3813,8 +3829,9 @@ type ReportResults struct {
 	// The cluster's time when the response was created.
 	ServerTime *time.Time `json:"server_time"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-	// out for lack of memory. Only in the response to a write, and only if there are any.
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -4345,6 +4362,10 @@ type Schedule struct {
 	// The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
+	// A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+	// payload's size limit. A patch replaces it as a whole, and removes it if it changes only `payload`.
+	PayloadTypes json.RawMessage `json:"payload_types,omitempty"`
+
 	// Workers that get its executions first.
 	Prefers *Preference `json:"prefers,omitempty"`
 
@@ -4399,8 +4420,9 @@ type ScheduleBatchResult struct {
 	// One result for each schedule, in request order.
 	Items []ScheduleResult `json:"items"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-	// out for lack of memory. Only in the response to a write, and only if there are any.
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -4513,6 +4535,10 @@ type SchedulePatch struct {
 
 	// The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`.
 	Payload json.RawMessage `json:"payload,omitempty"`
+
+	// A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+	// payload's size limit. A patch replaces it as a whole, and removes it if it changes only `payload`.
+	PayloadTypes json.RawMessage `json:"payload_types,omitempty"`
 
 	// Workers that get its executions first.
 	Prefers *Preference `json:"prefers,omitempty"`
@@ -4784,6 +4810,9 @@ type SubmitBatch struct {
 	// One W3C trace context or `null` for each item. It replaces the request's `traceparent` header for that item. An
 	// invalid one is ignored.
 	Traceparents []*string `json:"traceparents,omitempty"`
+
+	// One W3C `tracestate` or `null` for each item. It belongs to the item's entry in `traceparents`.
+	Tracestates []*string `json:"tracestates,omitempty"`
 }
 
 // SubmitBatchResult: Response body of `executions:batch`.
@@ -4792,8 +4821,9 @@ type SubmitBatchResult struct {
 	// `next_ids`.
 	Items []SubmitResult `json:"items"`
 
-	// Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-	// out for lack of memory. Only in the response to a write, and only if there are any.
+	// Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+	// as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+	// are any.
 	Warnings []Warning `json:"warnings,omitempty"`
 }
 
@@ -4841,6 +4871,10 @@ type SubmitExecution struct {
 
 	// The job's input, which the worker receives; at most 256 KiB.
 	Payload json.RawMessage `json:"payload,omitempty"`
+
+	// A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+	// payload's size limit.
+	PayloadTypes json.RawMessage `json:"payload_types,omitempty"`
 
 	// Workers that get the first chance to claim the execution.
 	Prefers *Preference `json:"prefers,omitempty"`
@@ -5173,6 +5207,9 @@ type TriggerSchedule struct {
 
 	// Overrides the schedule's payload for this execution.
 	Payload json.RawMessage `json:"payload,omitempty"`
+
+	// A client library's type notes for this request's `payload`, by language.
+	PayloadTypes json.RawMessage `json:"payload_types,omitempty"`
 
 	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`

@@ -277,8 +277,9 @@ export interface Batch {
   /** The tenant that owns the batch. */
   tenant: string;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-   * out for lack of memory. Only in the response to a write, and only if there are any.
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
    */
   warnings?: Warning[];
 }
@@ -345,8 +346,9 @@ export interface Brake {
   /** Set by the server; ignored in requests. */
   status?: BrakeStatus | null;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-   * out for lack of memory. Only in the response to a write, and only if there are any.
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
    */
   warnings?: Warning[];
   /** Number of recent attempts to evaluate. */
@@ -1131,6 +1133,8 @@ export interface Execution {
   otherwise: Otherwise | null;
   /** The job's input, which the worker receives. Omitted in the basic view. */
   payload?: Json;
+  /** The type notes that a client library submitted with `payload`, by language. Omitted in the basic view. */
+  payload_types?: Json;
   /** Workers that get the first chance to claim the execution. */
   prefers?: Preference | null;
   /** Priority from 0 to 9. Higher priorities run first. */
@@ -1173,6 +1177,8 @@ export interface Execution {
   timeouts: Timeouts;
   /** W3C trace context of the request that created the execution. */
   traceparent: string | null;
+  /** The W3C `tracestate` that came with `traceparent`, up to 512 bytes. */
+  tracestate?: string | null;
   /** Whether the error, result or progress was truncated to its size limit. */
   truncated: boolean;
   /** Forbids a second open execution with the same key in the tenant. */
@@ -1185,8 +1191,9 @@ export interface Execution {
    */
   waiting_for: string | null;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-   * out for lack of memory. Only in the response to a write, and only if there are any.
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
    */
   warnings?: Warning[];
 }
@@ -1657,6 +1664,8 @@ export interface Lease {
   parents?: ParentResult[];
   /** The job's input, as it was submitted; at most 256 KiB. */
   payload: Json;
+  /** The type notes that a client library submitted with `payload`, by language. Other workers can ignore them. */
+  payload_types?: Json;
   /** The error of the previous attempt, or `null`. */
   previous_error: Json;
   /** The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work. */
@@ -1671,6 +1680,8 @@ export interface Lease {
   tenant: string;
   /** W3C trace context of the request that created the execution. */
   traceparent: string | null;
+  /** The W3C `tracestate` that came with `traceparent`, up to 512 bytes. */
+  tracestate?: string | null;
 }
 
 /** The fields that identify a lease. */
@@ -2381,8 +2392,9 @@ export interface Plan {
   /** The plan's status at its latest evaluation. */
   status: PlanStatus;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-   * out for lack of memory. Only in the response to a write, and only if there are any.
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
    */
   warnings?: Warning[];
 }
@@ -3019,7 +3031,7 @@ export interface ReportResult {
   reason?: LostReason | null;
   /** Whether this repeats a report that was already accepted. Only with `ok`. */
   replayed?: boolean | null;
-  /** State of the execution now. Only with `ok`. */
+  /** State of the execution now. With `lease_lost`, only if the end of that lease finished the execution. */
   state?: ExecutionState | null;
   /** Whether the report or renewal was accepted. */
   status: ReportStatus;
@@ -3034,8 +3046,9 @@ export interface ReportResults {
   /** The cluster's time when the response was created. */
   server_time: Instant | null;
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-   * out for lack of memory. Only in the response to a write, and only if there are any.
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
    */
   warnings?: Warning[];
 }
@@ -3435,6 +3448,11 @@ export interface Schedule {
   pause_after_failures?: number | null;
   /** The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`. */
   payload?: Json;
+  /**
+   * A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+   * payload's size limit. A patch replaces it as a whole, and removes it if it changes only `payload`.
+   */
+  payload_types?: Json;
   /** Workers that get its executions first. */
   prefers?: Preference | null;
   /** Priority of the schedule's executions, from 0 to 9. Higher priorities run first. */
@@ -3483,8 +3501,9 @@ export interface ScheduleBatchResult {
   /** One result for each schedule, in request order. */
   items: ScheduleResult[];
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-   * out for lack of memory. Only in the response to a write, and only if there are any.
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
    */
   warnings?: Warning[];
 }
@@ -3576,6 +3595,11 @@ export interface SchedulePatch {
   pause_after_failures?: number | null;
   /** The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`. */
   payload?: Json;
+  /**
+   * A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+   * payload's size limit. A patch replaces it as a whole, and removes it if it changes only `payload`.
+   */
+  payload_types?: Json;
   /** Workers that get its executions first. */
   prefers?: Preference | null;
   /** Priority of the schedule's executions, from 0 to 9. Higher priorities run first. */
@@ -3779,6 +3803,8 @@ export interface SubmitBatch {
    * invalid one is ignored.
    */
   traceparents?: (string | null)[] | null;
+  /** One W3C `tracestate` or `null` for each item. It belongs to the item's entry in `traceparents`. */
+  tracestates?: (string | null)[] | null;
 }
 
 /** Response body of `executions:batch`. */
@@ -3789,8 +3815,9 @@ export interface SubmitBatchResult {
    */
   items: SubmitResult[];
   /**
-   * Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-   * out for lack of memory. Only in the response to a write, and only if there are any.
+   * Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered as
+   * written, or why something was left out for lack of memory. Only in the response to a write, and only if there are
+   * any.
    */
   warnings?: Warning[];
 }
@@ -3828,6 +3855,11 @@ export interface SubmitExecution {
   past?: PastPolicy | null;
   /** The job's input, which the worker receives; at most 256 KiB. */
   payload?: Json;
+  /**
+   * A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+   * payload's size limit.
+   */
+  payload_types?: Json;
   /** Workers that get the first chance to claim the execution. */
   prefers?: Preference | null;
   /** Priority from 0 to 9. Higher priorities run first. */
@@ -4104,6 +4136,8 @@ export interface TriggerSchedule {
   overlap?: Overlap | null;
   /** Overrides the schedule's payload for this execution. */
   payload?: Json;
+  /** A client library's type notes for this request's `payload`, by language. */
+  payload_types?: Json;
   /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }

@@ -151,6 +151,7 @@ impl CallerPermissions {
             return shown;
         }
         shown.payload = None;
+        shown.payload_types = None;
         if let Some(notify) = &mut shown.notify {
             notify.http = None;
         }

@@ -10,6 +10,7 @@ use punctual_model::policy::{OverlapPolicy, RetryPolicy};
 use punctual_model::schedule::ScheduleSpec;
 use punctual_validate::body;
 use punctual_validate::convert::command_job::{self, command_out, update_labels, worker_labels};
+use punctual_validate::convert::payload::payload_out;
 use punctual_validate::convert::policy::{overlap_out, retry_out};
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
@@ -171,7 +172,7 @@ pub(super) fn prepare_trigger(
     body: &mut v1::TriggerSchedule,
 ) -> Result<Option<Labels>, Error> {
     let job = &spec.template;
-    let old = command_out(&Json::from_stored(&job.payload), &job.requires, queue);
+    let old = command_out(&payload_out(&job.payload), &job.requires, queue);
     let mut requires = job.requires.clone();
     match (old, body.command.take(), &body.payload) {
         (_, Some(_), _) if !call.rights.sees_payloads() => return Err(needs_payload_right()),

@@ -8,7 +8,7 @@ use crate::actions::admin::defaults_of;
 use crate::actions::batches::{self, SubmitDestination, submission_to};
 use crate::actions::{WriteContext, WriteResult};
 use crate::idempotency::fingerprint;
-use crate::request::{Call, is_traceparent};
+use crate::request::Call;
 use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Timestamp;
@@ -56,7 +56,7 @@ pub fn submission(
     let due_offset = body.due_at.and_then(|_| due_offset(api));
     let metadata = convert::execution::RequestMetadata {
         fingerprint: content,
-        traceparent: call.traceparent(),
+        traceparent: call.trace_context(api),
     };
     let command = convert::execution::submission(&mut issues, at, body, tenant, now, metadata);
     let mut command = issues.finish_with(command)?;
@@ -85,6 +85,23 @@ pub fn submission(
         }
     }
     Ok(command)
+}
+
+/// Rejects `payload_types` while an older node could read the job. The error has the code of an older server's, so that
+/// the client libraries need only one fallback.
+pub(crate) fn check_payload_level(api: &Api, payload: &[u8]) -> Result<(), Error> {
+    let mut issues = ValidationErrors::default();
+    if convert::payload::has_types(payload)
+        && !feature::PAYLOAD_TYPES.is_in(api.replica.published().level)
+    {
+        let detail = "needs release 0.4.0 on every node; finish the upgrade";
+        issues.add(
+            &FieldPath::Root.key("payload_types"),
+            "unknown_field",
+            detail,
+        );
+    }
+    issues.finish()
 }
 
 /// Submits one execution.
@@ -125,7 +142,7 @@ pub async fn submit_executions(
     call: &Call,
     tenant: &TenantId,
     items: Vec<wire::SubmitExecution>,
-    traceparents: &[Option<String>],
+    trace_contexts: &[Option<String>],
     purposes: &[WriteContext],
 ) -> Result<Vec<Result<Option<WriteResult>, Error>>, Error> {
     let (now, target) = (api.leader.now(), batches::target(api, call, tenant)?);
@@ -147,9 +164,7 @@ pub async fn submit_executions(
             now,
         ) {
             Ok(mut command) => {
-                if let Some(Some(own)) = traceparents.get(i)
-                    && is_traceparent(own)
-                {
+                if let Some(Some(own)) = trace_contexts.get(i) {
                     command.traceparent = Some(own.clone());
                 }
                 let command = ExecutionCommand::Submit(Box::new(command));
@@ -216,7 +231,7 @@ pub async fn replay_execution(
         tenant,
         id,
         force,
-        traceparent: call.traceparent(),
+        traceparent: call.trace_context(api),
     });
     let command = Command::Execution(command);
     api.submit_or_fail(call, purpose, command).await
@@ -276,7 +291,7 @@ pub async fn process_dead_letters(
                     tenant,
                     id,
                     force: false,
-                    traceparent: call.traceparent(),
+                    traceparent: call.trace_context(api),
                 }),
                 _ => Command::from(DeleteExecution {
                     tenant,

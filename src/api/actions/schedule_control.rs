@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::actions::command_edits::prepare_trigger;
+use crate::actions::executions::check_payload_level;
 use crate::actions::schedules::{self, in_the_past, is_due, lock_schedule};
 use crate::actions::{ROUNDS, WriteContext, WriteResult, forced};
 use crate::request::Call;
@@ -19,11 +20,11 @@ use punctual_model::command::schedules::{
 use punctual_model::command::{Command, Expect};
 use punctual_model::schedule::ScheduleState;
 use punctual_state::overlap;
-use punctual_validate::convert::json::stored_json;
+use punctual_validate::convert::payload;
 use punctual_validate::convert::policy::overlap_kind;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::Error;
-use punctual_wire::{self as wire, limits};
+use punctual_wire as wire;
 
 /// Other tenants' requests may wait for this many large runs to be cancelled.
 const CANCELLED_AT_ONCE: usize = 8;
@@ -217,22 +218,25 @@ pub async fn trigger_schedule(
     }
     let mut issues = ValidationErrors::default();
     let root = FieldPath::Root;
-    let mut requires = None;
+    let (mut requires, mut takes_types) = (None, false);
     if body.payload.is_some() || body.command.is_some() {
         let (row, _) = reads::schedule_rows(&api.state(call), &tenant, &id)?;
         let queue = crate::leases::queue_name_of(&api.state(call), row.queue);
+        takes_types = body.command.is_none()
+            && !row.spec.has_command_field
+            && !row.spec.template.is_http_job();
         requires = prepare_trigger(call, &row.spec, &queue, &mut body)?;
         let inherit = |json| crate::http_jobs::with_secret_list(&row.spec.template, json);
         body.payload = body.payload.map(inherit).transpose()?;
     }
-    let payload = body.payload.map(|json| {
-        stored_json(
-            &mut issues,
-            &root.key("payload"),
-            &json,
-            &limits::PAYLOAD_BYTES,
-        )
-    });
+    let types = body.payload_types.as_ref();
+    if types.is_some() && !takes_types {
+        payload::reject_types(&mut issues, &root);
+    }
+    let payload = body
+        .payload
+        .map(|json| payload::stored(&mut issues, &root, &json, types));
+    check_payload_level(api, payload.as_deref().unwrap_or_default())?;
     let overlap = body.overlap.map(overlap_kind);
     issues.finish()?;
     let command = ScheduleCommand::Trigger(TriggerSchedule {
@@ -240,7 +244,7 @@ pub async fn trigger_schedule(
         id,
         payload,
         overlap,
-        traceparent: call.traceparent(),
+        traceparent: call.trace_context(api),
         requires,
     });
     let command = Command::Schedule(command);

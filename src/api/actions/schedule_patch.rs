@@ -60,6 +60,14 @@ impl SchedulePatch {
             body.payload = Some(wire::Json::from_stored(text.as_bytes()));
         }
         complete_patch(schedule, &mut body, &self.text, self.replaces_payload)?;
+        match body::member(&self.text, "payload_types") {
+            Some(text) => body.payload_types = Some(wire::Json::from_stored(text.as_bytes())),
+            // Type notes describe one payload, and would make a worker misread another.
+            None if body.payload_types.is_some() && !has_same_payload(schedule, &body) => {
+                body.payload_types = None
+            }
+            None => {}
+        }
         Ok(body)
     }
 
@@ -76,7 +84,7 @@ impl SchedulePatch {
         // Also patch a copy without the hidden fields. Any difference from `merged` comes from hidden data.
         let mut visible = schedule.clone();
         (visible.payload, visible.http, visible.notify) = (None, None, None);
-        visible.command = None;
+        (visible.command, visible.payload_types) = (None, None);
         let own = self.apply_to(&visible)?;
         let has_url = |call: Option<&wire::HttpCall>| call.is_some_and(|call| call.url.is_some());
         let is_http = |schedule: &v1::Schedule| schedule.kind.as_deref() == Some(KIND);
@@ -117,6 +125,12 @@ impl SchedulePatch {
 fn payload(schedule: &v1::Schedule) -> Option<&str> {
     let payload = schedule.payload.as_ref().filter(|json| !json.is_null());
     payload.map(wire::Json::text)
+}
+
+fn has_same_payload(old: &v1::Schedule, new: &v1::Schedule) -> bool {
+    let [before, after] =
+        [old, new].map(|it| payload(it).map(|text| body::canonical(text.as_bytes())));
+    before == after && new.http.is_none() && new.command.is_none()
 }
 
 fn notify_call(schedule: &v1::Schedule) -> Option<&wire::HttpCall> {

@@ -41,9 +41,11 @@ impl Explainer<'_> {
                 kind: &execution.template.kind,
                 requires: &execution.template.requires,
             };
-            let condition = QueueWorkers::of(self, queue).job_condition(&wanted);
+            let workers = QueueWorkers::of(self, queue);
+            let condition = workers.job_condition(&wanted);
             conditions.push(
                 self.reservation(execution)
+                    .or_else(|| workers.suspect_condition(self, execution))
                     .filter(|_| condition.passed)
                     .unwrap_or(condition),
             );

@@ -5,7 +5,8 @@ use punctual_base::http_job;
 use punctual_base::ids::{Kind, QueueId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
-use punctual_model::execution::Labels;
+use punctual_model::execution::{Execution, Labels};
+use punctual_model::suspicion::Suspicion;
 use punctual_wire as wire;
 
 /// A worker without leases counts as gone after this long without a request.
@@ -23,6 +24,27 @@ pub(super) struct WorkerRequirements<'a> {
 }
 
 impl WorkerRequirements<'_> {
+    /// Says how to run a job that requires a client library's label which none of `workers` has.
+    fn library_fix(&self, workers: &[&KnownWorker]) -> Option<String> {
+        self.requires.iter().find_map(|(name, value)| {
+            let (library, option) = match name.as_str() {
+                "punctual.python-types" => ("Python", r#"values="json""#),
+                "punctual.values" => ("TypeScript", r#"values: "json""#),
+                _ => return None,
+            };
+            let version = match value.as_str() {
+                "1" | "typescript" => "0.3.0",
+                _ => "0.4.0",
+            };
+            let label = Labels::from([(name.clone(), value.clone())]);
+            let is_met = workers.iter().any(|w| w.filter.admits(self.kind, &label));
+            (!is_met).then(|| format!(
+                "; its arguments have {library} types, so upgrade a worker to the {library} library {version} or later, or \
+                 give the task the option {option} and enqueue the job again"
+            ))
+        })
+    }
+
     fn kind_is_taken_by(&self, worker: &KnownWorker) -> bool {
         // Without its label, an HTTP job would look like an application's own job, which HTTP workers do not take.
         match http_job::has_label(self.requires) {
@@ -108,6 +130,25 @@ impl<'a> QueueWorkers<'a> {
         }
     }
 
+    /// Explains that a crash suspect waits because each worker that could run it holds another suspect.
+    pub(super) fn suspect_condition(
+        &self,
+        sight: &Explainer<'_>,
+        job: &Execution,
+    ) -> Option<wire::ExplainedGate> {
+        let own = Some(Suspicion::of(job)?);
+        let mut takers = self.present.iter().filter(|w| {
+            w.polling > 0 && w.filter.admits(&job.template.kind, &job.template.requires)
+        });
+        let is_kept_apart = takers.all(|w| {
+            let mut held = sight.reader.suspects_of(&w.worker);
+            held.any(|lease| Suspicion::separates(own, lease.suspicion))
+        });
+        let detail = "it may have crashed its last worker, and each free worker runs another such job; it starts when that \
+                      job ends, or when you add a worker";
+        is_kept_apart.then(|| failing("worker", detail.to_owned()))
+    }
+
     /// The reason why no worker can claim the job now, or `None` if one can.
     fn missing(&self, wanted: &WorkerRequirements<'_>) -> Option<String> {
         let (queue, kind) = (self.queue, wanted.kind);
@@ -122,6 +163,7 @@ impl<'a> QueueWorkers<'a> {
                 "no worker of queue {queue} takes kind {kind}{others}"
             ));
         }
+        let fix = wanted.library_fix(&takers).unwrap_or_default();
         takers.retain(|w| w.filter.admits(kind, wanted.requires));
         if takers.is_empty() {
             let labels = wanted.requires.iter().take(NAMED_MAX);
@@ -130,7 +172,7 @@ impl<'a> QueueWorkers<'a> {
                 .collect();
             let labels = labels.join(", ");
             return Some(format!(
-                "no worker of queue {queue} has the required labels: {labels}"
+                "no worker of queue {queue} has the required labels: {labels}{fix}"
             ));
         }
         takers.retain(|w| {
@@ -208,6 +250,7 @@ mod tests {
                 kinds: kinds.map(|kinds| kinds.iter().map(kind).collect()),
                 labels: BTreeMap::from([("zone".into(), "a".into())]),
                 tenants: None,
+                holds: None,
             },
         }
     }

@@ -1,6 +1,8 @@
 //! Builds the responses to workers: granted leases and the results of reports.
 
+use crate::Api;
 use punctual_base::command_job::USER_LABEL;
+use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
@@ -8,6 +10,8 @@ use punctual_leader::ClaimOutcome;
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::{Granted, LostReason, ReportResult};
 use punctual_state::memory::MemoryState;
+use punctual_validate::convert::payload::{payload_out, types_out};
+use punctual_validate::convert::trace;
 use punctual_wire::http_call::DELIVERY_ID_LABEL;
 use punctual_wire::{self as wire, Json, v1};
 
@@ -50,6 +54,7 @@ fn lease_out(
 ) -> v1::Lease {
     let (lease, row) = (&granted.lease, &granted.execution);
     let template = &row.template;
+    let payload = body.unwrap_or(&template.payload);
     let occurrence = row.occurrence.as_ref();
     let ends_at = ends_at.unwrap_or(lease.deadline_at);
     let deadline_at = match (lease.attempt_deadline_at, lease.total_deadline_at) {
@@ -73,7 +78,8 @@ fn lease_out(
         cause: row.cause,
         needs_confirmation: lease.confirm_by_at.is_some(),
         required_user: template.requires.get(USER_LABEL).cloned(),
-        payload: Json::from_stored(body.unwrap_or(&template.payload)),
+        payload: payload_out(payload),
+        payload_types: types_out(payload),
         lease_ms: lease.duration.0,
         expires_in_ms: ends_at.since(now).0,
         lease_expires_at: Some(ends_at.into()),
@@ -88,7 +94,8 @@ fn lease_out(
             .map_or_else(Json::null, |a| Json::from_stored(&a.error)),
         progress: Json::from_stored(&row.progress),
         labels,
-        traceparent: row.traceparent.clone(),
+        traceparent: row.traceparent.as_deref().map(trace::parent_out),
+        tracestate: row.traceparent.as_deref().and_then(trace::state_out),
         batch_id: row.membership().map(|member| member.batch.to_string()),
         host: row.host().map(str::to_owned),
         // These need reads from the store, so the handler fills them in.
@@ -123,6 +130,26 @@ pub fn results_out(items: &[LeaseRef], results: &[ReportResult]) -> Vec<wire::Re
         .enumerate()
         .map(|(i, item)| result_out(item, results.get(i).unwrap_or(&lost)))
         .collect()
+}
+
+/// Adds `state` and `final_reason` to each `lease_lost` result whose execution finished with that lease, so that the worker
+/// can tell its application that a timeout was final. The caller must not hold the state lock.
+pub fn add_final_states(
+    api: &Api,
+    items: &[LeaseRef],
+    results: &mut [wire::ReportResult],
+) -> Result<(), Fault> {
+    // Only the lease's own worker gets a reason other than `unknown`.
+    let is_known = |reason: &str| reason != LostReason::Unknown.as_str();
+    for (item, result) in items.iter().zip(results) {
+        if result.reason.as_deref().is_some_and(is_known)
+            && let Some((state, reason)) = api.replica.read().finished_with(item)?
+        {
+            result.state = Some(state);
+            result.final_reason = Some(reason.as_str().to_owned());
+        }
+    }
+    Ok(())
 }
 
 fn result_out(item: &LeaseRef, result: &ReportResult) -> wire::ReportResult {

@@ -534,6 +534,11 @@ pub const ADDED: &[Added] = &[
     row("StateLimits", "", 0, 4),
     row("PutStateLimits", "", 0, 4),
     row("Quota", "QueuesInUse", 0, 4),
+    row("Execution", "", 38, 5),
+    row("Lease", "", 19, 5),
+    row("LineValue", "", 5, 5),
+    row("Suspicion", "Suspect", 0, 5),
+    row("Suspicion", "LastChance", 0, 5),
     row("ScheduleSpec", "", 9, 5),
     row("TriggerSchedule", "", 5, 5),
 ];

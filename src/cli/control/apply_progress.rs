@@ -117,15 +117,21 @@ impl WaitArgs {
         client: &Client,
         output: &Output,
     ) -> Result<Code, Failure> {
-        self.report(plan, form, ExitCodeScope::Plan, client, output)
-            .await
+        self.report(
+            (plan, Vec::new()),
+            form,
+            ExitCodeScope::Plan,
+            client,
+            output,
+        )
+        .await
     }
 
     /// Like [`WaitArgs::report_plan`], with a choice of which resources decide the exit code. The status is printed
     /// last, once the providers' results are known.
     pub(super) async fn report(
         &self,
-        plan: &Plan,
+        (plan, manifest_warnings): (&Plan, Vec<punctual_wire::Warning>),
         form: PlanFormat,
         scope: ExitCodeScope,
         client: &Client,
@@ -136,6 +142,7 @@ impl WaitArgs {
             plan_output::print_changes(plan, false, output);
         }
         let (mut plan, mut context) = (plan.clone(), PlanPrintContext::default());
+        context.manifest_warnings = manifest_warnings;
         let code = self
             .conclude(&mut plan, &mut context, scope, client, output)
             .await;

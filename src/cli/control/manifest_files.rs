@@ -6,6 +6,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::plan_output::WithWarnings;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -16,6 +17,7 @@ use punctual_handlers::manifest_schema::json_schema;
 use punctual_import::manifests::{self, Document};
 use punctual_manifest::ManifestChecker;
 use punctual_model::control::{ResourceKind, ResourceName};
+use punctual_validate::convert::rule_warnings;
 use punctual_wire::{FieldError, Manifest, ProviderSpec};
 
 /// Maximum directory depth. It also stops symbolic link loops.
@@ -164,16 +166,23 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
             times.map(|at| at.to_string()).collect::<Vec<_>>(),
         )
     });
+    let warnings = rule_warnings::of_manifests(&read.manifests, &checker.zones, now);
     if output.is_json() {
         let items: Vec<_> = rows
             .map(|(name, next)| serde_json::json!({"resource": name, "next": next}))
             .collect();
-        output.json(&serde_json::json!({"items": items}));
+        output.json(&WithWarnings {
+            value: &serde_json::json!({"items": items}),
+            warnings: &warnings,
+        });
     } else {
         let rows: Vec<_> = rows
             .map(|(name, next)| vec![name, next.join(" ").replace(".000Z", "Z")])
             .collect();
         output.table(&["VALID", "NEXT"], &rows);
+        for warning in warnings {
+            output.note(&format!("warning: {}", warning.detail));
+        }
     }
     Ok(Code::Ok)
 }

@@ -207,9 +207,11 @@ pub(super) async fn run(
             return manifest_files::validate(dir.as_deref(), output);
         }
         ControlCommand::Diff(planning) | ControlCommand::Plan(planning) => {
-            let plan = planning.plan(client, is_diff, output).await?;
-            return unhealthy_resources::report_plan(&plan, is_diff, &planning, client, output)
-                .await;
+            let (plan, warnings) = planning.plan(client, is_diff, output).await?;
+            return unhealthy_resources::report_plan(
+                &plan, warnings, is_diff, &planning, client, output,
+            )
+            .await;
         }
         ControlCommand::Apply {
             planning,
@@ -236,7 +238,12 @@ pub(super) async fn run(
 }
 
 impl PlanArgs {
-    async fn plan(&self, client: &Client, dry_run: bool, output: &Output) -> Result<Plan, Failure> {
+    async fn plan(
+        &self,
+        client: &Client,
+        dry_run: bool,
+        output: &Output,
+    ) -> Result<(Plan, Vec<punctual_wire::Warning>), Failure> {
         let (Some(dir), Some(collection)) = (&self.dir, self.collection.clone()) else {
             return Err(Failure::usage(
                 "specify a directory of manifests and a --collection",
@@ -255,8 +262,14 @@ impl PlanArgs {
         };
         match client.v1().create_plan(&body, dry_run).await {
             Ok(answer) => {
-                super::http_job::show_warnings(&answer, output);
-                Ok(answer.value)
+                let warnings = answer.warnings();
+                // Warnings about rules are common, and scripts parse standard error as JSON after a failure.
+                for warning in &warnings {
+                    if !output.is_json() || !punctual_calendar::WARNINGS.contains(&&*warning.code) {
+                        output.note(&format!("warning: {}", warning.detail));
+                    }
+                }
+                Ok((answer.value, warnings))
             }
             Err(Error::Problem(problem))
                 if problem
@@ -270,16 +283,8 @@ impl PlanArgs {
         }
     }
 
-    async fn matches_plan(
-        &self,
-        hash: &str,
-        client: &Client,
-        output: &Output,
-    ) -> Result<bool, Failure> {
-        let (stored, now) = (
-            client.v1().get_plan(hash).await?.value,
-            self.plan(client, true, output).await?,
-        );
+    async fn matches_plan(now: &Plan, hash: &str, client: &Client) -> Result<bool, Failure> {
+        let stored = client.v1().get_plan(hash).await?.value;
         if stored.applied_count == 0 {
             return Ok(now.plan_hash == stored.plan_hash);
         }
@@ -300,18 +305,25 @@ impl PlanArgs {
         client: &Client,
         output: &Output,
     ) -> Result<Code, Failure> {
-        let plan = match hash {
-            None => apply_if_allowed(self.plan(client, false, output).await?, wait, client).await?,
+        let (plan, warnings) = match hash {
+            None => {
+                let (plan, warnings) = self.plan(client, false, output).await?;
+                (apply_if_allowed(plan, wait, client).await?, warnings)
+            }
+            Some(hash) if self.dir.is_none() => {
+                (apply_until_done(hash, wait, client).await?, Vec::new())
+            }
             Some(hash) => {
-                if self.dir.is_some() && !self.matches_plan(&hash, client, output).await? {
+                let (now, warnings) = self.plan(client, true, output).await?;
+                if !Self::matches_plan(&now, &hash, client).await? {
                     let why = "the manifests no longer match this plan; run `punctual plan` again and review the new plan";
                     return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
                 }
-                apply_until_done(hash, wait, client).await?
+                (apply_until_done(hash, wait, client).await?, warnings)
             }
         };
         wait.report(
-            &plan,
+            (&plan, warnings),
             self.format,
             ExitCodeScope::Collection {
                 ignore_health: self.ignore_health,

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 use crate::output::Output;
 use punctual_wire::v1::Plan;
-use punctual_wire::{ChangeAction, PlanChange, PlanField, PlanStatus, PolicyFinding};
+use punctual_wire::{ChangeAction, PlanChange, PlanField, PlanStatus, PolicyFinding, Warning};
 
 /// Maximum size of the Markdown output, because pull request comments are limited to 65,536 characters.
 const MARKDOWN_BYTES: usize = 59_000;
@@ -26,6 +26,18 @@ pub(super) struct PlanPrintContext {
     pub(super) is_preview: bool,
     /// Lines about resources that need attention.
     pub(super) warnings: Vec<String>,
+    /// The server's warnings about the manifests. Markdown and JSON include them, because their readers do not see standard
+    /// error.
+    pub(super) manifest_warnings: Vec<Warning>,
+}
+
+/// Adds the field `warnings` to a JSON object, if there are any.
+#[derive(serde::Serialize)]
+pub(super) struct WithWarnings<'a, T> {
+    #[serde(flatten)]
+    pub(super) value: &'a T,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub(super) warnings: &'a [Warning],
 }
 
 pub(super) fn status(plan: &Plan) -> String {
@@ -182,6 +194,13 @@ fn markdown(plan: &Plan, context: &PlanPrintContext) -> Vec<String> {
         .chain(context.warnings.clone())
         .chain(remarks(plan))
         .chain(changes(plan))
+        // Last, so that many warnings cannot push a change out of the comment.
+        .chain(
+            context
+                .manifest_warnings
+                .iter()
+                .map(|it| format!("! warning: {}", it.detail)),
+        )
     {
         let mut short: String = line
             .chars()
@@ -236,7 +255,10 @@ pub(super) fn print_with(
 ) {
     match form {
         _ if output.is_json() => {
-            output.json(plan);
+            output.json(&WithWarnings {
+                value: plan,
+                warnings: &context.manifest_warnings,
+            });
             context.warnings.iter().for_each(|line| output.note(line));
         }
         PlanFormat::Md => markdown(plan, context)

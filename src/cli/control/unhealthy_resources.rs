@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use punctual_client::{Client, DriftFilter, Error};
 use punctual_wire::v1::{Plan, ResourceHealth};
-use punctual_wire::{ChangeAction, Severity, SyncState};
+use punctual_wire::{ChangeAction, Severity, SyncState, Warning};
 
 /// Maximum number of resources to list by name. The others are only counted.
 const SHOWN: usize = 20;
@@ -103,6 +103,7 @@ pub(super) async fn providers_in_use(plan: &Plan, client: &Client) -> Result<Vec
 /// Prints the result of `diff` or `plan`. Without changes, it still fails if a resource is not healthy.
 pub(super) async fn report_plan(
     plan: &Plan,
+    manifest_warnings: Vec<Warning>,
     is_preview: bool,
     args: &PlanArgs,
     client: &Client,
@@ -114,6 +115,7 @@ pub(super) async fn report_plan(
     let context = PlanPrintContext {
         is_preview,
         warnings,
+        manifest_warnings,
     };
     plan_output::print_with(plan, &context, args.format, output);
     Ok(match exit_code(plan) {

@@ -41,7 +41,7 @@ impl Client {
             Some(known) => {
                 let mut body = members(body)?;
                 if matches!(condition, PutCondition::Revision(_)) || has_revision(&body) {
-                    body.extend(self.other_fields(schedule, &known).await?);
+                    body.extend(self.other_fields(schedule, &body, &known).await?);
                 }
                 self.v1()
                     .put_schedule(schedule, &body, condition, dry_run)
@@ -72,19 +72,27 @@ impl Client {
             .get("schedule_id")
             .and_then(|name| name.parse::<String>().ok());
         if let Some(name) = name.filter(|_| has_revision(&item)) {
-            item.extend(self.other_fields(&name, known).await?);
+            item.extend(self.other_fields(&name, &item, known).await?);
         }
         Ok(item)
     }
 
     /// The stored schedule's fields that are not in `known`. They include those of a server that is newer than this client.
-    async fn other_fields(&self, schedule: &str, known: &[&str]) -> Result<Members, Error> {
+    async fn other_fields(
+        &self,
+        schedule: &str,
+        body: &Members,
+        known: &[&str],
+    ) -> Result<Members, Error> {
         let mut stored: Members = match self.read(self.schedule_path(schedule, "")).await {
             Ok(answer) => answer.value,
             // The schedule is missing or its name is invalid. Leave any error to the write that follows.
             Err(error) if matches!(error.status(), Some(400 | 404 | 422)) => Members::new(),
             Err(error) => return Err(error),
         };
+        if stored.get("payload") != body.get("payload") {
+            stored.remove("payload_types");
+        }
         stored.retain(|name, _| !known.contains(&name.as_str()));
         Ok(stored)
     }

@@ -2,15 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
 use super::JobHandle;
 use crate::{Client, Error};
-use punctual_wire::{Json, KeyLimits, OnConflict, Problem, RunIf, Span, SubmitExecution, Unique};
+use punctual_wire::{
+    Execution, Json, KeyLimits, OnConflict, Problem, RunIf, Span, SubmitExecution, Unique,
+};
 
 const CACHED_KEYS_MAX: usize = 10_000;
+
+pub(crate) type EnqueueHook = Arc<dyn Fn(&str, &SubmitExecution) + Send + Sync>;
 
 /// Remembers the concurrency key limits that this client has already set on the server.
 #[derive(Default)]
@@ -163,9 +169,25 @@ impl<R> NewJob<R> {
             .or_else(|| self.body.unique.as_ref()?.on_conflict);
         let checks_holder = self.returns_existing && chosen.is_none();
         let body = self.prepare(client).await?;
-        let id = match body.unique.as_ref().filter(|_| checks_holder) {
-            Some(unique) => submit_unique(client, &body, &unique.key).await?,
-            None => client.submit_for_id(&body).await?,
+        let id = match &body.unique {
+            None if body.execution_id.is_none() => {
+                let id = client.submit_for_id(&body).await?;
+                call_hooks(client, &id, &body);
+                id
+            }
+            _ if !checks_holder && client.enqueue_hooks.is_empty() => {
+                client.submit_for_id(&body).await?
+            }
+            unique => {
+                let answer = client.submit_execution(&body, false).await?;
+                if let Some(unique) = unique.as_ref().filter(|_| checks_holder) {
+                    check_holder(&answer.value, &body, &unique.key)?;
+                }
+                if matches!(answer.outcome.as_deref(), Some("created" | "replaced")) {
+                    call_hooks(client, &answer.value.execution_id, &body);
+                }
+                answer.value.execution_id
+            }
         };
         Ok(JobHandle {
             client: client.clone(),
@@ -175,19 +197,23 @@ impl<R> NewJob<R> {
     }
 }
 
-async fn submit_unique(
-    client: &Client,
-    body: &SubmitExecution,
-    key: &str,
-) -> Result<String, Error> {
-    let answer = client.submit_execution(body, false).await?.value;
+fn call_hooks(client: &Client, id: &str, body: &SubmitExecution) {
+    for hook in &client.enqueue_hooks {
+        // The job exists, so the caller must get its handle.
+        if catch_unwind(AssertUnwindSafe(|| hook(id, body))).is_err() {
+            tracing::warn!(execution = id, "a hook panicked");
+        }
+    }
+}
+
+fn check_holder(answer: &Execution, body: &SubmitExecution, key: &str) -> Result<(), Error> {
     let (id, holder) = (&answer.execution_id, &answer.kind);
     match body
         .kind
         .as_ref()
         .filter(|task| *task != holder && !holder.is_empty())
     {
-        None => Ok(id.clone()),
+        None => Ok(()),
         Some(task) => Err(Error::Problem(Box::new(Problem {
             status: 409,
             code: "unique_key_held".into(),

@@ -2,7 +2,7 @@
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::BTreeMap;
-use std::panic::Location;
+use std::panic::{AssertUnwindSafe, Location};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::bulk::{Bulk, JobGrouper};
-use super::{Task, values};
+use super::{ErrorFilter, Task, values};
 use crate::worker::{Handler, Outcome, Settings, Work};
 use punctual_wire::Json;
 
@@ -53,10 +53,16 @@ impl Tasks {
             true => Outcome::fail,
             false => Outcome::fail_for_good,
         };
+        let retry_on = task.retry_on;
         let run = move |work: Work| match work.payload() {
             Ok(arguments) => {
                 let running = function(arguments, work);
-                async move { running.await.map_or_else(|error| error.0, outcome) }.boxed()
+                async move {
+                    running
+                        .await
+                        .map_or_else(|error| error.into_outcome(retry_on), outcome)
+                }
+                .boxed()
             }
             Err(error) => std::future::ready(invalid("Payload", error.to_string())).boxed(),
         };
@@ -119,25 +125,41 @@ impl Handler for Tasks {
 
 /// Why a task did not succeed. `?` converts any error into one that is retried.
 #[derive(Debug)]
-pub struct TaskError(Outcome);
+pub struct TaskError(Outcome, Option<SourceError>);
+
+/// The error that `?` converted. It is only read, so it cannot make a [`TaskError`] unsafe to use after a panic.
+type SourceError = AssertUnwindSafe<Box<dyn std::error::Error + Send + Sync>>;
 
 impl TaskError {
+    fn into_outcome(mut self, retry_on: Option<ErrorFilter>) -> Outcome {
+        if let (Outcome::Failure { retryable, .. }, Some(source), Some(filter)) =
+            (&mut self.0, &self.1, retry_on)
+        {
+            let source: &(dyn std::error::Error + 'static) = source.0.as_ref();
+            *retryable = std::iter::successors(Some(source), |it| (*it).source()).any(filter);
+        }
+        self.0
+    }
+
     /// A failure that is retried as the retry policy says. `kind` is compared with `retry.non_retryable`.
     pub fn retryable(kind: impl Into<String>, message: impl Into<String>) -> Self {
-        Self(Outcome::fail(kind, message))
+        Self(Outcome::fail(kind, message), None)
     }
 
     /// A failure that makes the job a dead letter at once.
     pub fn permanent(kind: impl Into<String>, message: impl Into<String>) -> Self {
-        Self(Outcome::fail_for_good(kind, message))
+        Self(Outcome::fail_for_good(kind, message), None)
     }
 
     /// Runs the job again after `delay` without spending an attempt.
     pub fn snooze(delay: Duration, reason: impl Into<String>) -> Self {
-        Self(Outcome::Release {
-            delay,
-            reason: reason.into(),
-        })
+        Self(
+            Outcome::Release {
+                delay,
+                reason: reason.into(),
+            },
+            None,
+        )
     }
 }
 
@@ -163,6 +185,6 @@ impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for TaskError {
             error.details = Json::from_value(&BTreeMap::from([("stack", stack)]))
                 .unwrap_or_else(|_| Json::null());
         }
-        Self(outcome)
+        Self(outcome, Some(AssertUnwindSafe(error)))
     }
 }

@@ -54,16 +54,62 @@ fn check_unread<T: Serialize>(value: &T, doubt: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Encodes a job's result. If it would not survive a JSON round trip, a note with the reason is stored instead, because
-/// failing a successful job would repeat its work.
+/// A result with a note that it would arrive changed. The server shows the parts as `result` and `result_types`.
+#[derive(Serialize, Deserialize)]
+struct NotedResult {
+    #[serde(rename = "$punctual.types")]
+    types: Json,
+    value: Json,
+    result_left_out: bool,
+}
+
+/// Encodes a job's result. It is stored even if it would not survive a JSON round trip, because the work is done.
 pub(super) fn encode_result<T: Serialize>(
     result: &T,
     read_back: Option<RoundTripCheck<T>>,
 ) -> Json {
+    let with_note = |why: &str| {
+        let noted = NotedResult {
+            types: Json::from_value(&serde_json::json!({"rust": {"problem": why}})).ok()?,
+            value: Json::from_value(result).ok()?,
+            result_left_out: true,
+        };
+        let whole = Json::from_value(&noted).ok()?;
+        Some(if whole.text().len() <= RESULT_MAX {
+            whole
+        } else {
+            noted.value
+        })
+    };
     encode(result, read_back).unwrap_or_else(|why| {
-        tracing::warn!(why, "a job's result was not stored");
-        left_out(&why)
+        tracing::warn!(why, "a job's result cannot be stored exactly");
+        with_note(&why).unwrap_or_else(|| left_out(&why))
     })
+}
+
+/// Returns a reported result as the server shows it.
+pub(crate) fn without_note(result: &Json) -> Json {
+    let noted = result
+        .text()
+        .starts_with('{')
+        .then(|| result.parse::<NotedResult>().ok());
+    noted
+        .flatten()
+        .map_or_else(|| result.clone(), |it| it.value)
+}
+
+/// Fails if an execution's `result_types` say that its result would arrive changed.
+pub(super) fn check_note(types: Option<&Json>) -> Result<(), serde_json::Error> {
+    let types: serde_json::Value = types.and_then(|it| it.parse().ok()).unwrap_or_default();
+    match types
+        .pointer("/rust/problem")
+        .and_then(serde_json::Value::as_str)
+    {
+        Some(why) => Err(serde_json::Error::custom(format!(
+            "{why}; get_execution returns the stored JSON"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Decodes a job's result. Fails if the worker stored a `result_left_out` note instead, even if that note would parse

@@ -123,6 +123,7 @@ async fn a_result_that_is_hidden_or_was_left_out_is_an_error() {
         r#"{"state":"succeeded","payload":null,"result":null}"#,
         r#"{"state":"succeeded","result":null}"#,
         r#"{"state":"succeeded","payload":1,"result":{"result_left_out":true,"reason":"why"}}"#,
+        r#"{"state":"succeeded","payload":1,"result":[null],"result_types":{"rust":{"problem":"NaN"}}}"#,
     ];
     let (client, _) = client(
         "a:1",
@@ -132,7 +133,7 @@ async fn a_result_that_is_hidden_or_was_left_out_is_an_error() {
     );
     let job = INVOICE.enqueue(&client, &1).await.unwrap();
     assert_eq!(job.result(SECOND).await.unwrap(), None);
-    for cause in ["--payloads", "did not store it: why"] {
+    for cause in ["--payloads", "did not store it: why", "NaN; get_execution"] {
         let error = job.result(SECOND).await.unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
     }

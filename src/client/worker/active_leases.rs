@@ -127,13 +127,14 @@ pub(super) struct ActiveLease {
     log: Mutex<LogBuffer>,
 }
 
-/// A job's parents, batch, host and required user.
+/// A job's parents, batch, host, required user and trace state.
 #[derive(Default)]
 pub(super) struct WorkflowLinks {
     pub(super) parents: Vec<ParentResult>,
     pub(super) batch_id: Option<String>,
     pub(super) host: Option<String>,
     pub(super) required_user: Option<String>,
+    pub(super) tracestate: Option<String>,
     pub(super) batch: Option<Box<Batch>>,
 }
 
@@ -145,6 +146,7 @@ impl WorkflowLinks {
             batch_id: lease.batch_id.take(),
             host: lease.host.take(),
             required_user: lease.required_user.take(),
+            tracestate: lease.tracestate.take(),
             batch: lease.batch.take(),
         }
     }

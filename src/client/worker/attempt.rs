@@ -3,63 +3,102 @@
 //! Invariant: exactly one [`FinishedAttempt`] is sent per lease.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinError, JoinHandle};
 
 use super::active_leases::{ActiveLease, Stop};
+use super::health::Health;
 use super::{Handler, Outcome, Work};
+
+/// An aborted handler that still runs after this long is overdue: it blocks its thread, and nothing can stop it.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+/// With single confirmation, how long a job runs before the next one is confirmed.
+const HEAD_START: Duration = Duration::from_millis(10);
+
+/// The state that all attempts of one main loop share.
+pub(super) struct AttemptContext<H> {
+    pub(super) handler: Arc<H>,
+    pub(super) ended: mpsc::UnboundedSender<FinishedAttempt>,
+    pub(super) health: Arc<Health>,
+    /// With single confirmation, the lock that a last attempt holds while it starts.
+    pub(super) starting: Option<Mutex<()>>,
+    /// Whether an attempt is reported although its lease is lost, to learn whether it was the last.
+    pub(super) reports_lost: bool,
+}
 
 /// The message that tells the worker's main loop that a handler has ended.
 pub(super) struct FinishedAttempt {
     pub(super) held: Arc<ActiveLease>,
     /// The outcome to report. It is `None` if the lease has already ended, so that nothing can be reported.
     pub(super) outcome: Option<Outcome>,
-    pub(super) took: std::time::Duration,
+    pub(super) took: Duration,
 }
 
 /// Runs the handler, and aborts it when its lease or time limit ends.
 pub(super) async fn run_attempt<H: Handler>(
     held: Arc<ActiveLease>,
-    handler: Arc<H>,
-    ended: mpsc::UnboundedSender<FinishedAttempt>,
+    context: Arc<AttemptContext<H>>,
 ) {
+    let mut turn = None;
+    if let Some(starting) = context.starting.as_ref().filter(|_| held.is_last_attempt()) {
+        turn = Some(starting.lock().await);
+        held.require_confirmation();
+    }
     let is_confirmed = held.confirmed().await;
     let began = tokio::time::Instant::now();
-    let outcome = if is_confirmed {
-        let work = Work {
-            held: Arc::clone(&held),
-        };
-        let task = AbortOnDrop(spawn(work.clone().in_scope(async move {
-            match work.held.renewal_tried().await {
-                true => handler.run(work).await,
-                false => Outcome::Release {
-                    delay: std::time::Duration::ZERO,
-                    reason: "the job was stopped before it started".into(),
-                },
-            }
-        })));
-        let is_over =
-            |outcome: &Outcome| H::ENDS_LEASE && matches!(outcome, Outcome::Success { .. });
-        finish(task, &held)
-            .await
-            .filter(|outcome| !is_over(outcome))
-    } else {
-        None
+    let mut task = is_confirmed.then(|| start(&held, Arc::clone(&context.handler)));
+    if let Some(_turn) = turn {
+        tokio::time::sleep(HEAD_START).await;
+    }
+    let mut outcome = match &mut task {
+        Some(task) => finish(task, &held, context.reports_lost).await,
+        None => None,
     };
+    outcome.take_if(|it| H::ENDS_LEASE && matches!(it, Outcome::Success { .. }));
+    let overdue = task.filter(|task| !task.0.is_finished());
+    if overdue.is_some() {
+        context.health.overdue.fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(
+            task = held.lease().kind,
+            execution = held.lease().execution_id,
+            "a job's handler is overdue: it still blocks its thread after its attempt ended; give blocking calls a timeout"
+        );
+    }
     if outcome.is_some() {
         held.flush_progress().await;
     }
     let took = began.elapsed();
     // Sending fails only if the worker has stopped, and then the outcome cannot be reported anyway.
-    let _worker_gone = ended.send(FinishedAttempt {
+    let _worker_gone = context.ended.send(FinishedAttempt {
         held,
         outcome,
         took,
     });
+    if let Some(mut task) = overdue {
+        let _too_late = (&mut task.0).await;
+        context.health.overdue.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
-async fn finish(mut task: AbortOnDrop, held: &ActiveLease) -> Option<Outcome> {
+fn start<H: Handler>(held: &Arc<ActiveLease>, handler: Arc<H>) -> AbortOnDrop {
+    let work = Work {
+        held: Arc::clone(held),
+    };
+    AbortOnDrop(spawn(work.clone().in_scope(async move {
+        match work.held.renewal_tried().await {
+            true => handler.run(work).await,
+            false => Outcome::Release {
+                delay: Duration::ZERO,
+                reason: "the job was stopped before it started".into(),
+            },
+        }
+    })))
+}
+
+async fn finish(task: &mut AbortOnDrop, held: &ActiveLease, reports_lost: bool) -> Option<Outcome> {
     let why = tokio::select! {
         biased;
         done = &mut task.0 => return Some(outcome_of(done)),
@@ -67,17 +106,17 @@ async fn finish(mut task: AbortOnDrop, held: &ActiveLease) -> Option<Outcome> {
     };
     task.0.abort();
     // The handler may have finished just before the abort. In that case, its own outcome is used.
-    let done = (&mut task.0).await;
+    let done = tokio::time::timeout(OVERDUE_AFTER, &mut task.0).await;
     let lease = held.reference();
     tracing::warn!(execution = lease.execution_id, attempt = lease.attempt, %why, "the worker aborted a job's handler");
     match (done, why) {
-        (_, Stop::LeaseLost(_)) => None,
-        (Ok(outcome), _) => Some(outcome),
-        (Err(_), Stop::Shutdown) => Some(Outcome::Release {
-            delay: std::time::Duration::ZERO,
+        (_, Stop::LeaseLost(_)) if !reports_lost => None,
+        (Ok(Ok(outcome)), _) => Some(outcome),
+        (Ok(Err(_)), Stop::Shutdown) => Some(Outcome::Release {
+            delay: Duration::ZERO,
             reason: "shutdown".into(),
         }),
-        (Err(_), why) => Some(Outcome::fail("Stopped", why.to_string())),
+        (_, why) => Some(Outcome::fail("Stopped", why.to_string())),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
@@ -26,9 +26,19 @@ pub(super) struct Health {
     /// Whether the latest claim or renewal succeeded.
     is_connected: AtomicBool,
     is_draining: watch::Sender<bool>,
+    /// Number of handlers that still run although they were aborted.
+    pub(super) overdue: AtomicU32,
 }
 
 impl Health {
+    /// How many of a pool's `slots` can run jobs. The first overdue handlers give up their slots. Later ones keep them,
+    /// which limits the number of blocked threads.
+    pub(super) fn usable_slots(&self, slots: u32) -> u32 {
+        (2 * slots)
+            .saturating_sub(self.overdue.load(Ordering::Relaxed))
+            .min(slots)
+    }
+
     pub(super) fn is_connected(&self) -> bool {
         self.is_connected.load(Ordering::Relaxed)
     }
@@ -46,8 +56,12 @@ impl Health {
         let _sender_lives = watch.wait_for(|is| *is).await.is_ok();
     }
 
-    fn respond(&self, path: &str) -> Response<String> {
+    fn respond(&self, path: &str, slots: u32) -> Response<String> {
         let (status, text) = match path {
+            "/readyz" | "/healthz" if self.usable_slots(slots) == 0 => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "overdue handlers hold every slot; restart the worker",
+            ),
             "/readyz" if *self.is_draining.borrow() => {
                 (StatusCode::SERVICE_UNAVAILABLE, "the worker is draining")
             }
@@ -76,20 +90,25 @@ pub(super) async fn listen(address: &str) -> Result<TcpListener, Error> {
     })
 }
 
-pub(super) async fn serve(listener: TcpListener, health: Arc<Health>) {
+/// Responds with the worst health among `pools`, each of which comes with its number of slots.
+pub(super) async fn serve(listener: TcpListener, pools: Vec<(Arc<Health>, u32)>) {
     let accepted = stream::repeat(()).then(|()| listener.accept());
     let served = accepted.for_each_concurrent(CONNECTIONS_MAX, |accepted| async {
         match accepted {
-            Ok((connection, _)) => respond(connection, &health).await,
+            Ok((connection, _)) => respond(connection, &pools).await,
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
     });
     served.await;
 }
 
-async fn respond(connection: TcpStream, health: &Health) {
+async fn respond(connection: TcpStream, pools: &[(Arc<Health>, u32)]) {
     let service = service_fn(|request: Request<_>| {
-        std::future::ready(Ok::<_, Infallible>(health.respond(request.uri().path())))
+        let all = pools
+            .iter()
+            .map(|(health, slots)| health.respond(request.uri().path(), *slots));
+        let worst = all.max_by_key(Response::status).unwrap_or_default();
+        std::future::ready(Ok::<_, Infallible>(worst))
     });
     let served = http1::Builder::new()
         .keep_alive(false)

@@ -6,6 +6,8 @@
 //! 2. A claim includes the reports that are pending when it is sent.
 //! 3. While a claim is waiting for jobs, new reports are sent at once in a separate request.
 
+mod outcomes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +17,8 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::active_leases::{ActiveLease, LeasePhase, LeaseTable, Stop, WorkflowLinks};
-use super::attempt::{FinishedAttempt, run_attempt};
-use super::health;
+use super::attempt::{AttemptContext, FinishedAttempt, run_attempt};
+use super::hooks::{self, Hooks};
 use super::lease_api::LeaseCalls;
 use super::log::send_all;
 use super::prefetch::PrefetchQueue;
@@ -25,9 +27,7 @@ use super::report::{ReportBatch, ReportQueue};
 use super::shutdown::{ShutdownLevel, next_level};
 use super::{Drain, Handler, Outcome, Settings, Summary, Worker, millis};
 use crate::{Backoff, Error, random_id};
-use punctual_wire::{
-    Claim, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus, v1,
-};
+use punctual_wire::{Claim, ReportLeases, ReportResults, v1};
 
 /// How long a draining worker still waits for the response to its last claim.
 const LAST_POLL: Duration = Duration::from_secs(2);
@@ -59,13 +59,14 @@ struct ReportInFlight {
 struct WorkerLoop<H> {
     settings: Settings,
     calls: Arc<dyn LeaseCalls>,
-    handler: Arc<H>,
+    attempts: Arc<AttemptContext<H>>,
+    hooks: Hooks,
+    running_hooks: JoinSet<()>,
     table: Arc<LeaseTable>,
     /// The handler and background tasks. A `JoinSet` aborts them when the loop ends for any reason.
     tasks: JoinSet<()>,
     prefetches: bool,
     prefetch: PrefetchQueue,
-    ended_tx: mpsc::UnboundedSender<FinishedAttempt>,
     running: u32,
     reports: ReportQueue,
     claim: Option<ClaimInFlight>,
@@ -91,25 +92,15 @@ struct WorkerLoop<H> {
     summary: Summary,
 }
 
-/// Runs the worker until it has drained.
+/// Runs one pool of the worker's slots until it has drained.
 pub(super) async fn run<H: Handler>(
-    worker: Worker<H>,
+    worker: &Worker<H>,
+    settings: Settings,
+    table: Arc<LeaseTable>,
     mut shutdown: Drain,
 ) -> Result<Summary, Error> {
-    let Worker {
-        settings,
-        calls,
-        handler,
-        prefetches,
-        health_listen,
-    } = worker;
     let (ended_tx, mut ended) = mpsc::unbounded_channel();
-    let table = Arc::new(LeaseTable::default());
-    let mut tasks = JoinSet::new();
-    if let Some(address) = &health_listen {
-        let listener = health::listen(address).await?;
-        tasks.spawn(health::serve(listener, Arc::clone(&table.health)));
-    }
+    let (calls, mut tasks) = (Arc::clone(&worker.calls), JoinSet::new());
     let id = || settings.worker_id.clone();
     tasks.spawn(renew_all(Arc::clone(&table), Arc::clone(&calls), id()));
     tasks.spawn(send_all(Arc::clone(&table), Arc::clone(&calls), id()));
@@ -117,19 +108,26 @@ pub(super) async fn run<H: Handler>(
     let mut it = WorkerLoop {
         settings,
         calls,
-        handler,
+        attempts: Arc::new(AttemptContext {
+            handler: Arc::clone(&worker.handler),
+            ended: ended_tx,
+            health: Arc::clone(&table.health),
+            starting: worker.confirms_singly.then(Default::default),
+            reports_lost: !worker.hooks.failed.is_empty(),
+        }),
+        hooks: worker.hooks.clone(),
+        running_hooks: JoinSet::new(),
         table,
         tasks,
-        prefetches,
+        prefetches: worker.prefetches,
         prefetch: PrefetchQueue::default(),
-        ended_tx,
         running: 0,
         reports: ReportQueue::default(),
         claim: None,
         report: None,
         request_id: None,
         confirms_starts: false,
-        has_health_check: health_listen.is_some(),
+        has_health_check: worker.health_listen.is_some(),
         has_connected: false,
         unauthenticated_since: None,
         asked: 0,
@@ -166,6 +164,7 @@ impl<H: Handler> WorkerLoop<H> {
             && self.report.is_none()
             && self.claim.is_none()
             && self.reports.is_empty()
+            && (self.running_hooks.is_empty() || self.level == ShutdownLevel::Stop)
     }
 
     /// Waits for the next event and handles it. An error immediately stops the worker and its handlers.
@@ -188,6 +187,11 @@ impl<H: Handler> WorkerLoop<H> {
             answer = await_claim(&mut self.claim) => self.on_claim(answer),
             answer = await_report(&mut self.report) => self.on_report(answer),
             Some(joined) = self.tasks.join_next() => joined.map_err(|error| died(&error))?,
+            Some(joined) = self.running_hooks.join_next() => {
+                if let Err(error) = joined {
+                    tracing::warn!(%error, "a hook panicked");
+                }
+            }
             () = sleep_until(timer) => self.on_timer(),
         }
         Ok(())
@@ -195,16 +199,17 @@ impl<H: Handler> WorkerLoop<H> {
 
     /// Starts claimed jobs in the free slots, and releases those that have waited too long.
     fn start_handlers(&mut self) {
-        while self.running < self.settings.slots
+        while self.running < self.table.health.usable_slots(self.settings.slots)
             && let Some(held) = self.prefetch.pop()
         {
             self.running += 1;
             // Confirm a last attempt only when it starts, so that an earlier crash does not use it up.
-            if held.needs_confirmation && held.is_last_attempt() {
+            if held.needs_confirmation && held.is_last_attempt() && self.attempts.starting.is_none()
+            {
                 held.require_confirmation();
             }
-            let (handler, ended) = (Arc::clone(&self.handler), self.ended_tx.clone());
-            self.tasks.spawn(run_attempt(held, handler, ended));
+            self.tasks
+                .spawn(run_attempt(held, Arc::clone(&self.attempts)));
         }
         let overdue_at = self.prefetch.overdue_at();
         if overdue_at.is_some_and(|at| at <= Instant::now()) {
@@ -219,7 +224,10 @@ impl<H: Handler> WorkerLoop<H> {
 
     /// How many leases a claim would ask for now.
     fn wanted(&self) -> u32 {
-        let slots = self.settings.slots;
+        if self.running_hooks.len() >= hooks::RUNNING_MAX {
+            return 0;
+        }
+        let slots = self.table.health.usable_slots(self.settings.slots);
         let reserve = if self.prefetches {
             self.prefetch.target(slots)
         } else {
@@ -263,7 +271,9 @@ impl<H: Handler> WorkerLoop<H> {
             // Skip the long poll: only the response acknowledges the reports, and makes the health check "ready".
             wait = Duration::ZERO;
         }
-        self.confirms_starts |= free + self.running + self.prefetch.len() > self.settings.slots;
+        self.confirms_starts |= self.attempts.starting.is_some()
+            || free + self.running + self.prefetch.len()
+                > self.table.health.usable_slots(self.settings.slots);
         let labels = &self.settings.labels;
         let claim = Claim {
             worker_id: self.settings.worker_id.clone(),
@@ -383,74 +393,6 @@ impl<H: Handler> WorkerLoop<H> {
         // The claim itself may be at fault, so requeue its reports. They are sent separately while claims back off.
         let dropped = self.reports.put_back(reports, now);
         self.give_up(&dropped);
-    }
-
-    fn on_report(&mut self, (reports, answer): (ReportBatch, Result<ReportResults, Error>)) {
-        let now = Instant::now();
-        match answer {
-            Ok(answer) => {
-                self.report_backoff.reset();
-                self.settle(&reports, &answer.results);
-                if answer.drain {
-                    self.begin_drain();
-                }
-            }
-            Err(error) => {
-                tracing::warn!(%error, reports = reports.len(), "could not report job outcomes; retrying");
-                set_reporting(&self.table, reports.references(), false);
-                let dropped = if self.may_accept_later(&error) {
-                    self.report_at = now + self.report_backoff.next(error.retry_after());
-                    self.reports.put_back(reports, now)
-                } else {
-                    self.reports.on_rejected(reports, now)
-                };
-                self.give_up(&dropped);
-            }
-        }
-    }
-
-    /// Whether the error is unrelated to the reports' content, so that they can be retried unchanged.
-    fn may_accept_later(&self, error: &Error) -> bool {
-        match error.status() {
-            Some(401) if self.calls.rereads_token() => true,
-            // The request exceeded a proxy's body limit, so it must be split rather than repeated.
-            Some(413) => false,
-            Some(status) if !(400..500).contains(&status) => true,
-            _ => error.is_transient() || error.is_foreign(),
-        }
-    }
-
-    fn settle(&mut self, reports: &ReportBatch, results: &[ReportResult]) {
-        for (reference, result) in reports.references().zip(results) {
-            self.table.remove(&reference);
-            match (result.status, result.state) {
-                (ReportStatus::LeaseLost, _) => {
-                    self.summary.lost += 1;
-                    let reason = result.reason.as_deref().unwrap_or("unknown");
-                    tracing::warn!(
-                        execution = reference.execution_id,
-                        reason,
-                        "a job's outcome was not recorded, because its lease had already ended"
-                    );
-                }
-                (ReportStatus::Ok, Some(ExecutionState::Succeeded)) => self.summary.succeeded += 1,
-                (ReportStatus::Ok, Some(ExecutionState::Ready | ExecutionState::Waiting)) => {
-                    self.summary.released += 1;
-                }
-                (ReportStatus::Ok, _) => self.summary.failed += 1,
-            }
-        }
-    }
-
-    fn give_up(&mut self, dropped: &[punctual_wire::LeaseRef]) {
-        for reference in dropped {
-            tracing::error!(
-                execution = reference.execution_id,
-                "gave up reporting a job's outcome"
-            );
-            self.table.remove(reference);
-            self.summary.lost += 1;
-        }
     }
 
     fn on_ended(&mut self, ended: FinishedAttempt) {

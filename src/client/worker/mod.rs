@@ -11,7 +11,7 @@
 //!    blocking work belongs in `spawn_blocking`.
 //! 3. Each outcome report is retried until the server responds, or until a minute after the lease has ended. The lease
 //!    is still renewed while its report is not in flight.
-//! 4. At most [`Settings::slots`] handlers run at a time.
+//! 4. At most [`Settings::slots`] handlers run at a time, and as many again that still block after they were aborted.
 //! 5. A claim that gets no response is retried with the same request id, so a lost response loses no lease.
 //! 6. While jobs are short, the worker claims a few more than it has free slots, and releases those that do not start
 //!    soon.
@@ -70,10 +70,12 @@ use punctual_wire::{Batch, Json, Lease, ParentResult, WorkerError, limits};
 mod active_leases;
 mod attempt;
 mod health;
+mod hooks;
 pub mod http;
 mod lease_api;
 mod log;
 mod main_loop;
+mod pools;
 mod prefetch;
 pub mod process;
 mod renew;
@@ -83,6 +85,7 @@ mod sigterm;
 
 use active_leases::ActiveLease;
 pub use active_leases::Stop;
+pub use hooks::FailedAttempt;
 pub use lease_api::LeaseCalls;
 pub use log::{LogWriter, log_writer};
 pub(crate) use report::left_out;
@@ -251,6 +254,12 @@ impl Work {
         self.held.links.host.as_deref()
     }
 
+    /// The W3C `tracestate` that belongs to the lease's `traceparent`.
+    #[must_use]
+    pub fn tracestate(&self) -> Option<&str> {
+        self.held.links.tracestate.as_deref()
+    }
+
     /// Reports the job's progress. It is sent within a second, and before the job's outcome. If the job is retried, its
     /// next lease contains the latest value. A value over 16 KiB is logged and dropped; [`Work::try_set_progress`]
     /// returns the error instead.
@@ -405,6 +414,9 @@ pub struct Worker<H> {
     calls: Arc<dyn LeaseCalls>,
     handler: Arc<H>,
     prefetches: bool,
+    confirms_singly: bool,
+    queue_slots: BTreeMap<String, u32>,
+    hooks: hooks::Hooks,
     health_listen: Option<String>,
 }
 
@@ -416,6 +428,9 @@ impl<H: Handler> Worker<H> {
             calls: Arc::new(calls),
             handler: Arc::new(handler),
             prefetches: true,
+            confirms_singly: false,
+            queue_slots: BTreeMap::new(),
+            hooks: hooks::Hooks::default(),
             health_listen: crate::environment::variable("PUNCTUAL_HEALTH_LISTEN"),
         }
     }
@@ -428,10 +443,58 @@ impl<H: Handler> Worker<H> {
         self
     }
 
+    /// Starts jobs that are on their last attempt one after another, each after its own confirmation to the server. A job that
+    /// crashes the worker as it starts then costs no waiting job its attempt. By default, all jobs that have a free slot start
+    /// together, which is much faster.
+    #[must_use]
+    pub fn confirm_singly(mut self) -> Self {
+        self.confirms_singly = true;
+        self
+    }
+
+    /// Gives one of the worker's queues its own pool of 1 to 1,000 slots. The other queues share [`Settings::slots`]. The
+    /// server lists each pool as a worker.
+    #[must_use]
+    pub fn queue_slots(mut self, queue: impl Into<String>, slots: u32) -> Self {
+        self.queue_slots.insert(queue.into(), slots);
+        self
+    }
+
+    /// Calls `hook` with a job and its result, once the server has recorded the success. Hooks cannot change the job. They
+    /// are dropped after 30 seconds, and a drain waits for them.
+    #[must_use]
+    pub fn on_succeeded<Fut>(
+        mut self,
+        hook: impl Fn(Work, Json) -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output = ()> + Send + 'static,
+    {
+        self.hooks
+            .succeeded
+            .push(Arc::new(move |work, result| Box::pin(hook(work, result))));
+        self
+    }
+
+    /// Like [`Worker::on_succeeded`], for each attempt that failed, panicked, timed out or lost its lease.
+    #[must_use]
+    pub fn on_failed<Fut>(
+        mut self,
+        hook: impl Fn(Work, FailedAttempt) -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output = ()> + Send + 'static,
+    {
+        self.hooks
+            .failed
+            .push(Arc::new(move |work, failure| Box::pin(hook(work, failure))));
+        self
+    }
+
     /// Serves a health check at `HOST:PORT`, or none. The default is the variable `PUNCTUAL_HEALTH_LISTEN`.
     ///
-    /// `GET /healthz` responds 200 while the worker runs. `GET /readyz` responds 200 if the latest claim or renewal succeeded
-    /// and the worker is not draining, and otherwise 503.
+    /// `GET /healthz` responds 200 unless every slot is held by a handler that could not be stopped. `GET /readyz` also
+    /// responds 503 if the latest claim or renewal failed, or the worker is draining.
     #[must_use]
     pub fn health_listen(mut self, address: Option<&str>) -> Self {
         self.health_listen = address.map(str::to_owned);
@@ -448,9 +511,10 @@ impl<H: Handler> Worker<H> {
     /// [`Error::Settings`] for settings out of range, a health check that cannot listen, or when the task that renews
     /// leases dies; [`Error::Problem`] when the server permanently rejects the claims.
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
-        check(&self.settings)?;
+        let pools = pools::split(&self.settings, &self.queue_slots)?;
+        pools.iter().try_for_each(check)?;
         let on_sigterm = shutdown.is_abandoned().then(sigterm::drain).flatten();
-        main_loop::run(self, on_sigterm.unwrap_or(shutdown)).await
+        pools::run(&self, pools, on_sigterm.unwrap_or(shutdown)).await
     }
 }
 

@@ -65,6 +65,10 @@ impl ReportBatch {
         self.0.iter().map(|w| w.item.clone()).collect()
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ReportItem> {
+        self.0.iter().map(|w| &w.item)
+    }
+
     pub(super) fn logs(&self) -> Vec<LogItem> {
         self.0.iter().flat_map(|w| w.logs.iter().cloned()).collect()
     }
@@ -118,25 +122,25 @@ impl ReportQueue {
         ReportBatch(sent)
     }
 
-    /// Requeues reports after a failed request. Drops those that are too old to retry, and returns their leases.
-    pub(super) fn put_back(&mut self, sent: ReportBatch, now: Instant) -> Vec<LeaseRef> {
+    /// Requeues reports after a failed request. Drops those that are too old to retry, and returns them.
+    pub(super) fn put_back(&mut self, sent: ReportBatch, now: Instant) -> Vec<ReportItem> {
         let mut dropped = Vec::new();
         for waiting in sent.0.into_iter().rev() {
             if waiting.until > now {
                 self.waiting.push_front(waiting);
             } else {
-                dropped.push(reference(&waiting.item));
+                dropped.push(waiting.item);
             }
         }
         dropped
     }
 
     /// Handles a request that the server rejected as invalid. Several reports are retried individually. A single report
-    /// is retried without its result or error details, and then dropped. Returns the leases of dropped reports.
-    pub(super) fn on_rejected(&mut self, mut sent: ReportBatch, now: Instant) -> Vec<LeaseRef> {
+    /// is retried without its result or error details, and then dropped. Returns the dropped reports.
+    pub(super) fn on_rejected(&mut self, mut sent: ReportBatch, now: Instant) -> Vec<ReportItem> {
         if let [only] = sent.0.as_mut_slice() {
             if !only.strip() {
-                return sent.references().collect();
+                return sent.items();
             }
             self.one_by_one += 1;
             return self.put_back(sent, now);

@@ -100,7 +100,7 @@ impl Shutdown {
         self.raise(ShutdownLevel::Stop);
     }
 
-    fn raise(&self, to: ShutdownLevel) {
+    pub(super) fn raise(&self, to: ShutdownLevel) {
         self.0.send_if_modified(|level| {
             let rises = to > *level;
             *level = to.max(*level);

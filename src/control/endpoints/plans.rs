@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::apply_plan::PlanActionRequest;
+use crate::native_resources::active_zones;
 use crate::planning::{PlanSource, create_plan};
 use crate::summary::with_outcomes;
 use crate::{grants, responses};
@@ -16,6 +17,7 @@ use punctual_api::request::Call;
 use punctual_api::routes::{Handler, Route, handler};
 use punctual_model::command::control::PlanReview;
 use punctual_state::control::ResourceRegistry;
+use punctual_validate::convert::rule_warnings;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, v1};
 
@@ -148,6 +150,8 @@ fn decisions() -> [Route; 4] {
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::CreatePlan = call.body()?;
     let mut warnings = manifest_warnings(&api, &body.manifests);
+    let (zones, now) = (active_zones(&api), api.leader.now().shown());
+    warnings.extend(rule_warnings::of_manifests(&body.manifests, &zones, now));
     let has_children =
         |manifest: &wire::Manifest| manifest.spec.text().contains("\"after_schedules\"");
     let chained = body

@@ -16,7 +16,7 @@ use punctual_api::idempotency::keys_of_items;
 use punctual_api::memory::{MemoryPermit, PAGE_MEMORY, Part};
 use punctual_api::reads::tenant_no;
 use punctual_api::reply::{Reply, outcome_name};
-use punctual_api::request::Call;
+use punctual_api::request::{Call, trace_context};
 use punctual_api::routes::{Route, handler};
 use punctual_base::ids::TenantId;
 use punctual_model::command::outcome::{Refusal, Written};
@@ -82,7 +82,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .map(|(i, item)| (tenant.as_str(), i, HttpJobRequests::of_submission(item))),
     );
     let is_full = call.request.prefers("return=representation");
-    let traceparents = body.traceparents.unwrap_or_default();
+    let traceparents = trace_contexts(&api, &body);
     // A compact response lists similar items only by id. A dry run shows no ids, so it is never compact.
     let alike = match is_full && call.request.prefers("compact") && call.dry_run.is_none() {
         true => alike(&mut body.items, &traceparents),
@@ -123,6 +123,16 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     })
 }
 
+/// Each item's own trace context, in its stored form.
+fn trace_contexts(api: &Api, body: &v1::SubmitBatch) -> Vec<Option<String>> {
+    let mut states = body.tracestates.iter().flatten();
+    let contexts = body.traceparents.iter().flatten().map(|parent| {
+        let state = states.next().and_then(Option::as_deref);
+        trace_context(api, parent.as_deref()?, state.unwrap_or_default())
+    });
+    contexts.collect()
+}
+
 fn check_lengths(body: &v1::SubmitBatch) -> Result<(), Error> {
     let count = body.items.len();
     let mut issues = ValidationErrors::default();
@@ -131,9 +141,13 @@ fn check_lengths(body: &v1::SubmitBatch) -> Result<(), Error> {
         let place = FieldPath::Root.key("idempotency_keys");
         issues.length(&place, keys.len(), &limits::BATCH_ITEMS);
     }
-    if let Some(traceparents) = &body.traceparents {
-        let (root, entries) = (FieldPath::Root, traceparents.len());
-        let place = root.key("traceparents");
+    for (name, list) in [
+        ("traceparents", &body.traceparents),
+        ("tracestates", &body.tracestates),
+    ] {
+        let Some(list) = list else { continue };
+        let (root, entries) = (FieldPath::Root, list.len());
+        let place = root.key(name);
         issues.length(&place, entries, &limits::BATCH_ITEMS);
         if entries != count {
             let detail = format!(

@@ -40,6 +40,8 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "follow_up_of",
             "command_summary",
             "result_types",
+            "payload_types",
+            "tracestate",
         ],
     ),
     (
@@ -51,6 +53,8 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
             "batch",
             "needs_confirmation",
             "required_user",
+            "payload_types",
+            "tracestate",
         ],
     ),
     ("OccurrenceRecord", &["parent_reason", "parent"]),
@@ -149,8 +153,8 @@ fn add_warnings(schemas: &mut Map<String, Value>) {
         "type": "array",
         "items": {"$ref": format!("{PREFIX}Warning")},
         "readOnly": true,
-        "description": "Reasons why an HTTP job or notification in the request cannot be delivered as written, or why \
-            something was left out for lack of memory. Only in the response to a write, and only if there are any.",
+        "description": "Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be \
+            delivered as written, or why something was left out for lack of memory. Only in the response to a write, and only if there are any.",
     });
     for name in [
         "Batch",

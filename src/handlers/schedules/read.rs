@@ -22,6 +22,7 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{DayTally, JobTemplate, Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::lists::{ListReader, PageLimits, has_label};
 use punctual_validate::convert::filters::{label_of, state_filter};
+use punctual_validate::convert::payload::payload_out;
 use punctual_validate::convert::rule::{RuleContext, preview_out, rule, warnings};
 use punctual_validate::convert::schedule::{created_out, definition_out, occurrence_row_out};
 use punctual_validate::convert::{schedule_name, tenant as tenant_name};
@@ -111,7 +112,7 @@ fn command_filter(call: &Call, query: &ListQuery) -> Result<Option<String>, Erro
 }
 
 fn has_command(job: &JobTemplate, part: &str) -> bool {
-    let command = wire::CommandJob::from_payload(&wire::Json::from_stored(&job.payload));
+    let command = wire::CommandJob::from_payload(&payload_out(&job.payload));
     let line = command
         .ok()
         .and_then(|it| it.shell.or_else(|| Some(it.argv?.join(" "))));

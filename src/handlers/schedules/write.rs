@@ -15,6 +15,7 @@ use punctual_api::request::Call;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Outcome;
+use punctual_validate::convert::rule_warnings;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::{self as wire, limits, v1};
@@ -165,13 +166,21 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let tenant = call.tenant()?;
     tenant_no(&api.replica.memory(), &tenant)?;
     api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
-    let warnings = warnings_about_items(
+    let mut warnings = warnings_about_items(
         &api,
         body.items.iter().map(|item| {
             let name = item.schedule_id.as_deref().unwrap_or_default();
             (tenant.as_str(), name, HttpJobRequests::of_schedule(item))
         }),
     );
+    let calendars = Arc::clone(&api.replica.memory().calendar_data);
+    let (zones, now) = (api.compiler.zones(&calendars), api.leader.now().shown());
+    warnings.extend(rule_warnings::of_batch(
+        tenant.as_str(),
+        &body.items,
+        &zones,
+        now,
+    ));
     let batch = BatchContext {
         call: &call,
         tenant,

@@ -94,3 +94,27 @@ async fn the_last_of_two_items_with_one_name_wins() {
         10
     );
 }
+
+#[tokio::test]
+async fn a_batch_of_any_size_warns_about_its_rules() {
+    let node = crate::testing::TestNode::leading();
+    for count in [2, 150] {
+        let item = |n| {
+            let cron = if n == count {
+                "0 9 1-7 * MON"
+            } else {
+                "0 9 * * *"
+            };
+            json!({"schedule_id": format!("s{n}"), "rule": {"cron": cron, "time_zone": "UTC"}})
+        };
+        let body = json!({"items": Vec::from_iter((1..=count).map(item))}).to_string();
+        let saved = node
+            .ask("POST", "/v1/tenants/default/schedules:batch", &body)
+            .await;
+        let detail = saved.body["warnings"][0]["detail"].as_str().unwrap();
+        assert!(
+            detail.starts_with(&format!("s{count}: ")) && detail.contains("day_match"),
+            "{detail}"
+        );
+    }
+}

@@ -87,6 +87,7 @@ impl AdmissionFixture {
             hint: LineValue {
                 kind: Kind::new(kind).expect("a good kind"),
                 payload_len: 100,
+                suspicion: None,
                 concurrency_key: key.map(str::to_owned),
                 requires: std::collections::BTreeMap::new(),
                 prefers: None,
@@ -104,7 +105,7 @@ impl AdmissionFixture {
         let mut want = JobPickRequest {
             memory: None,
             shares: None,
-            filter: &filter,
+            filter: Cow::Borrowed(&filter),
             max,
             bytes,
             first: true,

@@ -7,6 +7,7 @@ mod deliveries;
 mod grants;
 mod parked_jobs;
 mod ready_queues;
+mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub(super) struct ClaimServer {
     free_slots: KeysToUnpark,
     claims: Claims,
     deliveries: Deliveries,
+    suspects: suspects::Suspects,
     /// Retried claims that wait because the original claim, with the same request id, is still being granted its
     /// leases. Keyed by the original's id.
     deferred: BTreeMap<u64, Vec<NewClaim>>,
@@ -85,6 +87,7 @@ impl ClaimServer {
             free_slots: KeysToUnpark::rebuild(memory),
             claims: Claims::default(),
             deliveries: Deliveries::default(),
+            suspects: suspects::Suspects::default(),
             deferred: BTreeMap::new(),
             awaiting_load: Vec::new(),
             granting: BTreeMap::new(),

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use crate::Claim;
+use crate::ready_queue::JobClass;
 
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::execution::Labels;
 use punctual_model::host;
+use punctual_model::suspicion::Suspicion;
 
 /// Selects the jobs that a worker accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -17,6 +19,8 @@ pub struct ClaimFilter {
     pub labels: Labels,
     /// Tenants whose jobs the worker may get. `None` means all.
     pub tenants: Option<BTreeSet<TenantNo>>,
+    /// The strongest suspicion among the jobs that the worker's process holds.
+    pub holds: Option<Suspicion>,
 }
 
 impl ClaimFilter {
@@ -27,6 +31,7 @@ impl ClaimFilter {
             kinds: kinds.map(|kinds| kinds.iter().cloned().collect()),
             labels: claim.labels.clone(),
             tenants: claim.tenants.clone(),
+            holds: None,
         }
     }
 
@@ -35,5 +40,10 @@ impl ClaimFilter {
     #[must_use]
     pub fn admits(&self, kind: &Kind, requires: &Labels) -> bool {
         host::admits(self.kinds.as_ref(), &self.labels, kind, requires)
+    }
+
+    pub(super) fn admits_class(&self, class: &JobClass) -> bool {
+        self.admits(&class.kind, &class.requires)
+            && !Suspicion::separates(self.holds, class.suspicion)
     }
 }

@@ -23,6 +23,7 @@ impl ReadyQueue {
             kind: value.kind.clone(),
             requires: value.requires.clone(),
             prefers: value.prefers.clone(),
+            suspicion: value.suspicion,
             rank: (self.ageing.is_some() || value.prefers.is_some()).then_some(rank),
             key: value.concurrency_key.clone(),
         };

@@ -40,7 +40,7 @@ impl ReadyQueue {
         let admitted = self
             .heads
             .values()
-            .filter(|class| filter.admits(&class.kind, &class.requires));
+            .filter(|class| filter.admits_class(class));
         admitted
             .filter_map(|class| Some((&**class, self.classes.get(class)?.items.first_key_value()?)))
             .filter(|(class, (order, _))| !self.may_overtake(class, order, filter))

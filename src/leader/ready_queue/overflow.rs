@@ -71,8 +71,7 @@ impl JobClassSearch {
         };
         let takes = |filter: &ClaimFilter| {
             let mut kept = class.prefers.iter().filter(|_| self.is_kept_waiting);
-            filter.admits(&class.kind, &class.requires)
-                && kept.all(|to| filter.admits(&class.kind, &to.labels))
+            filter.admits_class(class) && kept.all(|to| filter.admits(&class.kind, &to.labels))
         };
         is_in_scope && self.filter.as_ref().is_none_or(takes) && !self.held.contains(&class.kind)
     }

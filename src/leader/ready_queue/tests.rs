@@ -40,6 +40,7 @@ fn value(kind: &str) -> LineValue {
     LineValue {
         kind: Kind::new(kind).expect("a good kind"),
         payload_len: 0,
+        suspicion: None,
         concurrency_key: None,
         requires: Labels::new(),
         prefers: None,

@@ -16,6 +16,7 @@ use crate::execution::{AttemptOutcome, ExecutionState, FinalReason};
 use crate::lease::Lease;
 use crate::policy::Preference;
 use crate::schedule::SkipReason;
+use crate::suspicion::Suspicion;
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::LostReason;
@@ -393,6 +394,8 @@ pub struct LineValue {
     pub requires: std::collections::BTreeMap<String, String>,
     /// The workers that are offered the execution first.
     pub prefers: Option<Box<Preference>>,
+    /// Whether the job may have crashed an earlier worker.
+    pub suspicion: Option<Suspicion>,
 }
 
 /// A hint from the state machine to the leader. Effects are plain data, delivered after the entry's changes are in the

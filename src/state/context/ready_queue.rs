@@ -10,6 +10,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Effect, LineValue, ReadyItem};
 use punctual_model::due::DueKind;
 use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
+use punctual_model::suspicion::Suspicion;
 use punctual_store::{Family, keys};
 
 impl Context<'_> {
@@ -198,6 +199,7 @@ pub fn ready_item(execution: &Execution, line_at: Timestamp) -> ReadyItem {
             concurrency_key: execution.template.concurrency_key.clone(),
             requires: execution.template.requires.clone(),
             prefers: execution.template.prefers.clone(),
+            suspicion: Suspicion::of(execution),
         },
     }
 }

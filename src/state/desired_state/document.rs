@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use punctual_model::control::{DesiredState, NATIVE};
 
-const OPAQUE: [&str; 2] = ["payload", "body"];
+const OPAQUE: [&str; 3] = ["payload", "payload_types", "body"];
 
 /// Removes the fields that are `null` or equal to `defaults`. So neither writing out a default nor a field added by a
 /// later release counts as a change.

@@ -9,6 +9,7 @@ use punctual_model::command::leases::{ReportAction, ReportItem};
 use punctual_model::command::outcome::{LostReason, ReportResult};
 use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, FinalReason};
 use punctual_model::lease::Lease;
+use punctual_model::suspicion::Suspicion;
 
 /// The state that an execution enters after its lease ends.
 pub(super) enum NextState {
@@ -89,8 +90,23 @@ impl Model {
     }
 }
 
+pub(super) fn suspicion(row: &Execution) -> Option<Suspicion> {
+    let survives_loss = row.attempts_started + 1 < row.template.retry.max_attempts
+        && row.lease_losses_in_row + 1 < row.template.retry.max_lease_losses;
+    match (row.is_suspect, survives_loss || row.lease_losses == 0) {
+        (false, _) => None,
+        (true, true) => Some(Suspicion::Suspect),
+        (true, false) => Some(Suspicion::LastChance),
+    }
+}
+
 /// Updates an execution's counters for an ended lease.
-pub(super) fn count_attempt(row: &mut Execution, lease: &Lease, outcome: AttemptOutcome) {
+pub(super) fn count_attempt(
+    row: &mut Execution,
+    lease: &Lease,
+    outcome: AttemptOutcome,
+    level: u16,
+) {
     use AttemptOutcome as Did;
     let began = !matches!(outcome, Did::Undelivered | Did::StartUnconfirmed);
     if began && row.started_at.is_none() {
@@ -100,6 +116,12 @@ pub(super) fn count_attempt(row: &mut Execution, lease: &Lease, outcome: Attempt
     row.releases += u32::from(gave_back);
     if !gave_back {
         row.attempts_started = lease.attempt;
+        row.is_suspect = level >= 5
+            && matches!(
+                outcome,
+                Did::LeaseExpired | Did::Revoked | Did::AttemptTimeout
+            )
+            && !punctual_base::http_job::has_label(&row.template.requires);
     }
     match outcome {
         Did::LeaseExpired | Did::Revoked => {

@@ -292,6 +292,7 @@ fn add_open(seen: &mut ComparableState, name: &(u32, String), open: &OpenExecuti
             concurrency_key: key,
             requires: row.template.requires.clone(),
             prefers: row.template.prefers.clone(),
+            suspicion: super::attempts::suspicion(row),
         };
         let place = (Ok(row.queue.0), name.0, rank, at, name.1.clone());
         seen.queued.insert(place, Some(hint));

@@ -150,6 +150,7 @@ impl Model {
             spared: 0,
             delivery_id: None,
             is_watched: false,
+            is_suspect: false,
             links: new.links,
         };
         row.delivery_id = self.delivery_id(&row);

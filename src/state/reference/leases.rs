@@ -142,6 +142,7 @@ impl Model {
             progress: Vec::new(),
             key_slots: row.template.key_slots,
             overdue_at: self.overdue_at(&row, now),
+            suspicion: super::attempts::suspicion(&row),
             log: None,
         };
         self.granted.push(name.1.clone());
@@ -489,7 +490,7 @@ impl Model {
         self.note_delivery(&row, ending.outcome, &ending.error);
         self.open.get_mut(name).expect("open").lease = None;
         let was_new = row.attempts_started == 0;
-        count_attempt(&mut row, &lease, ending.outcome);
+        count_attempt(&mut row, &lease, ending.outcome, self.cluster.raised_to);
         row.attempts_started -= u32::from(is_spared);
         row.spared += u32::from(is_spared);
         if was_new && row.attempts_started > 0 {

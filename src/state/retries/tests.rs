@@ -44,6 +44,7 @@ fn execution() -> Execution {
         spared: 0,
         delivery_id: None,
         is_watched: false,
+        is_suspect: false,
         links: None,
     }
 }
@@ -68,6 +69,7 @@ fn lease(attempt: u32) -> Lease {
         progress: Vec::new(),
         key_slots: None,
         overdue_at: None,
+        suspicion: None,
         log: None,
     }
 }

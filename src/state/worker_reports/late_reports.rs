@@ -52,7 +52,7 @@ impl LateReportLookup {
     ) -> Result<ReportResult, Fault> {
         let id = &item.lease.execution;
         // Try client-chosen ids first, because one may look like another tenant's generated id.
-        for tenant in tenants_with_id(context, id)? {
+        for tenant in tenants_with_id(&context.txn, id)? {
             if let Some(answer) = self.result_in_tenant(context, tenant, worker, item)? {
                 return Ok(answer);
             }
@@ -123,10 +123,10 @@ impl LateReportLookup {
 }
 
 /// Returns the tenants that have an execution with this client-chosen id.
-fn tenants_with_id(context: &Context<'_>, id: &ExecutionId) -> Result<Vec<TenantNo>, Fault> {
+pub(crate) fn tenants_with_id(view: &dyn View, id: &ExecutionId) -> Result<Vec<TenantNo>, Fault> {
     let prefix = keys::pointer_prefix(id);
     let mut found = Vec::new();
-    context.txn.scan(
+    view.scan(
         Family::Keys,
         &KeyRange::prefix(&prefix),
         Direction::Forward,

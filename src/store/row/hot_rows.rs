@@ -27,7 +27,7 @@ impl HotRow for Execution {
         #[rustfmt::skip]
         let Self {
             id, occurrence, template: job, unique_key, traceparent, progress, cancel, replay_of, attempts, awaited, dependents,
-            delivery_id, links, is_watched: _,
+            delivery_id, links, is_watched: _, is_suspect: _,
             tenant: _, chosen_id: _, cause: _, queue: _, payload: _, fingerprint: _, created_at: _, due_at: _, state: _,
             state_since: _, next_attempt_at: _, due_key: _, line_at: _, parked: _, attempts_started: _, lease_losses: _,
             lease_losses_in_row: _, releases: _, started_at: _, revision: _, buffered: _, operation: _, spared: _, due_offset: _,
@@ -53,7 +53,7 @@ impl HotRow for Lease {
         let Self {
             execution, worker, request_id, concurrency_key, progress,
             tenant: _, queue: _, attempt: _, fencing_token: _, granted_at: _, duration: _, deadline_at: _, attempt_deadline_at: _,
-            total_deadline_at: _, confirm_by_at: _, cancel_requested: _, key_slots: _, log: _, overdue_at: _,
+            total_deadline_at: _, confirm_by_at: _, cancel_requested: _, key_slots: _, log: _, overdue_at: _, suspicion: _,
         } = self;
         let texts = texts([
             Some(execution.as_str()),

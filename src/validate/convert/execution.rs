@@ -1,9 +1,11 @@
 //! Converts executions between JSON and the model.
 
 use crate::convert::filters::group_name;
+use crate::convert::payload::{payload_out, types_out};
 use crate::convert::queue::preference_out;
 use crate::convert::result::result_out;
 use crate::convert::schedule::{JobTemplateInput, template};
+use crate::convert::trace;
 use crate::convert::{command_job, execution_name, key, notify, policy, queue_name};
 use crate::field_errors::{FieldPath, ValidationErrors};
 use punctual_base::ids::{ExecutionId, QueueId, Revision, TenantId};
@@ -21,7 +23,7 @@ use punctual_wire::{self as wire, Json, limits, v1};
 pub struct RequestMetadata {
     /// The hash of the body as sent.
     pub fingerprint: u64,
-    /// The `traceparent` header.
+    /// The trace context, in its stored form.
     pub traceparent: Option<String>,
 }
 
@@ -35,7 +37,7 @@ pub fn submission(
     now: Timestamp,
     metadata: RequestMetadata,
 ) -> Option<SubmitExecution> {
-    let command = wire.take_command();
+    let (command, payload_types) = (wire.take_command(), wire.take_payload_types());
     wire.queue = command_job::queue(issues, at, command.as_ref(), wire.queue.take(), false);
     let name = wire.execution_id.as_deref();
     let id = name.map(|text| execution_name(issues, &at.key("execution_id"), text));
@@ -54,6 +56,7 @@ pub fn submission(
             kind: wire.kind.as_deref(),
             schedule: None,
             payload: Some(wire.payload),
+            payload_types,
             http: wire.http,
             command,
             view: wire.view,
@@ -267,7 +270,8 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         kind: template.kind.to_string(),
         queue: shown.queue.clone(),
         cause: row.cause,
-        payload: shown.payload.as_deref().map(Json::from_stored),
+        payload: shown.payload.as_deref().map(payload_out),
+        payload_types: shown.payload.as_deref().and_then(types_out),
         priority: template.priority,
         concurrency_key: template.concurrency_key.clone(),
         unique_key: row.unique_key.clone(),
@@ -281,7 +285,8 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
             .notify
             .as_ref()
             .map(|notify| notify::notify_out(notify, shown.payload.is_none())),
-        traceparent: row.traceparent.clone(),
+        traceparent: row.traceparent.as_deref().map(trace::parent_out),
+        tracestate: row.traceparent.as_deref().and_then(trace::state_out),
         state,
         state_since: Some(row.state_since.into()),
         waiting_for: shown.waiting_for.clone(),

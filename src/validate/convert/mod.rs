@@ -19,11 +19,14 @@ pub mod json;
 pub mod legacy_values;
 pub mod notify;
 pub mod operation;
+pub mod payload;
 pub mod policy;
 pub mod queue;
 pub mod result;
 pub mod rule;
+pub mod rule_warnings;
 pub mod schedule;
+pub mod trace;
 
 use std::collections::BTreeMap;
 

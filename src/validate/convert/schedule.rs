@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::convert::json::stored_json;
+use crate::convert::payload::{self, payload_out, types_out};
 use crate::convert::queue::{key_slots, preference, preference_out};
 use crate::convert::rule::{RuleContext, rule_or_parents, rule_out};
 use crate::convert::{
@@ -11,6 +11,7 @@ use crate::convert::{
 };
 use crate::defaults;
 use crate::field_errors::{FieldPath, ValidationErrors};
+use punctual_base::http_job;
 use punctual_base::ids::{Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::CompiledRule;
@@ -49,7 +50,8 @@ pub fn definition(
     let each = chain::each(issues, at, &body);
     #[rustfmt::skip]
     let wire::Fields::<v1::Schedule> {
-        schedule_id, tenant: owner, description, kind, queue, payload, http, command, priority, concurrency_key, labels,
+        schedule_id, tenant: owner, description, kind, queue, payload, payload_types, http, command, priority,
+        concurrency_key, labels,
         requires, key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
         // These fields were already converted above.
         after_schedules: _, run_if: _, parents_within: _, include_upstream: _, each: _, max_parallel: _, max_failures: _,
@@ -67,6 +69,7 @@ pub fn definition(
         kind: kind.as_deref(),
         schedule: Some(id),
         payload,
+        payload_types,
         http,
         command,
         view,
@@ -171,6 +174,7 @@ pub struct JobTemplateInput<'a> {
     /// The schedule's id, which is the default for `kind`. `None` for a directly submitted job.
     pub schedule: Option<&'a ScheduleId>,
     pub payload: Option<Json>,
+    pub payload_types: Option<Json>,
     /// An HTTP job, given instead of `kind` and `payload`.
     pub http: Option<wire::HttpCall>,
     /// A command, given instead of `kind` and `payload`.
@@ -190,14 +194,25 @@ pub struct JobTemplateInput<'a> {
     pub notify: Option<wire::Notify>,
 }
 
+/// Turns a command or an HTTP request into a kind and a payload.
+fn expand(issues: &mut ValidationErrors, at: &FieldPath<'_>, wire: &mut JobTemplateInput<'_>) {
+    let is_command = wire.command.is_some();
+    command_job::expand(issues, at, wire);
+    http_call::expand(issues, at, wire);
+    if wire.payload_types.is_some()
+        && (is_command || wire.requires.as_ref().is_some_and(http_job::has_label))
+    {
+        payload::reject_types(issues, at);
+    }
+}
+
 /// Validates a job template and converts it to the model. Returns `None` if the kind is invalid.
 pub fn template(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
     mut wire: JobTemplateInput<'_>,
 ) -> Option<JobTemplate> {
-    command_job::expand(issues, at, &mut wire);
-    http_call::expand(issues, at, &mut wire);
+    expand(issues, at, &mut wire);
     let name = wire.schedule.map_or("", ScheduleId::as_str);
     let kind: Option<Kind> = match wire.kind.unwrap_or(name) {
         "" => {
@@ -217,7 +232,7 @@ pub fn template(
         issues.add(&place, "left_out", detail);
     }
     let payload = wire.payload.unwrap_or_default();
-    let payload = stored_json(issues, &place, &payload, &limits::PAYLOAD_BYTES);
+    let payload = payload::stored(issues, at, &payload, wire.payload_types.as_ref());
     let concurrency_key = wire
         .concurrency_key
         .map(|k| concurrency_key(issues, &at.key("concurrency_key"), k));
@@ -317,7 +332,7 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Sched
     for (name, _) in http.iter().flat_map(http_call::worker_labels) {
         requires.remove(&name);
     }
-    let payload = || Json::from_stored(&template.payload);
+    let payload = || payload_out(&template.payload);
     let command = spec
         .has_command_field
         .then(|| command_job::command_out(&payload(), &requires, &queue));
@@ -336,6 +351,7 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Sched
         kind: Some(template.kind.to_string()),
         queue: Some(queue),
         payload: is_plain.then(payload),
+        payload_types: is_plain.then(|| types_out(&template.payload)).flatten(),
         http: http.filter(|_| !is_basic),
         command: command.filter(|_| !is_basic),
         view: is_basic.then_some(wire::View::Basic),

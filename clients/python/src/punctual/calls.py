@@ -265,8 +265,9 @@ class Batch(TypedDict):
     tenant: str
     """The tenant that owns the batch."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-    out for lack of memory. Only in the response to a write, and only if there are any.
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
     """
 
 
@@ -329,8 +330,9 @@ class Brake(TypedDict):
     status: NotRequired[BrakeStatus | None]
     """Set by the server; ignored in requests."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-    out for lack of memory. Only in the response to a write, and only if there are any.
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
     """
     window: NotRequired[int | None]
     """Number of recent attempts to evaluate."""
@@ -1105,6 +1107,8 @@ class Execution(TypedDict):
     """What happens to this execution if `run_if` is not met."""
     payload: NotRequired[Json]
     """The job's input, which the worker receives. Omitted in the basic view."""
+    payload_types: NotRequired[Json]
+    """The type notes that a client library submitted with `payload`, by language. Omitted in the basic view."""
     prefers: NotRequired[Preference | None]
     """Workers that get the first chance to claim the execution."""
     priority: int
@@ -1147,6 +1151,8 @@ class Execution(TypedDict):
     """Time limits for the execution."""
     traceparent: str | None
     """W3C trace context of the request that created the execution."""
+    tracestate: NotRequired[str | None]
+    """The W3C `tracestate` that came with `traceparent`, up to 512 bytes."""
     truncated: bool
     """Whether the error, result or progress was truncated to its size limit."""
     unique_key: str | None
@@ -1158,8 +1164,9 @@ class Execution(TypedDict):
     details.
     """
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-    out for lack of memory. Only in the response to a write, and only if there are any.
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
     """
 
 
@@ -1641,6 +1648,8 @@ class Lease(TypedDict):
     """
     payload: Json
     """The job's input, as it was submitted; at most 256 KiB."""
+    payload_types: NotRequired[Json]
+    """The type notes that a client library submitted with `payload`, by language. Other workers can ignore them."""
     previous_error: Json
     """The error of the previous attempt, or `null`."""
     progress: Json
@@ -1655,6 +1664,8 @@ class Lease(TypedDict):
     """The tenant that owns the execution."""
     traceparent: str | None
     """W3C trace context of the request that created the execution."""
+    tracestate: NotRequired[str | None]
+    """The W3C `tracestate` that came with `traceparent`, up to 512 bytes."""
 
 
 class LeaseRef(TypedDict):
@@ -2351,8 +2362,9 @@ class Plan(TypedDict):
     status: PlanStatus
     """The plan's status at its latest evaluation."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-    out for lack of memory. Only in the response to a write, and only if there are any.
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
     """
 
 
@@ -3023,7 +3035,7 @@ class ReportResult(TypedDict):
     replayed: NotRequired[bool | None]
     """Whether this repeats a report that was already accepted. Only with `ok`."""
     state: NotRequired[ExecutionState | None]
-    """State of the execution now. Only with `ok`."""
+    """State of the execution now. With `lease_lost`, only if the end of that lease finished the execution."""
     status: ReportStatus
     """Whether the report or renewal was accepted."""
 
@@ -3038,8 +3050,9 @@ class ReportResults(TypedDict):
     server_time: Instant | None
     """The cluster's time when the response was created."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-    out for lack of memory. Only in the response to a write, and only if there are any.
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
     """
 
 
@@ -3452,6 +3465,10 @@ class Schedule(TypedDict):
     """The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never."""
     payload: NotRequired[Json]
     """The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`."""
+    payload_types: NotRequired[Json]
+    """A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+    payload's size limit. A patch replaces it as a whole, and removes it if it changes only `payload`.
+    """
     prefers: NotRequired[Preference | None]
     """Workers that get its executions first."""
     priority: NotRequired[int | None]
@@ -3499,8 +3516,9 @@ class ScheduleBatchResult(TypedDict):
     items: list[ScheduleResult]
     """One result for each schedule, in request order."""
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-    out for lack of memory. Only in the response to a write, and only if there are any.
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
     """
 
 
@@ -3592,6 +3610,10 @@ class SchedulePatch(TypedDict):
     """The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never."""
     payload: NotRequired[Json]
     """The payload for the worker, at most 256 KiB. Omitted in the basic view, and with `http` or `command`."""
+    payload_types: NotRequired[Json]
+    """A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+    payload's size limit. A patch replaces it as a whole, and removes it if it changes only `payload`.
+    """
     prefers: NotRequired[Preference | None]
     """Workers that get its executions first."""
     priority: NotRequired[int | None]
@@ -3805,6 +3827,8 @@ class SubmitBatch(TypedDict):
     """One W3C trace context or `null` for each item. It replaces the request's `traceparent` header for that item. An
     invalid one is ignored.
     """
+    tracestates: NotRequired[list[str | None] | None]
+    """One W3C `tracestate` or `null` for each item. It belongs to the item's entry in `traceparents`."""
 
 
 class SubmitBatchResult(TypedDict):
@@ -3815,8 +3839,9 @@ class SubmitBatchResult(TypedDict):
     `next_ids`.
     """
     warnings: NotRequired[list[Warning]]
-    """Reasons why an HTTP job or notification in the request cannot be delivered as written, or why something was left
-    out for lack of memory. Only in the response to a write, and only if there are any.
+    """Warnings about a schedule's rule, and reasons why an HTTP job or notification in the request cannot be delivered
+    as written, or why something was left out for lack of memory. Only in the response to a write, and only if there
+    are any.
     """
 
 
@@ -3853,6 +3878,10 @@ class SubmitExecution(TypedDict):
     """What to do with a `due_at` in the past."""
     payload: NotRequired[Json]
     """The job's input, which the worker receives; at most 256 KiB."""
+    payload_types: NotRequired[Json]
+    """A client library's type notes for `payload`: an object with one entry for each language. It counts towards the
+    payload's size limit.
+    """
     prefers: NotRequired[Preference | None]
     """Workers that get the first chance to claim the execution."""
     priority: NotRequired[int | None]
@@ -4145,6 +4174,8 @@ class TriggerSchedule(TypedDict):
     """Overrides the schedule's overlap policy for this execution."""
     payload: NotRequired[Json]
     """Overrides the schedule's payload for this execution."""
+    payload_types: NotRequired[Json]
+    """A client library's type notes for this request's `payload`, by language."""
     reason: NotRequired[str | None]
     """An optional human-readable reason, at most 1 KiB."""
 

@@ -184,6 +184,9 @@ impl HttpHandler {
             .and_then(|()| self.address_policy.check_host_header(&lease.tenant, call));
         allowed.map_err(|why| Outcome::fail_for_good("Forbidden", why))?;
         let mut request = request::build(lease, call, filler)?;
+        if let Some(state) = work.tracestate().and_then(|text| text.parse().ok()) {
+            request.headers_mut().entry("tracestate").or_insert(state);
+        }
         let memory = self.memory.as_ref().map(|it| it.admit(lease, &mut request));
         let _reserved = memory.transpose()?;
         let host = url.host_str().unwrap_or_default();

@@ -357,3 +357,12 @@ async fn a_memory_limit_postpones_swollen_requests_and_closes_further_connection
         assert_eq!(filler.header(&half).is_ok(), fits);
     }
 }
+
+#[tokio::test]
+async fn the_trace_state_is_passed_on() {
+    let (url, sent) = serve_once("HTTP/1.1 204 No Content\r\n\r\n".into()).await;
+    let mut work = work("default", &json!({"http": {"url": url}}).to_string());
+    Arc::get_mut(&mut work.held).unwrap().links.tracestate = Some("a=1,b=2".into());
+    handler().run(work).await;
+    assert!(sent.await.unwrap().contains("\r\ntracestate: a=1,b=2\r\n"));
+}

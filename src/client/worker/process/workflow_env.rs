@@ -15,6 +15,7 @@ pub(super) fn variables(links: &WorkflowLinks) -> impl Iterator<Item = (String, 
         ("PUNCTUAL_BATCH_ID", links.batch_id.clone()),
         ("PUNCTUAL_HOST", links.host.clone()),
         ("PUNCTUAL_ENDED_BATCH", batch),
+        ("PUNCTUAL_TRACESTATE", links.tracestate.clone()),
     ];
     let pairs = pairs.into_iter();
     pairs.filter_map(|(name, value)| Some((name.to_owned(), value?)))

@@ -51,7 +51,7 @@ async fn the_queues_of_tasks_take_turns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalid_arguments_can_be_retried_and_a_result_that_would_change_is_left_out() {
+async fn invalid_arguments_can_be_retried_and_a_result_that_would_change_has_a_note() {
     let patient = Task::<String>::new("").retry_invalid_arguments();
     let tasks = Tasks::new().register(&patient, |_, _| async { Ok(()) });
     assert_eq!(report_of(tasks).await.retryable, Some(true));
@@ -64,4 +64,79 @@ async fn invalid_arguments_can_be_retried_and_a_result_that_would_change_is_left
         result.text().contains("`[0]` is NaN or infinite"),
         "{result:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_listed_errors_and_errors_that_they_caused_are_retried() {
+    #[derive(Debug, thiserror::Error)]
+    #[error("wrapped")]
+    struct Wrapped(#[from] std::fmt::Error);
+    const BASE: Task<()> = Task::new("base")
+        .queue("q")
+        .retry_on(|error| error.is::<std::fmt::Error>());
+    const TASK: Task<()> = Task::new("").defaults(&BASE);
+    for (error, is_retried) in [
+        (TaskError::from(std::fmt::Error), true),
+        (Wrapped(std::fmt::Error).into(), true),
+        ("another error".into(), false),
+        (TaskError::retryable("Busy", "explicit"), true),
+    ] {
+        let error = Mutex::new(Some(error));
+        let tasks = Tasks::new().register(&TASK, move |(), _| {
+            std::future::ready(Err(error.lock().take().unwrap()))
+        });
+        assert_eq!(tasks.settings(1).queues, ["q"]);
+        assert_eq!(report_of(tasks).await.retryable, Some(is_retried));
+    }
+}
+
+/// Version 0.2.0 sent and stored whatever `serde_json` wrote. Only arguments that lose their content are rejected since 0.3.0.
+#[tokio::test(start_paused = true)]
+async fn arguments_and_results_are_the_json_of_earlier_releases() {
+    async fn row<T: serde::Serialize + Clone + Send + Sync + 'static>(
+        value: T,
+        json: &str,
+        is_sent: bool,
+    ) {
+        let sent = Task::<T>::new("").with(&value).into_submission().ok();
+        assert!(sent.iter().all(|it| it.requires.is_none()));
+        assert_eq!(
+            sent.as_ref().map(|it| it.payload.text()),
+            is_sent.then_some(json)
+        );
+        let tasks = Tasks::new().register(&Task::new(""), move |(), _| {
+            std::future::ready(Ok(value.clone()))
+        });
+        assert_eq!(
+            crate::task::without_note(&report_of(tasks).await.result).text(),
+            json
+        );
+    }
+    #[derive(Clone, serde::Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Receipt {
+        receipt_id: u8,
+        ratio: f64,
+        #[serde(skip)]
+        _cache: bool,
+    }
+    let receipt = |ratio| Receipt {
+        receipt_id: 17,
+        ratio,
+        _cache: true,
+    };
+    row(receipt(0.5), r#"{"receiptId":17,"ratio":0.5}"#, true).await;
+    row(receipt(f64::NAN), r#"{"receiptId":17,"ratio":null}"#, false).await;
+    row(Some(f32::INFINITY), "null", false).await;
+    row(Some(None::<u8>), "null", true).await;
+    row(u128::MAX, "340282366920938463463374607431768211455", true).await;
+    row(('é', [1_u8, 2], true), r#"["é",[1,2],true]"#, true).await;
+    row(BTreeMap::from([(1, "null")]), r#"{"1":"null"}"#, true).await;
+    row(Ok::<_, ()>(secs(1)), r#"{"Ok":{"secs":1,"nanos":0}}"#, true).await;
+    row(
+        serde_json::json!({"value": null}),
+        r#"{"value":null}"#,
+        true,
+    )
+    .await;
 }

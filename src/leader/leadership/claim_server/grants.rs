@@ -49,7 +49,9 @@ impl ClaimServer {
         };
         let max_bytes = waiter.claim.max_bytes;
         let mut want = JobPickRequest {
-            filter: &filter,
+            filter: self
+                .suspects
+                .narrow(&filter, memory, &waiter.claim.worker, &queues),
             max,
             bytes: max_bytes.min(RESPONSE_BYTES),
             first: true,
@@ -76,11 +78,12 @@ impl ClaimServer {
             }
         }
         if items.is_empty() {
-            // This worker may have got nothing only because a tenant has used up its share of the worker's slots.
-            // Return `NoSlot` then, so that other workers with the same filter are still tried.
-            return want
-                .shares
-                .map_or(GrantAttempt::Nothing, |_| GrantAttempt::NoSlot);
+            // This worker may have got nothing only because it holds a suspect, or because a tenant has used up its share
+            // of the worker's slots. Return `NoSlot` then, so that other workers with the same filter are still tried.
+            return match want.shares.is_some() || want.filter.holds.is_some() {
+                true => GrantAttempt::NoSlot,
+                false => GrantAttempt::Nothing,
+            };
         }
         if let Some((used, waiter)) = want.memory.zip(self.claims.get_mut(id)) {
             waiter.memory = Some(used.into_permit());
@@ -114,6 +117,7 @@ impl ClaimServer {
                 .collect(),
         };
         let count = items.len();
+        self.suspects.grant_started(id, &worker, &items);
         *self.granting.entry(worker.clone()).or_default() +=
             u32::try_from(count).unwrap_or(u32::MAX);
         let envelope = Envelope::leader(Command::Lease(LeaseCommand::Grant(grant)));
@@ -196,7 +200,7 @@ impl ClaimServer {
         items: Vec<ReadyItem>,
         outcome: Outcome,
     ) {
-        self.grant_finished(worker, items.len());
+        self.grant_finished(claim, worker, items.len());
         let mut granted = Vec::new();
         let results = match outcome {
             Outcome::Granted(results) => results,
@@ -258,7 +262,7 @@ impl ClaimServer {
         count: usize,
         why: Unavailable,
     ) {
-        self.grant_finished(worker, count);
+        self.grant_finished(id, worker, count);
         self.fail_claim(id, why);
     }
 
@@ -269,7 +273,8 @@ impl ClaimServer {
         }
     }
 
-    fn grant_finished(&mut self, worker: &WorkerId, count: usize) {
+    fn grant_finished(&mut self, claim: u64, worker: &WorkerId, count: usize) {
+        self.dirty.extend(self.suspects.grant_finished(claim));
         if let Some(granting) = self.granting.get_mut(worker) {
             *granting = granting.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
             if *granting == 0 {

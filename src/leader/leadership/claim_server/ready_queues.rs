@@ -56,6 +56,7 @@ impl ClaimServer {
                 self.deliveries.forget(&(tenant, execution, fencing_token));
                 self.dirty.insert(queue);
                 self.dirty.extend(freed);
+                self.dirty.extend(self.suspects.lease_ended(&worker));
                 if let Some(key) = concurrency_key {
                     self.free_slots.freed(memory, tenant, key);
                 }

@@ -3,10 +3,11 @@
 //! Invariant: only a word that would be run as a program is shown. Where that is uncertain, the name is `sh`, or that of
 //! the wrapper before it.
 
+use crate::convert::payload::payload_out;
 use punctual_base::command_job::{KIND, host_of};
 use punctual_model::host;
 use punctual_model::schedule::JobTemplate;
-use punctual_wire::{CommandJob, CommandSummary, Json};
+use punctual_wire::{CommandJob, CommandSummary};
 
 /// Commands that only prepare for the next one, and so do not identify a job.
 const PREPARATIONS: &[&str] = &[
@@ -40,7 +41,7 @@ pub fn summary(job: &JobTemplate, payload: &[u8], queue: &str) -> Option<Command
     if job.kind.as_str() != KIND {
         return None;
     }
-    let command = CommandJob::from_payload(&Json::from_stored(payload)).ok()?;
+    let command = CommandJob::from_payload(&payload_out(payload)).ok()?;
     let commands = match command.argv {
         Some(words) => vec![words],
         None => simple_commands(&command.shell?),
