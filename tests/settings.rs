@@ -215,6 +215,8 @@ fn every_command_that_reads_manifests_shows_the_warnings_about_their_rules() {
             let mut command = punctual(&Vec::from_iter(line.split_whitespace()));
             let ended = command
                 .arg(dir.path())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped())
                 .env("PUNCTUAL_TOKEN", &node.token)
                 .output()
                 .expect("the binary runs");

@@ -90,10 +90,13 @@ impl Model {
     }
 }
 
+pub(super) fn survives_loss(row: &Execution) -> bool {
+    row.attempts_started + 1 < row.template.retry.max_attempts
+        && row.lease_losses_in_row + 1 < row.template.retry.max_lease_losses
+}
+
 pub(super) fn suspicion(row: &Execution) -> Option<Suspicion> {
-    let survives_loss = row.attempts_started + 1 < row.template.retry.max_attempts
-        && row.lease_losses_in_row + 1 < row.template.retry.max_lease_losses;
-    match (row.is_suspect, survives_loss || row.lease_losses == 0) {
+    match (row.is_suspect, survives_loss(row) || row.lease_losses == 0) {
         (false, _) => None,
         (true, true) => Some(Suspicion::Suspect),
         (true, false) => Some(Suspicion::LastChance),

@@ -115,10 +115,8 @@ impl Model {
         }
         let now = self.now;
         let timeouts = row.template.timeouts;
-        let survives_loss = row.attempts_started + 1 < row.template.retry.max_attempts
-            && row.lease_losses_in_row + 1 < row.template.retry.max_lease_losses;
         let confirmation = match command.start_confirmation {
-            None if !survives_loss => command.last_attempt_confirmation,
+            None if !super::attempts::survives_loss(&row) => command.last_attempt_confirmation,
             all => all,
         };
         let lease = Lease {

@@ -225,6 +225,8 @@ pub fn as_created(found: StoredExecution, index: u64) -> StoredExecution {
 pub fn execution_out(found: &StoredExecution, shown: &ExecutionDetails<'_>) -> v1::Execution {
     let row = found.execution();
     let mut out = base_out(row, found.state(), shown);
+    out.payload_types = shown.payload.as_deref().and_then(types_out);
+    out.tracestate = row.traceparent.as_deref().and_then(trace::state_out);
     let payload = shown.payload.as_ref().unwrap_or(&row.template.payload);
     out.command_summary = command_job::summary(&row.template, payload, &shown.queue);
     match found {
@@ -271,7 +273,6 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
         queue: shown.queue.clone(),
         cause: row.cause,
         payload: shown.payload.as_deref().map(payload_out),
-        payload_types: shown.payload.as_deref().and_then(types_out),
         priority: template.priority,
         concurrency_key: template.concurrency_key.clone(),
         unique_key: row.unique_key.clone(),
@@ -286,7 +287,6 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &ExecutionDetails<'_>
             .as_ref()
             .map(|notify| notify::notify_out(notify, shown.payload.is_none())),
         traceparent: row.traceparent.as_deref().map(trace::parent_out),
-        tracestate: row.traceparent.as_deref().and_then(trace::state_out),
         state,
         state_since: Some(row.state_since.into()),
         waiting_for: shown.waiting_for.clone(),
