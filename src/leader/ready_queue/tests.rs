@@ -64,6 +64,7 @@ fn offer(order: QueuePosition, value: LineValue) -> ReadyJob {
 
 fn takes(kind: &str) -> ClaimFilter {
     ClaimFilter {
+        holds: None,
         tenants: None,
         kinds: Some([Kind::new(kind).expect("a good kind")].into()),
         labels: Labels::new(),
