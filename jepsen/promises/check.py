@@ -18,6 +18,8 @@ from trial import Step, Trial
 
 FIXED_SEEDS = [4]
 EXAMPLES_PER_SEED = 20
+# Unusual but healthy use, which random steps rarely keep up for long.
+HEALTHY = Path(__file__).with_name("healthy.steps")
 # How often to look again before something counts as missing. Only a finding uses these rounds up.
 PATIENCE = 30
 # The same while shrinking, and for a promise that is already known to be broken.
@@ -103,6 +105,9 @@ def main() -> int:
             violation = checker.run(read_steps(options.replay), PATIENCE)
             print(f"BROKEN: promise {violation.promise}: {violation.detail}" if violation else "No promise was broken.")
             return int(violation is not None)
+        if violation := checker.run(read_steps(HEALTHY), PATIENCE):
+            print(f"BROKEN by {HEALTHY.name}: promise {violation.promise}: {violation.detail}")
+            return 1
         if options.minutes:
             while time.monotonic() - started < options.minutes * 60:
                 checker.search(secrets.randbits(32))

@@ -103,6 +103,11 @@ class Requests:
     members: dict[str, list[str]] = field(default_factory=dict)
     limits: dict[str, int | None] = field(default_factory=dict)
     had_quota: bool = False
+    # The periods of the tenant's, queue's or key's pauses that had an end time.
+    planned_pauses: list[range] = field(default_factory=list)
+    has_retired_host: bool = False
+    # Whether the steps were written to contain no fault.
+    is_healthy: bool = False
 
 
 class History:

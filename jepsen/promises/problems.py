@@ -14,15 +14,35 @@ def broken(history: History, problems: list[Json]) -> Violations:
         jobs = [e for e in history.executions.values() if history.schedule_of(e) is schedule]
         if name not in named:
             yield from (Violation(SHOWN, f"{name}: {work}") for work in _neglected(history, schedule, jobs))
-        elif _is_repaired(history, schedule, jobs):
+        elif _is_repaired(history, schedule, jobs) and not _has_missed_host(jobs):
             yield Violation(QUIET, named[name]["detail"])
     for problem in problems:
-        if problem["object"] == "queue" and all(e["state"] in ENDED for e in history.listed):
+        is_waiting = problem["object"] == "queue" and "expired" not in problem["detail"]
+        if is_waiting and all(e["state"] in ENDED for e in history.listed):
             yield Violation(QUIET, problem["detail"])
 
 
 def _time(run: Json) -> int:
     return millis(run["nominal_at"] or run["created_at"])
+
+
+def _has_missed_host(jobs: list[Json]) -> bool:
+    """Runs succeed again once a dead host is forgotten, but its problem remains."""
+    ran = sorted((job for job in jobs if job.get("host") and job["state"] in FAILED | {"succeeded"}), key=_last_change)
+    return "expired" in {job["host"]: job["state"] for job in ran}.values()
+
+
+def _is_in_planned_pause(history: History, start: int, end: int) -> bool:
+    return any(pause.start <= end and start < pause.stop for pause in history.requests.planned_pauses)
+
+
+def _is_excused(history: History, run: Json) -> bool:
+    """Whether the user asked for whatever made the run expire."""
+    if run["state"] != "expired":
+        return False
+    if run.get("each"):
+        return history.requests.has_retired_host
+    return _is_in_planned_pause(history, millis(run["due_at"]), millis(run["finished_at"]))
 
 
 def _neglected(history: History, schedule: Schedule, jobs: list[Json]) -> list[str]:
@@ -33,10 +53,16 @@ def _neglected(history: History, schedule: Schedule, jobs: list[Json]) -> list[s
     if unfinished:
         # A run that has just started, or has just become ready, may still succeed.
         is_stuck = all(_last_change(job) < history.now - DAY for job in jobs)
+        is_stuck &= not _is_in_planned_pause(history, history.now, history.now)
         return [describe(job) for job in unfinished if is_stuck and job["state"] in ("ready", "leased")]
-    failed = [describe(run) for run in runs if run["state"] in FAILED and _time(run) in old]
+    unexcused = [run for run in runs if not _is_excused(history, run)]
+    failed = [describe(run) for run in unexcused if run["state"] in FAILED and _time(run) in old]
     latest = max(schedule.outcomes, default=0)
     reason = skip_reason(schedule.outcomes[latest]) if latest in old else None
+    if reason == "parent_failed" and any(
+        _is_excused(history, it) for it in history.executions.values() if _time(it) == latest
+    ):
+        return failed
     return failed + ([f"a skip for {reason}"] if reason in ("quota", "misfire", "parent_failed") else [])
 
 

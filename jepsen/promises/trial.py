@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
+import alerts
 import chains
 import followers
 import limits
@@ -23,6 +24,8 @@ LONG_NUDGES = [*NUDGES, 10 * MINUTE, HOUR, HOUR]
 REAL_TICK = 0.1
 # The end of one job can create the next, this many times in a row.
 CHAIN_LENGTH = 4
+# Delivering an alert moves the clock by a millisecond, in which another problem can become due.
+ALERT_ROUNDS = 3
 
 
 class Step(NamedTuple):
@@ -116,7 +119,8 @@ class Trial:
             for violation in module.broken(history):
                 raise BrokenPromiseError(violation)
         if self.latest.problems is not None:
-            for violation in problems.broken(history, self.latest.problems):
+            listed = self.latest.problems
+            for violation in [*problems.broken(history, listed), *alerts.broken(history, self.user.inbox, listed)]:
                 raise BrokenPromiseError(violation)
         owed = [*outcomes.owed(history), *chains.owed(history), *followers.owed(history)]
         self.owed_since = {violation: self.owed_since.get(violation, history.now) for violation in owed}
@@ -124,6 +128,7 @@ class Trial:
     def _snapshot(self, thoroughly: bool) -> Snapshot:
         """Lets the node catch up, and reads the tenant. It starts again if the node wrote anything in between."""
         node, tenant, deadline = self.node, self.user.tenant, time.monotonic() + PATIENCE
+        alert_rounds = 0
         while time.monotonic() < deadline:
             node.catch_up()
             schedules = node.items(f"{tenant}/schedules")
@@ -138,6 +143,12 @@ class Trial:
                     self.latest.occurrences[name] if is_known else node.items(f"{tenant}/schedules/{name}/occurrences")
                 )
             executions = node.items(f"{tenant}/executions")
+            has_mail = any(job["queue"] == alerts.QUEUE and job["state"] == "ready" for job in executions)
+            if alert_rounds < ALERT_ROUNDS and (has_mail or self.user.inbox.differences(listed or [])):
+                self.user.inbox.receive(node)
+                alert_rounds += 1
+                continue
+            executions = [job for job in executions if job["queue"] != alerts.QUEUE]
             batches = node.items(f"{tenant}/batches") if self.user.has_hosts or self.user.history.requests.members else []
             is_consistent = node.applied_index == first_index
             is_paused = "tenant" in self.user.paused and node.ok("GET", tenant)["status"]["paused"] is not None

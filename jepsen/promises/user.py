@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from alerts import Inbox
 from history import ENDED, History
 from node import Json, Node
 from times import DAY, HOUR, SECOND, duration, make_rule, text, times_of
@@ -36,6 +37,10 @@ class User:
         self.held: list[Json] = []
         self.paused: set[str] = set()
         self.has_operations = self.has_hosts = False
+        self.inbox = Inbox(node, name)
+
+    def declare_healthy(self) -> None:
+        self.history.requests.is_healthy = True
 
     def _try(self, method: str, path: str, body: Json | None = None) -> Json | None:
         return self.node.call(method, path, body, may_fail=REJECTED)
@@ -124,6 +129,8 @@ class User:
         path = self.paths.get(name, f"{self.tenant}/schedules/{name}")
         if self._try("POST", f"{path}:pause", {"until": text(self.node.now + duration(span)) if span else None}):
             self.paused.add(name)
+            if span and name in self.paths:
+                self.history.requests.planned_pauses.append(range(self.node.now, self.node.now + duration(span)))
 
     def resume(self, name: str, catch_up: str | None = None) -> None:
         self.paused.discard(name)
@@ -259,6 +266,7 @@ class User:
             self.node.ok("POST", f"/v1/leases:{action}", {"worker_id": worker, "leases": items})
 
     def retire(self, host: str) -> None:
+        self.history.requests.has_retired_host = True
         self._try("DELETE", f"{self.tenant}/hosts/{host}")
 
     # The clock
@@ -273,5 +281,6 @@ class User:
 
     def leave(self) -> None:
         """Removes the tenant's schedules, so that they cost the next examples nothing."""
+        self._try("DELETE", f"{self.tenant}/channels/ops")
         for name in self.history.schedules:
             self._try("DELETE", f"{self.tenant}/schedules/{name}?force=true&cancel_open=now&reason=done")

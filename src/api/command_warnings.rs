@@ -7,9 +7,9 @@ use punctual_base::command_job::{
     ALL_HOSTS_QUEUE, DIRECTORY_LABEL, KIND, OWN_USER_LABEL, SECRETS_LABEL, USER_LABEL, host_of,
 };
 use punctual_base::ids::{Kind, TenantNo};
-use punctual_model::execution::{ExecutionState, Labels};
+use punctual_model::execution::Labels;
 use punctual_model::host::{self, HostWorker};
-use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus};
+use punctual_model::schedule::JobTemplate;
 use punctual_validate::convert::command_job::{
     CRONTAB_LABEL, command_out, default_queue, worker_labels,
 };
@@ -28,29 +28,6 @@ pub(crate) fn stored_job_warning(
     }
     command_out(&payload_out(&job.payload), &job.requires, queue)?;
     worker_warning(api, tenant, queue, job.kind.as_str(), &job.requires)
-}
-
-/// Warns if a command's oldest run still has an earlier definition and waits for a worker. By default it blocks all later
-/// runs, so correcting the schedule is not enough.
-pub(crate) fn outdated_run_warning(
-    api: &Api,
-    row: &Schedule,
-    status: &ScheduleStatus,
-) -> Option<Warning> {
-    let job = &row.spec.template;
-    let id = status.open.first().filter(|_| job.kind.as_str() == KIND)?;
-    let found = api.replica.read().execution(row.tenant, id).ok()??;
-    let generation = found.execution().occurrence.as_ref()?.generation;
-    let is_outdated =
-        generation < row.generation && found.execution().template.requires != job.requires;
-    (is_outdated && found.state() == ExecutionState::Ready).then(|| Warning {
-        code: "outdated_run".to_owned(),
-        detail: format!(
-            "the run {id} has the earlier settings and still waits for a worker, which can block later runs; cancel it \
-             with `punctual kill {} --all`",
-            row.id
-        ),
-    })
 }
 
 /// The fields of a submission or schedule that decide which workers can run its command.

@@ -165,6 +165,10 @@ impl ForwardHandler for ForwardReceiver {
             let mut headers = message.headers;
             let place = headers.iter().position(|(name, _)| *name == CREDENTIAL);
             let credential = place.map(|place| headers.swap_remove(place).1);
+            if message.path == crate::problems::node_warnings::PATH {
+                api.problems.nodes.receive(from, message.body);
+                return encode_reply(&Reply::empty());
+            }
             if message.path == access::NOTES_PATH {
                 return encode_reply(
                     &receive_records(&api, &request.slice_ref(message.body)).await,

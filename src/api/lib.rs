@@ -120,6 +120,7 @@ pub struct Api {
     pub locks: ObjectLocks,
     pub logs: logs::JobLogLimits,
     pub access: access::AccessRecorder,
+    pub problems: problems::ProblemWatch,
     /// Limits the number of concurrent backup downloads.
     pub backups: Arc<Semaphore>,
     pub shares: tenant_shares::TenantRequestLimits,
@@ -157,6 +158,7 @@ impl Api {
             locks: ObjectLocks::default(),
             logs: logs::JobLogLimits::default(),
             access: access::AccessRecorder::default(),
+            problems: problems::ProblemWatch::default(),
             backups: Arc::new(Semaphore::new(
                 punctual_wire::limits::BACKUPS_AT_ONCE.longest(),
             )),

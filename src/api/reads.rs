@@ -7,9 +7,10 @@ use std::sync::Arc;
 use crate::access::CallerPermissions;
 use crate::actions::schedules::upcoming;
 use crate::chains;
-use crate::command_warnings::{outdated_run_warning, stored_job_warning};
+use crate::command_warnings::stored_job_warning;
 use crate::explain::brief;
 use crate::http_jobs::delivery_warnings;
+use crate::problems::Diagnosis;
 use crate::request::Call;
 use crate::{Api, leases as lease};
 use punctual_base::fault::Fault;
@@ -355,6 +356,9 @@ pub fn read_schedule_of(
         _ => None,
     };
     let open = open_counts(&reader, current.tenant, &status)?;
+    let diagnosis = Diagnosis::new(&reader, now);
+    let outdated = diagnosis.outdated_runs(&current, &status)?;
+    let outdated_warning = diagnosis.outdated_runs_warning(&current, &outdated);
     drop(reader);
     let mut view = view_schedule(api, call, tenant, &current, &status);
     for record in view.lapsed(&status, now) {
@@ -372,8 +376,8 @@ pub fn read_schedule_of(
     if let Some(told) = &mut shown.status {
         let warnings = delivery_warnings(api, tenant.as_str(), &row.spec.template);
         told.warnings.extend(warnings);
-        told.warnings
-            .extend(outdated_run_warning(api, &current, &status));
+        told.warnings.extend(outdated_warning);
+        told.outdated_runs = outdated.iter().map(ToString::to_string).collect();
         told.warnings.extend(stored_job_warning(
             api,
             tenant.as_str(),

@@ -142,6 +142,9 @@ pub const CRASH_SUSPECTS: Feature = Feature(5);
 pub const PAYLOAD_TYPES: Feature = Feature(5);
 /// A stored trace context can include `tracestate`.
 pub const TRACE_STATE: Feature = Feature(5);
+/// Channels can follow the list of problems. The evidence of a problem names its cause, and leaves out what the user asked
+/// for. Failures of one-off HTTP jobs are grouped by host.
+pub const PROBLEM_ALERTS: Feature = Feature(5);
 /// A schedule remembers that it was written with the field `command`, and a command for all hosts runs in each host's own
 /// queue.
 pub const COMMAND_JOBS: Feature = Feature(5);

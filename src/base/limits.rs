@@ -144,7 +144,7 @@ bounds! {
     CHANNEL_BYTES: 0 ..= 16_384 "bytes", "Definition of a channel, as JSON text.";
     CHANNEL_RECIPIENTS: 0 ..= 50 "items", "Recipients of an email channel.";
     CHANNEL_LOG_LINES: 0 ..= 100 "items", "Log lines in a channel's message.";
-    CHANNEL_SOURCES: 0 ..= 256 "items", "Schedules and job kinds for which a channel remembers its last notification. It needs this to apply `at_most_every` and to send `recovered`.";
+    CHANNEL_SOURCES: 0 ..= 256 "items", "Schedules and job kinds for which a channel remembers its last notification. It needs this to apply `at_most_every` and to send `recovered`. Also the open alerts of a channel that follows problems; further problems share one summary.";
     PAUSE_AFTER_FAILURES: 1 ..= 1_000_000 "items", "`pause_after_failures`.";
     KEY_LEASED: 0 ..= 4_294_967_295 "items", "Slots of a concurrency key. A running execution takes one by default.";
     KEY_SLOTS: 1 ..= 1_000 "items", "How many slots of a concurrency key one execution takes.";

@@ -6,12 +6,14 @@
 
 mod control;
 pub mod managed;
+mod problems;
 mod providers;
 mod words;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use control::{ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect};
+pub use problems::ProblemCause;
 pub use providers::{
     BlockedBy, DriftClass, DriftKind, ProviderType, QuarantineCause, ResourceAction, SendOutcome,
     StepKind, StepPurpose, StepStatus, SyncState,
@@ -252,6 +254,12 @@ words! {
         AttemptFailed: "attempt_failed",
         /// A schedule needs attention, whatever the cause.
         Problem: "problem",
+        /// Subscribes to the tenant's list of problems. The messages have the events `problem` and `recovered`.
+        Problems: "problems",
+        /// Extends `problems` to the problems of the cluster.
+        ClusterProblems: "cluster_problems",
+        /// Extends `problems` with a daily reminder of each open problem.
+        DailyReminder: "daily_reminder",
     }
 
     /// How an attempt ended.

@@ -201,9 +201,14 @@ impl NotificationSender {
             .filter(|id| lease.cause == Cause::Notification && latest.is_some_and(|it| it != id))
             .and_then(|id| reader.execution(row.tenant, &id).ok()?)
             .map(|own| own.execution().created_at);
-        let is_superseded =
-            known.is_some_and(|(memory, event)| is_superseded(event, overtaken, memory));
-        let cluster_id = reader.cluster.id;
+        let is_superseded = match notification.problem_id() {
+            Some(id) => {
+                let is_closing = notification.event.event == NoticeEvent::Recovered.as_str();
+                row.alerts.contains_key(id) == is_closing
+            }
+            None => known.is_some_and(|(memory, event)| is_superseded(event, overtaken, memory)),
+        };
+        let cluster_id = reader.cluster.original_id.unwrap_or(reader.cluster.id);
         let tenant = Some(row.tenant).filter(|_| origin == Some(Cause::Notification));
         drop(reader);
         Ok(DeliveryContext {

@@ -6,12 +6,14 @@
 use serde::Deserialize;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use punctual_base::http_job::KIND as HTTP_KIND;
 
 /// The payload of a notification's execution, as the state machine writes it.
 #[derive(Debug, Deserialize)]
 pub(super) struct Notification {
     pub(super) channel: String,
-    /// What the notification is about: `schedule/NAME`, `kind/NAME`, `brake/SCOPE` (a circuit breaker) or `test`.
+    /// What the notification is about: `schedule/NAME`, `kind/NAME`, `http/HOST`, `problem/ID`, `brake/SCOPE` (a
+    /// circuit breaker) or `test`.
     pub(super) source: String,
     /// The execution id of the earlier notification that this one reverses, such as the failure before a recovery. That
     /// one must be sent first.
@@ -20,6 +22,12 @@ pub(super) struct Notification {
 }
 
 impl Notification {
+    /// The problem's id, if this is an alert of a channel that follows the list of problems.
+    pub(super) fn problem_id(&self) -> Option<&str> {
+        self.source
+            .strip_prefix(punctual_model::alert::SOURCE_PREFIX)
+    }
+
     /// Whether this is the message of a channel test, which says nothing about any job.
     pub(super) fn is_test(&self) -> bool {
         self.source == "test" && self.event.event == "test" && self.event.error.is_none()
@@ -39,6 +47,11 @@ pub(super) struct Event {
     reason: Option<String>,
     error: Option<String>,
     left_out: u64,
+    /// In an alert, the object that has the problem.
+    name: Option<String>,
+    next_step: Option<String>,
+    /// Whether the channel has been told of the problem before.
+    repeated: bool,
 }
 
 impl Event {
@@ -73,6 +86,8 @@ pub(super) struct NotificationMessage {
     pub(super) link: String,
     /// Time of the event, in RFC 3339.
     pub(super) at: String,
+    /// In an alert, the problem's id and cause.
+    pub(super) problem: Option<(String, String)>,
 }
 
 impl NotificationMessage {
@@ -84,12 +99,14 @@ impl NotificationMessage {
     ) -> Self {
         let event = &notification.event;
         let (group, name) = notification.source.split_once('/').unwrap_or_default();
+        let name = event.name.as_deref().unwrap_or(name);
         let (tone, happened) = match event.event.as_str() {
             "test" => (MessageSeverity::Test, ""),
             "succeeded" => (MessageSeverity::Good, "succeeded"),
             "recovered" => (MessageSeverity::Good, "recovered"),
             "brake_released" => (MessageSeverity::Good, "was released"),
             "brake_engaged" => (MessageSeverity::Bad, "has engaged"),
+            "problem" if event.repeated => (MessageSeverity::Bad, "still needs attention"),
             "problem" => (MessageSeverity::Bad, "needs attention"),
             "attempt_failed" if event.will_retry() => (MessageSeverity::Bad, "failed an attempt"),
             "skipped" => (MessageSeverity::Bad, "skipped runs"),
@@ -101,6 +118,8 @@ impl NotificationMessage {
         let title = match (tone, group, tenant) {
             (MessageSeverity::Test, ..) => format!("Test of the channel {}", notification.channel),
             (_, "brake", _) => format!("The circuit breaker of {name} {happened}"),
+            (_, "http", "default") => format!("{HTTP_KIND} {happened} for {name}"),
+            (_, "http", _) => format!("{tenant}/{HTTP_KIND} {happened} for {name}"),
             (.., "default") => format!("{name} {happened}"),
             _ => format!("{tenant}/{name} {happened}"),
         };
@@ -108,13 +127,14 @@ impl NotificationMessage {
             (Some(id), _) => format!("/t/{tenant}/executions/{}", encoded(id)),
             (None, Some(id)) => format!("/t/{tenant}/schedules/{}", encoded(id)),
             _ if tone == MessageSeverity::Test => format!("/t/{tenant}/channels"),
+            _ if notification.problem_id().is_some() => "/problems".to_owned(),
             _ => "/".to_owned(),
         };
         Self {
             event: line(&event.event),
             tone,
             tenant: tenant.to_owned(),
-            name: line(name),
+            name: line(if group == "http" { HTTP_KIND } else { name }),
             title: line(&title),
             text: line(&details(event, tone)),
             execution_id: line(event.execution_id.as_deref().unwrap_or_default()),
@@ -122,6 +142,10 @@ impl NotificationMessage {
             log,
             link: format!("{console}{page}"),
             at: line(&event.at),
+            problem: notification
+                .problem_id()
+                .map(line)
+                .zip(event.reason.as_deref().map(line)),
         }
     }
 
@@ -149,6 +173,13 @@ impl NotificationMessage {
 fn details(event: &Event, tone: MessageSeverity) -> String {
     if tone == MessageSeverity::Test {
         return "Punctual can deliver notifications to this channel.".to_owned();
+    }
+    if let (Some(_), Some(cause)) = (&event.name, &event.reason) {
+        let cause = cause.replace('_', " ");
+        return match &event.next_step {
+            Some(step) => format!("Cause: {cause}. Next: {step}."),
+            None => format!("The problem ({cause}) is closed."),
+        };
     }
     if let ("problem", Some(cause)) = (event.event.as_str(), &event.reason) {
         // The problem's description is shown as the error.

@@ -20,7 +20,7 @@ pub(super) fn request(
     channel: &Channel,
     message: &NotificationMessage,
 ) -> Result<HttpCall, Outcome> {
-    let fields = json!({
+    let mut fields = json!({
         "title": message.title,
         "text": message.text,
         "event": message.event,
@@ -32,6 +32,10 @@ pub(super) fn request(
         "link": message.link,
         "at": message.at,
     });
+    if let Some((fields, (id, cause))) = fields.as_object_mut().zip(message.problem.clone()) {
+        fields.insert("problem_id".to_owned(), id.into());
+        fields.insert("cause".to_owned(), cause.into());
+    }
     let body = match &channel.body {
         None => fields,
         Some(template) => {

@@ -79,7 +79,7 @@ pub(super) struct PutChannelArgs {
     #[arg(long, value_name = "PASSWORD", help_heading = "Email")]
     password: Option<String>,
     /// A template for the body: JSON, or any text. {{title}}, {{text}}, {{event}}, {{name}}, {{tenant}}, {{execution_id}},
-    /// {{error}}, {{log}}, {{link}} and {{at}} are replaced. In JSON, put them inside strings.
+    /// {{error}}, {{log}}, {{link}}, {{at}}, {{problem_id}} and {{cause}} are replaced. In JSON, put them inside strings.
     #[arg(long, value_name = "TEMPLATE", help_heading = "Webhook")]
     body: Option<String>,
     /// Request header. In 'authorization: Bearer ${api_key}', ${api_key} names a secret. Repeatable.
@@ -229,8 +229,17 @@ pub(super) struct SubscribeArgs {
     /// A channel to notify. Repeatable. The channels replace the current ones.
     #[arg(long = "channel", value_name = "NAME")]
     channels: Vec<String>,
+    /// Send one message when a problem opens, and one when it closes. This covers all that `status` lists for a tenant.
+    #[arg(long, requires = "channels")]
+    problems: bool,
+    /// Also send the cluster's problems: nodes, disks, certificates and backups. Needs an operator token for all tenants.
+    #[arg(long, requires = "problems")]
+    cluster: bool,
+    /// Repeat each unacknowledged problem once a day.
+    #[arg(long, requires = "problems")]
+    remind: bool,
     /// Event to notify on: failed, recovered, problem, attempt_failed, dead_lettered, succeeded, skipped, paused_itself or
-    /// running_longer_than:1h (default: failed and recovered). Repeatable.
+    /// running_longer_than:1h (default without --problems: failed and recovered). Repeatable.
     #[arg(long, value_name = "EVENT", requires = "channels")]
     on: Vec<String>,
     /// Minimum time between two messages about the same job and event (default: 5m).
@@ -278,11 +287,23 @@ impl SubscribeArgs {
             return Ok(());
         }
         let mut body = Body::default();
+        if self.problems && collection != "/v1/tenants" {
+            return Err(Failure::usage(
+                "only a tenant can follow problems; use `punctual tenant notify`",
+            ));
+        }
+        let options = [
+            (self.problems, "problems"),
+            (self.cluster, "cluster_problems"),
+            (self.remind, "daily_reminder"),
+        ];
+        let mut on = self.on;
+        on.extend(options.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
         body.set(
             "channels",
             Some(self.channels).filter(|all| !all.is_empty()),
         );
-        body.set("on", Some(self.on).filter(|all| !all.is_empty()));
+        body.set("on", Some(on).filter(|all| !all.is_empty()));
         body.set("at_most_every", self.at_most_every);
         body.set("after_failures", self.after_failures);
         let write = SettingsUpdate {
@@ -291,6 +312,13 @@ impl SubscribeArgs {
             if_revision: None,
             dry_run: self.dry_run,
         };
-        write.put::<Notify>(&body, client, output).await.map(drop)
+        let saved = write.put::<Notify>(&body, client, output).await?;
+        let tenant = if collection == "/v1/tenants" {
+            &self.name
+        } else {
+            client.tenant()
+        };
+        crate::notify::hint_at_problems(Some(&saved.value), tenant, client, output).await;
+        Ok(())
     }
 }

@@ -7,8 +7,8 @@ use super::output::Output;
 use super::request_body::Body;
 use super::rules_and_times::format_time;
 use punctual_base::time::{Millis, duration};
-use punctual_client::Answer;
-use punctual_wire::{Mute, MuteStatus, Span, Unmute};
+use punctual_client::{Answer, Call, Client, Method};
+use punctual_wire::{Mute, MuteStatus, Notify, Span, Unmute};
 
 const HEADING: &str = "Notifications";
 
@@ -53,6 +53,32 @@ impl NotifyArgs {
         body.set_in("notify", "http", call);
         body.set_in("notify", "queue", self.notify_queue);
         body.set_in("notify", "after_failures", self.notify_after_failures);
+    }
+}
+
+/// Prints a hint if neither these settings nor the tenant's would report a dead worker.
+pub(super) async fn hint_at_problems(
+    settings: Option<&Notify>,
+    tenant: &str,
+    client: &Client,
+    output: &Output,
+) {
+    let reports_waits = |it: &Notify| {
+        let mut events = it.on.iter().flatten();
+        events.any(|event| event.starts_with("problem") || event.starts_with("not_succeeded"))
+    };
+    let silent = settings.filter(|it| !reports_waits(it) && !output.is_json());
+    let Some(channel) = silent.and_then(|it| it.channels().next()) else {
+        return;
+    };
+    let path = format!("{}/notify", crate::settings::path("/v1/tenants", tenant));
+    let of_tenant = client
+        .call_once::<Notify>(Call::new(Method::Get, path))
+        .await;
+    if !of_tenant.is_ok_and(|it| reports_waits(&it.value)) {
+        output.note(&format!(
+            "hint: these events do not report a dead worker; to hear of every problem: punctual tenant notify {tenant} --channel {channel} --problems"
+        ));
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) enum ProblemCommand {
         #[arg(long, value_name = "N", default_value_t = 100)]
         limit: u32,
     },
-    /// Hide a problem until another run fails or its cause changes.
+    /// Hide a problem until another run fails, its cause changes, or runs are still missed a day later.
     #[command(alias = "ack")]
     Acknowledge {
         /// Problem id, as shown by `status` or `problem list`.
@@ -82,6 +82,12 @@ pub(super) fn print(list: &OpenProblems, client: &Client, output: &Output) {
         output.line(&format!(
             "and {} more; see `punctual problem list --limit 1000`",
             list.more
+        ));
+    }
+    if list.acknowledged > 0 && list.items.iter().all(|it| it.acknowledged_by.is_none()) {
+        output.line(&format!(
+            "acknowledged problems that are still open: {}; see `punctual problem list --acknowledged`",
+            list.acknowledged
         ));
     }
 }

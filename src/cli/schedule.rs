@@ -159,6 +159,9 @@ pub(super) struct TriggerArgs {
     payload: PayloadArgs,
     #[command(flatten)]
     command: CommandArgs,
+    /// First cancel the open runs that still have an earlier definition of the schedule.
+    #[arg(long)]
+    cancel_outdated: bool,
     /// Override the schedule's overlap policy, for example with `allow`.
     #[arg(long, value_name = "POLICY", value_parser = word::<Overlap>)]
     overlap: Option<Overlap>,
@@ -457,6 +460,10 @@ async fn trigger(trigger: TriggerArgs, client: &Client, output: &Output) -> Resu
     body.set_json("payload", trigger.payload.read()?);
     body.set("overlap", trigger.overlap.map(|it| serde_json::json!(it)));
     trigger.command.apply_to(&mut body, BodyType::Patch)?;
+    if trigger.cancel_outdated {
+        let cancel = punctual_wire::Cancel::default();
+        crate::stop::cancel_outdated(&trigger.schedule, &cancel, client, output).await?;
+    }
     let answer = client
         .v1()
         .trigger_schedule(&trigger.schedule, &body)

@@ -119,9 +119,11 @@ impl Findings {
         // A deletion or a move pauses a schedule as one of its steps.
         let is_paused = spec.name.kind == ResourceKind::Schedule
             && !is_external
-            && (health.state() == PAUSED || matches!(health.sync, SyncState::InSync | SyncState::Drifted))
+            && (health.state() == PAUSED
+                || matches!(health.sync, SyncState::InSync | SyncState::Drifted))
             && native_resources::schedule(reader, &spec.name)?.is_some_and(|(_, status)| {
-                matches!(status.state, ScheduleState::Paused(pause) if pause.by != PAUSED_BY_ITSELF)
+                matches!(status.state, ScheduleState::Paused(pause)
+                    if pause.by != PAUSED_BY_ITSELF && pause.until.is_none())
             });
         for (applies, condition) in [(is_unhealthy, health.state()), (is_paused, PAUSED)] {
             self.all.extend(applies.then(|| Finding {
@@ -218,4 +220,11 @@ pub fn concerns(api: &Api, rights: &CallerPermissions) -> Result<Vec<Concern>, E
         }
     }
     Ok(all)
+}
+
+/// Lists the tenants that have jobs at a provider. May block on the store.
+pub fn tenants_of_provider(api: &Api, name: &str) -> Result<BTreeSet<String>, Error> {
+    let survey = recent_survey(api)?;
+    let users = survey.findings.users.get(name).into_iter().flatten();
+    Ok(users.filter_map(Owner::tenant).cloned().collect())
 }

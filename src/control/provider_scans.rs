@@ -185,7 +185,8 @@ impl ScannedJobs {
         });
         let known = last.and_then(|job| job.run_problem.as_ref());
         last.map(drift::observed_hash) != job.map(drift::observed_hash)
-            || known.map(|it| it.has_failed) != found.map(|it| it.has_failed)
+            || known.map(|it| (it.has_failed, it.is_hung))
+                != found.map(|it| (it.has_failed, it.is_hung))
     }
 }
 

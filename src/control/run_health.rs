@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 
 use super::native_resources;
 use super::step_reports::truncate_text;
-use punctual_api::problems::Diagnosis;
+use punctual_api::problems::{Diagnosis, HUNG_IF_NEW, HUNG_MAX};
+use punctual_base::feature;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_calendar::CompiledRule;
 use punctual_manifest::ManifestChecker;
 use punctual_model::control::{ResourceKind, ResourceSpec};
 use punctual_model::execution::ExecutionState;
+use punctual_model::problem::ProblemCause;
 use punctual_model::provider::{
     ObservedJob, ProviderSettings, Reconciliation, RunProblem, StepKind, StepPurpose, StepStatus,
 };
@@ -68,6 +70,7 @@ impl JobRunHistory<'_> {
                 has_failed: true,
                 at: runs.finished_at.map_or(now, |at| at.0),
                 error: truncate_text(runs.error.clone()),
+                is_hung: false,
             });
         }
         let last_run = runs.started_at.or(runs.finished_at).map(|at| at.0);
@@ -77,9 +80,32 @@ impl JobRunHistory<'_> {
         let known = known.and_then(|job| job.run_problem.clone());
         let stands = |it: &RunProblem| match it.has_failed {
             true => runs.succeeded.is_none(),
-            false => it.at > since && runs.running != Some(true),
+            false => !it.is_hung && it.at > since && runs.running != Some(true),
         };
-        known.filter(stands).or_else(|| self.missed_run(since))
+        known
+            .filter(stands)
+            .or_else(|| self.hung_run())
+            .or_else(|| self.missed_run(since))
+    }
+
+    /// The usual duration is unknown, so a run may last until the job's next time, within the limits for other jobs.
+    fn hung_run(&self) -> Option<RunProblem> {
+        let at = self
+            .runs
+            .started_at
+            .filter(|_| self.runs.running == Some(true))?
+            .0;
+        let next = self.rule().and_then(|rule| rule.next(at));
+        let limit = next.map_or(HUNG_MAX, |it| {
+            it.nominal.since(at).clamp(HUNG_IF_NEW, HUNG_MAX)
+        });
+        let is_hung = self.checker.now.shown().since(at) >= limit
+            && feature::PROBLEM_ALERTS.is_in(self.checker.level);
+        is_hung.then(|| RunProblem {
+            at,
+            is_hung,
+            ..RunProblem::default()
+        })
     }
 
     fn missed_run(&self, since: Timestamp) -> Option<RunProblem> {
@@ -176,6 +202,11 @@ pub(super) fn at_provider(row: &Reconciliation, sees_payloads: bool) -> Option<R
             problem: format!("the job has been failing at {provider} since {at} or earlier{error}"),
             fix: format!("check the job's run history at {provider}"),
         },
+        false if found.is_hung => RunHealthProblem {
+            health: NOT_RUNNING,
+            problem: format!("the run that {provider} started at {at} has hung"),
+            fix: format!("stop the run at {provider}"),
+        },
         false => RunHealthProblem {
             health: NOT_RUNNING,
             problem: format!("{provider} has no record of the run that was due at {at}"),
@@ -196,7 +227,7 @@ pub(super) fn in_this_scheduler(
     let Some((schedule, status)) = native_resources::schedule(reader, &spec.name)? else {
         return Ok(None);
     };
-    let diagnosis = Diagnosis { reader, now };
+    let diagnosis = Diagnosis::new(reader, now);
     if let ScheduleState::Paused(pause) = &status.state
         && pause.by != PAUSED_BY_ITSELF
     {
@@ -218,8 +249,10 @@ pub(super) fn in_this_scheduler(
         .filter(|it| !it.is_minor(now))
         .map(|it| RunHealthProblem {
             health: match it.cause {
-                "failed" | "retrying" | "paused_itself" => FAILING,
-                "paused" => PAUSED,
+                ProblemCause::Failed | ProblemCause::Retrying | ProblemCause::PausedItself => {
+                    FAILING
+                }
+                ProblemCause::Paused => PAUSED,
                 _ => NOT_RUNNING,
             },
             problem: it.sentence("the schedule", false),

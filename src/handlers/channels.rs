@@ -171,6 +171,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         latest: [].into(),
         delayed: [].into(),
         muted_until: None,
+        alerts: [].into(),
     });
     written_reply(&done, &with_warnings(&api, &call, &row))
 }
@@ -296,7 +297,9 @@ pub(super) fn concerns(api: &Api, rights: &CallerPermissions) -> Vec<Concern> {
                 object: ConcernObject::Cluster,
                 tenant: Some(tenant.to_owned()),
                 id: id.to_string(),
-                condition: "channel".to_owned(),
+                condition: punctual_model::problem::ProblemCause::Channel
+                    .as_str()
+                    .to_owned(),
                 count: 0,
                 detail: format!("Channel {tenant}/{id} {problem}"),
             });

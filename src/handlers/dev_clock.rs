@@ -61,6 +61,8 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let now = wire::Instant(until);
         return Reply::json(200, &wire::ClockNow { now, left_ms: 0 });
     }
+    let _late =
+        tokio::time::timeout(CATCH_UP, crate::problems::review_before_clock_moves(&api)).await;
     // Wait for due work, so that the caller sees it afterwards. The clock moves even if there is no leader or the wait
     // times out.
     if body.until_idle.unwrap_or_default() {

@@ -138,6 +138,18 @@ async fn retire(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let purpose = purpose.with_key(purpose.key.filter(|_| retired.peek().is_none()));
         last = Some(api.submit_or_fail(&call, &purpose, command.into()).await?);
     }
+    // A host that has been forgotten can still be the cause of a problem.
+    let is_missed = rows.is_empty() && {
+        let reader = api.state(&call);
+        reader.is_missed_host(punctual_api::reads::tenant_no(&reader, &tenant)?, &name)?
+    };
+    if is_missed {
+        let command = RetireHost {
+            tenant: Some(tenant),
+            name,
+        };
+        last = Some(api.submit_or_fail(&call, &purpose, command.into()).await?);
+    }
     match last {
         Some(done) => Ok(deleted_reply(&done)),
         None if rows.is_empty() => Err(Error::new(

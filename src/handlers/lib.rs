@@ -72,12 +72,10 @@ use punctual_api::routes::Route;
 use punctual_base::ids::Revision;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Outcome, Written};
+use punctual_model::execution::UNLISTED_LABEL;
 use punctual_validate::convert::filters::reversed;
 use punctual_validate::problem::{Code, Error};
 use punctual_wire::Instant;
-
-/// The label of housekeeping jobs. Lists leave them out by default, and their waiting is no problem.
-const UNLISTED_LABEL: &str = "punctual.unlisted";
 
 /// All routes of the API.
 #[must_use]

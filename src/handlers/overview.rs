@@ -43,7 +43,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         all.truncate(SHOWN);
         answer.concerns = all
             .into_iter()
-            .map(problems::Problem::into_concern)
+            .map(problems::FoundProblem::into_concern)
             .collect();
         Ok(answer)
     });

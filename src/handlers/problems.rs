@@ -5,34 +5,37 @@
 //!    schedules, and it takes the state lock separately for each object, because that lock blocks the state machine.
 //! 2. A cause that tenants share is found and acknowledged for each tenant apart. [`merged`] joins the parts.
 
+mod alerts;
 mod batches_and_hosts;
 mod cluster;
 mod dead_letters;
 mod endpoints;
+mod evidence;
+mod found;
 mod jobs;
 mod watcher;
 
 pub(crate) use endpoints::routes;
-pub(crate) use watcher::problem_metrics;
+pub(crate) use found::{FoundProblem, merged};
 pub use watcher::watch_problems;
+pub(crate) use watcher::{problem_metrics, review_before_clock_moves};
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use punctual_api::Api;
 use punctual_api::access::{CallerPermissions, Permission};
 use punctual_api::memory::Part;
+use punctual_api::problems::{CLUSTER_PAUSE, ConnectedWorkers, Diagnosis, FORGOTTEN_AFTER};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
-use punctual_base::ids::{QueueNo, ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantId, TenantNo};
 use punctual_base::limits::PROBLEMS_EXAMINED;
-use punctual_base::time::Timestamp;
-use punctual_model::problem::{Acknowledgement, ProblemChange};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::problem::{Acknowledgement, EvidenceChange, ProblemCause, ProblemChange};
 use punctual_state::memory::MemoryState;
 use punctual_state::problems::{ProblemRow, problem_id};
-use punctual_validate::convert::filters::group_name;
+use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
-use punctual_wire::v1::OpenProblem;
 use punctual_wire::{Concern, ConcernObject as About};
 
 const EXAMINED_MAX: usize = PROBLEMS_EXAMINED.longest();
@@ -40,133 +43,20 @@ const EXAMINED_MAX: usize = PROBLEMS_EXAMINED.longest();
 const PROBLEM_BYTES: usize = 2_048;
 /// Maximum number of problems for which a tenant has memory of its own.
 const RESERVED_MAX: usize = 100;
-/// The cause that marks a tenant's list as incomplete.
-const TOO_MANY: &str = "too_many";
+/// A problem whose start is not recorded must be seen for this long before channels are told.
+const LASTING: Millis = Millis::minutes(1);
 /// Maximum number of schedules that a problem names.
 const NAMED_MAX: usize = 10;
-/// The subject of the problem that counts the schedules that a paused cluster has skipped.
-const CLUSTER_PAUSE: &str = "cluster pause";
 /// Owns the problems that belong to no tenant.
 const NO_TENANT: TenantNo = TenantNo(0);
 
-/// One tenant's part of a problem.
-#[derive(Clone, Debug)]
-pub(crate) struct Problem {
-    pub(crate) shown: OpenProblem,
-    tenant: TenantNo,
-    /// Changes when the problem returns or gets worse, which ends an acknowledgement.
-    incident: String,
-    /// For a shared cause, the noun for what is counted. `shown.detail` then lacks its subject until [`merged`].
-    counted: Option<&'static str>,
-    /// When a shared cause last reached another schedule, or was renewed.
-    grew_at: Option<Timestamp>,
-    error_group: Option<u64>,
-    /// The name of the stored count of failed jobs.
-    failed_jobs: Option<String>,
-}
-
-impl Problem {
-    /// `subject` determines the id.
-    fn new(tenant: TenantNo, subject: &str, concern: Concern) -> Self {
-        let mut shown = OpenProblem::from(concern);
-        (shown.id, shown.can_acknowledge) = (problem_id(subject), true);
-        Self {
-            shown,
-            tenant,
-            incident: String::new(),
-            counted: None,
-            grew_at: None,
-            error_group: None,
-            failed_jobs: None,
-        }
-    }
-
-    /// Adds another case of the same cause. The older one describes both.
-    fn absorb(&mut self, mut other: Self) {
-        if other.shown.since < self.shown.since {
-            std::mem::swap(self, &mut other);
-        }
-        self.grew_at = self.grew_at.max(other.grew_at);
-        let (own, other) = (&mut self.shown, other.shown);
-        own.count += other.count;
-        own.can_acknowledge &= other.can_acknowledge;
-        if own.tenant != other.tenant {
-            (own.tenant, own.execution_id) = (None, None);
-        }
-        if own.name != other.name {
-            own.name.clear();
-        }
-        own.schedules.extend(other.schedules);
-        own.schedules.sort();
-        own.schedules.dedup();
-        own.schedules.truncate(NAMED_MAX);
-    }
-
-    /// Converts to the overview's form, which keeps the objects and conditions that released clients know.
-    pub(crate) fn into_concern(self) -> Concern {
-        let it = self.shown;
-        let (object, id, condition) = match (it.object, it.cause.as_str(), self.error_group) {
-            (_, "failed", Some(group)) => (About::DeadLetters, group_name(group), "failed"),
-            (object, "paused" | "paused_itself", _) => (object, it.name, "paused"),
-            (About::Queue, cause, _) if cause != "retrying" => (About::Queue, it.name, "late"),
-            (About::Schedule, cause, _) => (
-                About::Schedule,
-                it.schedules.first().cloned().unwrap_or(it.name),
-                cause,
-            ),
-            (object, cause, _) => (object, it.name, cause),
-        };
-        Concern {
-            tenant: it.tenant.filter(|_| object != About::Queue),
-            count: it.count,
-            ..concern(object, &id, condition, it.detail)
-        }
-    }
-}
-
-fn concern(object: About, id: &str, condition: &str, detail: String) -> Concern {
+fn concern(object: About, id: &str, cause: ProblemCause, detail: String) -> Concern {
     Concern {
         object,
         id: id.to_owned(),
-        condition: condition.to_owned(),
+        condition: cause.as_str().to_owned(),
         detail,
         ..Concern::default()
-    }
-}
-
-/// Joins the tenants' parts of each problem, and sorts the problems by severity.
-pub(crate) fn merged(parts: Vec<Problem>) -> Vec<Problem> {
-    let mut all = BTreeMap::new();
-    for part in parts {
-        let key = (part.shown.id.clone(), part.shown.acknowledged_by.is_some());
-        add_to(&mut all, key, part);
-    }
-    let mut all: Vec<Problem> = all.into_values().collect();
-    for Problem { shown, counted, .. } in &mut all {
-        let Some(noun) = counted else { continue };
-        let subject = match (shown.count, shown.schedules.as_slice()) {
-            (1, [only]) => only.clone(),
-            (1, _) => format!("1 {noun}"),
-            (count, []) => format!("{count} {noun}s"),
-            (count, names) => format!("{count} {noun}s, including {},", names.join(", ")),
-        };
-        shown.detail = format!("{subject} {}", shown.detail);
-    }
-    all.sort_by_key(|Problem { shown, .. }| {
-        (
-            shown.acknowledged_by.is_some(),
-            shown.object,
-            Reverse(shown.count),
-            shown.since,
-        )
-    });
-    all
-}
-
-fn add_to<K: Ord>(all: &mut BTreeMap<K, Problem>, key: K, new: Problem) {
-    match all.get_mut(&key) {
-        Some(known) => known.absorb(new),
-        None => drop(all.insert(key, new)),
     }
 }
 
@@ -179,15 +69,27 @@ pub(crate) struct Finder<'a> {
     tenants: BTreeMap<TenantNo, TenantId>,
     /// The schedules that may have a problem.
     suspects: BTreeSet<(TenantNo, ScheduleId)>,
-    found: BTreeMap<(TenantNo, String), Problem>,
+    found: BTreeMap<(TenantNo, String), FoundProblem>,
     /// The tenants that have no memory for more late queues.
     full_tenants: BTreeSet<TenantNo>,
     /// The examined schedules whose subscribers have not been told their present state.
     changes: Vec<ProblemChange>,
+    workers: ConnectedWorkers,
+    /// The problems that must be seen for some time before channels are told.
+    timed: BTreeSet<(TenantNo, String)>,
+    /// The queues with a ready job that waits for its turn, or for the planned end of a pause.
+    excused: BTreeSet<(TenantNo, QueueNo)>,
+    /// The queues whose jobs hang, lack a worker or are stopped.
+    obstructed: BTreeSet<(TenantNo, QueueNo)>,
+    /// The late job that has waited longest in each queue, with the start of its wait.
+    oldest_waiting: BTreeMap<(TenantNo, QueueNo), (Timestamp, ExecutionId)>,
+    /// The stored evidence that has turned out to be outdated.
+    outdated: Vec<EvidenceChange>,
 }
 
 impl<'a> Finder<'a> {
     pub(crate) fn new(api: &'a Api, rights: &'a CallerPermissions) -> Self {
+        let workers = ConnectedWorkers::new(api.leader.workers(), api.leader.now());
         let (now, memory) = (api.leader.now(), api.replica.memory());
         let tenants = memory
             .tenants
@@ -202,16 +104,35 @@ impl<'a> Finder<'a> {
             found: BTreeMap::new(),
             full_tenants: BTreeSet::new(),
             changes: Vec::new(),
+            workers,
+            timed: BTreeSet::new(),
+            excused: BTreeSet::new(),
+            obstructed: BTreeSet::new(),
+            oldest_waiting: BTreeMap::new(),
+            outdated: Vec::new(),
         }
     }
 
     /// Finds every problem, including acknowledged ones. Blocks on the store.
-    pub(crate) fn all(&mut self) -> Result<Vec<Problem>, Error> {
+    pub(crate) fn all(&mut self) -> Result<Vec<FoundProblem>, Error> {
+        let mut all = self.parts()?;
+        // Once a pause of the cluster has cost runs, the tenants' parts describe it.
+        let pause = problem_id(CLUSTER_PAUSE);
+        if all
+            .iter()
+            .any(|it| it.shown.id == pause && it.tenant != NO_TENANT)
+        {
+            all.retain(|it| it.shown.id != pause || it.tenant != NO_TENANT);
+        }
+        Ok(all)
+    }
+
+    fn parts(&mut self) -> Result<Vec<FoundProblem>, Error> {
         let (api, rights) = (self.api, self.rights);
         for tenant in self.indexed_tenants()? {
             if self.tenants.contains_key(&tenant) {
-                self.indexed_work(tenant)?;
                 self.failed_jobs(tenant)?;
+                self.indexed_work(tenant)?;
             }
         }
         self.untracked_dead_letters()?;
@@ -225,12 +146,10 @@ impl<'a> Finder<'a> {
                 self.schedule(tenant, &id)?;
             }
         }
+        if rights.is_unscoped() {
+            self.cluster();
+        }
         let others = [
-            if rights.is_unscoped() {
-                self.cluster()
-            } else {
-                Vec::new()
-            },
             self.operations(),
             crate::channels::concerns(api, rights),
             batches_and_hosts::blocked_batches(api, rights)?,
@@ -242,6 +161,29 @@ impl<'a> Finder<'a> {
             .flatten()
             .for_each(|it| self.add_concern(it));
         Ok(self.finish()?)
+    }
+
+    fn diagnosis<'r>(&'r self, reader: &'r StateReader<'r>) -> Diagnosis<'r> {
+        Diagnosis {
+            reader,
+            now: self.now,
+            workers: Some(&self.workers),
+        }
+    }
+
+    /// Keeps a problem pending until the leader has seen it for `span`.
+    fn must_last(&mut self, problem: &mut FoundProblem, span: Millis) {
+        let key = (problem.tenant, problem.shown.id.clone());
+        let first_seen = self
+            .api
+            .problems
+            .observations
+            .lock()
+            .first_seen
+            .get(&key)
+            .copied();
+        problem.shown.pending |= first_seen.is_none_or(|at| self.now.since(at) < span);
+        self.timed.insert(key);
     }
 
     /// Whether one of the caller's grants covers `tenant` and passes `test`.
@@ -290,15 +232,15 @@ impl<'a> Finder<'a> {
     }
 
     fn add_too_many(&mut self, tenant: TenantNo, detail: String) {
-        let about = concern(About::Cluster, "", TOO_MANY, detail);
-        let mut problem = Problem::new(tenant, &format!("{} too many", tenant.0), about);
+        let about = concern(About::Cluster, "", ProblemCause::TooMany, detail);
+        let mut problem = FoundProblem::new(tenant, &format!("{} too many", tenant.0), about);
         problem.shown.next_step = "fix the problems with the largest counts first".to_owned();
         problem.shown.can_acknowledge = false;
         self.add(problem);
     }
 
     /// Adds the problem of a late queue, if the list has memory for it. Half of that memory is divided among the tenants.
-    fn add_late(&mut self, problem: Problem) {
+    fn add_late(&mut self, problem: FoundProblem) {
         let (budget, tenant) = (self.api.leader.budget(), problem.tenant);
         let half = budget.map_or(usize::MAX, |it| {
             it.pool(Part::Queues).size() / 16 / PROBLEM_BYTES
@@ -316,9 +258,9 @@ impl<'a> Finder<'a> {
         self.add_too_many(tenant, detail.to_owned());
     }
 
-    fn add(&mut self, mut problem: Problem) {
+    fn add(&mut self, mut problem: FoundProblem) {
         problem.shown.tenant = self.tenants.get(&problem.tenant).map(ToString::to_string);
-        add_to(
+        found::add_to(
             &mut self.found,
             (problem.tenant, problem.shown.id.clone()),
             problem,
@@ -326,12 +268,6 @@ impl<'a> Finder<'a> {
     }
 
     fn add_concern(&mut self, it: Concern) {
-        if it.object == About::Cluster && it.condition == "paused" {
-            let counted = problem_id(CLUSTER_PAUSE);
-            if self.found.keys().any(|(_, id)| *id == counted) {
-                return;
-            }
-        }
         let known = it
             .tenant
             .as_deref()
@@ -340,20 +276,33 @@ impl<'a> Finder<'a> {
             return;
         }
         let tenant = known.unwrap_or(NO_TENANT);
-        let mut subject = format!("{} {:?} {} {}", tenant.0, it.object, it.id, it.condition);
-        // Several nodes can have the same condition.
-        while self.found.contains_key(&(tenant, problem_id(&subject))) {
-            subject.push('+');
+        let subject = format!("{} {:?} {} {}", tenant.0, it.object, it.id, it.condition);
+        let mut problem = FoundProblem::new(tenant, &subject, it);
+        let is_paused = problem.cause() == Some(ProblemCause::Paused);
+        let is_always_listed = problem.shown.object == About::Resources && is_paused;
+        let is_decided_by_people = is_always_listed || problem.shown.object == About::Plans;
+        self.must_last(
+            &mut problem,
+            if is_decided_by_people {
+                FORGOTTEN_AFTER
+            } else {
+                LASTING
+            },
+        );
+        if tenant == NO_TENANT && problem.shown.object != About::Provider && self.tenants.len() > 1
+        {
+            problem.neutral_detail = Some(
+                "The details can concern other tenants, so only `punctual status` shows them"
+                    .to_owned(),
+            );
         }
-        let is_always_listed = it.object == About::Resources && it.condition == "paused";
-        let mut problem = Problem::new(tenant, &subject, it);
         problem.incident = problem.shown.count.to_string();
         problem.shown.can_acknowledge = !is_always_listed && self.rights.allows_all_queues();
         self.add(problem);
     }
 
     /// Returns the problems found, with their acknowledgements.
-    fn finish(&mut self) -> Result<Vec<Problem>, Fault> {
+    fn finish(&mut self) -> Result<Vec<FoundProblem>, Fault> {
         let mut all: Vec<_> = std::mem::take(&mut self.found).into_values().collect();
         for problem in &mut all {
             let reader = self.api.replica.read();
@@ -362,18 +311,8 @@ impl<'a> Finder<'a> {
                 ProblemRow::Acknowledgement,
                 &problem.shown.id,
             )?;
-            let is_same = |seen: &Acknowledgement| match problem.counted {
-                // A shared cause is the same incident if it began earlier, and has reached no other schedule since.
-                Some(_) => {
-                    problem
-                        .shown
-                        .since
-                        .is_some_and(|since| since.0.logged() <= seen.at)
-                        && problem.grew_at <= Some(seen.at)
-                }
-                None => seen.incident == problem.incident,
-            };
-            problem.shown.acknowledged_by = seen.filter(is_same).map(|seen| seen.by);
+            let seen = seen.filter(|it| problem.is_covered_by(it, self.now));
+            problem.shown.acknowledged_by = seen.map(|it| it.by);
             problem.shown.can_acknowledge &= self
                 .is_granted(problem.tenant, |it| it.may(Permission::Operate))
                 && reader.cluster.has(feature::PROBLEM_INDEX);

@@ -11,7 +11,7 @@ use punctual_api::routes::{Route, handler};
 use punctual_base::ids::ChannelId;
 use punctual_model::channel::{PutSubscription, Subscriber};
 use punctual_model::command::outcome::{Outcome, Refusal};
-use punctual_model::notification::Notify;
+use punctual_model::notification::{NoticeEvent, Notify};
 use punctual_state::memory::MemoryState;
 use punctual_validate::convert::notify;
 use punctual_validate::field_errors::{FieldPath, ValidationErrors};
@@ -92,7 +92,7 @@ fn checked(
     body: wire::Notify,
 ) -> Result<Option<Notify>, Error> {
     let mut issues = ValidationErrors::default();
-    let settings = notify::shared(&mut issues, &FieldPath::Root, body);
+    let settings = notify::shared(&mut issues, &FieldPath::Root, body, who);
     let exists = |id: &ChannelId| match who {
         Subscriber::Tenant(tenant) => state.channel(tenant, id).is_some(),
         Subscriber::Queue(_) => state.channels.keys().any(|(_, other)| other == id),
@@ -116,6 +116,10 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     if let Some(settings) = &settings {
         call.check_queue(&settings.queue)?;
+        if settings.wants(NoticeEvent::ClusterProblems) && !call.rights.is_unscoped() {
+            let detail = "following the cluster's problems needs an operator token for all tenants and queues; use one, or leave out cluster_problems (--cluster)";
+            return Err(Error::new(Code::Forbidden, detail));
+        }
     }
     let (purpose, out) = (api.write_context(&call, None)?, shown(settings.as_ref()));
     let command = PutSubscription {

@@ -30,7 +30,7 @@ mod peers;
 /// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The log and `config check` warn about a certificate that expires within this time.
-const WARN_BEFORE: Millis = Millis::days(14);
+const WARN_BEFORE: Millis = punctual_api::problems::node_warnings::CERTIFICATE_WARNING;
 /// The interval between expiry warnings in the log.
 const WARN_INTERVAL: Millis = Millis::days(1);
 /// The ALPN protocol name of HTTP/2.

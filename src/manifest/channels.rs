@@ -60,14 +60,15 @@ fn subscriber(name: &ResourceName) -> Option<Subscriber> {
 
 /// Separates `notify` from the `spec` of a tenant or queue, whose own `PUT` does not have that field.
 pub fn split(name: &ResourceName, spec: String) -> Result<(String, Option<Notify>), Error> {
-    let parsed = subscriber(name).and_then(|_| serde_json::from_str::<Value>(&spec).ok());
-    let Some(Value::Object(mut fields)) = parsed else {
+    let parsed =
+        subscriber(name).and_then(|who| Some((who, serde_json::from_str::<Value>(&spec).ok()?)));
+    let Some((who, Value::Object(mut fields))) = parsed else {
         return Ok((spec, None));
     };
     let mut issues = ValidationErrors::default();
     let settings = fields.remove(NOTIFY).filter(|settings| !settings.is_null());
     let settings = match settings.map(|settings| body::read(settings.to_string().as_bytes())) {
-        Some(Ok(wire)) => notify::shared(&mut issues, &FieldPath::Root.key(NOTIFY), wire),
+        Some(Ok(wire)) => notify::shared(&mut issues, &FieldPath::Root.key(NOTIFY), wire, &who),
         Some(Err(error)) => {
             add_nested_errors(&mut issues, "/notify", error);
             None

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::alert::OpenAlert;
 use crate::command::Expect;
 use crate::due::{DueEntry, DueKey, DueKind};
 use crate::notification::{NoticeEvent, NotificationHistory, Notify};
@@ -27,7 +28,7 @@ pub struct Channel {
     pub definition: String,
     /// Revision of the last change to `definition`.
     pub revision: Revision,
-    /// The notifications sent about each source (`schedule/NAME`, `kind/NAME` or `brake/SCOPE`), for up to
+    /// The notifications sent about each source (`schedule/NAME`, `kind/NAME`, `http/HOST` or `brake/SCOPE`), for up to
     /// `CHANNEL_SOURCES` sources.
     pub sources: BTreeMap<String, NotificationHistory>,
     /// Time of the latest delivery, on the cluster's replicated clock.
@@ -40,6 +41,8 @@ pub struct Channel {
     pub delayed: BTreeMap<String, DelayedNotification>,
     /// The end of the latest mute, on the cluster's replicated clock. It may have passed.
     pub muted_until: Option<Timestamp>,
+    /// If the channel follows the list of problems, its open alerts by problem id.
+    pub alerts: BTreeMap<String, OpenAlert>,
 }
 
 impl Channel {

@@ -73,6 +73,10 @@ pub struct ClusterState {
     pub failed_backup: Option<BackupAttempt>,
     /// `None` if the leader has no memory limit.
     pub state_limits: Option<StateLimits>,
+    /// After a restore, the id that the cluster had first. Incident keys derive from it, so that they survive the restore.
+    pub original_id: Option<u64>,
+    /// Whether the leader has yet to look for schedules that failed before the problem index existed.
+    pub has_unexamined_outcomes: bool,
 }
 
 /// Limits on in-memory state that can grow without a request. They are replicated, so that all nodes decide alike.
@@ -170,6 +174,8 @@ impl Default for ClusterState {
             last_backup: None,
             failed_backup: None,
             state_limits: None,
+            original_id: None,
+            has_unexamined_outcomes: false,
         }
     }
 }

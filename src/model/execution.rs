@@ -21,6 +21,8 @@ use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{AttemptOutcome, Cause, ExecutionState, FinalReason};
 
+/// The label of housekeeping jobs. Lists leave them out by default, and their waiting is no problem.
+pub const UNLISTED_LABEL: &str = "punctual.unlisted";
 /// Maximum number of attempts stored with an execution. The first attempt and the latest ones are kept.
 pub const ATTEMPTS_KEPT_MAX: usize = punctual_base::limits::ATTEMPTS_KEPT.longest();
 /// Number of times that workers can give an execution back without a delay before it has to back off. Giving it back

@@ -15,6 +15,7 @@
 )]
 
 pub mod access;
+pub mod alert;
 pub mod batch;
 pub mod calendars;
 pub mod chain;

@@ -1,9 +1,13 @@
 //! Defines the stored evidence from which problems are derived, and the commands that acknowledge and announce them.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
+use crate::alert::AlertChange;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
+pub use punctual_base::vocabulary::ProblemCause;
 
 /// Consecutive skips or failed attempts from which they count as repeated.
 pub const REPEATED: u32 = 3;
@@ -40,6 +44,18 @@ pub struct Miss {
     pub error_group: Option<u64>,
     /// The first line of the error. It is copied here because the execution leaves the history.
     pub error: String,
+    /// Why the work could not start, if the cause lay outside the schedule.
+    pub blocker: Option<Blocker>,
+}
+
+/// What kept a job from starting. It is recorded because it may be gone by the time somebody looks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocker {
+    pub queue: QueueNo,
+    /// The name of the grant condition that stopped the job, such as `queue_pause`.
+    pub condition: Option<String>,
+    /// Whether other jobs of the queue were running, or a limit was reached.
+    pub was_busy: bool,
 }
 
 /// What has gone wrong with a schedule since it last succeeded.
@@ -53,13 +69,19 @@ pub struct ScheduleEvidence {
     pub announced: Option<String>,
     /// Whether the problem index lists the schedule.
     pub is_indexed: bool,
+    /// A miss with another cause, which `miss` has followed but not repaired.
+    pub earlier: Option<Miss>,
+    /// The hosts that missed a run and have run none since, each with that run's due time on the replicated clock.
+    pub missed_hosts: BTreeMap<String, Timestamp>,
+    /// Whether a run since the latest success did not succeed for a reason that is no problem, such as a planned pause.
+    pub has_excused_run: bool,
 }
 
 /// Similar failed jobs that have no schedule, and that nobody has replayed, discarded or acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedJobs {
     pub queue: QueueNo,
-    /// Their group of dead letters; `None` for removed schedules whose last run left no dead letter.
+    /// Their group of dead letters; `None` for expired jobs, and for removed schedules whose last run left no dead letter.
     pub error_group: Option<u64>,
     pub count: u64,
     /// No job that ended before this time on the replicated clock is counted.
@@ -111,4 +133,26 @@ pub struct ReviewProblems {
     pub changes: Vec<ProblemChange>,
     /// The acknowledgements of problems that have ended, by tenant and problem id.
     pub ended: Vec<(TenantNo, String, Acknowledgement)>,
+    pub alerts: Vec<AlertChange>,
+    pub evidence: Vec<EvidenceChange>,
+}
+
+/// Evidence that only the leader can find. It is stored so that the next leader has it too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EvidenceChange {
+    /// A tenant's jobs in a queue have begun, or ceased, to fall behind.
+    Backlog {
+        tenant: TenantNo,
+        queue: QueueNo,
+        is_growing: bool,
+    },
+    /// A queue in which one-off jobs expired has a worker for them again.
+    WorkerReturned { tenant: TenantNo, queue: QueueNo },
+    /// The schedule's latest run did not succeed, and ended before the problem index existed.
+    OldOutcome {
+        tenant: TenantNo,
+        schedule: ScheduleId,
+    },
+    /// All such schedules have been found.
+    OldOutcomesExamined,
 }

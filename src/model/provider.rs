@@ -81,6 +81,8 @@ pub struct RunProblem {
     pub at: Timestamp,
     /// The provider's error. It may quote the job's definition.
     pub error: Option<String>,
+    /// Whether the problem is a run that started at `at` and does not end.
+    pub is_hung: bool,
 }
 
 /// A job name in use at a provider, either by a managed resource or by a job that the last complete scan found.

@@ -211,7 +211,11 @@ impl Apply for RaiseLevel {
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
         if self.to > context.state.cluster.level() {
             ClusterState::check_level(self.to)?;
+            let has_schedules = context.state.usage.values().any(|it| it.schedules > 0);
             let cluster = context.cluster_mut();
+            let alerts = punctual_base::feature::PROBLEM_ALERTS;
+            cluster.has_unexamined_outcomes |=
+                has_schedules && !cluster.has(alerts) && alerts.is_in(self.to);
             cluster.raised_to = self.to;
             if cluster.id == 0 {
                 cluster.id = self.cluster_id;

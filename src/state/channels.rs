@@ -61,6 +61,7 @@ impl Apply for PutChannel {
                 latest: BTreeMap::new(),
                 delayed: BTreeMap::new(),
                 muted_until: None,
+                alerts: [].into(),
             };
             context.state.channels.insert(key.clone(), row);
         }

@@ -333,7 +333,9 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
     let done = &ended.done;
     let execution = &done.execution;
     let Some((id, mut status)) = owning_schedule(context, execution)? else {
-        problems::failed_jobs::add(context, done)?;
+        if !notifications::alerts::note_undelivered(context, execution) {
+            problems::failed_jobs::add(context, done)?;
+        }
         return notifications::on_execution_end(context, done, None);
     };
     let tenant = execution.tenant;
@@ -344,7 +346,7 @@ fn update_schedule(context: &mut Context<'_>, ended: &ArchivedExecution) -> Resu
     if execution.state == ExecutionState::Succeeded {
         alarm::restart(context, tenant, id, &mut status);
     }
-    problems::note_end(context, &mut status, done);
+    problems::note_end(context, &mut status, done)?;
     notifications::on_execution_end(context, done, Some(&mut status))?;
     overlap::start_next(context, tenant, &mut status)?;
     let failed = execution.state == ExecutionState::DeadLettered;

@@ -40,6 +40,15 @@ impl<'a> GrantSubject<'a> {
             key: execution.template.concurrency_key.as_deref(),
         }
     }
+
+    /// Whether this is the queue of alerts as a whole, or the delivery of one alert.
+    #[must_use]
+    pub fn is_alert(self, state: &MemoryState) -> bool {
+        let queue = || state.queue_name(self.queue?);
+        self.kind.is_none_or(|kind| kind.as_str() == channel::KIND)
+            && queue().is_some_and(|name| name.as_str() == punctual_model::alert::QUEUE)
+            && state.cluster.has(feature::PROBLEM_ALERTS)
+    }
 }
 
 /// The reason why a job cannot be leased now.
@@ -189,6 +198,13 @@ impl GrantCondition {
         Self::KindThrottle,
         Self::KeyThrottle,
     ];
+    /// The conditions that do not apply to the delivery of an alert, which may have to report them.
+    pub const WAIVED_FOR_ALERTS: &'static [Self] = &[
+        Self::ClusterPause,
+        Self::ClusterThrottle,
+        Self::TenantLimit,
+        Self::TenantThrottle,
+    ];
     /// The conditions for circuit breakers.
     pub const BREAKERS: &'static [Self] =
         &[Self::QueueBreaker, Self::KindBreaker, Self::KeyBreaker];
@@ -303,6 +319,18 @@ impl GrantCondition {
     #[must_use]
     #[inline]
     pub fn check<'a>(
+        self,
+        state: &'a MemoryState,
+        now: Timestamp,
+        subject: GrantSubject<'_>,
+        under_way: u64,
+    ) -> Option<BlockReason<'a>> {
+        self.check_setting(state, now, subject, under_way)
+            .filter(|_| !(subject.is_alert(state) && Self::WAIVED_FOR_ALERTS.contains(&self)))
+    }
+
+    #[inline]
+    fn check_setting<'a>(
         self,
         state: &'a MemoryState,
         now: Timestamp,

@@ -211,7 +211,8 @@ impl Apply for RetireHost {
             .transpose()?;
         let key = keys::host(tenant, &self.name);
         let found: Option<Host> = context.get(Family::Live, &key)?;
-        if found.and_then(|host| host.known_at(context.now)).is_none() {
+        let was_missed = crate::problems::missed_hosts::retire(context, tenant, &self.name)?;
+        if found.and_then(|host| host.known_at(context.now)).is_none() && !was_missed {
             return Ok(written(Written::Unchanged, context.revision()));
         }
         context.delete(Family::Live, key);

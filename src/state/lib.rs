@@ -27,6 +27,7 @@ pub mod dry_run;
 pub mod feed;
 pub mod grant_conditions;
 pub mod history;
+pub mod http_target;
 pub mod logs;
 pub mod memory;
 pub mod problems;

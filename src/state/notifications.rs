@@ -13,6 +13,7 @@
 //! 6. No notification is created during a mute: see [`mutes`].
 
 pub(crate) mod alarm;
+pub(crate) mod alerts;
 pub(crate) mod channels;
 pub(crate) mod delayed;
 mod event;
@@ -30,7 +31,7 @@ use event::NotificationTrigger;
 pub(crate) use event::{EventDetails, EventSubject, PayloadContext, attempt_error, payload};
 use punctual_base::fault::Fault;
 use punctual_base::feature;
-use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantNo};
+use punctual_base::ids::{ExecutionId, Kind, QueueId, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::circuit_breaker::Brake;
 use punctual_model::command::outcome::{Effect, GroupEvent};
@@ -39,6 +40,7 @@ use punctual_model::notification::{
     NoticeEvent, NotificationHistory, Notify, has_problem, is_problem,
 };
 use punctual_model::policy::{RetryPolicy, Timeouts};
+use punctual_model::problem::ProblemCause;
 use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus, SkipReason, SkipRecord};
 use punctual_store::{Family, keys};
 
@@ -85,13 +87,13 @@ pub(crate) fn on_execution_end(
     notify(context, &occasion, own, status.map(|it| &mut it.told))
 }
 
-/// Whether a schedule has not recovered although `run` succeeded: its announced problem remains, or `run` was for an older
-/// time than the latest of its recent runs, which failed.
+/// Whether a schedule has not recovered although `run` succeeded: its announced problem or a missed host remains, or `run`
+/// was for an older time than the latest of its recent runs, which failed.
 pub(crate) fn still_fails(status: &ScheduleStatus, run: &Execution) -> bool {
     let is_announced = status
         .evidence
         .as_ref()
-        .is_some_and(|it| it.announced.is_some());
+        .is_some_and(|it| it.announced.is_some() || !it.missed_hosts.is_empty());
     let is_repair = matches!(run.cause, Cause::Replay | Cause::Backfill);
     let now = run.state_since.shifted(-status.offset);
     let outcomes = status.recent.iter().filter_map(|it| {
@@ -175,8 +177,9 @@ pub(crate) fn notify_problem(
     status: &mut ScheduleStatus,
     problem: Option<(&str, &str)>,
 ) -> Result<(), Fault> {
-    let execution = match problem {
-        Some(("failed" | "expired" | "cancelled" | "missed_host" | "paused_itself", _)) => status
+    use ProblemCause::{Cancelled, Expired, Failed, MissedHost, PausedItself};
+    let execution = match problem.and_then(|(cause, _)| ProblemCause::from_word(cause)) {
+        Some(Failed | Expired | Cancelled | MissedHost | PausedItself) => status
             .evidence
             .as_ref()
             .and_then(|it| it.miss.as_ref()?.execution.clone()),
@@ -396,7 +399,22 @@ fn enqueue(
     template: JobTemplate,
 ) -> Result<ExecutionId, Fault> {
     let queue = context.ensure_queue(queue, Some(tenant));
-    let new = NewExecution {
+    let new = new_execution(context, tenant, queue, template);
+    match executions::create(context, new)? {
+        Ok(id) => Ok(id),
+        Err(refusal) => Err(Fault::invariant(format!(
+            "no room for a notice: {refusal:?}"
+        ))),
+    }
+}
+
+fn new_execution(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    queue: QueueNo,
+    template: JobTemplate,
+) -> NewExecution {
+    NewExecution {
         tenant,
         queue,
         id: None,
@@ -410,12 +428,6 @@ fn enqueue(
         replay_of: None,
         buffered: false,
         awaited: None,
-    };
-    match executions::create(context, new)? {
-        Ok(id) => Ok(id),
-        Err(refusal) => Err(Fault::invariant(format!(
-            "no room for a notice: {refusal:?}"
-        ))),
     }
 }
 

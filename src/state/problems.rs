@@ -3,12 +3,17 @@
 //! Invariants:
 //! 1. Work that succeeds at its first attempt writes no additional key, and neither does a tolerated skip.
 //! 2. The index lists a schedule or execution exactly while its row says so.
-//! 3. Time and edits clear no evidence. Only a success of the same or a later time does.
+//! 3. Time and edits clear no evidence. Only a success of the same or a later time does, or the retirement of a missed host.
 
+mod blockers;
 mod commands;
-pub(crate) mod failed_jobs;
+pub mod failed_jobs;
+pub(crate) mod missed_hosts;
+mod skips;
 
+pub use blockers::{Stoppage, stoppage};
 pub use punctual_store::keys::ProblemRow;
+pub(crate) use skips::{note_parent_skip, note_skip};
 
 use serde::Deserialize;
 
@@ -16,22 +21,23 @@ use crate::context::Context;
 use crate::firing::overlap::CANCELLED_BY_POLICY;
 use crate::history::first_row;
 use punctual_base::fault::Fault;
-use punctual_base::feature::PROBLEM_INDEX;
+use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::rule::When;
 use punctual_base::terminal;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_model::chain::ParentReason;
-use punctual_model::execution::{AttemptOutcome, Cause, Execution, ExecutionState, FinalExecution};
-use punctual_model::problem::{Miss, MissCause, REPEATED, ScheduleEvidence};
-use punctual_model::schedule::{
-    RecentOutcome, Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
+use punctual_model::execution::{
+    AttemptOutcome, Cause, Execution, ExecutionState, FinalExecution, FinalReason,
 };
+use punctual_model::problem::{Miss, MissCause, REPEATED, ScheduleEvidence};
+use punctual_model::schedule::{RecentOutcome, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, KeyRange, keys};
 
 /// Overlaps are tolerated for at least this long.
 const OVERLAPS_TOLERATED: Millis = Millis::minutes(5);
-/// Holidays are tolerated for this long.
+/// The same, until a success has shown how long the job takes.
+const FIRST_OVERLAPS_TOLERATED: Millis = Millis::hours(1);
+/// Below feature level 5, a holiday is recorded as a miss after this long.
 const HOLIDAYS_TOLERATED: Millis = Millis::days(21);
 /// Calendars that leave no time for this long have run out.
 const NEVER: Millis = Millis::days(3_650);
@@ -83,9 +89,24 @@ pub(crate) fn update(
         return;
     }
     let mut evidence = status.evidence.take().unwrap_or_default();
+    let hosts_before = evidence.missed_hosts.clone();
     edit(&mut evidence);
+    if evidence.miss.is_none() {
+        evidence.miss = evidence.earlier.take();
+    }
+    for host in hosts_before.keys().chain(evidence.missed_hosts.keys()) {
+        let key = keys::missed_host(tenant, host, id.as_str());
+        if !hosts_before.contains_key(host) {
+            context.txn.put(Family::Live, key, Vec::new());
+        } else if !evidence.missed_hosts.contains_key(host) {
+            context.delete(Family::Live, key);
+        }
+    }
     let has_alarm = status.alarm.is_some_and(|alarm| alarm.due_key.is_none());
-    let is_wanted = evidence.miss.is_some() || evidence.announced.is_some() || has_alarm;
+    let is_wanted = evidence.miss.is_some()
+        || evidence.announced.is_some()
+        || !evidence.missed_hosts.is_empty()
+        || has_alarm;
     let key = keys::problem(tenant, ProblemRow::Schedule, id.as_str());
     match (evidence.is_indexed, is_wanted) {
         (false, true) => context.txn.put(Family::Live, key, Vec::new()),
@@ -93,7 +114,8 @@ pub(crate) fn update(
         _ => {}
     }
     evidence.is_indexed = is_wanted;
-    status.evidence = (is_wanted || evidence.tolerated.is_some()).then_some(evidence);
+    let is_kept = is_wanted || evidence.tolerated.is_some() || evidence.has_excused_run;
+    status.evidence = is_kept.then_some(evidence);
 }
 
 /// A miss of one scheduled time, with no execution.
@@ -107,6 +129,55 @@ pub fn single_miss(cause: MissCause, due_at: Timestamp) -> Miss {
         execution: None,
         error_group: None,
         error: String::new(),
+        blocker: None,
+    }
+}
+
+/// Derives a miss from the schedule's latest outcome. Runs that ended below feature level 4 left no other evidence.
+#[must_use]
+pub fn miss_of_outcome(status: &ScheduleStatus) -> Option<Miss> {
+    if status
+        .evidence
+        .as_ref()
+        .is_some_and(|it| it.has_excused_run)
+    {
+        return None;
+    }
+    let last = status
+        .recent
+        .iter()
+        .rfind(|run| run.state != ExecutionState::Cancelled)?;
+    let (cause, count) = match last.state {
+        ExecutionState::DeadLettered => (MissCause::Failed, status.failures_in_row.max(1)),
+        ExecutionState::Expired => (MissCause::Expired, 1),
+        _ => return None,
+    };
+    let due_at = last
+        .nominal_at
+        .unwrap_or(last.finished_at.shifted(-status.offset));
+    Some(Miss {
+        count: count.into(),
+        execution: Some(last.execution.clone()),
+        ..single_miss(cause, due_at)
+    })
+}
+
+/// Sets aside the miss that `new` is about to replace. Otherwise a skip during a pause, for example, would end the problem
+/// of a broken job.
+fn keep_earlier(evidence: &mut ScheduleEvidence, new: &Miss) {
+    let is_replaced = |old: &mut Miss| old.cause != new.cause && old.due_at <= new.due_at;
+    let Some(old) = evidence.miss.take_if(is_replaced) else {
+        return;
+    };
+    evidence.miss = evidence.earlier.take_if(|it| it.cause == new.cause);
+    if new.cause == MissCause::Failed {
+        // The job has started, so whatever blocked it is gone.
+        evidence.earlier = None;
+    } else if matches!(
+        old.cause,
+        MissCause::Failed | MissCause::Expired | MissCause::Parent(_)
+    ) {
+        evidence.earlier.get_or_insert(old);
     }
 }
 
@@ -141,13 +212,19 @@ fn record(
     {
         return;
     }
+    let has_alerts = context.has(PROBLEM_ALERTS);
     let tolerated_for = match new.cause {
+        MissCause::Calendar if has_alerts => return,
+        MissCause::Overlap if has_alerts && status.succeeded == 0 => Some(FIRST_OVERLAPS_TOLERATED),
         MissCause::Overlap => Some(OVERLAPS_TOLERATED.max(twice_usual(status))),
         MissCause::Calendar => Some(HOLIDAYS_TOLERATED),
         _ => None,
     };
     update(context, tenant, id, status, |evidence| {
         let Some(limit) = tolerated_for else {
+            if has_alerts {
+                keep_earlier(evidence, &new);
+            }
             merge(&mut evidence.miss, new);
             return;
         };
@@ -169,10 +246,10 @@ pub(crate) fn note_end(
     context: &mut Context<'_>,
     status: &mut ScheduleStatus,
     done: &FinalExecution,
-) {
+) -> Result<(), Fault> {
     let run = &done.execution;
     let Some(of) = run.run_of().filter(|_| context.has(PROBLEM_INDEX)) else {
-        return;
+        return Ok(());
     };
     let due_at = of
         .nominal_at
@@ -180,11 +257,12 @@ pub(crate) fn note_end(
     let is_repair = matches!(run.cause, Cause::Replay | Cause::Backfill);
     let cause = match run.state {
         ExecutionState::Succeeded => {
-            return note_success(context, &of.schedule, status, run, due_at);
+            note_success(context, &of.schedule, status, run, due_at);
+            return Ok(());
         }
         ExecutionState::DeadLettered => MissCause::Failed,
         ExecutionState::Expired => MissCause::Expired,
-        _ if is_repair => return,
+        _ if is_repair => return Ok(()),
         _ if run
             .cancel
             .as_ref()
@@ -194,13 +272,58 @@ pub(crate) fn note_end(
         }
         _ => MissCause::Cancelled,
     };
-    let miss = Miss {
+    let mut miss = Miss {
         execution: Some(run.id.clone()),
         error_group: done.error_group,
         error: error_line(run, &done.result),
         ..single_miss(cause, due_at)
     };
-    record(context, run.tenant, &of.schedule, status, miss);
+    let is_edited = || {
+        let row = context.get::<Schedule>(Family::Live, &keys::schedule(run.tenant, &of.schedule));
+        row.map(|row| row.is_some_and(|it| it.generation > of.generation))
+    };
+    let is_excused = context.has(PROBLEM_ALERTS)
+        && match miss.cause {
+            // No scheduled time is lost with a triggered run, and an edit advises to cancel the older runs.
+            MissCause::Cancelled => of.nominal_at.is_none() || is_edited()?,
+            // A later definition of the job has succeeded meanwhile.
+            MissCause::Failed if !is_repair && status.succeeded_at > Some(run.created_at) => {
+                is_edited()?
+                    && generation_of_last_success(context, run.tenant, status)?
+                        > Some(of.generation)
+            }
+            MissCause::Expired
+                if done.reason == FinalReason::StartTimeout && !run.is_host_run() =>
+            {
+                miss.blocker = blockers::of_expired(context, run);
+                miss.blocker.is_none()
+            }
+            _ => false,
+        };
+    match is_excused {
+        true => update(context, run.tenant, &of.schedule, status, |it| {
+            it.has_excused_run = true;
+        }),
+        false => record(context, run.tenant, &of.schedule, status, miss),
+    }
+    Ok(())
+}
+
+fn generation_of_last_success(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    status: &ScheduleStatus,
+) -> Result<Option<u64>, Fault> {
+    let last = status
+        .recent
+        .iter()
+        .rfind(|it| it.state == ExecutionState::Succeeded);
+    let found = last
+        .map(|it| context.final_execution(tenant, &it.execution))
+        .transpose()?;
+    Ok(found
+        .flatten()
+        .and_then(|(_, _, done)| Some(done.execution.occurrence?.generation)))
 }
 
 fn note_success(
@@ -229,102 +352,16 @@ fn note_success(
             miss.due_at <= due_at || miss.due_at > now || miss.cause == MissCause::Overlap
         };
         evidence.miss.take_if(is_over);
-        if evidence.miss.is_none() {
+        evidence.earlier.take_if(is_over);
+        evidence.has_excused_run = false;
+        if !run.is_host_run() {
+            evidence.missed_hosts.clear();
+        }
+        if evidence.miss.is_none() && evidence.missed_hosts.is_empty() {
             // This success sends `recovered`.
             evidence.announced = None;
         }
     });
-}
-
-fn skipped(cause: MissCause, skip: &SkipRecord) -> Miss {
-    Miss {
-        since: skip.from,
-        count: skip.count,
-        ..single_miss(cause, skip.to)
-    }
-}
-
-/// Records skipped times. The caller writes `status`.
-pub(crate) fn note_skip(
-    context: &mut Context<'_>,
-    schedule: &Schedule,
-    status: &mut ScheduleStatus,
-    skip: &SkipRecord,
-) {
-    let tenant = context.state.tenants.get(&schedule.tenant);
-    let is_held =
-        context.state.cluster.paused.is_some() || tenant.is_some_and(|row| row.paused.is_some());
-    let cause = match skip.reason {
-        SkipReason::Paused if is_held => MissCause::Paused,
-        // A user paused or edited this very schedule.
-        SkipReason::Paused | SkipReason::Superseded => return,
-        SkipReason::Overlap => MissCause::Overlap,
-        SkipReason::Misfire => MissCause::Misfire,
-        SkipReason::Quota => MissCause::Quota,
-        SkipReason::Calendar | SkipReason::DstGap => MissCause::Calendar,
-    };
-    record(
-        context,
-        schedule.tenant,
-        &schedule.id,
-        status,
-        skipped(cause, skip),
-    );
-}
-
-/// Records times that were skipped because of a parent. The caller writes `status`.
-pub(crate) fn note_parent_skip(
-    context: &mut Context<'_>,
-    schedule: &Schedule,
-    status: &mut ScheduleStatus,
-    skip: &SkipRecord,
-) -> Result<(), Fault> {
-    let Some(parent) = skip.parent.as_ref().filter(|_| context.has(PROBLEM_INDEX)) else {
-        return Ok(());
-    };
-    let (tenant, id) = (schedule.tenant, &schedule.id);
-    let above: Option<ScheduleStatus> =
-        context.get(Family::Live, &keys::status(tenant, &parent.schedule))?;
-    let has_miss = |it: &ScheduleStatus| it.evidence.as_ref().is_some_and(|it| it.miss.is_some());
-    let miss = skipped(MissCause::Parent(parent.schedule.clone()), skip);
-    let is_miss = match parent.reason {
-        ParentReason::Failed => true,
-        // A skip that is fine for the parent is fine for the child.
-        ParentReason::Skipped => above.as_ref().is_some_and(has_miss),
-        ParentReason::Missing => {
-            match above.filter(|it| it.state == ScheduleState::Active && !has_miss(it)) {
-                None => true,
-                // A parent may run less often. That is fine until it has run without the child following.
-                Some(above) => {
-                    let mut since = skip.from;
-                    update(context, tenant, id, status, |it| {
-                        since = merge(&mut it.tolerated, miss.clone()).since
-                    });
-                    let passed = since..skip.from;
-                    status.open.is_empty()
-                        && above
-                            .recent
-                            .iter()
-                            .filter_map(|run| run.nominal_at)
-                            .any(|at| passed.contains(&at))
-                }
-            }
-        }
-        // The schedule runs only after failures, so this shows that its chain works again.
-        ParentReason::NotFailed => {
-            update(context, tenant, id, status, |evidence| {
-                evidence.tolerated = None;
-                evidence
-                    .miss
-                    .take_if(|miss| matches!(miss.cause, MissCause::Parent(_)));
-            });
-            false
-        }
-    };
-    if is_miss {
-        record(context, tenant, id, status, miss);
-    }
-    Ok(())
 }
 
 /// Records that a schedule was meant to go on, but its calendars leave it no time. Call this after planning.
@@ -360,9 +397,13 @@ pub(crate) fn remove_schedule(
     schedule: &Schedule,
     status: &ScheduleStatus,
 ) {
-    if status.evidence.as_ref().is_some_and(|it| it.is_indexed) {
+    if let Some(evidence) = status.evidence.as_ref().filter(|it| it.is_indexed) {
         let key = keys::problem(schedule.tenant, ProblemRow::Schedule, schedule.id.as_str());
         context.delete(Family::Live, key);
+        for host in evidence.missed_hosts.keys() {
+            let key = keys::missed_host(schedule.tenant, host, schedule.id.as_str());
+            context.delete(Family::Live, key);
+        }
     }
 }
 

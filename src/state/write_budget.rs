@@ -334,7 +334,11 @@ fn notifications(measured: &mut WriteCounts) {
     let mut world = StateFixture::new();
     let mut put = a_put("s");
     put.spec.template.notify = Some(Notify {
-        on: NoticeEvent::ALL.iter().copied().collect(),
+        on: NoticeEvent::ALL
+            .iter()
+            .copied()
+            .filter(|event| *event < NoticeEvent::Problems)
+            .collect(),
         not_succeeded_within: Some(Millis::minutes(30)),
         at_most_every: Millis::ZERO,
         queue: QueueId::default_queue(),

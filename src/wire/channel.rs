@@ -43,7 +43,8 @@ pub struct Channel {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<BTreeMap<String, String>>,
     /// For `webhook`: a JSON template for the request body. In its strings, `{{title}}`, `{{text}}`, `{{event}}`, `{{name}}`,
-    /// `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}` and `{{at}}` are replaced. A template that is a
+    /// `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}`, `{{at}}`,
+    /// `{{problem_id}}` and `{{cause}}` are replaced. A template that is a
     /// single string is sent as text. Without a template, the body is an object with those fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<Json>,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{Concern, ConcernObject, Instant};
+use punctual_base::vocabulary::ProblemCause;
 
 /// A problem that has not been fixed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -36,6 +37,8 @@ pub struct OpenProblem {
     pub acknowledged_by: Option<String>,
     /// Whether this token may acknowledge it.
     pub can_acknowledge: bool,
+    /// Whether the problem is so new that it may end by itself. Channels are notified only if it lasts.
+    pub pending: bool,
 }
 
 /// Response body of `/v1/problems`.
@@ -47,6 +50,8 @@ pub struct OpenProblems {
     pub items: Vec<OpenProblem>,
     /// The number of further problems that are not listed.
     pub more: u64,
+    /// The number of open problems that are acknowledged, whether or not they are listed.
+    pub acknowledged: u64,
 }
 
 impl From<Concern> for OpenProblem {
@@ -68,10 +73,13 @@ impl From<Concern> for OpenProblem {
 /// Returns the CLI command that shows more about a problem.
 fn suggested_command(concern: &Concern) -> String {
     let words = match concern.object {
-        ConcernObject::Cluster if concern.condition == "channel" => "channel get",
-        ConcernObject::Cluster if concern.condition == "blocked" => "batch get",
-        ConcernObject::Cluster if concern.condition == "host" => return "worker list".to_owned(),
-        ConcernObject::Cluster => return "cluster status".to_owned(),
+        ConcernObject::Cluster => match ProblemCause::from_word(&concern.condition) {
+            Some(ProblemCause::Channel) => "channel test",
+            Some(ProblemCause::Blocked) => "batch get",
+            Some(ProblemCause::Host) => return "worker list".to_owned(),
+            Some(ProblemCause::Paused) => return "cluster resume".to_owned(),
+            _ => return "cluster status".to_owned(),
+        },
         ConcernObject::DeadLetters => "execution list --group",
         ConcernObject::Schedule => "schedule get",
         ConcernObject::Queue => "queue explain",

@@ -241,6 +241,9 @@ object! {
         /// The next five occurrences. Present only in the response to a dry run.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub upcoming: Vec<NextOccurrence>,
+        /// Up to 100 unfinished runs that still have the job of an earlier definition. Lists of schedules omit it.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub outdated_runs: Vec<String>,
         /// When the mute ends. Present only while the schedule's notifications are muted.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub muted_until: Option<Instant>,

@@ -228,6 +228,31 @@ class Messages(unittest.TestCase):
         node.finish(node.claim("stuck"))
         self.assertEqual(received("stuck", 2)["pagerduty"].json()["event_action"], "resolve")
 
+    def test_the_guides_first_example_opens_an_incident_that_a_restored_cluster_resolves(self):
+        guide = (Path(__file__).parents[2] / "docs/guides/notifications.md").read_text()
+        first = Node("original", "--dev")
+        first.run(f"channel put ops --type pagerduty --url {web.url}/pagerduty/guide --key {services.ROUTING_KEY}")
+        self.assertIn("dead worker", first.run("tenant notify default --channel ops").stderr)
+        self.assertEqual(first.run(re.search(r"^punctual (tenant notify .*)", guide, re.MULTILINE)[1]).stderr, "")
+        first.run("schedule put dump --cron '0 0 1 1 *' --queue old --overlap skip")
+        first.run("schedule trigger dump")
+        first.finish(first.claim("old"), "disk is full")
+
+        def events(action):
+            return [body for it in web.at("/pagerduty/guide") if (body := it.json())["event_action"] == action]
+
+        opened = until("the alert", lambda: [it for it in events("trigger") if "dump" in it["payload"]["summary"]])[0]
+        self.assertEqual(opened["payload"]["summary"], "dump needs attention: dump failed: Oops: disk is full")
+        first.run("schedule trigger dump")
+        first.run(f"backup create {root}/backups")
+        first.run(f"backup restore {next((root / 'backups').iterdir())} --dev --data-dir {root}/restored")
+        second = Node("restored", "--dev")
+        edit = second.run("schedule set dump --payload 2")
+        self.assertIn("schedule stop dump --outdated", edit.stdout + edit.stderr)
+        second.run("schedule trigger dump --cancel-outdated")
+        second.finish(second.claim("old"))
+        self.assertEqual(until("the recovery", lambda: events("resolve"))[0]["dedup_key"], opened["dedup_key"])
+
     def test_a_tenant_hears_of_a_job_that_runs_long_even_without_a_renewal(self):
         node.run("tenant put acme")
         node.run(f"channel put ops --tenant acme --type webhook --url {web.url}/webhook/slow")

@@ -4,7 +4,7 @@ use super::chains_and_hosts::chain_notes;
 use super::{BLOCKERS_SHOWN, Explainer, failing, failing_for_pause, failing_until, passing};
 use crate::Api;
 use crate::access::CallerPermissions;
-use crate::problems::Diagnosis;
+use crate::problems::{ConnectedWorkers, Diagnosis};
 use crate::reads::schedule_rows;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
@@ -174,7 +174,9 @@ pub fn explain_schedule(
             waiting.push(sight.waiting(tenant, &found)?);
         }
     }
+    let workers = ConnectedWorkers::new(sight.workers.clone(), sight.now);
     let diagnosis = Diagnosis {
+        workers: Some(&workers),
         reader: &sight.reader,
         now: sight.now,
     };

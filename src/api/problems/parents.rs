@@ -1,14 +1,41 @@
-//! Finds the parent that keeps a chained schedule from running. Such a parent passes on no times, so the child records
-//! no skips.
+//! Finds the parent that keeps a chained schedule from running.
 
 use super::{Diagnosis, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause};
 use punctual_base::fault::Fault;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_model::problem::ProblemCause;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::problems::schedule_subject;
 
 /// How many schedules upstream are examined.
 const ANCESTORS_MAX: usize = 32;
 
 impl Diagnosis<'_> {
+    /// Follows a finding upstream. Returns the first schedule of the chain that has a problem of its own, or had one, and
+    /// the subject of that problem.
+    pub fn root_cause(
+        &self,
+        tenant: TenantNo,
+        parent: &ScheduleId,
+    ) -> Result<(ScheduleId, String), Fault> {
+        let mut id = parent.clone();
+        for _ in 0..ANCESTORS_MAX {
+            let rows = self.reader.schedule(tenant, &id)?;
+            let found = rows.map(|(row, status)| self.schedule(&row, &status));
+            let Some(found) = found.transpose()?.flatten() else {
+                break;
+            };
+            let Some(SharedCause::Parent(above)) = &found.shared else {
+                let subject = found.subject(tenant, Some(&id));
+                return Ok((id, subject));
+            };
+            id = above.clone();
+        }
+        let subject = schedule_subject(tenant, &id);
+        Ok((id, subject))
+    }
+
+    /// Finds a parent that passes on no times, so that the child records no skips.
     pub(super) fn stopped_parent(
         &self,
         row: &Schedule,
@@ -25,14 +52,25 @@ impl Diagnosis<'_> {
             let parent = self.reader.schedule(row.tenant, &id)?;
             let (cause, since, how, fix) =
                 match parent.as_ref().map(|(above, its)| (above, its, &its.state)) {
-                    None => ("parent", row.created_at, "does not exist", "create"),
+                    None => (
+                        ProblemCause::Parent,
+                        row.created_at,
+                        "does not exist",
+                        "create",
+                    ),
+                    Some((.., ScheduleState::Paused(pause))) if pause.until.is_some() => continue,
                     Some((.., ScheduleState::Paused(pause))) => {
-                        ("paused", pause.since, "is paused", "resume")
+                        (ProblemCause::Paused, pause.since, "is paused", "resume")
                     }
                     Some((.., ScheduleState::Completed { at }))
                         if status.created_count + status.parent_skips == 0 =>
                     {
-                        ("parent", *at, "has completed", "give a new rule to")
+                        (
+                            ProblemCause::Parent,
+                            *at,
+                            "has completed",
+                            "give a new rule to",
+                        )
                     }
                     Some((above, its, _)) => {
                         for id in above.spec.rule.parent_ids() {
@@ -45,10 +83,10 @@ impl Diagnosis<'_> {
                         let Some(stuck) = self.open_runs(above, its)?.filter(is_lasting) else {
                             continue;
                         };
-                        let cause = if stuck.cause == "paused" {
-                            "paused"
+                        let cause = if stuck.cause == ProblemCause::Paused {
+                            ProblemCause::Paused
                         } else {
-                            "parent"
+                            ProblemCause::Parent
                         };
                         (cause, stuck.since, "does not finish its run", "fix")
                     }
@@ -57,7 +95,10 @@ impl Diagnosis<'_> {
                 let what = format!("cannot run, because the parent {id} {how}");
                 let next_step = format!("{fix} {id}, or remove it from after_schedules");
                 return Ok(Some(Finding {
-                    shared: Some(SharedCause::Tenant(format!("parent {id} {how}"))),
+                    shared: Some(SharedCause::Parent(id)),
+                    is_consequence: true,
+                    // Without times from the parent, nothing records the missed runs.
+                    missed_at: Some(self.now),
                     ..Finding::new(cause, since, what, next_step)
                 }));
             }

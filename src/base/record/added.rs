@@ -4,10 +4,14 @@
 //! Invariant: a row is never changed or removed, even after all nodes are upgraded, because old data is decoded with
 //! it.
 
+mod lookup;
+
+pub(super) use lookup::{fields_in_format_1, level};
+
 /// The data version (feature level) of the first release. It covers all types and fields not listed in [`ADDED`].
 pub const FIRST_LEVEL: u16 = 1;
 /// The newest version of stored data (feature level) that this build reads and writes.
-pub const LEVEL: u16 = highest(ADDED);
+pub const LEVEL: u16 = lookup::highest(ADDED);
 
 /// An extension of the stored data since the first release: new fields, a new variant, or a new type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -534,11 +538,33 @@ pub const ADDED: &[Added] = &[
     row("StateLimits", "", 0, 4),
     row("PutStateLimits", "", 0, 4),
     row("Quota", "QueuesInUse", 0, 4),
+    // Added in feature level 5.
     row("Execution", "", 38, 5),
     row("Lease", "", 19, 5),
     row("LineValue", "", 5, 5),
     row("Suspicion", "Suspect", 0, 5),
     row("Suspicion", "LastChance", 0, 5),
+    row("NoticeEvent", "Problems", 0, 5),
+    row("NoticeEvent", "ClusterProblems", 0, 5),
+    row("NoticeEvent", "DailyReminder", 0, 5),
+    row("Channel", "", 10, 5),
+    row("AlertTopic", "", 0, 5),
+    row("OpenAlert", "", 0, 5),
+    row("AlertMessage", "", 0, 5),
+    row("AlertAction", "Send", 0, 5),
+    row("AlertAction", "Close", 0, 5),
+    row("AlertAction", "Forget", 0, 5),
+    row("AlertChange", "", 0, 5),
+    row("ReviewProblems", "", 2, 5),
+    row("EvidenceChange", "Backlog", 0, 5),
+    row("EvidenceChange", "WorkerReturned", 0, 5),
+    row("EvidenceChange", "OldOutcome", 0, 5),
+    row("EvidenceChange", "OldOutcomesExamined", 0, 5),
+    row("Miss", "", 7, 5),
+    row("Blocker", "", 0, 5),
+    row("ScheduleEvidence", "", 4, 5),
+    row("ClusterState", "", 25, 5),
+    row("RunProblem", "", 3, 5),
     row("ScheduleSpec", "", 9, 5),
     row("TriggerSchedule", "", 5, 5),
 ];
@@ -550,40 +576,4 @@ const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> A
         from,
         level,
     }
-}
-
-const fn highest(mut rows: &[Added]) -> u16 {
-    let mut level = FIRST_LEVEL;
-    while let [row, rest @ ..] = rows {
-        if row.level > level {
-            level = row.level;
-        }
-        rows = rest;
-    }
-    level
-}
-
-/// The entries of `rows` that extend the struct or enum variant named by `to` and `variant`.
-#[inline]
-pub(super) fn of<'a>(
-    rows: &'a [Added],
-    to: &'a str,
-    variant: &'a str,
-) -> impl Iterator<Item = &'a Added> {
-    rows.iter()
-        .filter(move |row| row.to == to && row.variant == variant)
-}
-
-/// The data version (feature level) needed to read the first `count` fields of a struct or variant.
-#[inline(never)]
-pub(super) fn level(rows: &[Added], to: &str, variant: &str, count: u8) -> u16 {
-    of(rows, to, variant)
-        .filter(|row| row.from == 0 || row.from < count)
-        .fold(FIRST_LEVEL, |level, row| level.max(row.level))
-}
-
-/// How many fields a struct or variant had in the first storage format. `known` is its current number of fields.
-#[inline]
-pub(super) fn fields_in_format_1(rows: &[Added], to: &str, variant: &str, known: usize) -> usize {
-    of(rows, to, variant).fold(known, |known, row| known.min(usize::from(row.from)))
 }

@@ -187,6 +187,7 @@ pub(super) async fn put(
         .put_schedule(&put.schedule, &body, &condition, put.dry_run)
         .await?;
     show_written(before.as_ref(), &answer, put.dry_run, output);
+    hint_at_new_settings(before.as_ref(), &answer.value, client, output).await;
     Ok(())
 }
 
@@ -238,7 +239,20 @@ pub(super) async fn set(
         .await
         .map_err(|error| missing(&set.schedule, error))?;
     show_written(before.as_ref(), &answer, set.dry_run, output);
+    hint_at_new_settings(before.as_ref(), &answer.value, client, output).await;
     Ok(())
+}
+
+async fn hint_at_new_settings(
+    before: Option<&Answer<Schedule>>,
+    after: &Schedule,
+    client: &Client,
+    output: &Output,
+) {
+    if before.is_none_or(|it| it.value.notify != after.notify) {
+        crate::notify::hint_at_problems(after.notify.as_ref(), client.tenant(), client, output)
+            .await;
+    }
 }
 
 /// Removes the stored options that a new overlap or misfire policy does not accept.

@@ -86,7 +86,12 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ),
     (
         "ScheduleStatus",
-        &["upcoming", "muted_until", "command_summary"],
+        &[
+            "upcoming",
+            "outdated_runs",
+            "muted_until",
+            "command_summary",
+        ],
     ),
     (
         "SubmitResult",

@@ -11,6 +11,7 @@ use punctual_base::fault::Fault;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
 use punctual_model::host;
+use punctual_model::problem::ProblemCause;
 use punctual_validate::convert::batch::blocked;
 use punctual_wire::{Concern, ConcernObject};
 
@@ -50,7 +51,12 @@ pub(super) fn blocked_batches(
             let detail = format!("Batch {} cannot submit its next job: {why}", batch.id);
             all.push(Concern {
                 tenant: Some(tenant.to_string()),
-                ..concern(ConcernObject::Cluster, batch.id.as_str(), "blocked", detail)
+                ..concern(
+                    ConcernObject::Cluster,
+                    batch.id.as_str(),
+                    ProblemCause::Blocked,
+                    detail,
+                )
             });
         }
     }
@@ -84,7 +90,12 @@ pub(super) fn shared_host_names(
              host's jobs; give each machine its own name",
             one.worker, other.worker
         );
-        Some(concern(ConcernObject::Cluster, name, "host", detail))
+        Some(concern(
+            ConcernObject::Cluster,
+            name,
+            ProblemCause::Host,
+            detail,
+        ))
     };
     hosts.into_iter().filter_map(conflict).collect()
 }

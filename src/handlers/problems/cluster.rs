@@ -2,15 +2,17 @@
 
 use std::cmp::Reverse;
 
-use super::{Finder, NAMED_MAX, NO_TENANT, Problem, concern};
+use super::{Finder, FoundProblem, LASTING, NAMED_MAX, NO_TENANT, concern};
 use crate::backup_status::backup_status;
 use crate::{cluster, operations};
-use punctual_api::disk::DiskSpace;
 use punctual_api::memory::{Part, remedy};
+use punctual_api::problems::node_warnings::own_warnings;
+use punctual_api::problems::{CLUSTER_PAUSE, FORGOTTEN_AFTER};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Millis;
 use punctual_base::time::duration::rough;
 use punctual_model::policy::PauseInfo;
+use punctual_model::problem::ProblemCause;
 use punctual_state::quotas::check_queue_memory;
 use punctual_wire::{Concern, ConcernObject as About};
 
@@ -29,64 +31,108 @@ fn paused(pause: &PauseInfo) -> String {
 }
 
 impl Finder<'_> {
-    pub(super) fn cluster(&self) -> Vec<Concern> {
-        let mut all = Vec::new();
-        let mut add = |condition, detail| all.push(concern(About::Cluster, "", condition, detail));
+    pub(super) fn cluster(&mut self) {
         let pause = self.api.replica.memory().cluster.paused.clone();
         let late = self.api.leader.oldest_due().map(|at| self.now.since(at));
-        if let Some(pause) = pause {
-            add("paused", format!("Everything is {}", paused(&pause)));
-        } else if let Some(late) = late.filter(|late| *late >= FIRING_LATE) {
-            add("late", format!("Schedules are firing {} late", rough(late)));
+        match (pause, late) {
+            (Some(pause), _) if pause.until.is_none() => {
+                let detail = format!("Everything is {}", paused(&pause));
+                let about = concern(About::Cluster, "", ProblemCause::Paused, detail);
+                let mut problem = FoundProblem::new(NO_TENANT, CLUSTER_PAUSE, about);
+                problem.shown.pending = self.now.since(pause.since) < FORGOTTEN_AFTER;
+                self.add(problem);
+            }
+            (None, Some(late)) if late >= FIRING_LATE => {
+                self.add_of_cluster(
+                    None,
+                    ProblemCause::Late,
+                    format!("Schedules are firing {} late", rough(late)),
+                );
+            }
+            _ => {}
         }
         if !self.api.leader.clock().accepted {
-            add(
-                "clock",
-                "No other node confirms the leader's wall clock, so the cluster is not following it".to_owned(),
-            );
+            let detail = "No other node confirms the leader's wall clock, so the cluster is not following it";
+            self.add_of_cluster(None, ProblemCause::Clock, detail.to_owned());
         }
         if let Some(error) = backup_status(self.api).error {
-            add("backup", format!("The scheduled backup failed {error}"));
-        }
-        let status = self.api.consensus.status();
-        let reserve = self.api.config.disk_reserve;
-        if let Some(free) = (self.api.free_bytes)()
-            && let Some(warning) = DiskSpace::of(free, reserve).warning(free, reserve)
-        {
-            add(
-                "disk",
-                format!("The disk of the leader, node {}, {warning}", status.id),
+            self.add_of_cluster(
+                None,
+                ProblemCause::Backup,
+                format!("The scheduled backup failed {error}"),
             );
         }
-        if self
-            .api
-            .leader
-            .budget()
-            .is_some_and(|it| it.compaction_backlog() >= COMPACTION_BEHIND)
-        {
-            add("compaction", "The leader's disk is behind with compaction, so large jobs are slowed down; send smaller payloads, or raise memory_limit".to_owned());
+        let budget = self.api.leader.budget();
+        if budget.is_some_and(|it| it.compaction_backlog() >= COMPACTION_BEHIND) {
+            let detail = "The leader's disk is behind with compaction, so large jobs are slowed down; send smaller payloads, or raise memory_limit";
+            self.add_of_cluster(None, ProblemCause::Compaction, detail.to_owned());
         }
-        for member in cluster::members(self.api, &status)
-            .iter()
-            .filter(|m| m.node != status.id)
-        {
+        self.nodes();
+    }
+
+    fn nodes(&mut self) {
+        let status = self.api.consensus.status();
+        for (cause, detail) in own_warnings(self.api) {
+            self.add_of_cluster(Some(status.id), cause, detail);
+        }
+        for member in cluster::members(self.api, &status) {
+            let node = member.node;
+            if node == status.id {
+                continue;
+            }
+            let is_away = member.clock_ahead_ms.is_none();
             let lacks = status
                 .last_log
                 .unwrap_or(0)
                 .saturating_sub(member.replicated_index.unwrap_or(0));
-            if member.clock_ahead_ms.is_none() {
-                add(
-                    "away",
-                    format!("Node {} is not responding to the leader", member.node),
-                );
+            let mut warnings = self.api.problems.nodes.of(node, is_away);
+            if is_away {
+                warnings.push((
+                    ProblemCause::Away,
+                    format!("Node {node} is not responding to the leader"),
+                ));
             } else if lacks >= BEHIND {
-                add(
-                    "behind",
-                    format!("Node {} is {lacks} log entries behind", member.node),
-                );
+                warnings.push((
+                    ProblemCause::Behind,
+                    format!("Node {node} is {lacks} log entries behind"),
+                ));
+            }
+            for (cause, detail) in warnings {
+                self.add_of_cluster(Some(node), cause, detail);
             }
         }
-        all
+    }
+
+    fn add_of_cluster(&mut self, node: Option<u64>, cause: ProblemCause, detail: String) {
+        // A node that comes back is behind at first, which is the same problem.
+        let kind = if cause == ProblemCause::Behind {
+            ProblemCause::Away
+        } else {
+            cause
+        };
+        let id = node.map(|id| id.to_string()).unwrap_or_default();
+        let subject = format!("0 Cluster {id} {}", kind.as_str());
+        let mut problem = FoundProblem::new(
+            NO_TENANT,
+            &subject,
+            concern(About::Cluster, "", cause, detail),
+        );
+        problem.incident = problem.shown.count.to_string();
+        problem.title = node.map(|id| format!("node {}", punctual_raft::configured_id(id)));
+        let fix = match cause {
+            ProblemCause::Disk => Some("free some space on the node's disk"),
+            ProblemCause::Certificate => {
+                Some("replace the certificate's files, which the node then reloads")
+            }
+            ProblemCause::Backup => Some("fix the error, and wait for the next scheduled backup"),
+            _ => None,
+        };
+        match fix {
+            Some(fix) => problem.shown.next_step = fix.to_owned(),
+            // The others can be part of a restart or a burst.
+            None => self.must_last(&mut problem, LASTING),
+        }
+        self.add(problem);
     }
 
     pub(super) fn memory_shortages(&mut self) {
@@ -133,14 +179,21 @@ impl Finder<'_> {
     }
 
     fn add_shortage(&mut self, tenant: TenantNo, part: Part, text: &str) {
-        let about = concern(About::Cluster, "", "memory", text.to_owned());
+        let about = concern(About::Cluster, "", ProblemCause::Memory, text.to_owned());
         let subject = match part {
             // Thousands of tenants can lack this part at once, so operators see one problem.
             Part::Queues => "memory queues".to_owned(),
             _ => format!("{} memory {}", tenant.0, part.name()),
         };
-        let mut problem = Problem::new(tenant, &subject, about);
+        let mut problem = FoundProblem::new(tenant, &subject, about);
         problem.shown.next_step = format!("{}, or raise memory_limit", remedy(part));
+        if matches!(part, Part::Queues) {
+            problem.neutral_detail = Some(
+                "the memory for queues is used up, so jobs can start late or be rejected"
+                    .to_owned(),
+            );
+        }
+        self.must_last(&mut problem, LASTING);
         self.add(problem);
     }
 
@@ -160,7 +213,12 @@ impl Finder<'_> {
             Some(Concern {
                 tenant: Some(shown.tenant),
                 count: shown.left,
-                ..concern(About::Operation, &row.id.to_string(), "paused", detail)
+                ..concern(
+                    About::Operation,
+                    &row.id.to_string(),
+                    ProblemCause::Paused,
+                    detail,
+                )
             })
         };
         memory.operations.values().filter_map(one).collect()

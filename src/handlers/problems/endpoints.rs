@@ -54,7 +54,7 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .summary(
             "cluster",
-            "Acknowledges a problem. It is hidden until another run fails or the cause changes.",
+            "Acknowledges a problem. It is hidden until another run fails, the cause changes, or runs are still missed a day later.",
         )
         .writes()
         .needs(Permission::Operate)
@@ -94,11 +94,15 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         finder.schedule(tenant, &id)?;
         Ok(finder.finish()?)
     });
-    let all = merged(found.await?)
-        .into_iter()
-        .map(|problem| problem.shown);
-    let mut all = all.filter(|it| with_acknowledged || it.acknowledged_by.is_none());
+    let all = merged(found.await?);
     let mut list = OpenProblems::default();
+    list.acknowledged = width::to_u64(
+        all.iter()
+            .filter(|it| it.shown.acknowledged_by.is_some())
+            .count(),
+    );
+    let all = all.into_iter().map(|problem| problem.shown);
+    let mut all = all.filter(|it| with_acknowledged || it.acknowledged_by.is_none());
     list.items = all.by_ref().take(limit).collect();
     list.more = width::to_u64(all.count());
     Reply::json(200, &list)
@@ -116,7 +120,7 @@ async fn acknowledge(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let (id, rights) = (call.part("problem"), Arc::clone(&call.rights));
     let mut parts = api
-        .long_read(move |api| Finder::new(api, &rights).all())
+        .long_read(move |api| Finder::new(api, &rights).parts())
         .await?;
     parts.retain(|part| part.shown.id == id);
     // Below that level, the leader rejects the command and says why.

@@ -1,15 +1,21 @@
-//! Finds the schedules and open jobs that may have a problem, and has [`Diagnosis`] examine each.
+//! Finds the schedules and open jobs that may have a problem, and has each diagnosed.
 
-use super::{CLUSTER_PAUSE, EXAMINED_MAX, Finder, Problem, concern};
-use punctual_api::problems::{Diagnosis, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause};
+use super::dead_letters::{failed_subject, target_note};
+use super::{EXAMINED_MAX, Finder, FoundProblem, LASTING, concern};
+use punctual_api::problems::{
+    CLUSTER_PAUSE, FORGOTTEN_AFTER, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait,
+    waiting_since,
+};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::limits::EXPLAIN_READY;
 use punctual_base::width;
-use punctual_model::execution::Execution;
-use punctual_model::problem::ProblemChange;
-use punctual_model::schedule::ScheduleState;
-use punctual_state::problems::{ProblemRow, schedule_subject};
+use punctual_model::execution::{Execution, UNLISTED_LABEL};
+use punctual_model::problem::{ProblemCause, ProblemChange};
+use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_state::http_target::http_target;
+use punctual_state::problems::failed_jobs::name_if_dead;
+use punctual_state::problems::{ProblemRow, problem_id};
 use punctual_state::reader::{StateReader, StoredExecution};
 use punctual_state::wants_problems;
 use punctual_wire::ConcernObject as About;
@@ -56,19 +62,72 @@ impl Finder<'_> {
                 && job.occurrence.is_none()
                 // A failing channel is a problem of its own.
                 && job.template.kind.as_str() != punctual_model::channel::KIND
-                && let Some(mut found) = (Diagnosis { reader, now: self.now }).retrying(&job)
             {
-                let queue = reader
-                    .queue_name(job.queue)
-                    .map(ToString::to_string)
-                    .unwrap_or_default();
-                found.what = format!("in queue {queue} failed repeatedly and will be retried");
-                found.shared = Some(SharedCause::Waiting(
-                    job.queue,
-                    format!("retrying {}", tenant.0),
-                ));
-                self.add(self.problem(reader, tenant, job.queue, None, found));
+                self.retrying_job(reader, &job)?;
             }
+        }
+        Ok(())
+    }
+
+    /// A one-off job that keeps failing has the problem that its dead letter will have.
+    fn retrying_job(&mut self, reader: &StateReader<'_>, job: &Execution) -> Result<(), Fault> {
+        let Some(mut found) = self.diagnosis(reader).retrying(job) else {
+            return Ok(());
+        };
+        let payload = job
+            .template
+            .is_http_job()
+            .then(|| reader.payload(job))
+            .transpose()?;
+        let target = payload.and_then(|it| http_target(&job.template, &it));
+        found.title = Some(
+            target
+                .clone()
+                .unwrap_or_else(|| job.template.kind.to_string()),
+        );
+        let name = name_if_dead(job, target);
+        let queue = reader
+            .queue_name(job.queue)
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        found.what = format!("in queue {queue} failed repeatedly and will be retried");
+        found.error += &target_note(&name);
+        found.shared = Some(SharedCause::Queue(
+            job.queue,
+            failed_subject(job.tenant, &name),
+        ));
+        let problem = self.problem(reader, job.tenant, job.queue, None, found);
+        let known = self.found.get(&(job.tenant, problem.shown.id.clone()));
+        if known.is_none_or(|it| it.failed_jobs.is_none()) {
+            self.add_late(problem);
+        }
+        Ok(())
+    }
+
+    fn old_lease(&mut self, tenant: TenantNo, id: &ExecutionId) -> Result<(), Fault> {
+        let reader = &self.api.replica.read();
+        if let Some((job, _)) = self.suspect(reader, tenant, id)?
+            && job.occurrence.is_none()
+            && let Some(lease) = reader.lease(tenant, id)
+            && let Some(mut found) = self.diagnosis(reader).hung(&job, lease, None)
+        {
+            let kind = &job.template.kind;
+            let queue = reader
+                .queue_name(job.queue)
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            found.what = format!(
+                "of kind {kind} in queue {queue} did not finish; {id} {}",
+                found.what
+            );
+            found.shared = Some(SharedCause::Queue(
+                job.queue,
+                format!("queue {queue} hung {} {kind}", tenant.0),
+            ));
+            found.title = Some(kind.to_string());
+            found.missed_at = Some(lease.granted_at);
+            let problem = self.problem(reader, tenant, job.queue, None, found);
+            self.add_late(problem);
         }
         Ok(())
     }
@@ -120,12 +179,12 @@ impl Finder<'_> {
     ) -> Result<(), Fault> {
         let ids = {
             let reader = &self.api.replica.read();
-            let limit = Diagnosis {
-                reader,
-                now: self.now,
+            let limit = self.diagnosis(reader).late_after(queue);
+            match reader.ready_since(queue, tenant, self.now.minus(limit), max)? {
+                // A job that is not late yet still shows whether the queue has a worker.
+                late if late.is_empty() => reader.ready_since(queue, tenant, self.now, 1)?,
+                late => late,
             }
-            .late_after(queue);
-            reader.ready_since(queue, tenant, self.now.minus(limit), max)?
         };
         for (place, id) in ids.iter().enumerate() {
             // The last job examined stands for those behind it.
@@ -141,23 +200,36 @@ impl Finder<'_> {
 
     fn late_job(&mut self, tenant: TenantNo, id: &ExecutionId, count: u64) -> Result<(), Fault> {
         let reader = &self.api.replica.read();
-        if let Some((job, is_leased)) = self.suspect(reader, tenant, id)?
-            && !is_leased
-            && !job.template.labels.contains_key(crate::UNLISTED_LABEL)
-            && let Some(found) = (Diagnosis {
-                reader,
-                now: self.now,
-            })
-            .waiting(&job)
+        let job = self.suspect(reader, tenant, id)?;
+        let Some((job, false)) =
+            job.filter(|it| !it.0.template.labels.contains_key(UNLISTED_LABEL))
+        else {
+            return Ok(());
+        };
+        let queue = (tenant, job.queue);
+        let wait = self.diagnosis(reader).wait_of(&job);
+        if matches!(wait, Wait::Turn(_) | Wait::Planned) {
+            self.excused.insert(queue);
+        }
+        if !matches!(wait, Wait::Turn(_)) {
+            self.obstructed.insert(queue);
+        }
+        let own = (waiting_since(&job), id.clone());
+        if self.now.since(own.0) >= LATE_IF_BUSY
+            && self.oldest_waiting.get(&queue).is_none_or(|it| own < *it)
         {
-            let mut problem = self.problem(
-                reader,
-                tenant,
-                job.queue,
-                job.occurrence.as_ref().map(|of| &of.schedule),
-                found,
-            );
+            self.oldest_waiting.insert(queue, own);
+        }
+        let schedule = job.occurrence.as_ref().map(|of| &of.schedule);
+        let rows = schedule
+            .map(|id| reader.schedule(tenant, id))
+            .transpose()?
+            .flatten();
+        let status = rows.as_ref().map(|(_, status)| status);
+        if let Some(found) = self.diagnosis(reader).waiting(&job, status)? {
+            let mut problem = self.problem(reader, tenant, job.queue, schedule, found);
             problem.shown.count = count;
+            problem.is_muted = status.is_some_and(|it| it.muted_until > Some(self.now));
             self.add_late(problem);
         }
         Ok(())
@@ -187,7 +259,7 @@ impl Finder<'_> {
             )
         };
         for (tenant, id) in leases {
-            self.suspect(&replica.read(), tenant, &id)?;
+            self.old_lease(tenant, &id)?;
         }
         for (tenant, parent) in parents {
             let reader = replica.read();
@@ -214,20 +286,74 @@ impl Finder<'_> {
         else {
             return Ok(());
         };
-        let found = Diagnosis {
-            reader,
-            now: self.now,
+        let findings = self.diagnosis(reader).findings(&row, &status)?;
+        self.note_change(reader, &row, &status, findings.first());
+        if !findings.is_empty() {
+            let children = reader.followers_of(tenant, id).into_iter();
+            self.suspects.extend(children.map(|id| (tenant, id)));
         }
-        .schedule(&row, &status)?;
+        for found in findings {
+            self.add_finding(reader, &row, &status, &found)?;
+        }
+        Ok(())
+    }
+
+    fn add_finding(
+        &mut self,
+        reader: &StateReader<'_>,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        found: &Finding,
+    ) -> Result<(), Fault> {
+        let tenant = row.tenant;
+        let mut problem = self.problem(reader, tenant, row.queue, Some(&row.id), found.clone());
+        if let Some(SharedCause::Parent(parent)) = &found.shared {
+            let (root, subject) = self.diagnosis(reader).root_cause(tenant, parent)?;
+            self.suspects.insert((tenant, root));
+            problem.shown.id = problem_id(&subject);
+            // After the parent's repair, it takes a moment until the child has a run.
+            self.must_last(&mut problem, LASTING);
+        } else {
+            problem.grew_at = found.paused_at.max(Some(found.since));
+        }
+        problem.is_muted = status.muted_until > Some(self.now);
+        let is_outage = found.title.is_some()
+            || matches!(found.cause, ProblemCause::NoWorker | ProblemCause::Paused);
+        if is_outage && !problem.shown.pending {
+            problem.worked_at = status.succeeded_at.filter(|at| *at < found.since);
+        }
+        // Waiting jobs were counted with their queue, but only their schedule knows whether they are outdated.
+        if let Some(known) = self
+            .found
+            .get_mut(&(tenant, problem.shown.id.clone()))
+            .filter(|_| found.is_waiting)
+        {
+            problem.shown.count = 0;
+            if known.shown.execution_id == problem.shown.execution_id {
+                known.shown.next_step.clone_from(&problem.shown.next_step);
+            }
+        }
+        self.add(problem);
+        Ok(())
+    }
+
+    /// Notes whether the subscribers of the event `problem` need a message.
+    fn note_change(
+        &mut self,
+        reader: &StateReader<'_>,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        found: Option<&Finding>,
+    ) {
         let announced = status
             .evidence
             .as_ref()
             .and_then(|it| it.announced.as_deref());
         let is_news = match &found {
             Some(it) => {
-                announced != Some(it.cause)
+                announced != Some(it.cause.as_str())
                     && !it.is_minor(self.now)
-                    && wants_problems(reader, &row)
+                    && wants_problems(reader, row)
             }
             // While a run is open, wait for its outcome.
             None => announced.is_some() && status.open.is_empty(),
@@ -235,87 +361,44 @@ impl Finder<'_> {
         if is_news {
             let text = |it: &Finding| {
                 (
-                    it.cause.to_owned(),
+                    it.cause.as_str().to_owned(),
                     format!("{}. Next: {}", it.sentence("it", true), it.next_step),
                 )
             };
             self.changes.push(ProblemChange {
-                tenant,
-                schedule: id.clone(),
+                tenant: row.tenant,
+                schedule: row.id.clone(),
                 succeeded: status.succeeded,
-                problem: found.as_ref().map(text),
+                problem: found.map(text),
             });
         }
-        if let Some(found) = found {
-            self.suspects.extend(
-                reader
-                    .followers_of(tenant, id)
-                    .into_iter()
-                    .map(|id| (tenant, id)),
-            );
-            let grew_at = found.paused_at.max(Some(found.since));
-            let mut problem = self.problem(reader, tenant, row.queue, Some(id), found);
-            problem.grew_at = grew_at;
-            // Waiting jobs were counted with their queue.
-            if problem.shown.object == About::Queue
-                && self.found.contains_key(&(tenant, problem.shown.id.clone()))
-            {
-                problem.shown.count = 0;
-            }
-            self.add(problem);
-        }
-        Ok(())
     }
 
-    fn problem(
-        &self,
+    pub(super) fn problem(
+        &mut self,
         reader: &StateReader<'_>,
         tenant: TenantNo,
         queue: QueueNo,
         schedule: Option<&ScheduleId>,
         found: Finding,
-    ) -> Problem {
+    ) -> FoundProblem {
         let found = found.with_memory_shortage(self.api, tenant);
         let own = schedule.map(ScheduleId::as_str).unwrap_or_default();
-        let (object, name, subject, counted) = match &found.shared {
-            None => (
-                About::Schedule,
-                own,
-                schedule
-                    .map(|id| schedule_subject(tenant, id))
-                    .unwrap_or_default(),
-                None,
-            ),
-            Some(SharedCause::Waiting(queue, blocker)) => {
-                let name = reader
-                    .queue_name(*queue)
-                    .map(|name| name.as_str())
-                    .unwrap_or_default();
-                (
-                    About::Queue,
-                    name,
-                    format!("queue {name} {blocker}"),
-                    Some("job"),
-                )
+        let subject = found.subject(tenant, schedule);
+        let (object, name, counted) = match &found.shared {
+            None => (About::Schedule, own, None),
+            Some(SharedCause::Queue(queue, _) | SharedCause::Queues(queue, _)) => {
+                let name = reader.queue_name(*queue).map(|name| name.as_str());
+                (About::Queue, name.unwrap_or_default(), Some("job"))
             }
-            Some(SharedCause::Tenant(cause)) => (
-                About::Schedule,
-                own,
-                format!("{} {cause}", tenant.0),
-                Some("schedule"),
-            ),
-            Some(SharedCause::ClusterPause) => (
-                About::Cluster,
-                "",
-                CLUSTER_PAUSE.to_owned(),
-                Some("schedule"),
-            ),
+            Some(_) if subject == CLUSTER_PAUSE => (About::Cluster, "", Some("schedule")),
+            Some(_) => (About::Schedule, own, Some("schedule")),
         };
         let detail = found.sentence(
             if counted.is_some() { "" } else { own },
             self.sees_payloads(reader, tenant, queue),
         );
-        let mut problem = Problem::new(
+        let mut problem = FoundProblem::new(
             tenant,
             &subject,
             concern(object, name, found.cause, detail.trim_start().to_owned()),
@@ -324,7 +407,7 @@ impl Finder<'_> {
         shown.execution_id = found.execution.as_ref().map(ToString::to_string);
         problem.incident = format!(
             "{} {} {}",
-            found.cause,
+            found.cause.as_str(),
             found.since.millis(),
             shown.execution_id.as_deref().unwrap_or_default()
         );
@@ -332,7 +415,34 @@ impl Finder<'_> {
             (1, found.next_step, Some(found.since.into()));
         shown.schedules.extend(schedule.map(ToString::to_string));
         // A cause that spans queues includes schedules that a token for some queues cannot see.
-        shown.can_acknowledge = counted != Some("schedule") || self.rights.allows_all_queues();
+        shown.can_acknowledge = self.rights.allows_all_queues()
+            || !matches!(
+                found.shared,
+                Some(SharedCause::Queues(..) | SharedCause::Schedules(_))
+            );
+        shown.pending = self.now < found.notify_at;
+        problem.missed_at = found.missed_at;
+        problem.is_consequence = found.is_consequence;
+        problem.title = found.title;
+        if found.cause == ProblemCause::Hung {
+            self.obstructed.insert((tenant, queue));
+        }
+        let was_excused = || {
+            self.api
+                .problems
+                .observations
+                .lock()
+                .excused
+                .contains(&(tenant, queue))
+        };
+        if found.is_waiting && was_excused() {
+            let span = if found.cause == ProblemCause::Paused {
+                FORGOTTEN_AFTER
+            } else {
+                LATE_IF_BUSY
+            };
+            self.must_last(&mut problem, span);
+        }
         (problem.counted, problem.error_group) = (counted, found.error_group);
         problem
     }

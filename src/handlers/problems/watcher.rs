@@ -6,15 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::alerts::AlertReview;
 use super::{EXAMINED_MAX, Finder};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::metrics::NodeMetric;
+use punctual_api::problems::node_warnings::report_warnings;
+use punctual_api::problems::observations::Observations;
 use punctual_base::feature;
 use punctual_leader::metric::{MetricSample, Value};
 use punctual_leader::outcome_metrics::OTHER;
 use punctual_model::command::Envelope;
-use punctual_model::problem::ReviewProblems;
+use punctual_model::notification::NoticeEvent;
+use punctual_model::problem::{Acknowledgement, ProblemCause, ReviewProblems};
 use punctual_state::problems::ProblemRow;
 use punctual_validate::problem::Error;
 
@@ -25,36 +29,65 @@ const ITEMS_PER_COMMAND: usize = 50;
 /// Maximum number of time series that name a tenant.
 const SERIES_MAX: usize = 1_000;
 
-/// Sends the event `problem`, and deletes the acknowledgements of problems that have ended. Runs until it is dropped.
+/// Sends notifications about problems, and keeps their stored evidence up to date. Runs until it is dropped.
 pub async fn watch_problems(api: Arc<Api>) {
     let mut rest = INTERVAL;
     loop {
         tokio::time::sleep(rest).await;
-        if !api.leader.is_leading() || !api.replica.memory().cluster.has(feature::PROBLEM_INDEX) {
-            continue;
-        }
-        let began = tokio::time::Instant::now();
-        let commands = api.long_read(review).await;
-        rest = INTERVAL.max(began.elapsed() * REST_FACTOR);
-        match commands {
-            Ok(commands) => {
-                for command in commands {
-                    let _repeated_in_the_next_round = api
-                        .leader
-                        .submit(vec![Envelope::leader(command.into())])
-                        .await;
-                }
-            }
-            Err(error) => tracing::warn!(?error, "cannot check for problems"),
+        rest = INTERVAL.max(run_round(&api).await * REST_FACTOR);
+        if api.replica.memory().cluster.has(feature::PROBLEM_ALERTS) {
+            report_warnings(&api).await;
         }
     }
 }
 
+/// A manual clock can pass days between two rounds, so each of its steps gets a round if anything depends on that.
+pub(crate) async fn review_before_clock_moves(api: &Arc<Api>) {
+    let is_needed = {
+        let state = api.replica.memory();
+        let mut settings = state.tenants.values().filter_map(|it| it.notify.as_ref());
+        state.cluster.has_unexamined_outcomes || settings.any(|it| it.wants(NoticeEvent::Problems))
+    };
+    if is_needed {
+        run_round(api).await;
+    }
+}
+
+/// Returns how long the search took.
+async fn run_round(api: &Arc<Api>) -> Duration {
+    if !api.leader.is_leading() || !api.replica.memory().cluster.has(feature::PROBLEM_INDEX) {
+        return Duration::ZERO;
+    }
+    let _only_round = api.problems.round.lock().await;
+    let began = tokio::time::Instant::now();
+    let commands = api.long_read(review).await;
+    let took = began.elapsed();
+    match commands {
+        Ok(commands) => {
+            for command in commands {
+                let _repeated_in_the_next_round = api
+                    .leader
+                    .submit(vec![Envelope::leader(command.into())])
+                    .await;
+            }
+        }
+        Err(error) => tracing::warn!(?error, "cannot check for problems"),
+    }
+    took
+}
+
 fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
+    let term = api.replica.memory().cluster.office_term;
+    if api.problems.observations.lock().term != term {
+        *api.problems.observations.lock() = Observations {
+            term,
+            ..Observations::default()
+        };
+    }
     let rights = CallerPermissions::everything();
     let mut finder = Finder::new(api, &rights);
     // Read the acknowledgements first, so that one given during the search is kept.
-    let mut ended = Vec::new();
+    let mut ended: Vec<(_, String, Acknowledgement)> = Vec::new();
     for tenant in finder.indexed_tenants()? {
         let ids =
             api.replica
@@ -68,27 +101,56 @@ fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
             ended.extend(row.map(|row| (tenant, id, row)));
         }
     }
-    let all = finder.all()?;
+    let all = finder.parts()?;
     let listed = all.iter().map(|it| ((it.tenant, &it.shown.id), &it.shown));
     let listed: BTreeMap<_, _> = listed.collect();
-    let incomplete = all.iter().filter(|it| it.shown.cause == super::TOO_MANY);
+    let incomplete = all
+        .iter()
+        .filter(|it| it.cause() == Some(ProblemCause::TooMany));
     let incomplete: BTreeSet<_> = incomplete.map(|it| it.tenant).collect();
     ended.retain(|(tenant, id, _)| match listed.get(&(*tenant, id)) {
         Some(problem) => problem.acknowledged_by.is_none(),
         None => !incomplete.contains(tenant),
     });
-    let changes = finder
-        .changes
-        .chunks(ITEMS_PER_COMMAND)
-        .map(|some| ReviewProblems {
-            changes: some.to_vec(),
-            ended: Vec::new(),
-        });
-    let ends = ended.chunks(ITEMS_PER_COMMAND).map(|some| ReviewProblems {
-        changes: Vec::new(),
-        ended: some.to_vec(),
-    });
-    Ok(changes.chain(ends).collect())
+    // Work on a copy, because requests take this lock while they hold the state's.
+    let mut seen = api.problems.observations.lock().clone();
+    seen.first_seen.retain(|key, _| finder.timed.contains(key));
+    for key in &finder.timed {
+        seen.first_seen.entry(key.clone()).or_insert(finder.now);
+    }
+    let mut commands = Vec::new();
+    if api.replica.memory().cluster.has(feature::PROBLEM_ALERTS) {
+        let mut evidence = std::mem::take(&mut finder.outdated);
+        evidence.extend(finder.backlog_changes(&mut seen)?);
+        evidence.extend(finder.old_outcomes(&mut seen.old_outcomes_from)?);
+        let mut alerts = AlertReview {
+            finder: &finder,
+            reopened: ended
+                .iter()
+                .map(|(tenant, id, _)| (*tenant, id.as_str()))
+                .collect(),
+            flapping: &mut seen.flapping,
+        };
+        commands.extend(in_commands(&alerts.changes(&all)?, |it| &mut it.alerts));
+        commands.extend(in_commands(&evidence, |it| &mut it.evidence));
+    }
+    commands.extend(in_commands(&finder.changes, |it| &mut it.changes));
+    commands.extend(in_commands(&ended, |it| &mut it.ended));
+    *api.problems.observations.lock() = seen;
+    Ok(commands)
+}
+
+/// Spreads `items` over commands of a limited size.
+fn in_commands<T: Clone>(
+    items: &[T],
+    field: fn(&mut ReviewProblems) -> &mut Vec<T>,
+) -> Vec<ReviewProblems> {
+    let command = |some: &[T]| {
+        let mut command = ReviewProblems::default();
+        field(&mut command).extend_from_slice(some);
+        command
+    };
+    items.chunks(ITEMS_PER_COMMAND).map(command).collect()
 }
 
 /// Adds the number of unacknowledged problems by tenant and cause. Only the leader reports them.
@@ -100,7 +162,13 @@ pub(crate) fn problem_metrics(api: &Api, all: &mut Vec<MetricSample>) -> Result<
     let began = clock.monotonic().0;
     if cached.1 <= began {
         // One series is always present, so that "no problem" differs from "no data".
-        let mut counts = BTreeMap::from([(["default".to_owned(), "failed".to_owned()], 0)]);
+        let mut counts = BTreeMap::from([(
+            [
+                "default".to_owned(),
+                ProblemCause::Failed.as_str().to_owned(),
+            ],
+            0,
+        )]);
         let found = Finder::new(api, &CallerPermissions::everything()).all()?;
         for it in found
             .into_iter()

@@ -51,6 +51,8 @@ async fn concerns_come_worst_first_and_go_when_they_are_dealt_with() {
     assert_eq!(concerns(&nodes).await, [""; 0]);
     run(&nodes, 0, "fail").await;
     run(&nodes, 0, "fail").await;
+    // By then, the worker counts as gone.
+    nodes.cluster.pass(60_000).await;
     nodes.submit("waits").await;
     nodes.cluster.pass(12_100).await;
     let all = [

@@ -1,5 +1,7 @@
 //! Tests that due work which has not succeeded is listed with its cause, until it is fixed or acknowledged.
 
+mod alerts;
+
 use serde_json::{Value, json};
 
 use super::access::{ask, created, guarded};
@@ -215,7 +217,7 @@ async fn each_way_to_stop_a_job_shows_its_cause() {
             json!({}),
             Some(("PUT /v1/queues/q", json!({"allowed_tenants": ["default"]}))),
         ),
-        ("expired", json!({"timeouts": {"start": "1m"}}), None),
+        ("no_worker", json!({"timeouts": {"start": "1m"}}), None),
         ("misfire", json!({"misfire": {"policy": "skip"}}), None),
         ("missed_host", json!({"each": "host"}), None),
     ];
@@ -305,9 +307,8 @@ async fn a_child_has_a_problem_while_its_parent_fails_or_is_gone() {
     site.pass(60).await;
     let run = site.work("fail").await;
     site.pass(1).await;
-    let mut causes = site.causes().await;
-    causes.sort();
-    assert_eq!(causes, ["failed", "parent"]);
+    let detail = "s failed: Db: refused (also stopped: child)";
+    assert_eq!(each(&site.problems().await, "detail"), [detail]);
     site.post(&format!("{run}:replay")).await;
     for _ in 0..2 {
         site.work("complete").await;
@@ -415,8 +416,11 @@ async fn a_run_that_is_always_given_back_stops_its_descendants_visibly() {
         site.report(&lease, "release").await;
     }
     site.claim().await;
-    assert_eq!(site.causes().await, ["parent", "postponed"]);
-    assert_eq!(site.problems().await[0]["schedules"], json!(["a", "b"]));
+    assert_eq!(site.causes().await, ["postponed"]);
+    assert_eq!(
+        site.problems().await[0]["schedules"],
+        json!(["a", "b", "s"])
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -473,4 +477,24 @@ async fn jobs_of_a_tenant_that_is_being_deleted_name_the_deletion() {
         text.contains("the deletion of tenant a-1") && !text.contains("resume"),
         "{text}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_holiday_is_no_problem_when_it_ends() {
+    let site = Site::with(rarely()).await;
+    let today = site.node.api.leader.now();
+    let dates = (0..30).map(|day| today.plus(Millis::days(day)).to_string()[..10].to_owned());
+    site.send(
+        "PUT calendars/c",
+        json!({"exclude_dates": Vec::from_iter(dates)}),
+    )
+    .await;
+    site.put(
+        "s",
+        json!({"rule": {"every": "1d", "time_zone": "UTC", "calendars": ["c"]}}),
+    )
+    .await;
+    site.pass(30 * 24 * 60).await;
+    assert!(site.claim().await.is_object());
+    assert_eq!(site.causes().await, NONE);
 }

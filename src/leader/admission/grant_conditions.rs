@@ -186,6 +186,18 @@ impl CircuitBreakerUsage {
             queue: Some(queue),
             ..subject
         };
+        let whole_queue = GrantSubject {
+            kind: None,
+            ..in_queue
+        };
+        let waived = grant_conditions::GrantCondition::WAIVED_FOR_ALERTS;
+        // These conditions were not checked for the queue of alerts, but a user's job in that queue must obey them.
+        if whole_queue.is_alert(memory)
+            && grant_conditions::first_blocking(waived, memory, now, in_queue, 0).is_some()
+        {
+            let look_again_at = Some(now.plus(Millis::secs(1)));
+            return Some((JobClassBlocker::Kind(item.kind.clone()), look_again_at));
+        }
         let (condition, hold) = grant_conditions::first_blocking(
             grant_conditions::GrantCondition::OF_ITEM,
             memory,

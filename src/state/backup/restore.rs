@@ -91,6 +91,9 @@ pub fn plan_restore(view: &dyn View, new: &NewClusterParams) -> Result<RestorePl
         writes.put(Family::Live, key, value::encode(&expired_copy(lease))?);
     }
     state.cluster.index_base = token.saturating_sub(position.index);
+    if state.cluster.has(punctual_base::feature::PROBLEM_ALERTS) && !state.channels.is_empty() {
+        state.cluster.original_id.get_or_insert(state.cluster.id);
+    }
     state.cluster.id = new.cluster_id;
     state.cluster.recorded_members.clear();
     if state.feed.retention.is_some() {

@@ -357,8 +357,10 @@ pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), 
         }
         _ => (ExecutionState::Cancelled, FinalReason::CancelRequested),
     };
+    let members = members(context, batch, None, MEMBERS_MAX)?;
+    crate::problems::missed_hosts::note_run(context, &run, &members)?;
     let summary = Summary {
-        message: describe(counts, &members(context, batch, None, MEMBERS_MAX)?),
+        message: describe(counts, &members),
         hosts: counts.total(),
         succeeded: counts.succeeded,
         failed: counts.dead_lettered,

@@ -13,7 +13,7 @@ use punctual_model::command::Expect;
 use punctual_model::command::admin::PutStateLimits;
 use punctual_model::command::leases::{ExpireItem, ExpireLeases, LeaseRef, ReportAction};
 use punctual_model::notification::{MuteTarget, NoticeEvent, Notify, SetMute};
-use punctual_model::problem::{ProblemChange, ReviewProblems};
+use punctual_model::problem::{EvidenceChange, ProblemChange, ReviewProblems};
 use punctual_store::{Family, keys};
 
 fn settings(channels: &[&str]) -> Notify {
@@ -434,6 +434,7 @@ fn a_problem_obeys_mutes_and_the_rate_limit_and_recovers_once() {
             ReviewProblems {
                 changes,
                 ended: Vec::new(),
+                ..ReviewProblems::default()
             }
             .into(),
         );
@@ -514,4 +515,49 @@ fn notifications_have_a_limited_reserve_of_queues_and_can_always_use_the_default
     fail_into("default");
     assert_eq!(world.state.queues_in_use[&TenantNo::DEFAULT], 91);
     assert_eq!((sent(&world).len(), ops(&world).delayed.len()), (90, 6));
+}
+
+#[test]
+fn a_failure_from_before_the_problem_index_is_indexed_after_the_upgrade() {
+    let mut world = world();
+    let mut put = a_put("s");
+    put.spec.template.retry.max_attempts = 1;
+    world.put_seen(put);
+    let id = run_schedule(&mut world, true);
+    world.raise_level(5);
+    assert!(world.state.cluster.has_unexamined_outcomes);
+    assert_eq!(world.status("s").evidence, None);
+    let outcome = EvidenceChange::OldOutcome {
+        tenant: TenantNo::DEFAULT,
+        schedule: ScheduleId::new("s").unwrap(),
+    };
+    let review = ReviewProblems {
+        evidence: vec![outcome, EvidenceChange::OldOutcomesExamined],
+        ..ReviewProblems::default()
+    };
+    world.one(review.into());
+    let evidence = world.status("s").evidence.unwrap();
+    assert!(evidence.is_indexed && !world.state.cluster.has_unexamined_outcomes);
+    assert_eq!(evidence.miss.unwrap().execution, Some(id));
+}
+
+#[test]
+fn an_http_incident_from_before_the_upgrade_is_resolved_under_its_old_key() {
+    let mut world = world();
+    for (level, action) in [(4, fail()), (5, complete()), (5, fail())] {
+        world.raise_level(level);
+        let mut job = submission(world.now);
+        job.template.kind = Kind::new("http-call").unwrap();
+        job.template.requires = [("runs".to_owned(), "http-calls".to_owned())].into();
+        job.template.payload = br#"{"http":{"url":"https://example.com/"}}"#.to_vec();
+        job.template.retry.max_attempts = 1;
+        let id = world.submit(job);
+        finish(&mut world, &id, action);
+    }
+    let expected = [
+        "ops kind/http-call failed",
+        "ops kind/http-call recovered",
+        "ops http/example.com failed",
+    ];
+    assert_eq!(sent(&world), expected);
 }

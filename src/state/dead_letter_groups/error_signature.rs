@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::OVERFLOW_GROUP;
 use punctual_base::ids::QueueNo;
-use punctual_model::execution::{AttemptOutcome, FinalExecution};
+use punctual_model::execution::{Attempt, AttemptOutcome, FinalExecution};
 use punctual_model::history::DeadGroup;
 
 /// Maximum number of bytes of the error type in a signature.
@@ -43,9 +43,13 @@ impl ErrorSignature {
     #[must_use]
     pub(crate) fn of(done: &FinalExecution) -> Self {
         let queue = done.execution.queue;
-        let Some(last) = done.execution.attempts.last() else {
-            return Self::bare(queue, done.reason.as_str());
-        };
+        match done.execution.attempts.last() {
+            Some(last) => Self::of_attempt(queue, last),
+            None => Self::bare(queue, done.reason.as_str()),
+        }
+    }
+
+    pub(crate) fn of_attempt(queue: QueueNo, last: &Attempt) -> Self {
         if last.outcome != AttemptOutcome::Failed {
             return Self::bare(queue, last.outcome.as_str());
         }

@@ -174,7 +174,7 @@ pub(crate) fn end_displaced(
     } else {
         finishing::record_occurrence(context, &ended)?;
         finishing::count_outcome(context, status, &ended.done);
-        crate::problems::note_end(context, status, &ended.done);
+        crate::problems::note_end(context, status, &ended.done)?;
     }
     finishing::announce(context, &ended)
 }

@@ -46,7 +46,7 @@ pub(crate) fn record(
     };
     context.put(Family::History, key.clone(), &row)?;
     status.last_skip = Some(LastSkip { key, record: whole });
-    crate::problems::note_skip(context, schedule, status, record);
+    crate::problems::note_skip(context, schedule, status, record)?;
     chains::note_skip(context, schedule, record)?;
     notifications::on_skip(context, schedule, status, record)
 }

@@ -9,16 +9,18 @@ use super::event::{EventDetails, EventSubject, NotificationTrigger};
 use super::{choose, delayed, eviction, is_early, mutes, record};
 use crate::channels::{ChannelKey, note_failure};
 use crate::context::Context;
+use crate::http_target::http_target;
 use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
 use punctual_base::feature;
 use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, ExecutionId, Kind, QueueId};
-use punctual_model::channel::{DelayedNotification, KIND, LABEL};
+use punctual_model::channel::{Channel, DelayedNotification, KIND, LABEL};
 use punctual_model::due::DueKey;
-use punctual_model::execution::Cause;
-use punctual_model::notification::{NoticeEvent, Notify, changes_state, is_healthy};
+use punctual_model::execution::{Cause, StoredPayload};
+use punctual_model::notification::{NoticeEvent, Notify, changes_state, has_problem, is_healthy};
 use punctual_model::schedule::JobTemplate;
+use punctual_store::{Family, keys};
 
 /// The channel's error after a notification was dropped.
 pub(crate) const DROPPED_ERROR: &str = "a notification was dropped, because its queue is full or closed to the tenant, or the \
@@ -65,36 +67,72 @@ pub(super) fn publish(
         EventDetails::ProblemEnded => waiting.event == NoticeEvent::Problem,
         _ => is_recovery && !is_healthy(waiting.event),
     };
-    let (mut source, mut outdated) = (None, Vec::new());
-    let mut wanted: Vec<(ChannelKey, NoticeEvent, Notify)> = Vec::new();
+    let mut outdated = Vec::new();
+    let mut wanted: Vec<(ChannelKey, String, NoticeEvent, Notify)> = Vec::new();
     for notify in settings(state, occasion.subject, own) {
         for id in &notify.channels {
             let key = (tenant, id.clone());
             let Some(channel) = state.channels.get(&key) else {
                 continue;
             };
-            let source = source.get_or_insert_with(|| occasion.subject.source());
+            let source = source_in(context, channel, occasion.subject, is_recovery)?;
             let memory = channel.sources.get(source.as_str());
             let waiting = channel.delayed.get(source.as_str());
             if waiting.is_some_and(cancels) {
-                outdated.push(key.clone());
+                outdated.push((key.clone(), source.clone()));
             }
             if let Some(event) = choose(notify, occasion, memory, rate_limit_at)
                 && wanted.iter().all(|(other, ..)| *other != key)
             {
-                wanted.push((key, event, notify.clone()));
+                wanted.push((key, source, event, notify.clone()));
             }
         }
     }
-    let source = source.unwrap_or_default();
-    for key in outdated {
+    for (key, source) in outdated {
         delayed::take(context, &key, &source);
     }
-    for (key, event, notify) in wanted {
+    for (key, source, event, notify) in wanted {
         notify_channel(context, &key, &source, &notify, occasion, event)?;
         eviction::keep_within_memory(context);
     }
     Ok(())
+}
+
+/// The name under which `channel` tracks notifications about `subject`. All one-off HTTP jobs have the same kind, so they
+/// are tracked by the host that they call.
+fn source_in(
+    context: &Context<'_>,
+    channel: &Channel,
+    subject: EventSubject<'_>,
+    is_recovery: bool,
+) -> Result<String, Fault> {
+    let plain = subject.source();
+    let EventSubject::Execution(job) = subject else {
+        return Ok(plain);
+    };
+    if job.occurrence.is_some()
+        || !job.template.is_http_job()
+        || !context.has(feature::PROBLEM_ALERTS)
+    {
+        return Ok(plain);
+    }
+    let body = match job.payload {
+        StoredPayload::Inline => None,
+        StoredPayload::Body { .. } => context
+            .txn
+            .get(Family::Body, &keys::body(job.tenant, &job.id))?,
+    };
+    let payload: &[u8] = body.as_ref().map_or(&job.template.payload, |it| it);
+    let Some(by_host) = http_target(&job.template, payload).map(|host| format!("http/{host}"))
+    else {
+        return Ok(plain);
+    };
+    let is_open = |source: &str| channel.sources.get(source).is_some_and(has_problem);
+    // An incident from below feature level 5 is resolved under its old key.
+    Ok(match is_recovery && is_open(&plain) && !is_open(&by_host) {
+        true => plain,
+        false => by_host,
+    })
 }
 
 /// Sends, delays or suppresses one notification.

@@ -117,6 +117,7 @@ mod tests {
             latest: [].into(),
             delayed: [].into(),
             muted_until: None,
+            alerts: [].into(),
         };
         assert_eq!(source_to_evict(&channel, "kind/0"), None);
         for (n, forgotten) in [(1_000, "kind/7"), (1_001, "kind/0")] {

@@ -5,9 +5,12 @@ use crate::context::Context;
 use crate::memory::MemoryState;
 use crate::prefetch::PrefetchKeys;
 use crate::{notifications, schedules};
-use punctual_base::ids::TenantNo;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::command::outcome::{Outcome, Refusal};
-use punctual_model::problem::{AcknowledgeProblem, Acknowledgement, ReviewProblems};
+use punctual_model::problem::{
+    AcknowledgeProblem, Acknowledgement, EvidenceChange, ReviewProblems,
+};
 use punctual_store::keys::ProblemRow;
 use punctual_store::{Family, keys};
 
@@ -29,7 +32,11 @@ impl Apply for AcknowledgeProblem {
                 Family::Live,
                 keys::problem(self.tenant, ProblemRow::FailedJobs, name),
             );
-        } else {
+        }
+        // Jobs that still wait can be part of the same problem as counted ones. Only such a problem has both fields.
+        let has_open_jobs =
+            !self.incident.is_empty() && context.has(punctual_base::feature::PROBLEM_ALERTS);
+        if self.failed_jobs.is_none() || has_open_jobs {
             let row = Acknowledgement {
                 by: context.caller.actor.as_str().to_owned(),
                 at: context.now,
@@ -45,7 +52,7 @@ impl Apply for AcknowledgeProblem {
 
 impl Apply for ReviewProblems {
     fn weight(&self) -> usize {
-        1 + self.changes.len() + self.ended.len()
+        1 + self.changes.len() + self.ended.len() + self.alerts.len() + self.evidence.len()
     }
 
     fn tenant(&self, _: &MemoryState) -> Option<TenantNo> {
@@ -55,6 +62,12 @@ impl Apply for ReviewProblems {
     fn reads(&self, _: &mut PrefetchKeys<'_>) {}
 
     fn apply(&self, context: &mut Context<'_>) -> ApplyResult {
+        for change in &self.evidence {
+            store_evidence(context, change)?;
+        }
+        for change in &self.alerts {
+            notifications::alerts::apply(context, change)?;
+        }
         for (tenant, id, seen) in &self.ended {
             let key = keys::problem(*tenant, ProblemRow::Acknowledgement, id);
             if context.get::<Acknowledgement>(Family::Live, &key)?.as_ref() == Some(seen) {
@@ -88,4 +101,57 @@ impl Apply for ReviewProblems {
         }
         Ok(Outcome::Done)
     }
+}
+
+fn store_evidence(context: &mut Context<'_>, change: &EvidenceChange) -> Result<(), Fault> {
+    match change {
+        EvidenceChange::Backlog {
+            tenant,
+            queue,
+            is_growing,
+        } => {
+            let key = keys::problem(*tenant, ProblemRow::Backlog, &queue.0.to_string());
+            match *is_growing && context.state.tenants.contains_key(tenant) {
+                true => context.txn.put(Family::Live, key, Vec::new()),
+                false => context.delete(Family::Live, key),
+            }
+        }
+        EvidenceChange::WorkerReturned { tenant, queue } => {
+            let name = super::failed_jobs::name_of_expired(*queue);
+            context.delete(
+                Family::Live,
+                keys::problem(*tenant, ProblemRow::FailedJobs, &name),
+            );
+        }
+        EvidenceChange::OldOutcome { tenant, schedule } => {
+            index_old_outcome(context, *tenant, schedule)?
+        }
+        EvidenceChange::OldOutcomesExamined => {
+            context.cluster_mut().has_unexamined_outcomes = false
+        }
+    }
+    Ok(())
+}
+
+fn index_old_outcome(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    id: &ScheduleId,
+) -> Result<(), Fault> {
+    let Some((schedule, mut status)) = schedules::load(context, tenant, id)? else {
+        return Ok(());
+    };
+    let Some(mut miss) = super::miss_of_outcome(&status) else {
+        return Ok(());
+    };
+    if let Some(run) = &miss.execution
+        && let Some((_, _, done)) = context.final_execution(tenant, run)?
+    {
+        miss.error = super::error_line(&done.execution, &done.result);
+        miss.error_group = done.error_group;
+    }
+    super::update(context, tenant, id, &mut status, |evidence| {
+        evidence.miss.get_or_insert(miss);
+    });
+    schedules::store_status(context, &schedule, &status)
 }

@@ -1,27 +1,66 @@
 //! Counts failed jobs that have no schedule to remember them. The counts outlast the dead letters.
 
-use super::error_line;
+use super::{blockers, error_line};
 use crate::context::Context;
+use crate::dead_letter_groups::ErrorSignature;
+use crate::http_target::http_target;
 use punctual_base::fault::Fault;
-use punctual_base::feature::PROBLEM_INDEX;
+use punctual_base::feature::{PROBLEM_ALERTS, PROBLEM_INDEX};
 use punctual_base::ids::{QueueNo, TenantNo};
-use punctual_model::execution::{Cause, FinalExecution};
+use punctual_model::execution::{Cause, Execution, FinalExecution, FinalReason, UNLISTED_LABEL};
 use punctual_model::problem::FailedJobs;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_store::keys::ProblemRow;
 use punctual_store::{Family, keys};
 
 /// Runs of former schedules are counted apart, because only some of their dead letters are counted.
-fn key(tenant: TenantNo, queue: QueueNo, group: Option<u64>, had_schedule: bool) -> Vec<u8> {
+fn name(queue: QueueNo, group: Option<u64>, had_schedule: bool, target: Option<String>) -> String {
     let group = group
         .map(|group| format!("{group:016x}"))
         .unwrap_or_default();
-    let name = format!("{}-{}-{group}", queue.0, u8::from(had_schedule));
-    keys::problem(tenant, ProblemRow::FailedJobs, &name)
+    let target = target.map(|host| format!(" {host}")).unwrap_or_default();
+    format!("{}-{}-{group}{target}", queue.0, u8::from(had_schedule))
+}
+
+/// The host that the jobs counted under `name` call, if they are HTTP jobs.
+#[must_use]
+pub fn target_in(name: &str) -> Option<&str> {
+    name.split_once(' ').map(|(_, target)| target)
+}
+
+/// The name under which an open one-off job will be counted if its last attempt fails like the latest one.
+#[must_use]
+pub fn name_if_dead(job: &Execution, target: Option<String>) -> String {
+    let group = job
+        .attempts
+        .last()
+        .map(|last| ErrorSignature::of_attempt(job.queue, last).group());
+    name(job.queue, group, false, target)
+}
+
+/// The name under which the one-off jobs are counted that expired because `queue` had no worker.
+#[must_use]
+pub fn name_of_expired(queue: QueueNo) -> String {
+    name(queue, None, false, None)
+}
+
+fn key(tenant: TenantNo, name: &str) -> Vec<u8> {
+    keys::problem(tenant, ProblemRow::FailedJobs, name)
+}
+
+fn key_of_expired(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8>> {
+    let job = &done.execution;
+    let is_counted = done.reason == FinalReason::StartTimeout
+        && context.has(PROBLEM_ALERTS)
+        && job.occurrence.is_none()
+        && job.template.kind.as_str() != punctual_model::channel::KIND
+        && !job.template.labels.contains_key(UNLISTED_LABEL)
+        && blockers::of_expired(context, job).is_some_and(|it| !it.was_busy);
+    is_counted.then(|| key(job.tenant, &name_of_expired(job.queue)))
 }
 
 /// The key that counts `done`, if it is a dead letter. A host's job is part of its run, and is not counted.
-fn key_of(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8>> {
+fn key_of(context: &Context<'_>, done: &FinalExecution, by_target: bool) -> Option<Vec<u8>> {
     let job = &done.execution;
     // The test of a channel reports its failure to the person who asked for it.
     let is_test = job.template.kind.as_str() == punctual_model::channel::KIND
@@ -31,11 +70,12 @@ fn key_of(context: &Context<'_>, done: &FinalExecution) -> Option<Vec<u8>> {
         && job.host().is_none()
         && context.has(PROBLEM_INDEX);
     is_counted.then(|| {
+        let had_schedule = job.occurrence.is_some();
+        let target = http_target(&job.template, &job.template.payload)
+            .filter(|_| by_target && !had_schedule);
         key(
             job.tenant,
-            job.queue,
-            done.error_group,
-            job.occurrence.is_some(),
+            &name(job.queue, done.error_group, had_schedule, target),
         )
     })
 }
@@ -48,9 +88,10 @@ fn increase(context: &mut Context<'_>, key: Vec<u8>, mut row: FailedJobs) -> Res
     context.put(Family::Live, key, &row)
 }
 
-/// Counts a finished execution that belongs to no present schedule, if it is a dead letter.
+/// Counts a finished execution that belongs to no present schedule, if it is a dead letter or found no worker.
 pub(crate) fn add(context: &mut Context<'_>, done: &FinalExecution) -> Result<(), Fault> {
-    let Some(key) = key_of(context, done) else {
+    let key = key_of(context, done, context.has(PROBLEM_ALERTS));
+    let Some(key) = key.or_else(|| key_of_expired(context, done)) else {
         return Ok(());
     };
     let job = &done.execution;
@@ -93,16 +134,28 @@ pub(crate) fn inherit(
         execution: miss.execution,
         error: miss.error,
     };
-    increase(context, key(tenant, row.queue, row.error_group, true), row)
+    increase(
+        context,
+        key(tenant, &name(row.queue, row.error_group, true, None)),
+        row,
+    )
 }
 
 /// Stops counting a dead letter that is about to be replayed or discarded. A replay that fails is counted again.
 pub(crate) fn resolve(context: &mut Context<'_>, done: &FinalExecution) -> Result<(), Fault> {
-    let Some(key) = key_of(context, done).filter(|_| done.replayed_as.is_none()) else {
-        return Ok(());
-    };
-    let row: Option<FailedJobs> = context.get(Family::Live, &key)?;
-    let Some(mut row) = row.filter(|row| row.since <= done.finished_at) else {
+    let mut found = None;
+    // Below feature level 5, HTTP jobs were counted without their target.
+    for key in [false, true]
+        .into_iter()
+        .filter_map(|by_target| key_of(context, done, by_target))
+    {
+        let row: Option<FailedJobs> = context.get(Family::Live, &key)?;
+        found = row
+            .filter(|row| row.since <= done.finished_at)
+            .map(|row| (key, row))
+            .or(found);
+    }
+    let Some((key, mut row)) = found.filter(|_| done.replayed_as.is_none()) else {
         return Ok(());
     };
     if crate::executions::replay::schedule_of(context, &done.execution)?.is_some() {

@@ -64,6 +64,18 @@ impl StateReader<'_> {
         read(self.store, Family::Live, &keys::problem(tenant, kind, name))
     }
 
+    /// Whether the leader has found that the tenant's jobs in `queue` fall further and further behind.
+    pub fn has_growing_backlog(&self, tenant: TenantNo, queue: QueueNo) -> Result<bool, Fault> {
+        let key = keys::problem(tenant, ProblemRow::Backlog, &queue.0.to_string());
+        Ok(self.store.get(Family::Live, &key)?.is_some())
+    }
+
+    /// Whether one of the tenant's schedules has a problem because `host` missed a run.
+    pub fn is_missed_host(&self, tenant: TenantNo, host: &str) -> Result<bool, Fault> {
+        let range = KeyRange::prefix(&keys::missed_host(tenant, host, ""));
+        Ok(first_row(self.store, Family::Live, &range)?.is_some())
+    }
+
     /// Up to `max` ready executions that were queued no later than `at`.
     pub fn ready_since(
         &self,

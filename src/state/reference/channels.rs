@@ -64,6 +64,7 @@ impl Model {
                     revision,
                     delivered_at: former.as_ref().and_then(|row| row.delivered_at),
                     muted_until: former.as_ref().and_then(|row| row.muted_until),
+                    alerts: [].into(),
                     latest: former.iter().flat_map(|row| row.latest.clone()).collect(),
                     delayed: former.iter().flat_map(|row| row.delayed.clone()).collect(),
                     sources: former.map(|row| row.sources).unwrap_or_default(),

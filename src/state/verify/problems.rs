@@ -24,6 +24,15 @@ impl StateVerifier<'_> {
             return self
                 .decode::<FailedJobs>(Family::Live, key, bytes)
                 .map(drop);
+        } else if is(ProblemRow::Backlog) {
+            true
+        } else if is(ProblemRow::MissedHost) {
+            let name = String::from_utf8_lossy(name);
+            let (host, schedule) = name.split_once('\0').unwrap_or_default();
+            let key = [&[keys::STATUS], tenant, schedule.as_bytes()].concat();
+            let status: Option<ScheduleStatus> = self.read(Family::Live, &key)?;
+            let evidence = status.and_then(|it| it.evidence);
+            evidence.is_some_and(|it| it.missed_hosts.contains_key(host))
         } else if is(ProblemRow::Schedule) {
             let status: Option<ScheduleStatus> = self.read(Family::Live, &owner(keys::STATUS))?;
             status

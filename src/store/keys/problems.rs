@@ -10,9 +10,13 @@ pub const PROBLEM: u8 = b'Q';
 #[repr(u8)]
 pub enum ProblemRow {
     Acknowledgement = b'a',
+    /// A queue, by its number, in which the tenant's jobs fall further and further behind.
+    Backlog = b'b',
     FailedJobs = b'd',
     /// An open execution without a schedule.
     Job = b'e',
+    /// See [`missed_host`].
+    MissedHost = b'h',
     /// An open execution of a schedule.
     Run = b'r',
     Schedule = b's',
@@ -23,4 +27,14 @@ pub enum ProblemRow {
 pub fn problem(tenant: TenantNo, kind: ProblemRow, name: &str) -> Vec<u8> {
     let prefix = super::of_tenant(PROBLEM, tenant);
     [prefix.as_slice(), &[kind as u8], name.as_bytes()].concat()
+}
+
+/// Key that says that `host` missed a run of `schedule`. An empty schedule gives the prefix of all the host's rows.
+#[must_use]
+pub fn missed_host(tenant: TenantNo, host: &str, schedule: &str) -> Vec<u8> {
+    problem(
+        tenant,
+        ProblemRow::MissedHost,
+        &format!("{host}\0{schedule}"),
+    )
 }

@@ -14,7 +14,7 @@ use punctual_base::ids::ChannelId;
 use punctual_wire::{self as wire, ChannelType, HttpCall, Json, limits};
 
 /// The names that a webhook's template can use.
-pub const PLACEHOLDERS: [&str; 10] = [
+pub const PLACEHOLDERS: [&str; 12] = [
     "title",
     "text",
     "event",
@@ -25,6 +25,8 @@ pub const PLACEHOLDERS: [&str; 10] = [
     "log",
     "link",
     "at",
+    "problem_id",
+    "cause",
 ];
 
 /// How the connection to a mail server is encrypted.

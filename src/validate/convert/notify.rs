@@ -46,8 +46,10 @@ pub enum NotifyOwnerKind {
     Schedule,
     /// A circuit breaker, which reports when it engages or is released.
     CircuitBreaker,
-    /// A tenant or queue, which reports on all its jobs.
-    Group,
+    /// A queue, which reports on all its jobs.
+    Queue,
+    /// A tenant, which reports on all its jobs and on its list of problems.
+    Tenant,
 }
 
 impl NotifyOwnerKind {
@@ -60,7 +62,10 @@ impl NotifyOwnerKind {
             | NoticeEvent::Recovered
             | NoticeEvent::RunningLong => self != Self::CircuitBreaker,
             NoticeEvent::Skipped | NoticeEvent::PausedItself | NoticeEvent::Problem => {
-                matches!(self, Self::Schedule | Self::Group)
+                matches!(self, Self::Schedule | Self::Queue | Self::Tenant)
+            }
+            NoticeEvent::Problems | NoticeEvent::ClusterProblems | NoticeEvent::DailyReminder => {
+                self == Self::Tenant
             }
             NoticeEvent::NotSucceeded => self == Self::Schedule,
             NoticeEvent::BrakeEngaged | NoticeEvent::BrakeReleased => self == Self::CircuitBreaker,
@@ -152,6 +157,7 @@ pub fn shared(
     issues: &mut ValidationErrors,
     at: &FieldPath<'_>,
     wire: wire::Notify,
+    subscriber: &channel::Subscriber,
 ) -> Option<Notify> {
     for (field, is_set) in [("kind", wire.kind.is_some()), ("http", wire.http.is_some())] {
         if is_set {
@@ -163,7 +169,21 @@ pub fn shared(
         let detail = "is required: the channels to notify";
         issues.add(&at.key("channels"), "required", detail);
     }
-    notify_spec(issues, at, wire, NotifyOwnerKind::Group)
+    let owner = match subscriber {
+        channel::Subscriber::Tenant(_) => NotifyOwnerKind::Tenant,
+        channel::Subscriber::Queue(_) => NotifyOwnerKind::Queue,
+    };
+    let notify = notify_spec(issues, at, wire, owner)?;
+    for option in [NoticeEvent::ClusterProblems, NoticeEvent::DailyReminder] {
+        if notify.wants(option) && !notify.wants(NoticeEvent::Problems) {
+            let detail = format!(
+                "{} extends the event problems; list that too",
+                option.as_str()
+            );
+            issues.add(&at.key("on"), "contradiction", detail);
+        }
+    }
+    Some(notify)
 }
 
 fn after_failures(

@@ -435,6 +435,7 @@ fn status_out(
         updated_at: Some(row.updated_at.into()),
         warnings,
         upcoming: Vec::new(),
+        outdated_runs: Vec::new(),
         command_summary: None,
         muted_until: status.muted_until.filter(|at| *at > now).map(Into::into),
     }

@@ -53,7 +53,9 @@ async fn only_a_worker_that_can_run_the_command_gets_it() {
         command[field] = value;
         assert!(warning(command).await.contains(advice), "{field}");
     }
-    assert!(warning(plain).await.contains("punctual kill a --all"));
+    let mut edited = plain;
+    edited["shell"] = json!("other");
+    assert!(warning(edited).await.contains("schedule stop a --outdated"));
     let current = json!({"user": "*", "command-directory": "yes"});
     assert_eq!(claim(&site, "cron-db1", current).await.len(), 1);
 }

@@ -113,6 +113,21 @@ async fn a_job_that_matches_but_fails_or_does_not_run_is_not_healthy() {
 }
 
 #[tokio::test]
+async fn an_external_run_that_never_ends_is_not_healthy() {
+    let mut site = FakeProvider::current(json!([job("a", "one")])).await;
+    site.work(0).await;
+    let running = json!({"started_at": site.now(), "running": true});
+    for state in ["in_sync", "not_running"] {
+        site.wait(4 * 3_600);
+        site.show_runs(running.clone()).await;
+        site.is(state).await;
+    }
+    assert!(site.health().await.to_string().contains("has hung"));
+    site.show_runs(site.run(true)).await;
+    site.is("in_sync").await;
+}
+
+#[tokio::test]
 async fn a_new_version_is_not_blamed_for_earlier_failures() {
     let mut site = FakeProvider::current(json!([job("a", "one")])).await;
     site.work(0).await;

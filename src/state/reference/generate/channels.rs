@@ -67,6 +67,7 @@ pub(super) fn problem(model: &Model, dice: &mut TestRng) -> Command {
     ReviewProblems {
         changes: changes.collect(),
         ended: vec![(tenant, id, seen)],
+        ..ReviewProblems::default()
     }
     .into()
 }

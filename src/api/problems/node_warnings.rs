@@ -1,0 +1,94 @@
+//! Finds the problems of a node's own disk and certificates. Followers report theirs to the leader.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::disk::DiskSpace;
+use crate::request::Request;
+use crate::{Api, forward};
+use punctual_base::time::Millis;
+use punctual_model::problem::ProblemCause;
+
+/// The internal path of a report. Only other nodes can reach it.
+pub(crate) const PATH: &str = "node-warnings";
+/// A certificate that expires within this time is a problem.
+pub const CERTIFICATE_WARNING: Millis = Millis::days(14);
+/// A follower repeats its warnings while they apply, and sends nothing otherwise.
+const REPORT_VALID_FOR: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_secs(3);
+
+/// Each warning's cause and description.
+pub type NodeWarnings = Vec<(ProblemCause, String)>;
+
+/// The latest warnings of the other nodes.
+#[derive(Debug, Default)]
+pub struct NodeReports(parking_lot::Mutex<BTreeMap<u64, (Instant, NodeWarnings)>>);
+
+impl NodeReports {
+    pub(crate) fn receive(&self, from: u64, body: &[u8]) {
+        if let Ok(warnings) = serde_json::from_slice(body) {
+            self.0.lock().insert(from, (Instant::now(), warnings));
+        }
+    }
+
+    /// The warnings of `node`. Those of a node that is away remain, because nothing shows that they have ended.
+    #[must_use]
+    pub fn of(&self, node: u64, is_away: bool) -> NodeWarnings {
+        let mut all = self.0.lock();
+        let Some((at, warnings)) = all
+            .get_mut(&node)
+            .filter(|it| it.0.elapsed() < REPORT_VALID_FOR)
+        else {
+            return Vec::new();
+        };
+        if is_away {
+            *at = Instant::now();
+        }
+        warnings.clone()
+    }
+}
+
+#[must_use]
+pub fn own_warnings(api: &Api) -> NodeWarnings {
+    let node = punctual_raft::configured_id(api.consensus.status().id);
+    let reserve = api.config.disk_reserve;
+    let disk =
+        (api.free_bytes)().and_then(|free| DiskSpace::of(free, reserve).warning(free, reserve));
+    let disk = disk.map(|warning| {
+        (
+            ProblemCause::Disk,
+            format!("The disk of node {node} {warning}"),
+        )
+    });
+    let soon = api.runtime.clock().wall().plus(CERTIFICATE_WARNING);
+    let certificate = (api.certificate_expiry)()
+        .filter(|end| *end < soon)
+        .map(|end| {
+            let text = format!("A certificate of node {node} is valid only until {end}");
+            (ProblemCause::Certificate, text)
+        });
+    disk.into_iter().chain(certificate).collect()
+}
+
+/// Sends this follower's warnings to the leader, if it has any.
+pub async fn report_warnings(api: &Api) {
+    let warnings = own_warnings(api);
+    let status = api.consensus.status();
+    let Some(leader) = status
+        .leader
+        .filter(|it| *it != status.id && !warnings.is_empty())
+    else {
+        return;
+    };
+    let request = Request {
+        method: "POST".to_owned(),
+        path: PATH.to_owned(),
+        body: serde_json::to_vec(&warnings).unwrap_or_default().into(),
+        ..Request::default()
+    };
+    if let Ok(message) = forward::encode_request(&request) {
+        let _repeated_in_the_next_round = api.forward.forward(leader, message, DEADLINE).await;
+    }
+}
