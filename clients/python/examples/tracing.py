@@ -19,10 +19,13 @@ def instrument(app: punctual.App, provider: trace.TracerProvider | None = None) 
         carrier: dict[str, str] = {}
         propagator.inject(carrier)
         submission.traceparent = carrier.get("traceparent")
+        submission.tracestate = carrier.get("tracestate")
 
     @app.middleware
     def span(job: punctual.Job) -> Iterator[None]:
-        parent = propagator.extract({"traceparent": job.lease["traceparent"] or ""})
+        parent = propagator.extract(
+            {"traceparent": job.lease["traceparent"] or "", "tracestate": job.lease.get("tracestate") or ""}
+        )
         attributes = {
             "messaging.system": "punctual",
             "messaging.destination.name": job.lease["queue"],

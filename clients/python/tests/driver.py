@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import json
+import logging
 import os
 import runpy
+import signal
 import sys
 import threading
 import time
@@ -34,7 +36,55 @@ def say(**fields):
     print(json.dumps(fields), flush=True)
 
 
+@app.task
+def probe(act: str, ms: int) -> int:
+    if ms:
+        time.sleep(ms / 1000)
+    if act == "kill":
+        os.kill(os.getpid(), signal.SIGKILL)
+    if act == "fail":
+        raise RuntimeError("as the payload wants it")
+    return ms
+
+
+def serve():
+    app.on_succeeded(lambda job, result: say(hook="succeeded", id=job.execution_id, result=result))
+    app.on_failed(lambda job, error, final: say(hook="failed", id=job.execution_id, final=final))
+    app.run(command["queue"], slots=command["slots"], lease=command["lease_ms"] / 1000, confirm=command["confirm"])
+
+
+def dependencies():
+    ran, handles = set(), {}
+    logging.disable()
+
+    @app.task(queue=command["queue"])
+    def step(name: str, fails: bool) -> None:
+        ran.add(name)
+        if fails:
+            raise punctual.NotRetryable
+
+    with testing.capture(app) if command["fake"] else contextlib.nullcontext():
+        for is_late in (False, True):
+            jobs = [job for job in command["jobs"] if job["late"] == is_late]
+            for job in jobs:
+                after = [handles[name] for name in job["after"]]
+                one = step.options(after=after, run_if=job["run_if"]).prepare(job["name"], job["fails"])
+                one.body["otherwise"] = job["otherwise"]
+                [handles[job["name"]]] = app.enqueue_many([one])
+            for job in (job for job in jobs if job["cancel"]):
+                handles[job["name"]].cancel()
+            if not command["fake"] and not is_late:
+                threading.Thread(target=app.run, args=[command["queue"]], daemon=True).start()
+            for handle in reversed(handles.values()):
+                with contextlib.suppress(punctual.TaskFailed):
+                    handle.result()
+        for name, handle in handles.items():
+            say(name=name, state=handle.execution()["state"], ran=name in ran)
+
+
 def enqueue():
+    if command.get("hooks"):
+        app.on_enqueued(lambda execution_id, _: say(hook="enqueued", id=execution_id))
     with testing.capture(app) if command.get("fake") else contextlib.nullcontext():
         for job in command["jobs"]:
             try:
@@ -76,6 +126,8 @@ if __name__ == "__main__":
     {
         "enqueue": enqueue,
         "result": result,
+        "serve": serve,
+        "dependencies": dependencies,
         "entry_points": lambda: say(names=list(ENTRY_POINTS)),
         "work": lambda: ENTRY_POINTS[command["entry_point"]](),
     }[command["do"]]()

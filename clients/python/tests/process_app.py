@@ -29,6 +29,16 @@ async def shutdown():
     note("shutdown")
 
 
+@app.on_succeeded
+def succeeded(job, result):
+    note(f"succeeded.{type(result).__name__}")
+
+
+@app.on_failed
+def failed(job, error, final):
+    note(f"failed.{type(error).__name__}.{final}")
+
+
 @app.periodic("@yearly")
 async def pid() -> int:
     return os.getpid()

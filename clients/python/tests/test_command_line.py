@@ -156,3 +156,38 @@ def test_the_log_of_a_child_process_survives_its_crash(start, enqueue, client):
         handle.result(PATIENCE)
     entries = client.call("GET", f"/v1/tenants/default/executions/{handle.id}/logs")["entries"]
     assert [entry["text"] for entry in entries] == ["about to crash\n"]
+
+
+def test_the_parent_calls_the_hooks_for_the_processes_of_each_queue(start, enqueue, noted, queue):
+    worker = start("worker", "process_app:app", "--processes", "1", "--queue-slots", f"{queue}-own=1")
+    assert enqueue("pid").result(PATIENCE) != enqueue("pid", queue=f"{queue}-own").result(PATIENCE)
+    with pytest.raises(punctual.TaskFailed):
+        enqueue("crash", queue=f"{queue}-own").result(PATIENCE)
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0
+    assert noted("succeeded.int") == noted("failed.ProcessDied.True") == [worker.pid]
+
+
+GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+import time, process_app, punctual
+
+@process_app.app.task
+def outlast():
+    process_app.note("outlast")
+    while not worker._leases.is_draining:
+        time.sleep(0.05)
+    return punctual.current_job().stop_reason or "finished"
+
+worker = process_app.app.worker()
+worker.run()
+"""
+
+
+def test_sigterm_drains_under_gevent(spawn, enqueue, noted, node, queue, tmp_path):
+    worker = spawn(sys.executable, "-c", GEVENT, PUNCTUAL_SERVER=node, QUEUE=queue, NOTES=str(tmp_path))
+    handle = enqueue("outlast")
+    until(lambda: noted("outlast"))
+    worker.terminate()
+    assert (worker.wait(PATIENCE), handle.result(PATIENCE)) == (0, "finished")

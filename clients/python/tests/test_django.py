@@ -4,6 +4,7 @@ import asyncio
 import importlib
 import uuid
 from datetime import datetime, timedelta, timezone
+from unittest import mock
 
 import pytest
 from conftest import PATIENCE, free_port, until
@@ -84,7 +85,7 @@ def test_the_async_methods(shop):
     assert asyncio.run(asyncio.wait_for(run(), PATIENCE)) == [[1], {}]
 
 
-@pytest.mark.parametrize("name", ["decline", "decline_async"])
+@pytest.mark.parametrize("name", ["decline", "decline_async", "decline_for_good"])
 def test_an_exception_fails_a_task_at_once_by_default(name, site, shop):
     result = finished(getattr(shop, name).enqueue())
     [error] = result.errors
@@ -189,6 +190,35 @@ def test_on_commit_sends_only_what_was_committed(site, shop, api, announced):
         with pytest.raises(api.exceptions.TaskResultDoesNotExist):
             dropped.refresh()
         assert finished(shop.echo.enqueue()).status == "SUCCESSFUL"
+
+
+@pytest.mark.parametrize(("given", "count"), [({"TIMEOUT": PATIENCE + 1}, 1), ({"ENQUEUE": "immediately"}, 0)])
+def test_an_immediate_enqueue_in_a_transaction_warns_once_unless_it_was_chosen(site, shop, caplog, given, count):
+    with with_options(site, **given):
+        shop.echo.enqueue()
+        assert not caplog.text
+        with transaction.atomic():
+            shop.echo.enqueue(), shop.echo.enqueue()
+    assert caplog.text.count("inside a transaction") == count
+
+
+def test_the_parent_sends_task_finished_when_a_process_dies(site, shop, tmp_path):
+    (path := tmp_path / "signals").touch()
+    site.worker("--processes", "1", "--no-sync", "--queue", "crashes")
+    body = {"kind": shop.crash.module_path, "queue": "crashes", "payload": {"kwargs": {"signals_file": str(path)}}}
+    site.client.submit_execution(site.tenant, {**body, "retry": {"max_attempts": 1}})
+    until(lambda: path.read_text().split() == ["RUNNING", "FAILED"])
+
+
+def test_both_task_apis_get_signals_and_their_own_exception(shop):
+    for package in ("django.tasks", "django_tasks"):
+        seen = mock.Mock()
+        signal = pytest.importorskip(f"{package}.signals").task_enqueued
+        signal.connect(receiver := lambda seen=seen, **_: seen())
+        shop.echo.enqueue()
+        assert signal.disconnect(receiver) and seen.call_count == 1
+        with pytest.raises(importlib.import_module(f"{package}.exceptions").TaskResultDoesNotExist):
+            shop.echo.get_result("missing")
 
 
 def test_enqueue_raises_while_the_server_is_down(site, shop, announced):

@@ -166,3 +166,20 @@ def test_the_worker_drains_when_its_supervisor_is_killed(node):
         supervisor.kill()
         # The pipe closes when the worker, which inherited it, has exited.
         assert re.search(r"worker \S+ stopped", supervisor.communicate(timeout=PATIENCE)[1])
+
+
+def test_the_supervisor_drains_without_a_signal_as_on_windows(node, tmp_path):
+    directory = shutil.copytree(PROJECT, tmp_path / "project")
+    with open(directory / "shop/tasks.py", "a") as file:
+        file.write("import subprocess, punctual.django._reload\npunctual.django._reload._HAS_SIGTERM = False\n")
+        file.write("subprocess.Popen.terminate = subprocess.Popen.kill\n")
+    with Site(node, directory=directory) as site:
+        from shop import tasks
+
+        supervisor = site.worker("--reload", "--no-sync", stderr=subprocess.PIPE, text=True)
+        result = tasks.version.enqueue(str(tmp_path / "proceed"))
+        finished(tasks.echo.enqueue())
+        supervisor.send_signal(signal.SIGINT)
+        assert any("is draining" in line for line in supervisor.stderr)
+        (tmp_path / "proceed").touch()
+        assert (supervisor.wait(PATIENCE), finished(result).status) == (0, "SUCCESSFUL")

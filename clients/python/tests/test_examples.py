@@ -9,6 +9,7 @@ import pytest
 import sentry_sdk
 from conftest import HERE, PATIENCE, serving, until
 from fastapi.testclient import TestClient
+from opentelemetry import propagate
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -39,12 +40,14 @@ def test_a_trace_continues_from_enqueue_into_tasks(app):
     async def first():
         return (await second.enqueue_async()).id
 
-    with serving(app.worker()), tracer.start_as_current_span("request"):
+    incoming = propagate.extract({"traceparent": f"00-{'1' * 32}-{'2' * 16}-01", "tracestate": "vendor=a"})
+    with serving(app.worker()), tracer.start_as_current_span("request", incoming):
         second.handle(first.enqueue().result(PATIENCE)).result(PATIENCE)
     spans = {span.name: span for span in exporter.get_finished_spans()}
     for parent, child in [("request", "first"), ("first", "second"), ("second", "query")]:
         assert spans[child].parent.span_id == spans[parent].context.span_id
     assert len({span.context.trace_id for span in spans.values()}) == 1
+    assert spans["query"].context.trace_state.get("vendor") == "a"
 
 
 def test_sentry_gets_one_event_for_each_failure(app):
@@ -65,16 +68,26 @@ def test_sentry_gets_one_event_for_each_failure(app):
         await asyncio.sleep(0)
         raise ValueError("amount")
 
+    @app.task(max_attempts=1)
+    def postpone():
+        raise punctual.RetryIn(1)
+
+    @app.task(max_attempts=1, timeout=1)
+    async def hang():
+        await asyncio.Event().wait()
+
     sentry_sdk.init("http://key@sentry.invalid/1", transport=Recorder, default_integrations=False)
     instrument(app)
-    handles = [charge.enqueue(), refund.enqueue()]
+    handles = [charge.enqueue(), refund.enqueue(), postpone.enqueue(), hang.enqueue()]
     with serving(app.worker()):
         for handle in handles:
             with pytest.raises(punctual.TaskFailed):
                 handle.result(PATIENCE)
+        until(lambda: len(events) == 4)
     sentry_sdk.get_client().close()
     seen = [(e["tags"]["task"], e["contexts"]["job"]["id"], e["exception"]["values"][-1]["type"]) for e in events]
-    assert sorted(seen) == [("charge", handles[0].id, "KeyError"), ("refund", handles[1].id, "ValueError")]
+    kinds = ["KeyError", "ValueError", "RetryIn", "Stopped"]
+    assert sorted(seen) == sorted(zip(app.tasks, [one.id for one in handles], kinds))
 
 
 def test_the_fastapi_application(node, spawn, monkeypatch):

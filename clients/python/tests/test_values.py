@@ -1,10 +1,12 @@
-"""A task gets the value that was sent, or `enqueue` raises. The same holds for results, and across versions."""
+"""The declared type decides what a task gets, and notes fill its gaps. value_table.py compares the releases."""
 
 import asyncio
 import collections
+import contextlib
 import dataclasses
 import enum
 import importlib.util
+import inspect
 import io
 import ipaddress
 import itertools
@@ -26,13 +28,14 @@ from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
-from conftest import HERE, PATIENCE, serving
+from conftest import HERE, PATIENCE, serving, until
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from typing_extensions import TypedDict
+from value_table import ERROR, ROWS, described, function_of, outcome
 
 import punctual
-from punctual import _values, testing
+from punctual import _payloads, _values, testing
 
 T = TypeVar("T")
 DAY = date(2030, 1, 2)
@@ -108,11 +111,6 @@ class Patch(pydantic.BaseModel):
 class Account(pydantic.BaseModel, extra="allow"):
     user_id: int = pydantic.Field(0, serialization_alias="userId")
 
-    @pydantic.field_validator("user_id")
-    @classmethod
-    def shifted(cls, value):
-        return value + 1
-
 
 class Page(pydantic.BaseModel, Generic[T]):
     items: list[T]
@@ -137,24 +135,6 @@ class Money:
 
     def __repr__(self):
         return f"Money({self.cents!r})"
-
-
-def described(value):
-    """Everything that a task can observe. It does not use the library's own comparison."""
-    name = type(value).__name__.partition("[")[0]
-    if isinstance(value, pydantic.BaseModel):
-        return name, described(dict(value)), sorted(value.model_fields_set)
-    if dataclasses.is_dataclass(value):
-        return name, described({key: one for key, one in vars(value).items() if key != "lock"})
-    if isinstance(value, Mapping):
-        return name, getattr(value, "default_factory", None), [described(item) for item in value.items()]
-    if isinstance(value, (set, frozenset)):
-        return name, sorted(repr(described(one)) for one in value)
-    if isinstance(value, (list, tuple, collections.deque)):
-        return name, [described(one) for one in value]
-    if isinstance(value, (datetime, time)):
-        return name, value.isoformat(), value.fold, getattr(value.tzinfo, "key", None)
-    return name, repr(value)
 
 
 def echo_task(hint, library=punctual, **options):
@@ -193,18 +173,18 @@ def released(tmp_path_factory):
 
 
 def run(task, body):
-    task._definition.handler()(testing.make_job(json.loads(json.dumps(body["payload"]))))
+    return task._definition.handler()(
+        testing.make_job(json.loads(json.dumps(body["payload"])), payload_types=body.get("payload_types"))
+    )
 
 
 def assert_works_across_versions(released, hint, value):
     _, new, new_received = echo_task(hint)
     _, old, old_received = echo_task(hint, released)
     body = new.prepare(value).body
-    try:
+    if body.get("requires") != {_payloads.LABEL: "2"}:
         run(old, body)
-    except Exception as error:
-        assert not isinstance(error, released.NotRetryable)
-    assert described(old_received) in (described([]), described([value]))
+        assert "payload_types" in body or described(old_received) == described([value])
     # What 0.2.0 delivered correctly, it still writes in the same way, and a new worker reads.
     old_received.clear()
     try:
@@ -328,12 +308,6 @@ def test_examples_arrive_unchanged_and_no_version_misreads_them(hint, value, req
     assert_works_across_versions(request.getfixturevalue("released"), hint, value)
 
 
-def with_state(value, **attributes):
-    for name, one in attributes.items():
-        setattr(value, name, one)
-    return value
-
-
 def circular():
     items = []
     items.append(items)
@@ -345,19 +319,15 @@ def circular():
     [
         (Login, Login(password="sesame"), "get_secret_value"),
         (Hidden, Hidden(code="7"), "separate argument"),
-        (Hidden, with_state(Hidden(), _note="private"), "register_type"),
-        (Slug, with_state(Slug("a"), language="de"), "register_type"),
         (None, Money(1), "register_type"),
-        (None, dataclasses.make_dataclass("Elsewhere", [])(), "annotations"),
-        (None, collections.defaultdict(lambda: 1), r"dict\(value\)"),
         (None, {1: "a", "1": "b"}, "keys of one type"),
         (None, ["\udc80"], "as bytes"),
         (None, circular(), "flatter"),
         (list[Created], "no list", "does not match its annotation"),
     ],
-    ids=range(11),
+    ids=range(7),
 )
-def test_a_value_that_would_change_is_rejected_with_its_name_and_the_fix(hint, value, fix):
+def test_a_value_that_would_lose_content_is_rejected_with_its_name_and_the_fix(hint, value, fix):
     with pytest.raises((TypeError, ValueError), match=f"cannot enqueue echo: .*{fix}.*argument 'given'") as raised:
         echo_task(hint)[1].prepare(value)
     assert "sesame" not in str(raised.value)
@@ -442,6 +412,7 @@ def test_frameworks_take_enqueue_async_for_a_coroutine_function():
     from starlette.background import BackgroundTask
 
     app, task, _ = echo_task(None)
+    assert inspect.iscoroutinefunction(task.enqueue_async)
     with testing.capture(app) as queue:
         asyncio.run(BackgroundTask(task.enqueue_async, (1,))())
     assert queue.calls(task) == [{"given": [1]}]
@@ -458,29 +429,56 @@ def test_a_result_that_would_change_is_unavailable():
         log_in.enqueue().result()
 
 
-def test_a_worker_in_another_language_gets_the_typed_jobs_of_a_stub(app):
-    @app.task
-    def resize(size) -> None: ...
-
-    execution = resize.enqueue((1, 2)).execution()
-    assert (execution["payload"]["size"], execution["requires"]) == ([1, 2], {})
+def test_a_worker_in_another_language_gets_plain_json(app, client, queue):
+    app.task(name="resize", max_attempts=1)(lambda size: print(size)).enqueue((1, 2))
+    [lease] = until(lambda: client.claim({"worker_id": "other", "queues": [queue]})["leases"])
+    assert lease["payload"] == {"size": [1, 2]}
 
 
-@pytest.mark.parametrize(
-    ("function", "max_attempts"),
-    [(lambda **named: named, 5), (lambda ids: {"ids": ids}, 1), (lambda ids: dict(ids=ids), 3)],
-)
-def test_a_0_2_0_worker_leaves_a_job_with_types_to_a_new_one(released, app, node, queue, function, max_attempts):
-    old_app = released.App(client=released.Client(node, timeout=PATIENCE), queue=queue)
-    options = {"name": "work", "max_attempts": max_attempts}
-    old_app.task(**options)(function)
-    task = app.task(**options)(function)
-    with_notes, plain = task.enqueue(ids=(1, 2)), task.enqueue(ids=[1, 2])
-    with serving(old_app.worker(slots=1)):
-        assert plain.result(PATIENCE) == {"ids": [1, 2]}
-    assert with_notes.execution()["attempts"] == []
-    with serving(app.worker()):
-        assert with_notes.result(PATIENCE) == {"ids": (1, 2)}
+@pytest.mark.parametrize("row", [row for row in ROWS if row.kind != "result"], ids=lambda row: row.name)
+def test_the_table_of_values(row):
+    producer, worker = (punctual.App().task(function_of(row, hint)) for hint in (row.hint, row.later))
+    with pytest.raises((TypeError, ValueError)) if row.arrives is ERROR else contextlib.nullcontext():
+        assert run(worker, producer.prepare(row.value).body) == outcome(row, row.arrives)
+
+
+def test_a_field_that_was_renamed_without_an_alias_is_logged(caplog):
+    run(echo_task(list[Patch])[1], {"payload": {"given": [{"mail": "a@example.com"}]}})
+    assert "Patch ignores the stored fields mail and uses defaults for email" in caplog.text
+
+
+@pytest.mark.parametrize("value", [DAY, (DAY,), {1: 2}, Created(1), Patch(), timedelta(1)])
+def test_a_note_that_does_not_fit_an_edited_payload_is_ignored(value):
+    task = echo_task(None)[1]
+    assert run(task, {**task.prepare(value).body, "payload": {"given": "edited"}}) == "edited"
+
+
+def test_a_result_that_fits_only_without_its_notes_is_stored():
+    app = punctual.App()
+    with testing.capture(app):
+        assert app.task(name="rows")(lambda: [(1,), 2] * 8_000).enqueue().result() == [[1], 2] * 8_000
+
+
+def test_an_older_server_gets_the_notes_inside_the_payload(mock):
+    rejection = {
+        "status": 422,
+        "code": "invalid_request",
+        "errors": [{"pointer": "/payload_types", "code": "unknown_field"}],
+    }
+    server = mock(lambda request: (422, rejection) if "payload_types" in request.body else (201, {"execution_id": "e"}))
+    task = punctual.App(client=punctual.Client(server.url)).task(name="echo")(lambda given: given)
+    task.enqueue(DAY), task.enqueue(DAY), asyncio.run(task.enqueue_async(DAY))
+    assert [request.body["requires"][_payloads.LABEL] for request in server.requests] == ["2?", "1", "1", "2?", "1"]
+    assert run(task, server.requests[-1].body) == DAY
+
+
+@pytest.mark.parametrize("option", ["execution_id", "idempotency_key"])
+def test_a_job_that_0_3_0_enqueued_can_be_enqueued_again(app, queue, option):
+    task = app.task(name="echo")(lambda given: given).options(**{option: queue})
+    earlier = task.prepare(DAY)
+    earlier.body = _payloads.in_old_format(earlier.body)
+    handles = [*app.enqueue_many([earlier]), task.enqueue(DAY), *app.enqueue_many([task.prepare(DAY)] * 2)]
+    assert len({one.id for one in handles}) == 1
 
 
 @pytest.mark.parametrize(

@@ -338,6 +338,14 @@ def test_an_unconfirmed_last_attempt_is_kept_only_for_a_free_slot(monkeypatch):
     assert held.started == []
 
 
+def test_last_attempts_are_confirmed_together_as_far_as_slots_are_free(monkeypatch):
+    held = Held(monkeypatch, slots=2)
+    held.leases.turns.is_single = False
+    leases = [testing.make_job(execution_id=name, max_attempts=1).lease for name in "abc"]
+    held.leases.add([punctual.Job(lease, held.now, None, 5, must_confirm=True) for lease in leases], held.now)
+    assert [job.execution_id for job in held.leases.jobs.values() if job._wants_renewal(held.now)] == ["a", "b"]
+
+
 def test_prefetched_jobs_are_released_when_the_slots_stay_busy(monkeypatch):
     held = prefetched(monkeypatch)
     assert held.leases.check_timers(held.now + 0.2) == held.now + 0.25

@@ -16,13 +16,13 @@ from functools import lru_cache
 from time import monotonic
 from typing import Any
 
-from ._protocol import Request, Settings, json_text
+from ._payloads import is_unknown
+from ._protocol import _OLD_SERVER_SECONDS, Existing, Request, Settings, json_text
 from .errors import Refused, Unavailable
 
 IN_FLIGHT_MAX = 2
 _ITEMS_MAX = 1_000
 _BYTES_MAX = 1 << 20
-_OLD_SERVER_SECONDS = 60.0
 _is_submit_path = lru_cache(64)(re.compile(r"/v1/tenants/[^/?]+/executions(\?batch=.*)?").fullmatch)
 # Other keys might be read differently in a header and in a body.
 _is_plain_key = re.compile(r"[!#-~]{1,256}").fullmatch
@@ -40,14 +40,22 @@ class Next(Enum):
 class Item:
     """One submission. Its outcome is a response body, an `Error` or a `Next`."""
 
-    __slots__ = ("content", "is_minimal", "key", "outcome", "traceparent", "until", "waiter")
+    __slots__ = ("content", "is_minimal", "key", "outcome", "traceparent", "tracestate", "until", "waiter")
 
-    def __init__(self, body: Any, key: str | None, is_minimal: bool, until: float, traceparent: str | None = None) -> None:
+    def __init__(
+        self,
+        body: Any,
+        key: str | None,
+        is_minimal: bool,
+        until: float,
+        traceparent: str | None = None,
+        tracestate: str | None = None,
+    ) -> None:
         self.content = json_text(body)
         self.key = key
         self.is_minimal = is_minimal
         self.until = until
-        self.traceparent = traceparent
+        self.traceparent, self.tracestate = traceparent, tracestate
         self.outcome: Any = None
         self.waiter: Any = None
 
@@ -60,7 +68,7 @@ def item_for(
         return None
     if query and any(value is not None for value in query.values()):
         return None
-    key, is_minimal, traceparent = None, False, None
+    key, is_minimal, traceparent, tracestate = None, False, None, None
     for name, value in (headers or {}).items():
         if value is None:
             continue
@@ -70,9 +78,11 @@ def item_for(
             is_minimal = True
         elif name == "traceparent" and _is_plain_key(value):
             traceparent = value
+        elif name == "tracestate" and value.isascii() and value.isprintable():
+            tracestate = value
         else:
             return None
-    return Item(body, key, is_minimal, monotonic() + client.timeout, traceparent)
+    return Item(body, key, is_minimal, monotonic() + client.timeout, traceparent, tracestate)
 
 
 def is_supported(client: Settings) -> bool:
@@ -96,6 +106,8 @@ def single_request(client: Settings, path: str, item: Item) -> Request:
         headers["Prefer"] = "return=minimal"
     if item.traceparent:
         headers["traceparent"] = item.traceparent
+    if item.tracestate:
+        headers["tracestate"] = item.tracestate
     request = Request(client, "POST", path, item.content, headers)
     request.until = item.until
     return request
@@ -109,6 +121,8 @@ def batch_request(client: Settings, path: str, batch: Sequence[Item]) -> Request
     keys = json_text([item.key for item in batch])
     traceparents = [item.traceparent for item in batch]
     traces = b',"traceparents":' + json_text(traceparents) if any(traceparents) else b""
+    if traces and any(item.tracestate for item in batch) and client._no_tracestate_until <= monotonic():
+        traces += b',"tracestates":' + json_text([item.tracestate for item in batch])
     content = b'{"items":[%b],"idempotency_keys":%b%b}' % (b",".join([item.content for item in batch]), keys, traces)
     headers = {} if all(item.is_minimal for item in batch) else {"Prefer": "return=representation"}
     route, mark, query = path.partition("?")
@@ -127,7 +141,8 @@ def outcomes(batch: Sequence[Item], response: Any) -> list[Any]:
 def _outcome(item: Item, result: Any) -> Any:
     status, problem = result["result"]["status"], result["result"].get("problem")
     if status < 300:
-        return {"execution_id": result["execution_id"]} if item.is_minimal else result.get("execution") or Next.SEND_ALONE
+        response = {"execution_id": result["execution_id"]} if item.is_minimal else result.get("execution")
+        return (Existing(response) if status == 200 else response) if response else Next.SEND_ALONE
     if status == 409 and problem and problem.get("code") != "idempotency_in_progress":
         return Refused(status, problem)
     # Sent alone, the item gets its own Retry-After, or an error that points into its own body.
@@ -138,6 +153,8 @@ def outcomes_of_failure(client: Settings, batch: Sequence[Item], error: Refused 
     if isinstance(error, Refused):
         if any(place.get("pointer") == "/idempotency_keys" for place in error.problem.get("errors") or ()):
             client._singly_until = monotonic() + _OLD_SERVER_SECONDS
+        if is_unknown(error, "tracestates"):
+            client._no_tracestate_until = monotonic() + _OLD_SERVER_SECONDS
         # One malformed item rejects the whole batch.
         return [Next.SEND_ALONE] * len(batch)
     # The batch ran out of time for its oldest item. Items with clearly more time left keep trying.

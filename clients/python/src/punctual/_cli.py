@@ -73,6 +73,20 @@ def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
         "--lease", type=_seconds, default=30.0, metavar="SECONDS", help="retry a dead worker's jobs after this (default: 30)"
     )
     add("--stop-grace", type=_seconds, default=5.0, metavar="SECONDS", help="how long a job may take to stop (default: 5)")
+    add(
+        "--queue-slots",
+        action="append",
+        type=_queue_slots,
+        default=[],
+        metavar="QUEUE=N",
+        help="serve this queue with N slots or processes of its own; repeat for more queues",
+    )
+    add(
+        "--confirm",
+        choices=["together", "singly"],
+        default="together",
+        help="how last attempts start; singly is slow, but a crash costs at most one unstarted job (default: together)",
+    )
     add("--prefetch", type=int, metavar="N", help="claim up to N short jobs in advance; 0 turns prefetch off")
     add(
         "--label",
@@ -132,6 +146,11 @@ def _label(text: str) -> tuple[str, str]:
     return name, value
 
 
+def _queue_slots(text: str) -> tuple[str, int]:
+    queue, count = _label(text)
+    return queue, _positive(count)
+
+
 def _configure_logging(level: str) -> None:
     """Does nothing if the app has configured logging."""
     logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
@@ -184,12 +203,14 @@ def make_worker(app: App, arguments: argparse.Namespace, load: Callable[[], Hand
             reuse_threads=not arguments.no_reuse_threads,
             share_event_loop=not arguments.no_share_event_loop,
             health_listen=arguments.health_listen,
+            confirm=arguments.confirm,
+            queue_slots=dict(arguments.queue_slots),
         )
     except ValueError as error:
         raise _UsageError(error) from error
-    if arguments.processes:
-        options = ProcessOptions(load, arguments.processes, arguments.stop_grace, worker._sharing, *recycling)
-        worker._runner = ProcessRunner(options, worker._leases, worker._crash)
+    for pool in [worker, *worker._pools] if arguments.processes else ():
+        options = ProcessOptions(load, pool._leases._slots, arguments.stop_grace, pool._sharing, *recycling)
+        pool._runner = ProcessRunner(options, pool._leases, pool._crash)
     return worker
 
 

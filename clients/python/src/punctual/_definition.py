@@ -14,13 +14,15 @@ from typing import Any, Callable
 
 from . import _results, _values
 from ._bulk import BulkLimits, Group
-from ._codec import BY_ANNOTATION, NOTES, decode, decode_whole, encode, encode_whole
-from ._type_notes import Scope
+from ._codec import Stored, encode
+from ._payloads import ITEM, NOTES, joined, notes_beside, split_item
+from ._reader import NO_NOTE, Reader
+from ._type_notes import Scope, write
 from ._values import hints, signature, to_json, unaliased
-from .job import Job
+from .job import Job, RetryIn, Stopped
 
-#: The worker label of the versions that read type notes.
-READS_NOTES = {"punctual.python-types": "1"}
+#: A payload, its notes by argument, and whether a worker has to read those.
+Payload = tuple[Any, dict[str, Any], bool]
 
 
 class Definition:
@@ -29,6 +31,8 @@ class Definition:
     bulk: BulkLimits | None = None
     #: Whether the app has `values="json"`. That affects only writing: notes from other processes are still read.
     is_json = False
+    #: The options where the task is defined, which are the only ones that a worker knows.
+    options: Mapping[str, Any] = {}
 
     def __init__(self, name: str, function: Callable[..., Any]) -> None:
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}", name):
@@ -51,12 +55,6 @@ class Definition:
         self._required = {one.name for one in parameters if one.default is one.empty} - {self.extra}
 
     @functools.cached_property
-    def is_stub(self) -> bool:
-        """Whether the function only declares a task that another program runs: its body uses no name from outside."""
-        code = getattr(inspect.unwrap(self.function), "__code__", None)
-        return code is not None and not code.co_freevars and set(code.co_names) <= {"NotImplementedError"}
-
-    @functools.cached_property
     def types(self) -> dict[str, Any]:
         # Resolved on first use, when the names that the annotations refer to exist.
         return hints(inspect.unwrap(self.function))
@@ -77,35 +75,40 @@ class Definition:
             vars(self).pop("result", None)
             _values._hints.clear()
 
-    def payload(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
+    def payload(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Payload:
         if args or not self._required <= kwargs.keys() <= self._names:
             kwargs = self._bound(args, kwargs)
-        payload, notes = {}, {}
+        payload, notes, needs_notes = {}, {}, False
         for name, value in kwargs.items():
             if name in self._names and _is_simple(value, self.types.get(name, Any)):
                 payload[name] = value
                 continue
             try:
-                payload[name], note = self._encode(name, value)
+                payload[name], note, needs_note = self._encode(name, value)
             except (TypeError, ValueError) as error:
                 raise self._cannot_enqueue(name, error) from None
-            if note is not BY_ANNOTATION:
-                notes[name] = note
-        return {**payload, NOTES: notes} if notes else payload
+            if note is not NO_NOTE:
+                notes[name], needs_notes = note, needs_notes or needs_note
+        return payload, notes, needs_notes
 
-    def unique_key(self, payload: Any) -> str:
-        text = json.dumps(self._canonical(payload), sort_keys=True, ensure_ascii=False, separators=(",", ":"))
+    def unique_key(self, body: Mapping[str, Any]) -> str:
+        text = json.dumps(
+            self._canonical(joined(body["payload"], notes_beside(body))),
+            sort_keys=True,
+            ensure_ascii=False,
+            separators=(",", ":"),
+        )
         return f"{self.name}:{hashlib.sha256(text.encode()).hexdigest()}"
 
     def arguments(self, job: Job) -> dict[str, Any]:
         payload = {} if job.payload is None else job.payload
         if not isinstance(payload, dict):
             raise TypeError(f"the payload of {self.name} must be a JSON object with the arguments by name")
-        notes, arguments = payload.get(NOTES) or {}, {}
+        notes, arguments = notes_beside(job.lease) or payload.get(NOTES) or {}, {}
         for name, value in payload.items():
             try:
                 if name != NOTES:
-                    arguments[name] = decode(value, self._type_of(name), notes.get(name, BY_ANNOTATION), self.scope)
+                    arguments[name] = Reader(self.scope).read(value, self._type_of(name), notes.get(name, NO_NOTE))
             except (TypeError, ValueError, ArithmeticError) as error:
                 raise TypeError(f"argument {name!r} of {self.name} does not match its annotation: {error}") from error
         return arguments
@@ -120,12 +123,21 @@ class Definition:
     def encode_result(self, value: Any) -> Any:
         return to_json(value) if self.is_json else _results.encode(value, *self.result)
 
-    def _call(self, job: Job) -> Any:
-        job._encode_result = self.encode_result
-        return self.function(**self.arguments(job))
+    def may_retry(self, error: BaseException) -> bool:
+        names, retry_on = (self.options.get("retry") or {}).get("non_retryable") or (), self.options.get("retry_on")
+        if isinstance(error, (RetryIn, Stopped)):
+            return True
+        is_listed = retry_on is None or isinstance(error, retry_on if isinstance(retry_on, type) else tuple(retry_on))
+        return is_listed and not any(kind.__name__ in names for kind in type(error).__mro__)
 
-    def _encode(self, name: str, value: Any) -> tuple[Any, Any]:
-        return (to_json(value, 1), BY_ANNOTATION) if self.is_json else encode(value, self._type_of(name), self.scope, 1)
+    def _call(self, job: Job) -> Any:
+        # First, so that a job whose arguments only a newer worker can read is retried.
+        arguments = self.arguments(job)
+        job._encode_result, job._may_retry = self.encode_result, self.may_retry
+        return self.function(**arguments)
+
+    def _encode(self, name: str, value: Any) -> Stored:
+        return Stored(to_json(value, 1)) if self.is_json else encode(value, self._type_of(name), self.scope, 1)
 
     def _result_type(self) -> Any:
         return self.types.get("return", Any)
@@ -139,8 +151,10 @@ class Definition:
         except TypeError as error:
             raise TypeError(f"cannot enqueue {self.name}: {error}") from None
         extra = named.pop(self.extra, {}) if self.extra else {}
-        if NOTES in extra:
-            raise ValueError(f"cannot enqueue {self.name}: the argument name {NOTES!r} is reserved; choose another one")
+        if reserved := extra.keys() & {NOTES, ITEM}:
+            raise ValueError(
+                f"cannot enqueue {self.name}: the argument name {min(reserved)!r} is reserved; choose another one"
+            )
         return {**named, **extra}
 
     def _cannot_enqueue(self, argument: str, error: Exception) -> Exception:
@@ -153,8 +167,8 @@ class Definition:
         notes = dict(canonical.pop(NOTES, {}))
         for name in (self._names - self._required) & payload.keys():
             with contextlib.suppress(TypeError, ValueError):
-                plain, note = self._encode(name, self.signature.parameters[name].default)
-                if json.dumps(plain) == json.dumps(payload[name]) and note == notes.get(name, BY_ANNOTATION):
+                plain, note, _ = self._encode(name, self.signature.parameters[name].default)
+                if json.dumps(plain) == json.dumps(payload[name]) and note == notes.get(name, NO_NOTE):
                     del canonical[name]
                     notes.pop(name, None)
         return {**canonical, NOTES: notes} if notes else canonical
@@ -174,11 +188,16 @@ class BulkDefinition(Definition):
     def _item_type(self) -> Any:
         return _item_type(self._type_of(self._parameter))
 
-    def payload(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
+    def payload(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Payload:
         if len(args) != 1 or kwargs:
             raise TypeError(f"cannot enqueue {self.name}: a bulk task takes one item as its only, positional argument")
         try:
-            return to_json(args[0]) if self.is_json else encode_whole(args[0], self._item_type, self.scope)
+            if self.is_json:
+                return to_json(args[0]), {}, False
+            plain, note, needs_note = encode(args[0], self._item_type, self.scope, 0)
+            if split_item(plain)[1]:  # it only looks like an item with a note
+                (plain, note), needs_note = write(args[0], self.scope, 1), True
+            return plain, {} if note is NO_NOTE else {ITEM: note}, needs_note
         except (TypeError, ValueError) as error:
             raise self._cannot_enqueue(self._parameter, error) from None
 
@@ -188,7 +207,10 @@ class BulkDefinition(Definition):
         for member in job.members:
             member._encode_result = self.encode_result
             try:
-                items.append(decode_whole(member.payload, item_type, self.scope))
+                beside = notes_beside(member.lease)
+                plain, notes = (member.payload, beside) if beside else split_item(member.payload)
+                items.append(Reader(self.scope).read(plain, item_type, notes.get(ITEM, NO_NOTE)))
+                member._may_retry = self.may_retry
             except Exception as error:
                 job.rejected[member] = TypeError(f"an item of {self.name} does not match its annotation: {error}")
         return self.function(**{self._parameter: items}) if items else None

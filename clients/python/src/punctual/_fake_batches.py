@@ -11,7 +11,7 @@ from .errors import Refused
 if TYPE_CHECKING:
     from .testing import Enqueued
 
-_COUNTED_AS = {"ready": "open", "leased": "open", "dead_lettered": "failed"}
+_COUNTED_AS = {"waiting": "open", "ready": "open", "leased": "open", "dead_lettered": "failed"}
 _FOLLOW_UPS = {"succeeded": ("on_success", "on_end"), "failed": ("on_failure", "on_end")}
 
 
@@ -38,10 +38,10 @@ class FakeBatch:
         if action == "cancel":
             self._intake = "cancelled"
         for one in self.members:
-            if (action, one.state) == ("cancel", "ready"):
+            if action == "cancel" and one.state in ("waiting", "ready"):
                 one.state = "cancelled"
             elif (action, one.state) == ("retry", "dead_lettered"):
-                one.state = "ready"
+                one.state = "waiting" if one._parents else "ready"
                 self._round += 1
 
     def submit_follow_ups(self) -> None:

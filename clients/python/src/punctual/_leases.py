@@ -15,7 +15,7 @@ from time import monotonic
 from typing import Callable
 
 from . import _reports
-from ._bulk import BulkLimits, Collection, Group
+from ._bulk import BulkLimits, Collection, Group, members_of
 from ._protocol import json_text
 from ._reports import Report
 from ._runner import Finish
@@ -31,6 +31,9 @@ _PREFETCH_MAX = 256
 # A prefetched job that has waited this long is released, so that an idle worker can take it.
 _WAIT_SECONDS_MAX = 0.25
 _SHORT_LIMIT_SECONDS = 10.0
+#: How long after the end of its lease a report is still retried. The server accepts a repeat of one that arrived.
+REPORT_SECONDS_AFTER_LEASE = 60.0
+_OVERDUE_SECONDS_MAX = 5.0
 _ITEMS_MAX = 1_000
 _REPORT_BYTES_MAX = 1 << 20
 # The server stores this much output together with a report. It takes up to a second to store more.
@@ -67,6 +70,11 @@ class Leases:
         #: Reports with a large log. They get requests of their own, so that no claim or other report waits for them.
         self.with_large_logs: deque[Finished] = deque()
         self.turns = Turns(self._on_loop_free)
+        #: Whether to report on a lost lease too. The response tells hooks whether the job has ended.
+        self.reports_lost = False
+        self._started: set[Job] = set()
+        # Handlers that have outlived their attempt. As many as there are slots run outside the slots.
+        self._overdue: set[Job] = set()
         self._slots, self._start = slots, start
         self._prefetch_max = min(slots * _PREFETCH_PER_SLOT, _PREFETCH_MAX) if prefetch_max is None else prefetch_max
         self._prefetch = 0
@@ -96,6 +104,15 @@ class Leases:
         with self.lock:
             self._reserved += count
             self.advance()
+
+    def stall(self) -> str | None:
+        """Why overdue handlers keep other jobs from running. Takes the lock."""
+        with self.lock:
+            if len(self._overdue) >= 2 * self._slots:
+                return "every slot is held by an overdue handler"
+            loop = next(filter(None, map(self.turns.loop_of, self._overdue)), None)
+            is_blocked = loop and not loop.is_closed() and self.turns.probe(loop, monotonic())
+            return "an overdue handler blocks the event loop" if is_blocked else None
 
     def collection_to_fill(self) -> Collection | None:
         """The collection that the next claim should be for. While a slot is free, ordinary claims also bring its jobs."""
@@ -137,6 +154,11 @@ class Leases:
         """Takes the lock."""
         now = monotonic()
         with self.lock:
+            if job in self._overdue:
+                self._reserved -= len(self._overdue) > self._slots
+                self._overdue.remove(job)
+                return self.advance()
+            self._started.discard(job)
             self.running -= 1
             if isinstance(job, Group):
                 for member, its_report in zip(job.members, report.get("members") or [report] * len(job.members)):
@@ -163,9 +185,9 @@ class Leases:
                 self._collect()
             elif self._may_start(job := self._ready.popleft()):
                 self.running += 1
-                self._start(job, self.running + self._reserved, self.finish)
-                if job is self.turns.job:
-                    self.turns.started(monotonic())
+                self._run(job)
+                if job in self.turns.jobs:
+                    self.turns.started(job, monotonic())
                     self.timers_changed.notify()
         if self._unconfirmed:
             self._confirm_next()
@@ -200,7 +222,9 @@ class Leases:
 
     def check_timers(self, now: float) -> float:
         """Stops the jobs whose time is over and releases stalled prefetch. Returns when to check or renew next."""
-        if blocked := self.turns.check(now):
+        for job in [job for job in self._started if job.stop_reason and max(map(_overdue_at, members_of(job))) <= now]:
+            self._abandon(job)
+        for blocked in self.turns.check(now):
             self.finish(blocked, _reports.release("another job blocked the event loop"))
         for job in [job for job in self._unconfirmed if job._is_lost or job._deadline <= now]:
             # The server may have got a renewal whose response was lost, and would then count the attempt.
@@ -231,8 +255,7 @@ class Leases:
         self.advance()
         self._release_those_that_cannot_wait()
         times.append(self.turns.check_at)
-        if self.turns.job and self.turns.job in self._unconfirmed:
-            times.append(self.turns.job._next_renewal())
+        times += [job._next_renewal() for job in self.turns.jobs if job in self._unconfirmed]
         # A collection that is overdue starts when the claim for it ends.
         times += [one.start_at for one in self._collections.values() if one.start_at > now]
         if self._ready and self._ready[0]._ready_at + _WAIT_SECONDS_MAX <= now:
@@ -241,9 +264,21 @@ class Leases:
             times.append(self._ready[0]._ready_at + _WAIT_SECONDS_MAX)
         return min(times, default=math.inf)
 
+    def _run(self, job: Job) -> None:
+        self._started.add(job)
+        self._start(job, self.running + self._reserved + min(len(self._overdue), self._slots), self.finish)
+
+    def _abandon(self, job: Job) -> None:
+        self._started.remove(job)
+        self._overdue.add(job)
+        self.running -= 1
+        self._reserved += len(self._overdue) > self._slots
+        for member in members_of(job):
+            self._end(member, _reports.overdue(member))
+
     def _confirm_next(self, is_loop_free: bool = False) -> None:
-        has_slot = self.running + self._reserved < self._slots
-        if self.turns.give(self._unconfirmed if has_slot else (), monotonic(), is_loop_free):
+        free_slots = self.free_slots() + sum(job._must_not_renew for job in self._unconfirmed)
+        if self.turns.give(self._unconfirmed, free_slots, monotonic(), is_loop_free):
             self.timers_changed.notify()
 
     def _on_loop_free(self) -> None:
@@ -277,7 +312,7 @@ class Leases:
                 continue
             del self._collections[kind]
             if members := [job for job in one.jobs if self._may_start(job)]:
-                self._start(Group(members), self.running + self._reserved, self.finish)
+                self._run(Group(members))
             else:
                 self.running -= 1
 
@@ -321,9 +356,8 @@ class Leases:
         self._ready = deque(job for job in self._ready if job not in released)
 
     def _queue_report(self, job: Job, report: Report) -> None:
-        if job is self.turns.job:
-            self.turns.end()
-        if job._is_lost:
+        self.turns.jobs.pop(job, None)
+        if job._is_lost and not self.reports_lost:
             return self.forget(job)
         if job._output and len(job._output) > _SMALL_LOG_BYTES:
             if sum(len(other._output or ()) for other, _ in self.with_large_logs) < _LOG_BACKLOG_BYTES_MAX:
@@ -331,6 +365,12 @@ class Leases:
                 return self.can_report_large_logs.notify()
             job._output.keep_last(_SMALL_LOG_BYTES)
         self._finished.append((job, report))
+
+
+def _overdue_at(job: Job) -> float:
+    # After an outage, the server may still accept the result of a lease that has ended here.
+    ended_at = min(job._time_up or math.inf, job._lost_at, job._deadline + REPORT_SECONDS_AFTER_LEASE)
+    return ended_at + min(job._grace, _OVERDUE_SECONDS_MAX)
 
 
 def _can_wait(job: Job) -> bool:

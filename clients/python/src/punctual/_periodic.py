@@ -147,7 +147,7 @@ class Schedules:
         if current is None:
             if is_recheck:
                 return "unchanged"
-            self._client.put_schedule(self._tenant, name, body, if_none_match="*")
+            log_warnings(name, self._client.put_schedule(self._tenant, name, body, if_none_match="*"))
             return "created"
         found = current.get("labels") or {}
         if found.get(APP_LABEL) != self._app and not force:
@@ -162,6 +162,7 @@ class Schedules:
         if replaced:
             labels[REPLACED_LABEL] = " ".join(replaced)
         written = self._client.put_schedule(self._tenant, name, body, if_match=current["revision"])
+        log_warnings(name, written)
         if _open_count(current) and (written.get("kind"), written.get("queue")) != (
             current.get("kind"),
             current.get("queue"),
@@ -184,6 +185,12 @@ class Schedules:
             if error.code != "schedule_not_found":
                 raise
             return None
+
+
+def log_warnings(name: str, written: Mapping[str, Any]) -> None:
+    warnings = [*(written.get("status") or {}).get("warnings", ()), *written.get("warnings", ())]
+    for detail in dict.fromkeys(one["detail"] for one in warnings):
+        log.warning("schedule %s: %s", name, detail)
 
 
 def _open_count(schedule: Schedule) -> int:

@@ -5,7 +5,8 @@ one job at a time. When a job should stop, its child is asked first. It is kille
 attempt's time limit or the lease ends. A child that is due for recycling exits between two jobs.
 
 Messages to a child: ("run", leases), ("stop", (key, reason)), ("exit", None).
-Messages from a child: ("ready", None), ("progress", (key, value)), ("log", (key, bytes)), ("done", (report, memory)).
+Messages from a child: ("ready", None), ("progress", (key, value)), ("log", (key, bytes)),
+("done", (report, memory, outcomes)).
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ from queue import SimpleQueue
 from time import monotonic
 from typing import Any, Callable, NamedTuple
 
-from . import _reports, _signals
+from . import _hooks, _reports, _signals
 from ._bulk import Group, members_of
 from ._leases import Leases
 from ._reports import Report
 from ._runner import Finish, Handlers, LocalRunner, Sharing, Threads
 from ._watchdog import Watchdog
 from .errors import Error
-from .job import Job
+from .job import Job, Stopped
 
 log = logging.getLogger("punctual")
 
@@ -40,11 +41,11 @@ _EXIT_SECONDS_MAX = 30.0
 _PR_SET_PDEATHSIG = 1
 
 
-class ProcessKilled(Exception):
+class ProcessKilled(Stopped):
     """The job did not stop in time."""
 
 
-class ProcessDied(Exception):
+class ProcessDied(Stopped):
     """The job's process ended by itself, or the system killed it."""
 
 
@@ -200,6 +201,8 @@ class ProcessRunner:
                     if what == "done":
                         report: Report = value[0]
                         child.memory = value[1]
+                        for member, packed in zip(jobs.values(), value[2]):
+                            member._outcome, member._announced = packed
                         return report
                     if one := jobs.get(value[0]):  # a thread of an earlier job may still write
                         (one._set_progress if what == "progress" else one._write)(value[1])
@@ -254,7 +257,9 @@ def _serve(options: ProcessOptions, pipe: Any) -> None:
     def finish(job: Job, report: Report) -> None:
         for one in members_of(job):
             one._accepts_output = False
-        send("done", (report, _resident_bytes() if options.memory_max else 0))
+        has_hooks = handlers.succeeded or handlers.failed
+        outcomes = [(_hooks.pickled(one._outcome), one._announced) for one in members_of(job) if has_hooks]
+        send("done", (report, _resident_bytes() if options.memory_max else 0, outcomes))
 
     def receive() -> None:
         current: dict[Any, Job] = {}

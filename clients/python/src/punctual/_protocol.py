@@ -16,7 +16,7 @@ from time import monotonic
 from typing import Any, Optional, Union, cast
 from urllib.parse import urlencode
 
-from . import _leader, _settings
+from . import _leader, _payloads, _settings
 from ._http import Response
 from ._response_fields import RESPONSE_FIELDS
 from .calls import Problem
@@ -27,6 +27,8 @@ _RETRIED = (429, 408, 502, 503, 504, 507)
 BAD_CONTENT = (400, 413, 422)
 _TRY_SECONDS_MAX = 10.0
 _AVOIDED_LEADERS_MAX = 64
+# An older server may be upgraded, so it is asked again after this time.
+_OLD_SERVER_SECONDS = 60.0
 # A field that Punctual's response to a POST always has, by the end of the path. A proxy's own `200 {}` lacks it.
 _EXPECTED_FIELD = {
     "batches": "batch_id",
@@ -55,6 +57,10 @@ def is_foreign(error: Refused) -> bool:
     problem = error.problem
     is_complete = problem.get("status") == error.status and not problem.keys().isdisjoint(("errors", "retryable"))
     return error.code == "not_punctual" or not isinstance(error.code, str) or not is_complete
+
+
+class Existing(dict[str, Any]):
+    """The response to a submission that created no job, because one with its id or unique key exists."""
 
 
 class Backoff:
@@ -173,7 +179,8 @@ class Request:
             value = None
         if status < 300 and self._is_expected(status, value):
             self._nodes.responded(server, response.headers.get("x-leader"), response.headers.get("x-leader-id"))
-            return value
+            is_existing = status == 200 and self._method == "POST" and self._path.endswith("/executions")
+            return Existing(value) if is_existing else value
         is_problem = status >= 400 and isinstance(value, dict) and "code" in value
         problem: Problem = value if is_problem else _not_punctual(server, response)
         refused = Refused(status, problem)
@@ -239,12 +246,23 @@ class Settings:
         self._batching = batching
         # Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
         self._singly_until = 0.0
+        # The same after it rejected `payload_types`, and `tracestates`.
+        self._old_format_until = self._no_tracestate_until = 0.0
         # The limits that `_key_limits` has written, by tenant and key.
         self._key_limits: dict[tuple[str, str], object] = {}
         self._reset()
 
     def _reset(self) -> None:
         """Creates the connection state."""
+
+    def _for_server(self, body: Any) -> Any:
+        return _payloads.in_old_format(body) if self._old_format_until and monotonic() < self._old_format_until else body
+
+    def _needs_old_format(self, body: Any, error: Refused) -> bool:
+        """Whether to send the body again as version 0.3.0 would. The job may also exist already in that format."""
+        if is_old := _payloads.is_unknown(error, "payload_types"):
+            self._old_format_until = monotonic() + _OLD_SERVER_SECONDS
+        return (is_old or error.code in ("id_conflict", "idempotency_conflict")) and _payloads.in_old_format(body) != body
 
     def _request(
         self,

@@ -90,7 +90,7 @@ class Renewals:
                     if result.get("cancel_requested"):
                         job._stop("a cancel was requested")
                 elif not job._is_reporting:
-                    job._is_lost = True
+                    job._is_lost, job._lost_at = True, monotonic()
                     job._stop(f"the lease was lost ({result.get('reason')})")
 
     def _isolate_progress(self, due: list[Job], counts: list[int], error: Refused) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import traceback
 from typing import Any
@@ -10,7 +11,7 @@ from ._bulk import Group
 from ._protocol import json_text
 from ._results import RESULT_MAX
 from ._values import to_json
-from .job import _WORKER_STOPPED, GiveBack, Job, NotRetryable, RetryIn
+from .job import _WORKER_STOPPED, GiveBack, Job, NotRetryable, RetryIn, Stopped
 
 log = logging.getLogger("punctual")
 Report = dict[str, Any]
@@ -24,6 +25,8 @@ def success(job: Job, result: Any) -> Report:
     """The work is done, so a result that cannot be stored is left out. A retry would repeat the side effects."""
     if isinstance(job, Group):
         return _of_group(job, result)
+    if not job._is_overdue:
+        job._outcome = result
     if result is None:
         return {"action": "complete"}
     try:
@@ -45,6 +48,9 @@ def failure(job: Job, error: BaseException) -> Report:
         return release(_cut(_message(error), 1_000), _millis(error, 86_400))
     if job.stop_reason == _WORKER_STOPPED:
         return release("shutdown")
+    if not job._is_overdue:
+        is_cancelled = job.stop_reason and isinstance(error, asyncio.CancelledError)
+        job._outcome = Stopped(job.stop_reason).with_traceback(error.__traceback__) if is_cancelled else error
     stack = _stack(error)
     log.warning("%s %s failed, attempt %d", job.lease["kind"], job.execution_id, job.attempt, exc_info=error)
     described = {
@@ -53,20 +59,32 @@ def failure(job: Job, error: BaseException) -> Report:
         "details": {"stack": stack, "class": _cut(f"{type(error).__module__}.{type(error).__qualname__}", 256)},
     }
     retry_in_ms = _millis(error, 2_592_000) if isinstance(error, RetryIn) else None
-    retryable = not isinstance(error, NotRetryable)
-    return {"action": "fail", "error": described, "retryable": retryable, "retry_in_ms": retry_in_ms}
+    return {"action": "fail", "error": described, "retryable": is_retryable(job, error), "retry_in_ms": retry_in_ms}
+
+
+def is_retryable(job: Job, error: BaseException) -> bool:
+    return not isinstance(error, NotRetryable) and bool(job.stop_reason or not job._may_retry or job._may_retry(error))
+
+
+def overdue(job: Job) -> Report:
+    """Ends the attempt of a handler that still runs."""
+    message = "%s %s is overdue: its handler still runs, although %s. Only a worker with --processes can kill it"
+    log.warning(message, job.lease["kind"], job.execution_id, job.stop_reason)
+    job._is_overdue, job._outcome = True, Stopped(job.stop_reason)
+    return {"action": "fail", "error": {"type": "Stopped", "message": job.stop_reason}}
 
 
 def _of_group(group: Group, returned: Any) -> Report:
     """Has the report of each member under "members". An exception that several members share is logged once."""
-    failures: dict[tuple[int, str | None], Report] = {}
+    failures: dict[tuple[int, str | None], tuple[Report, Any]] = {}
     reports, outcomes = [], group.outcomes(returned)
     for member, outcome in zip(group.members, outcomes):
         if not isinstance(outcome, BaseException):
             reports.append(success(member, outcome))
             continue
         key = (id(outcome), member.stop_reason)
-        reports.append(failures.get(key) or failures.setdefault(key, failure(member, outcome)))
+        report, member._outcome = failures.get(key) or failures.setdefault(key, (failure(member, outcome), member._outcome))
+        reports.append(report)
     return {"members": reports}
 
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from . import _codec, _type_notes
+from . import _codec
 from ._protocol import json_text
+from ._reader import NO_NOTE, Reader
 from ._type_notes import Scope
-from ._values import from_json, to_json
+from ._values import to_json
 
 RESULT_MAX = 65_536
 _TYPES = "$punctual.types"
@@ -22,16 +23,16 @@ _NO_CLASSES = Scope([], {})
 def encode(value: Any, hint: Any, scope: Scope) -> Any:
     """Raises `TypeError` or `ValueError` if no reader could use the result."""
     try:
-        noted, note = _codec.encode(value, hint, scope, 0)
+        noted, note, needs_note = _codec.encode(value, hint, scope, 0)
     except _codec.AnnotationMismatch:
-        # It is plain JSON, and so of use to readers of the HTTP API. `Handle.result` raises.
+        # Its JSON is still of use to readers of the HTTP API. `Handle.result` raises.
         return to_json(value)
     except (TypeError, ValueError) as error:
         try:
-            return _envelope(to_json(value, 1), {"problem": str(error)[:1_000]})
+            return _with_problem(to_json(value, 1), str(error)[:1_000])
         except (TypeError, ValueError):
             raise error from None
-    if note is _codec.BY_ANNOTATION:
+    if note is NO_NOTE:
         return _envelope(noted, {}) if _is_left_out(noted) else noted
     try:
         plain = to_json(value, 1)
@@ -41,7 +42,13 @@ def encode(value: Any, hint: Any, scope: Scope) -> Any:
     if len(json_text(whole)) <= RESULT_MAX:
         return whole
     problem = f'with its types, it exceeds the limit of {RESULT_MAX} bytes; return less, or use App(values="json")'
-    return _envelope(plain, {"problem": problem})
+    return _with_problem(plain, problem) if needs_note else plain
+
+
+def _with_problem(plain: Any, problem: str) -> Any:
+    """JSON that fits is stored even if its envelope does not."""
+    whole = _envelope(plain, {"problem": problem})
+    return whole if len(json_text(whole)) <= RESULT_MAX else plain
 
 
 def shown(holder: Mapping[str, Any]) -> dict[str, Any]:
@@ -64,9 +71,7 @@ def problem_of(holder: Mapping[str, Any]) -> str | None:
 
 def decode(holder: Mapping[str, Any], hint: Any, scope: Scope) -> Any:
     result, own = _parts(holder)
-    if own and "note" in own:
-        return _type_notes.read(own.get("json", result), own["note"], scope)
-    return from_json(result, hint)
+    return Reader(scope).read((own or {}).get("json", result), hint, (own or {}).get("note", NO_NOTE))
 
 
 def decode_foreign(holder: Mapping[str, Any]) -> Any:

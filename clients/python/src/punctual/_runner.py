@@ -40,6 +40,8 @@ class Handlers:
         self.middleware: list[Middleware] = []
         self.startup: list[Callable[[], Any]] = []
         self.shutdown: list[Callable[[], Any]] = []
+        self.succeeded: list[Callable[[Job, Any], Any]] = []
+        self.failed: list[Callable[[Job, BaseException, bool], Any]] = []
 
     def add(self, kind: str | None, function: Function, bulk: BulkLimits | None = None) -> None:
         self.functions[kind] = (function, inspect.iscoroutinefunction(function))
@@ -53,6 +55,8 @@ class Handlers:
         self.middleware += other.middleware
         self.startup += other.startup
         self.shutdown += other.shutdown
+        self.succeeded += other.succeeded
+        self.failed += other.failed
 
     def add_middleware(self, function: Callable[[Job], Any]) -> None:
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):

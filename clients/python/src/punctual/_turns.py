@@ -1,4 +1,4 @@
-"""Confirms last attempts one at a time, so that a job that blocks or crashes the worker does not spend those behind it."""
+"""Confirms a last attempt only when it can start at once, so that a crash or a blocked event loop does not spend it."""
 
 from __future__ import annotations
 
@@ -21,43 +21,52 @@ class Turns:
     def __init__(self, on_loop_free: Callable[[], None]) -> None:
         #: The shared event loop, if the job would run on it.
         self.loop_of: Callable[[Job], asyncio.AbstractEventLoop | None] = lambda job: None
-        self.job: Job | None = None
+        #: Whether each job waits until the one before it has started.
+        self.is_single = True
+        #: The jobs whose turn it is, and whether each was started.
+        self.jobs: dict[Job, bool] = {}
         self.check_at = math.inf
         self._on_loop_free = on_loop_free
         self._probed_at: float | None = None
 
-    def give(self, unconfirmed: Iterable[Job], now: float, is_loop_free: bool) -> bool:
-        """Lets the next job be confirmed. Returns whether there is one."""
+    def give(self, unconfirmed: Iterable[Job], free_slots: int, now: float, is_loop_free: bool) -> bool:
+        """Lets the next jobs be confirmed. Returns whether there are any."""
         if is_loop_free:
             self._probed_at = None
-        for job in () if self.job else unconfirmed:
+        before = len(self.jobs)
+        for job in unconfirmed:
+            if len(self.jobs) - before >= free_slots or (self.is_single and self.jobs):
+                break
             if not job._must_not_renew:
                 continue
             loop = self.loop_of(job)
             if loop is None or is_loop_free:
-                self.job, job._must_not_renew = job, False
+                self.jobs[job] = job._must_not_renew = False
                 job._entry = threading.Lock() if loop else None
-                return True
-            if self._probed_at is None:
-                self._probed_at = now
-                loop.call_soon_threadsafe(self._on_loop_free)
-            if now < self._probed_at + _BLOCKED_SECONDS:
+            elif not self.probe(loop, now):
                 break
-        return False
+        return len(self.jobs) > before
 
-    def started(self, now: float) -> None:
-        self.check_at = now + _HEAD_START_SECONDS
+    def probe(self, loop: asyncio.AbstractEventLoop, now: float) -> bool:
+        """Asks the loop for a sign of life. Returns whether it is blocked."""
+        if self._probed_at is None:
+            self._probed_at = now
+            loop.call_soon_threadsafe(self._on_loop_free)
+        return now >= self._probed_at + _BLOCKED_SECONDS
 
-    def end(self) -> None:
-        self.job, self.check_at = None, math.inf
+    def started(self, job: Job, now: float) -> None:
+        self.jobs[job], self.check_at = True, now + _HEAD_START_SECONDS
 
-    def check(self, now: float) -> Job | None:
-        """Ends a turn that is over. Returns its job if a blocked loop kept it from starting, which it then never does."""
-        job = self.job
-        if job is None or now < self.check_at:
-            return None
-        if job._entry and not job._entry.locked() and now < job._started_at + _BLOCKED_SECONDS:
-            self.started(now)
-            return None
-        self.end()
-        return job if job._entry and job._entry.acquire(blocking=False) else None
+    def check(self, now: float) -> list[Job]:
+        """Ends the turns that are over. Returns the jobs that a blocked loop kept from starting, and that now never do."""
+        if now < self.check_at:
+            return []
+        blocked, self.check_at = [], math.inf
+        for job in [job for job, is_started in self.jobs.items() if is_started]:
+            if job._entry and not job._entry.locked() and now < job._started_at + _BLOCKED_SECONDS:
+                self.started(job, now)
+                continue
+            del self.jobs[job]
+            if job._entry and job._entry.acquire(blocking=False):
+                blocked.append(job)
+        return blocked

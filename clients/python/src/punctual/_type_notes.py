@@ -1,4 +1,4 @@
-"""Type notes, which rebuild a value exactly where its annotation is not enough.
+"""Writes type notes, which `_reader` uses where an annotation leaves a gap. Version 0.3.0 reads the same format.
 
 A value is stored as ordinary JSON, and its note is stored beside it. The note of plain JSON is None. Any other is a list
 that starts with a tag, such as `["tuple", items]` or `["dataclass", "Refund", fields]`. The notes of a container's items
@@ -14,29 +14,29 @@ import collections
 import contextlib
 import dataclasses
 import functools
-import importlib
 import json
+import re
 import sys
 import typing
+import weakref
 from collections.abc import Iterable, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
-from pathlib import Path, PurePosixPath, PureWindowsPath
+from pathlib import Path, PurePath, PurePosixPath, PureWindowsPath
 from typing import Any, Callable
 from uuid import UUID
-from zoneinfo import ZoneInfo
 
-from ._equality import is_same, model_class, other_attributes
-from ._values import _DEPTH_MAX, _is_model, hints, is_named_tuple, registration_of, registrations, to_json, unaliased
+from ._models import adapter, model_class
+from ._values import _DEPTH_MAX, _is_model, hints, is_named_tuple, registration_of, to_json, unaliased
 
 Note = Any
 Noted = tuple[Any, Note]
 
 _REGISTER = "send other data, or register the type with punctual.register_type()"
 # Types that are stored as text: how to write the text, and how to read it.
-_TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
+TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
     int: (hex, lambda text: int(text, 16)),
     float: (repr, float),
     complex: (repr, complex),
@@ -45,10 +45,11 @@ _TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
     date: (date.isoformat, date.fromisoformat),
     **{kind: (str, kind) for kind in (Decimal, Fraction, UUID, type(Path()), PurePosixPath, PureWindowsPath)},
 }
-_COLLECTIONS = (list, tuple, set, frozenset, collections.deque)
-_DICTS = (dict, collections.OrderedDict, collections.Counter, collections.defaultdict)
+COLLECTIONS = (list, tuple, set, frozenset, collections.deque)
+DICTS = (dict, collections.OrderedDict, collections.Counter, collections.defaultdict)
 _BASES = (str, int, float, bytes, list, tuple, set, frozenset, dict)
-_BUILT_IN: dict[str, Any] = {kind.__name__: kind for kind in (*_TEXTS, *_COLLECTIONS, *_DICTS, *_BASES, datetime, time)}
+# Captured here, because tools that freeze time replace a module's own names for these classes.
+BUILT_IN: dict[str, Any] = {kind.__name__: kind for kind in (datetime, time, timedelta, *TEXTS, *COLLECTIONS, *DICTS, str)}
 
 
 class Scope:
@@ -57,42 +58,43 @@ class Scope:
     def __init__(self, annotations: Iterable[Any], module: Mapping[str, Any]) -> None:
         self._annotations, self._module = list(annotations), module
         self._classes: dict[str, type] = {}
+        self._names: weakref.WeakKeyDictionary[type, str | None] = weakref.WeakKeyDictionary()
 
-    def name_of(self, kind: type) -> str:
-        for is_retry in (False, True):
-            if is_retry:
-                self._collect()
-            for name in (kind.__qualname__, f"{kind.__module__}.{kind.__qualname__}"):
-                if self._classes.get(name) is kind:
-                    return name
-        raise TypeError(
-            f"the type {kind.__qualname__} is unknown to the task; name it in the task's annotations, import it in the "
-            "task's module, or register it with punctual.register_type()"
-        )
+    def name_of(self, kind: type) -> str | None:
+        known = self._names
+        if kind not in known:
+            self._collect()
+            known, names = self._names, (kind.__qualname__, f"{kind.__module__}.{kind.__qualname__}")
+            known[kind] = next((name for name in names if self._classes.get(name) is kind), None)
+        return known[kind]
 
     def find(self, name: str) -> Any:
         if name not in self._classes:
             self._collect()
-        if name not in self._classes:
-            raise TypeError(f"the type {name} is unknown here; import its module in this process")
-        return self._classes[name]
+        return self._classes.get(name)
+
+    def subclasses(self, bases: Iterable[type]) -> set[type]:
+        return {model_class(kind) for base in bases for kind in self._classes.values() if issubclass(kind, base)}
 
     def _collect(self) -> None:
         # Not `isinstance`, which would evaluate lazy objects such as Flask's `request`.
-        imported = [one for one in list(self._module.values()) if issubclass(type(one), type) and _tag_of(one)]
-        found = set(imported)
-        waiting, seen = [*self._annotations, *(part for kind in imported for part in _field_types(kind))], {}
+        imported = {name: one for name, one in list(self._module.items()) if issubclass(type(one), type) and tag_of(one)}
+        found = set(imported.values())
+        waiting, seen = [*self._annotations, *(part for kind in found for part in _field_types(kind))], {}
         while waiting:
             hint = unaliased(waiting.pop())
             if id(hint) not in seen:
                 seen[id(hint)] = hint
                 waiting += _parts(hint)
-                if isinstance(hint, type) and not typing.get_origin(hint) and _tag_of(hint):
+                if isinstance(hint, type) and not typing.get_origin(hint) and tag_of(hint):
                     found.add(hint)
         counts = collections.Counter(kind.__qualname__ for kind in found)
         # The short name also fits when one process runs the module as `__main__`.
         short = {kind.__qualname__: kind for kind in found if counts[kind.__qualname__] == 1}
-        self._classes = {**{f"{kind.__module__}.{kind.__qualname__}": kind for kind in found}, **short}
+        aliases = {name: kind for name, kind in imported.items() if name not in counts}
+        classes = {**aliases, **{f"{kind.__module__}.{kind.__qualname__}": kind for kind in found}, **short}
+        if classes != self._classes:
+            self._classes, self._names = classes, weakref.WeakKeyDictionary()
 
 
 def _parts(hint: Any) -> list[Any]:
@@ -114,7 +116,7 @@ def _field_types(kind: Any) -> list[Any]:
     return list(hints(kind).values()) if dataclasses.is_dataclass(kind) or issubclass(kind, (dict, tuple)) else []
 
 
-def _tag_of(kind: type) -> str | None:
+def tag_of(kind: type) -> str | None:
     """How a class is rebuilt, if it can be."""
     if issubclass(kind, Enum):
         return "enum"
@@ -148,30 +150,62 @@ def write(value: Any, scope: Scope, depth: int) -> Noted:
         raise ValueError(f"the value contains itself or is nested more than {_DEPTH_MAX} levels deep; make it flatter")
     kind, inner = type(value), functools.partial(write, scope=scope, depth=depth + 1)
     if registration := registration_of(kind):
-        plain, note = inner(registration.encode(value))
+        plain, note = inner(encoded := registration.encode(value))
+        if not is_same(value, registration.decode(encoded)):
+            raise ValueError(
+                f"this {kind.__name__} cannot be rebuilt unchanged; give register_type() functions that keep it"
+            )
         return plain, ["registered", registration.name, note]
-    if kind in _TEXTS:
-        return _TEXTS[kind][0](value), [kind.__name__]
-    if kind is datetime or kind is time:
-        return value.isoformat(), [kind.__name__, getattr(value.tzinfo, "key", None), value.fold]
-    if kind is timedelta:
-        seconds = value.total_seconds()
-        is_exact = abs(seconds) < 1 << 32
-        return seconds if is_exact else [value.days, value.seconds, value.microseconds], ["timedelta"]
-    if kind in _COLLECTIONS:
-        return _write_collection(value, inner)
-    if kind in _DICTS:
-        return _write_dict(value, inner)
     if hasattr(kind, "get_secret_value"):
         raise TypeError(
             f"a {kind.__name__} would be stored unencrypted; send get_secret_value() if that is acceptable, "
             "or register the type with punctual.register_type() to encrypt it"
         )
-    if not (tag := _tag_of(kind)):
-        raise TypeError(f"a value of type {kind.__name__} cannot be converted to JSON; {_REGISTER}")
-    name = scope.name_of(model_class(kind))
-    plain, *details = _write_model(value, inner) if tag == "model" else _write_instance(tag, value, inner)
-    return plain, [tag, name, *details]
+    tag = None if BUILT_IN.get(kind.__name__) is kind else tag_of(kind)
+    name = tag and scope.name_of(model_class(kind))
+    if tag in ("model", "dataclass"):
+        plain, *details = _write_model(value, inner) if tag == "model" else _write_dataclass(value, inner)
+        if not name and '["registered"' in json.dumps(details):
+            raise TypeError(f"the type {kind.__qualname__} is unknown to the task; name it in the task's annotations")
+        return (plain, [tag, name, *details]) if name else inner(to_json(value, depth))
+    if tag == "enum":
+        plain, note = inner(value.value)
+        return plain, [tag, name, note] if name else note
+    if name:
+        base = next(base for base in _BASES if isinstance(value, base))
+        content = str.__str__(value) if base is str else base(value)
+        with contextlib.suppress(Exception):  # its constructor may take other arguments
+            if tag == "namedtuple" or kind(content) == value:
+                plain, note = inner(content)
+                return plain, [tag, name, note]
+    return _write_built_in(value, inner)
+
+
+def _write_built_in(value: Any, inner: Callable[[Any], Noted]) -> Noted:
+    """A subclass is written as its supported base class."""
+    kind: Any = next((base for base in type(value).__mro__ if BUILT_IN.get(base.__name__) is base), object)
+    if kind in (str, int, float) and kind is not type(value):
+        return inner(str.__str__(value) if kind is str else kind(value))
+    if kind in TEXTS:
+        return TEXTS[kind][0](value), [kind.__name__]
+    if kind.__name__ in ("datetime", "time"):
+        return value.isoformat(), [kind.__name__, getattr(value.tzinfo, "key", None), value.fold]
+    if kind is timedelta:
+        seconds = value.total_seconds()
+        is_exact = abs(seconds) < 1 << 32
+        return seconds if is_exact else [value.days, value.seconds, value.microseconds], ["timedelta"]
+    if kind in COLLECTIONS:
+        return _write_collection(value, kind, inner)
+    if isinstance(value, Mapping):
+        return _write_dict(value, kind if kind is type(value) else dict, inner)
+    if isinstance(value, PurePath):
+        return inner(Path(value))
+    raise TypeError(f"a value of type {type(value).__name__} cannot be converted to JSON; {_REGISTER}")
+
+
+def is_encoded(note: Note) -> bool:
+    """Whether some text in the JSON stands for bytes, or for a number that JSON lacks."""
+    return bool(re.search(r'\["(bytes|bytearray|int|float)"\]', json.dumps(note)))
 
 
 def _packed(notes: dict[str, Note], count: int) -> Note:
@@ -184,16 +218,18 @@ def _write_items(items: Mapping[str, Noted]) -> Noted:
     return {key: plain for key, (plain, _) in items.items()}, _packed(notes, len(items))
 
 
-def _write_collection(value: Any, inner: Callable[[Any], Noted]) -> Noted:
+def _write_collection(value: Any, kind: type, inner: Callable[[Any], Noted]) -> Noted:
     items = [inner(one) for one in value]
     if isinstance(value, (set, frozenset)):
         items.sort(key=repr)
     plain, notes = _write_items({str(index): item for index, item in enumerate(items)})
     details = [value.maxlen] if isinstance(value, collections.deque) else []
-    return list(plain.values()), [type(value).__name__, notes, *details] if notes or type(value) is not list else None
+    return list(plain.values()), [kind.__name__, notes, *details] if notes or kind is not list else None
 
 
-def _write_dict(value: Any, inner: Callable[[Any], Noted]) -> Noted:
+def _write_dict(value: Any, kind: type, inner: Callable[[Any], Noted]) -> Noted:
+    if hasattr(type(value), "getlist") and any(len(value.getlist(key)) > 1 for key, _ in value.items()):
+        raise ValueError(f"this {type(value).__name__} has several values for one key; send a dict of lists")
     items, key_notes = {}, {}
     for key, one in value.items():
         text, note = inner(key)
@@ -205,23 +241,18 @@ def _write_dict(value: Any, inner: Callable[[Any], Noted]) -> Noted:
         if note:
             key_notes[text] = note
     plain, notes = _write_items(items)
-    factory = getattr(value, "default_factory", None)
+    factory = value.default_factory if kind is collections.defaultdict else None
     if factory is not None and factory not in _BASES:
-        raise TypeError("the default_factory of a defaultdict must be a built-in type such as list; send dict(value)")
-    if type(value) is dict and not notes and not key_notes:
+        kind, factory = dict, None
+    if kind is dict and not notes and not key_notes:
         return plain, None
-    return plain, [type(value).__name__, notes, _packed(key_notes, len(items)), factory and factory.__name__]
+    return plain, [kind.__name__, notes, _packed(key_notes, len(items)), factory and factory.__name__]
 
 
-def _write_instance(tag: str, value: Any, inner: Callable[[Any], Noted]) -> Noted:
-    if tag == "enum":
-        return inner(value.value)
-    if tag != "dataclass":
-        base = next(base for base in _BASES if isinstance(value, base))
-        return inner(str.__str__(value) if base is str else base(value))
+def _write_dataclass(value: Any, inner: Callable[[Any], Noted]) -> Noted:
     items = {}
     is_argument = {field.name: field.init for field in dataclasses.fields(value)}
-    for name in (*is_argument, *other_attributes(value)):
+    for name in {**is_argument, **_attributes(value)}:
         try:
             items[name] = inner(getattr(value, name))
         except (TypeError, AttributeError):
@@ -242,93 +273,66 @@ def _write_model(model: Any, inner: Callable[[Any], Noted]) -> tuple[Any, Note, 
             raise ValueError(f"{kind.__name__}.{name} is excluded from serialization; send it as a separate argument")
         if field.exclude or name not in vars(model):
             continue
+        dumped = ...
         with contextlib.suppress(Exception):
             dumped = dump() if kind.__pydantic_root_model__ else dump(include={name})[key]
-            if is_same(vars(model)[name], _validated(kind, name, dumped)):
+            if is_same(vars(model)[name], adapter(kind, name, True).validate_json(json.dumps(dumped))):
                 items[key] = to_json(dumped), None
                 continue
         try:
             plain, note = inner(vars(model)[name])
             items[key] = plain, ["own", note]
-        except TypeError:
+        except TypeError as error:
+            if dumped is not ... and str(error).endswith(_REGISTER) and "**********" not in str(dumped):
+                items[key] = to_json(dumped), None  # only Pydantic can write this type
             # Otherwise the default may create the value again.
-            if name in model.model_fields_set:
+            elif name in model.model_fields_set:
                 raise
     items.update({name: inner(one) for name, one in (model.model_extra or {}).items()})
     return (*_write_items(items), sorted(model.model_fields_set))
 
 
-@functools.lru_cache(maxsize=4_096)
-def _adapter(kind: Any, name: str) -> Any:
-    return importlib.import_module("pydantic").TypeAdapter(kind.model_fields[name].rebuild_annotation())
+def is_same(sent: Any, received: Any) -> bool:
+    """Whether a task could not tell two values apart. `==` ignores types, time zones and unset fields."""
+    kind = model_class(type(sent))
+    if sent is received or kind is not model_class(type(received)):
+        return sent is received
+    if kind is list:
+        return len(sent) == len(received) and all(map(is_same, sent, received))
+    if (parts := _contents(sent)) is not None:
+        return is_same(parts, _contents(received))
+    try:
+        return bool(sent == received)
+    except (TypeError, ValueError):  # arrays are compared item by item, and the result has no truth value
+        return repr(sent) == repr(received)
 
 
-def _validated(kind: Any, name: str, plain: Any) -> Any:
-    return _adapter(kind, name).validate_json(json.dumps(plain))
+def _contents(value: Any) -> list[Any] | None:
+    """The parts to compare, or None if `==` decides."""
+    kind: Any = type(value)
+    if isinstance(value, (str, int, Enum)):
+        return None
+    if isinstance(value, (float, complex, Decimal)):
+        return [repr(value)]  # also for NaN, -0.0 and trailing zeros
+    if isinstance(value, (datetime, time)):
+        return [value.isoformat(), value.fold, getattr(value.tzinfo, "key", None)]
+    if isinstance(value, dict):
+        return [*value.keys(), *value.values(), getattr(value, "default_factory", None)]
+    if isinstance(value, COLLECTIONS):
+        return sorted(value, key=repr) if isinstance(value, (set, frozenset)) else list(value)
+    if _is_model(kind):
+        return [*map(vars(value).get, kind.model_fields), value.model_fields_set, value.model_extra]
+    if dataclasses.is_dataclass(kind) or (kind.__eq__ is object.__eq__ and registration_of(kind)):
+        return [_attributes(value)]
+    # Of a helper such as a lock or a connection, it is enough that the constructor makes another.
+    return [] if kind.__eq__ is object.__eq__ and not callable(value) else None
 
 
-def read(plain: Any, note: Note, scope: Scope) -> Any:
-    """The value that `write` was given."""
-    if note is None:
-        return plain
-    tag, *details = note
-    kind = _BUILT_IN.get(tag)
-    if kind in _TEXTS:
-        return _TEXTS[kind][1](plain)
-    if kind is datetime or kind is time:
-        moment = kind.fromisoformat(plain)
-        return moment.replace(tzinfo=ZoneInfo(details[0]) if details[0] else moment.tzinfo, fold=details[1])
-    if kind in _COLLECTIONS:
-        return kind([read(one, _note_of(details[0], str(at)), scope) for at, one in enumerate(plain)], *details[1:])
-    if kind in _DICTS:
-        notes, keys, factory = details
-        items = {read(key, _note_of(keys, key), scope): read(one, _note_of(notes, key), scope) for key, one in plain.items()}
-        return kind(factory and _BUILT_IN[factory], items) if kind is collections.defaultdict else kind(items)
-    if tag == "timedelta":
-        return timedelta(*plain) if isinstance(plain, list) else timedelta(seconds=plain)
-    if tag == "json":
-        return read(json.loads(plain), details[0], scope)
-    if tag == "registered":
-        registration = {one.name: one for one in registrations.values()}.get(details[0])
-        if registration is None:
-            raise TypeError(f"the type {details[0]} is unknown here; call punctual.register_type() in this process too")
-        return registration.decode(read(plain, details[1], scope))
-    if not details or _tag_of(kind := scope.find(details[0])) != tag:
-        raise TypeError(f"this version of the library or of the task cannot read the type {note[:2]}")
-    return _read_instance(tag, kind, plain, details[1:], scope)
-
-
-def _note_of(notes: Note, key: str) -> Note:
-    return notes.get(key) if isinstance(notes, dict) else notes
-
-
-def _read_instance(tag: str, kind: Any, plain: Any, details: list[Any], scope: Scope) -> Any:
-    if tag == "model":
-        return _read_model(kind, plain, details[0], details[1], scope)
-    if tag != "dataclass":
-        content = read(plain, details[0], scope)
-        return kind(*content) if tag == "namedtuple" else kind(content)
-    fields = {name: read(one, _note_of(details[0], name), scope) for name, one in plain.items()}
-    value = kind(
-        **{field.name: fields[field.name] for field in dataclasses.fields(kind) if field.init and field.name in fields}
-    )
-    # `__post_init__` has already had its effect on the values that were sent.
-    for name, one in fields.items():
-        if not name.startswith("__"):
-            object.__setattr__(value, name, one)
-    return value
-
-
-def _read_model(kind: Any, plain: Any, notes: Note, fields_set: list[str], scope: Scope) -> Any:
-    """Skips the model's own validators, which have already had their effect on the values that were sent."""
-    fields, extras = {}, dict(plain)
-    for name, field in kind.model_fields.items():
-        key = field.serialization_alias or name
-        if key in plain:
-            note = _note_of(notes, key)
-            fields[name] = read(extras.pop(key), note[1], scope) if note else _validated(kind, name, extras.pop(key))
-        elif field.is_required():
-            raise ValueError(f"{kind.__name__}.{name} is missing")
-    if kind.model_config.get("extra") == "allow":
-        fields.update({name: read(one, _note_of(notes, name), scope) for name, one in extras.items()})
-    return kind.model_construct(_fields_set=set(fields_set), **fields)
+def _attributes(value: Any) -> dict[str, Any]:
+    """An instance's state, without its caches."""
+    slots = [name for base in type(value).__mro__ for name in vars(base).get("__slots__", ())]
+    return {
+        name: getattr(value, name, None)
+        for name in sorted([*getattr(value, "__dict__", ()), *slots])
+        if not name.startswith("__") and not isinstance(getattr(type(value), name, None), functools.cached_property)
+    }

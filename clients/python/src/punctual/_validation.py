@@ -44,7 +44,8 @@ def check_submission(body: Mapping[str, Any]) -> None:
     if retry.get("max_backoff"):
         is_in_order = (millis(retry.get("initial_backoff") or "5s") or 0) <= (millis(retry["max_backoff"]) or 0)
         _require(is_in_order, "/retry/max_backoff", "is shorter than initial_backoff")
-    if (size := len(json_text(body.get("payload")))) > PAYLOAD_MAX:
+    notes_size = 1 + len(json_text(body["payload_types"])) if body.get("payload_types") else 0
+    if (size := len(json_text(body.get("payload"))) + notes_size) > PAYLOAD_MAX:
         raise _refused(413, "payload_too_large", "/payload", f"has {size} bytes; the maximum is {PAYLOAD_MAX}")
 
 

@@ -1,9 +1,8 @@
-"""Converts Python values to JSON values, and back according to type annotations. `_codec` checks that nothing is lost."""
+"""Converts Python values to plain JSON, and resolves annotations."""
 
 from __future__ import annotations
 
 import collections.abc
-import contextlib
 import dataclasses
 import inspect
 import json
@@ -11,9 +10,9 @@ import logging
 import sys
 import types
 import typing
-from datetime import date, datetime, time, timedelta
+from datetime import date, time, timedelta
 from decimal import Decimal
-from enum import Enum, EnumMeta
+from enum import Enum
 from pathlib import PurePath
 from typing import Any, Callable, NamedTuple, TypeVar
 from uuid import UUID
@@ -26,9 +25,6 @@ log = logging.getLogger("punctual")
 # The server's limit for arrays and objects inside each other.
 _DEPTH_MAX = 64
 _UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
-_SEQUENCES = (list, collections.abc.Sequence, collections.abc.Iterable, collections.abc.Collection)
-_SETS = (set, collections.abc.Set)
-_MAPPINGS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
 _hints: dict[Any, dict[str, Any]] = {}
 T = TypeVar("T")
 
@@ -178,16 +174,11 @@ def _resolved(annotation: Any, scope: dict[str, Any]) -> Any:
         return typing.Union[members]
 
 
-def from_json(value: Any, hint: Any) -> Any:
-    """Rebuilds the annotated type from a JSON value. Values of other types, and of JSON's own, pass unchanged."""
-    return value if type(value) is hint or hint is Any else Reader().read(value, hint)
-
-
 def unaliased(hint: Any) -> Any:
-    """The type behind a `NewType` or a `type` statement."""
+    """The type behind a `NewType`, a `type` statement or `Annotated`."""
     while hasattr(hint, "__supertype__") or type(hint).__name__ == "TypeAliasType":
         hint = hint.__supertype__ if hasattr(hint, "__supertype__") else hint.__value__
-    return hint
+    return unaliased(hint.__origin__) if typing.get_origin(hint) is typing.Annotated else hint
 
 
 def is_typed_dict(kind: type) -> bool:
@@ -196,120 +187,3 @@ def is_typed_dict(kind: type) -> bool:
 
 def is_named_tuple(kind: type) -> bool:
     return issubclass(kind, tuple) and hasattr(kind, "_fields")
-
-
-class Reader:
-    """One run of `from_json`. Every rule that version 0.2.0 lacks must set `differs_from_0_2`."""
-
-    #: Whether a worker of version 0.2.0 may read the value differently.
-    differs_from_0_2 = False
-    _wrong_literals = 0
-
-    def read(self, value: Any, hint: Any) -> Any:
-        if type(value) is hint or hint is Any or value is None:
-            return value
-        hint = getattr(hint, "__supertype__", hint)  # NewType
-        if type(hint).__name__ == "TypeAliasType":
-            return self.read(value, hint.__value__)
-        origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
-        if origin in _UNIONS:
-            return self._union(value, arguments)
-        if origin is typing.Literal:
-            matches = [one for one in arguments if to_json(one) == value]
-            self._wrong_literals += not matches
-            return matches[0] if matches else value
-        if not isinstance(origin, type):
-            return value
-        if registration := registration_of(origin):
-            self.differs_from_0_2 = True
-            # The job may be older than the registration.
-            with contextlib.suppress(Exception):
-                return registration.decode(value)
-        if origin is tuple and arguments and arguments[-1] is not ...:
-            if len(_expect(value, list)) != len(arguments):
-                raise ValueError(f"expected {len(arguments)} items, got {len(value)}")
-            return tuple(map(self.read, value, arguments))
-        if origin in (*_SEQUENCES, *_SETS, frozenset, tuple):
-            items = [self.read(one, arguments[0] if arguments else Any) for one in _expect(value, list)]
-            return items if origin in _SEQUENCES else set(items) if origin in _SETS else origin(items)
-        if origin in _MAPPINGS:
-            keys, values = arguments or (Any, Any)
-            return {self._key(key, keys): self.read(one, values) for key, one in _expect(value, dict).items()}
-        if _is_model(origin) or not (dataclasses.is_dataclass(origin) or is_typed_dict(origin) or is_named_tuple(origin)):
-            return _instance(value, origin, registration)
-        if arguments:
-            self.differs_from_0_2 = True
-            bound = dict(zip(getattr(origin, "__parameters__", ()), arguments))
-            # Version 0.2.0 ignored type arguments, and its jobs must run even if they do not match them.
-            with contextlib.suppress(TypeError, ValueError, ArithmeticError):
-                return self._record(value, origin, {name: _substituted(one, bound) for name, one in hints(origin).items()})
-        return self._record(value, origin, hints(origin))
-
-    def _record(self, value: Any, kind: Any, fields: dict[str, Any]) -> Any:
-        if is_named_tuple(kind):
-            return kind(*(self.read(one, fields.get(name, Any)) for name, one in zip(kind._fields, _expect(value, list))))
-        return kind(**{name: self.read(one, fields.get(name, Any)) for name, one in _expect(value, dict).items()})
-
-    def _key(self, key: str, hint: Any) -> Any:
-        is_json = isinstance(hint, type) and issubclass(hint, (int, float))
-        if (
-            not is_json
-            and isinstance(hint, EnumMeta)
-            and not any(isinstance(one.value, str) for one in typing.cast(Any, hint))
-        ):
-            is_json = self.differs_from_0_2 = True
-        return self.read(json.loads(key) if is_json else key, hint)
-
-    def _union(self, value: Any, members: tuple[Any, ...]) -> Any:
-        """The first member that fits wins. One whose `Literal` does not match is the last resort."""
-        failure: Exception | None = None
-        last_resorts: list[Any] = []
-        before = self._wrong_literals
-        for member in members:
-            self._wrong_literals = before
-            is_scalar = member in (str, int, float, bool, type(None))
-            if is_scalar and not (type(value) is member or (member is float and type(value) is int)):
-                continue
-            try:
-                result = value if is_scalar else self.read(value, member)
-            except (TypeError, ValueError, ArithmeticError) as error:
-                failure = error
-                continue
-            if self._wrong_literals == before:
-                self.differs_from_0_2 |= bool(last_resorts)
-                return result
-            last_resorts.append(result)
-        if failure and not last_resorts:
-            raise failure
-        self._wrong_literals = before + len(last_resorts)
-        return last_resorts[0] if last_resorts else value
-
-
-def _substituted(hint: Any, bound: dict[Any, Any]) -> Any:
-    if isinstance(hint, TypeVar):
-        return bound.get(hint, hint)
-    parameters = getattr(hint, "__parameters__", ()) if typing.get_origin(hint) else ()
-    return hint[tuple(bound.get(one, one) for one in parameters)] if parameters else hint
-
-
-def _instance(value: Any, kind: Any, registration: Registration | None) -> Any:
-    if _is_model(kind):
-        return kind.model_validate_json(json.dumps(value))
-    if issubclass(kind, Enum):
-        return kind(value)
-    if issubclass(kind, (datetime, date, time)):
-        return kind.fromisoformat(_expect(value, str).replace("Z", "+00:00"))
-    if kind is timedelta:
-        return timedelta(seconds=value)
-    if issubclass(kind, (UUID, PurePath)):
-        return kind(_expect(value, str))
-    if kind is Decimal:
-        return Decimal(str(value))
-    # No built-in rule applies, so the error of the registered function counts.
-    return registration.decode(value) if registration else value
-
-
-def _expect(value: Any, kind: type) -> Any:
-    if not isinstance(value, kind):
-        raise TypeError(f"expected a {kind.__name__}, got a {type(value).__name__}")
-    return value

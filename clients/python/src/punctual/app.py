@@ -12,9 +12,12 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Callable, Literal, Protocol, TypeVar, cast, overload
 
 from . import _bulk, _key_limits, _settings
-from ._definition import READS_NOTES, BulkDefinition, Definition
+from ._definition import BulkDefinition, Definition
+from ._hooks import FailedHook, SucceededHook
+from ._payloads import LABEL
 from ._periodic import Schedules
 from ._runner import Handlers
+from ._values import to_json
 from .async_client import AsyncClient
 from .batch import AsyncBatchHandle, BatchHandle, BatchOptions, _creation
 from .calls import MisfirePolicy, Overlap, RunIf
@@ -22,7 +25,17 @@ from .client import Client
 from .errors import Error
 from .handle import Handle
 from .job import Job
-from .submission import Duration, Submission, TaskOptions, _check_names, _span, _submit_all
+from .submission import (
+    Duration,
+    PeriodicOptions,
+    RuleOptions,
+    Submission,
+    TaskOptions,
+    _check_names,
+    _merged,
+    _span,
+    _submit_all,
+)
 from .task import AsyncTask, BulkTask, Enqueuer, P, R, Task
 from .worker import F, Hook, Worker
 
@@ -30,6 +43,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 EnqueueHook = TypeVar("EnqueueHook", bound=Callable[[Submission], Any])
+EnqueuedHook = TypeVar("EnqueuedHook", bound=Callable[[str, Submission], Any])
 T = TypeVar("T")
 _LABELS_MAX = 32
 
@@ -62,6 +76,7 @@ class App:
     `tenant`: default PUNCTUAL_TENANT, else "default".
     `queue`: the queue of tasks that name none.
     `values`: "json" stores arguments and results as plain JSON even if they lose their types, for other languages.
+    `defaults`: options for every task, such as `{"max_attempts": 5}`. A task's own options take precedence.
     """
 
     def __init__(
@@ -72,19 +87,23 @@ class App:
         tenant: str | None = None,
         queue: str = "default",
         values: Literal["typed", "json"] = "typed",
+        defaults: TaskOptions | None = None,
     ) -> None:
+        self._defaults = _merged({"queue": queue}, defaults or {})
+        _check_names(self._defaults, TaskOptions)
         if values not in ("typed", "json"):
             raise ValueError(f'values must be "typed" or "json", not {values!r}')
         if name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,62}", name):
             raise ValueError(f"{name!r} is not a valid app name: use up to 63 characters of a-z, 0-9, '_' and '-'")
         self.name = name
         self.tasks: dict[str, Enqueuer[..., Any]] = {}
-        self._given_tenant, self._queue, self._is_json = tenant, queue, values == "json"
+        self._given_tenant, self._queue, self._is_json = tenant, self._defaults["queue"], values == "json"
         self._handlers = Handlers()
         self._schedules: dict[str, dict[str, Any]] = {}
         # The limits of the concurrency keys that are named where a task is defined.
         self._key_limits: dict[str, _key_limits.Declared] = {}
         self._before_enqueue: list[Callable[[Submission], Any]] = []
+        self._on_enqueued: list[Callable[[str, Submission], Any]] = []
         if client is not None:
             self.client = client
 
@@ -162,7 +181,7 @@ class App:
         arguments: Mapping[str, Any] | None = None,
         overlap: Overlap | None = None,
         misfire: MisfirePolicy | None = None,
-        **options: Unpack[TaskOptions],
+        **options: Unpack[PeriodicOptions],
     ) -> TaskDecorator:
         """Registers a task that runs on a cron expression, `every` interval, or `after` periodic tasks or schedule ids.
 
@@ -173,12 +192,16 @@ class App:
 
         Its schedule is named `<app name>.<name>`. Stack the decorator, with different names, for several schedules.
         """
-        _check_names(options, TaskOptions)
+        _check_names(options, PeriodicOptions)
         if [cron is not None, every is not None, bool(after)].count(True) != 1 or callable(cron):
             raise TypeError('give exactly one of a cron expression, every= and after=, as in @app.periodic("0 9 * * MON")')
         if isinstance(after, (str, Enqueuer)):
             raise TypeError("after= takes a list, as in after=[extract]")
         rule = {"cron": cron, "every": None if every is None else _span("every", every), "time_zone": time_zone}
+        task_options: Any = dict(options)
+        for option in options.keys() & RuleOptions.__annotations__.keys():
+            if (value := task_options.pop(option)) is not None:
+                rule[option] = _span(option, value) if option == "jitter" else to_json(value)
         policies = {
             "overlap": {"policy": overlap} if overlap else None, "misfire": misfire or None, "run_if": run_if,
             "after_schedules": [one if isinstance(one, str) else one._schedule_id() for one in after] or None,
@@ -188,11 +211,11 @@ class App:
         }  # fmt: skip
 
         def register(function: Any) -> Any:
-            task = function if isinstance(function, Enqueuer) else self.task(**options)(function)
+            task = function if isinstance(function, Enqueuer) else self.task(**task_options)(function)
             schedule_id = f"{self.name or 'app'}.{re.sub('[:/]', '.', (name or task.name).lower())}"
             if schedule_id in self._schedules:
                 raise ValueError(f"there is already a periodic task named {schedule_id!r}; pass name= to one of them")
-            placed = task.options(**options)
+            placed = task.options(**task_options)
             if limits := _key_limits.declared(placed._options):
                 self._key_limits[limits.key] = limits
             self._schedules[schedule_id] = {
@@ -214,6 +237,26 @@ class App:
     def before_enqueue(self, function: EnqueueHook) -> EnqueueHook:
         """Registers a function that may change each `Submission`. It runs in the caller's context."""
         self._before_enqueue.append(function)
+        return function
+
+    def on_enqueued(self, function: EnqueuedHook) -> EnqueuedHook:
+        """Registers `function(execution_id, submission)`, which runs in the caller's context after a new job is stored."""
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("on_enqueued takes a plain function; it also runs for enqueue_async")
+        self._on_enqueued.append(function)
+        return function
+
+    def on_succeeded(self, function: SucceededHook) -> SucceededHook:
+        """Registers `function(job, result)`, which the worker calls once the server has recorded the success."""
+        self._handlers.succeeded.append(function)
+        return function
+
+    def on_failed(self, function: FailedHook) -> FailedHook:
+        """Registers `function(job, error, final)` for each failed attempt. `final`: the job will not run again.
+
+        After a timeout, a cancel, a lost lease or the death of the job's process, the error is a `Stopped`.
+        """
+        self._handlers.failed.append(function)
         return function
 
     def on_startup(self, function: Hook) -> Hook:
@@ -294,10 +337,13 @@ class App:
         reuse_threads: bool = True,
         share_event_loop: bool = True,
         health_listen: str | None = None,
+        confirm: Literal["together", "singly"] = "together",
+        queue_slots: Mapping[str, int] | None = None,
     ) -> Worker:
         """A `Worker` for this app's tasks. `sync`: keep the schedules and key limits in sync.
 
         `queues` is in order of preference. By default, the worker takes turns among all queues that the tasks name.
+        `queue_slots` gives queues slots of their own, and adds them to `queues`. The other queues share `slots`.
         """
         if not self.tasks:
             raise ValueError("the app has no tasks; import the modules that define them before starting the worker")
@@ -305,12 +351,19 @@ class App:
         if any("each" in schedule for schedule in self._schedules.values()):
             labels = {"host": socket.gethostname(), **(labels or {})}
         if len(labels or ()) < _LABELS_MAX:
-            labels = {**READS_NOTES, **(labels or {})}
-        worker = Worker(
-            queues or list(dict.fromkeys(named)), self.client,
-            slots=slots, lease=lease, labels=labels, stop_grace=stop_grace, prefetch=prefetch,
-            reuse_threads=reuse_threads, share_event_loop=share_event_loop, health_listen=health_listen,
+            labels = {LABEL: "1,2", **(labels or {})}
+        served = [queues] if queues and isinstance(queues, str) else queues or dict.fromkeys(named)
+        pools = [([queue], count) for queue, count in (queue_slots or {}).items()]
+        if shared := [queue for queue in served if queue not in (queue_slots or ())]:
+            pools.insert(0, (shared, slots))
+        worker, *others = (
+            Worker(
+                names, self.client, slots=count, lease=lease, labels=labels, stop_grace=stop_grace, prefetch=prefetch,
+                reuse_threads=reuse_threads, share_event_loop=share_event_loop, health_listen=health_listen, confirm=confirm,
+            )
+            for names, count in pools
         )  # fmt: skip
+        worker._pools = others
         worker._rotates_queues = not queues
         worker._handlers.extend(self._handlers)
         if sync:
@@ -325,6 +378,7 @@ class App:
         if definition.name in self.tasks:
             raise ValueError(f"there is already a task named {definition.name!r}; pass name= to one of them")
         definition.is_json = self._is_json
+        definition.options = options = _merged(self._defaults, options)
         task: Enqueuer[..., Any] = kind(self, definition, {**options, "queue": options.get("queue") or self._queue})
         # Without a key here, each call to `options` has to name one.
         limits = _key_limits.declared(options) if options.get("concurrency_key") else None

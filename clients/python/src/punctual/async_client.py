@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
 from time import monotonic
 from typing import Any, Callable, Optional
 
-from . import _batching
+from . import _batching, _payloads
 from ._batching import Item, Next
 from ._http import AsyncPool
 from ._protocol import Request, Settings
@@ -72,6 +72,7 @@ class AsyncClient(Settings, AsyncCalls):
     ) -> Any:
         """Sends a request and returns the response's JSON. `once_within`: try once, for at most this many seconds."""
         state = self._states.get(asyncio.get_running_loop()) or await self._new_state()
+        body = self._for_server(body)
         item = _batching.item_for(self, path, body, query, headers) if method == "POST" and once_within is None else None
         if item:
             size, sending = len(item.content), self._submit(state, path, item)
@@ -85,9 +86,13 @@ class AsyncClient(Settings, AsyncCalls):
         state.pending_bytes += size
         try:
             return await sending
+        except Refused as error:
+            if not self._needs_old_format(body, error):
+                raise
         finally:
             state.pending -= 1
             state.pending_bytes -= size
+        return await self.call(method, path, _payloads.in_old_format(body), query, headers, once_within)
 
     async def close(self) -> None:
         """Closes the idle connections of the running event loop. The client remains usable."""

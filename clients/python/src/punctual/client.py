@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Callable, Optional
 
-from . import _batching
+from . import _batching, _payloads
 from ._batching import Item, Next
 from ._http import Pool
 from ._protocol import Backoff, Request, Settings, json_text
@@ -131,9 +131,15 @@ class Client(Settings, Calls):
         once_within: Optional[float] = None,
     ) -> Any:
         """Sends a request and returns the response's JSON. `once_within`: try once, for at most this many seconds."""
-        if method == "POST" and once_within is None and (item := _batching.item_for(self, path, body, query, headers)):
-            return self._submit(path, item)
-        return self._send(self._request(method, path, body, query, headers, once_within))
+        body = self._for_server(body)
+        try:
+            if method == "POST" and once_within is None and (item := _batching.item_for(self, path, body, query, headers)):
+                return self._submit(path, item)
+            return self._send(self._request(method, path, body, query, headers, once_within))
+        except Refused as error:
+            if not self._needs_old_format(body, error):
+                raise
+        return self.call(method, path, _payloads.in_old_format(body), query, headers, once_within)
 
     def close(self) -> None:
         """Closes the idle connections. The client remains usable."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
 from contextvars import ContextVar
 from datetime import datetime
@@ -42,7 +43,7 @@ class GiveBack(Exception):
 
 
 class Stopped(Exception):
-    """Raised by `Job.check` when the job should stop."""
+    """Raised by `Job.check` when the job should stop. `on_failed` also gets it for an attempt that was cut short."""
 
 
 class Job:
@@ -68,6 +69,13 @@ class Job:
     _entry: threading.Lock | None = None
     # Converts the handler's return value, if `to_json` is not to.
     _encode_result: Callable[[Any], Any] | None = None
+    # Applies the task's `retry_on` and `non_retryable`.
+    _may_retry: Callable[[BaseException], bool] | None = None
+    # What the handler returned or raised, for hooks, and the status that a framework's own signal has announced.
+    _outcome: Any = None
+    _announced: str | None = None
+    _lost_at = math.inf
+    _is_overdue = False
 
     def __init__(self, lease: Lease, sent: float, server_time: str | None, grace: float, must_confirm: bool = False) -> None:
         received = monotonic()

@@ -67,6 +67,7 @@ def add(connection: Any, submission: Submission, *, table: str = TABLE) -> str:
     else:
         with connection.cursor() as cursor:
             cursor.execute(*arguments)
+    submission._announce(execution_id)
     return execution_id
 
 
@@ -76,6 +77,7 @@ async def add_async(connection: Any, submission: Submission, *, table: str = TAB
         raise TypeError("this connection is not asynchronous; use `outbox.add(...)`")
     execution_id, arguments = _insert(connection, submission, table)
     await connection.execute(*arguments)
+    submission._announce(execution_id)
     return execution_id
 
 
@@ -115,7 +117,9 @@ def _insert(connection: Any, submission: Submission, table: str) -> tuple[str, t
     row_id, body = str(uuid.uuid4()), json_text(fields)
     if len(body) > _BODY_BYTES_MAX:
         raise ValueError(f"the submission has {len(body)} bytes of JSON, and the outbox accepts up to 1 MiB")
-    values = (row_id, submission.tenant, body.decode(), submission.traceparent)
+    # Existing tables have no column for the tracestate.
+    trace = submission.traceparent and f"{submission.traceparent} {submission.tracestate or ''}".strip()
+    values = (row_id, submission.tenant, body.decode(), trace)
     library = _library(connection)
     marks = {"sqlalchemy": [f":{name}" for name in _COLUMNS], "asyncpg": ["$1", "$2", "$3", "$4"]}
     one, two, three, four = marks.get(library or "", ["%s"] * 4)
@@ -239,8 +243,9 @@ def _submission(row_id: str, tenant: str, text: str, traceparent: str | None) ->
         raise ValueError("body must be a JSON object")
     json_text(body)
     body["execution_id"] = body.get("execution_id") or _execution_id(row_id)
-    is_traced = traceparent and re.fullmatch(r"[0-9a-f-]{55}", traceparent)
-    submission = Submission(tenant, body, row_id, traceparent if is_traced else None)  # type: ignore[arg-type]
+    submission = Submission(tenant, body, row_id)  # type: ignore[arg-type]
+    if trace := re.fullmatch(r"([0-9a-f-]{55})(?: ([ -~]{1,8192}))?", traceparent or ""):
+        submission.traceparent, submission.tracestate = trace.groups()
     labels = body.get("labels")
     submission.requires_same_task = (
         isinstance(body.get("unique"), dict) and isinstance(labels, dict) and _SAME_TASK_LABEL.items() <= labels.items()

@@ -2,16 +2,31 @@
 
 from __future__ import annotations
 
+import logging
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, TypedDict, Union, cast
+from typing import TYPE_CHECKING, Any, Callable, TypedDict, Union, cast
 
 from . import _key_limits
 from ._batching import Item, Next
-from .calls import OnConflict, Problem, Rate, RetryPolicy, RunIf, SubmitExecution, _part
+from ._protocol import Existing
+from .calls import (
+    DayMatch,
+    Dialect,
+    DstGap,
+    DstOverlap,
+    OnConflict,
+    Problem,
+    Rate,
+    RetryPolicy,
+    Roll,
+    RunIf,
+    SubmitExecution,
+    _part,
+)
 from .client import Client
 from .errors import Error, Refused, Unavailable
 
@@ -34,6 +49,8 @@ class TaskOptions(TypedDict, total=False):
     """Attempts in all, including the first."""
     retry: RetryPolicy
     """The rest of the retry policy, such as `{"initial_backoff": "10s"}`."""
+    retry_on: Union[type[BaseException], Sequence[type[BaseException]]]
+    """Retries only these exceptions and their subclasses. Set it where the task is defined."""
     timeout: Duration
     """The time limit of each attempt."""
     expires_after: Duration
@@ -52,6 +69,27 @@ class TaskOptions(TypedDict, total=False):
     """Names and values to find the execution by."""
     requires: Mapping[str, str]
     """Labels that a worker must have."""
+
+
+class RuleOptions(TypedDict, total=False):
+    """Options of a periodic task's rule. `calls.Rule` describes them."""
+
+    day_match: DayMatch
+    dialect: Dialect
+    dst_gap: DstGap
+    dst_overlap: DstOverlap
+    jitter: Duration
+    calendars: Sequence[str]
+    exclude_dates: Sequence[Union[date, str]]
+    roll: Roll
+    anchor: Union[datetime, str]
+    start_at: Union[datetime, str]
+    end_at: Union[datetime, str]
+    max_occurrences: int
+
+
+class PeriodicOptions(TaskOptions, RuleOptions, total=False):
+    """Options of `App.periodic`."""
 
 
 class EnqueueOptions(TaskOptions, total=False):
@@ -91,6 +129,9 @@ class Submission:
     # Without annotations, so that they are no fields and the positional arguments of subclasses stay in place.
     #: Whether it is an error if a job of another task holds the unique key.
     requires_same_task = False
+    #: The vendors' part of the trace context. The handler finds it in `job.lease.get("tracestate")`.
+    tracestate = cast("str | None", None)
+    _hooks = cast("Sequence[Callable[[str, Submission], Any]]", ())
     _limits = cast("_key_limits.Declared | None", None)
 
     @property
@@ -109,12 +150,22 @@ class Submission:
 
     def _headers(self) -> dict[str, str | None]:
         prefer = None if self.requires_same_task else "return=minimal"
-        return {"Prefer": prefer, "Idempotency-Key": self.idempotency_key, "traceparent": self.traceparent}
+        headers = {"Prefer": prefer, "Idempotency-Key": self.idempotency_key, "traceparent": self.traceparent}
+        return {**headers, "tracestate": self.tracestate} if self.tracestate else headers
+
+    def _announce(self, execution_id: str) -> None:
+        for hook in self._hooks:
+            try:
+                hook(execution_id, self)
+            except Exception:
+                logging.getLogger("punctual").exception("an on_enqueued hook failed for job %s", execution_id)
 
     def _execution_id(self, response: Any) -> str:
-        """Raises `Refused` if the response is another task's job."""
+        """Calls the hooks for a new job. Raises `Refused` if the response is another task's job."""
         execution_id: str = response["execution_id"]
         if not self.requires_same_task or response.get("kind", self.kind) == self.kind:
+            if self._hooks and not isinstance(response, Existing):
+                self._announce(execution_id)
             return execution_id
         # The server leaves the kind empty if the token may not read that job.
         holder = f"of the task {response['kind']}" if response["kind"] else "in a queue that this token cannot read"
@@ -151,6 +202,20 @@ def _span(option: str, value: Duration) -> str:
 def _check_names(options: Mapping[str, Any], allowed: type) -> None:
     if unknown := options.keys() - allowed.__annotations__.keys():
         raise TypeError(f"unknown option {min(unknown)!r}; the options are {', '.join(allowed.__annotations__)}")
+    retry_on = options.get("retry_on") or ()
+    for one in retry_on if isinstance(retry_on, (list, tuple, set)) else [retry_on]:
+        if not (isinstance(one, type) and issubclass(one, BaseException)):
+            raise TypeError(f"retry_on takes exception classes, as in retry_on=[ConnectionError], not {one!r}")
+
+
+def _merged(defaults: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
+    given = {name: value for name, value in options.items() if value is not None}
+    merged = {**defaults, **given}
+    for name in given.keys() & defaults.keys() & {"labels", "requires", "retry"}:
+        merged[name] = {**(defaults[name] or {}), **given[name]}
+    if "max_attempts" in given.get("retry", ()) and "max_attempts" not in given:
+        merged.pop("max_attempts", None)
+    return merged
 
 
 def _fields(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -194,7 +259,7 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
             results[index], outage = error, error if isinstance(error, Unavailable) else None
     for path, indexes in groups.items():
         items = [
-            Item(one.body, keys[index], not one.requires_same_task, 0.0, one.traceparent)
+            Item(client._for_server(one.body), keys[index], not one.requires_same_task, 0.0, one.traceparent, one.tracestate)
             for index, one in zip(indexes, map(submissions.__getitem__, indexes))
         ]
         is_batched = len(items) > 1 and client._batching and not outage
@@ -202,7 +267,9 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
         for index, outcome in zip(indexes, outcomes):
             one = submissions[index]
             try:
-                if isinstance(outcome, Next):
+                if isinstance(outcome, Next) or (
+                    isinstance(outcome, Refused) and client._needs_old_format(one.body, outcome)
+                ):
                     headers = {**one._headers(), "Idempotency-Key": keys[index]}
                     outcome = outage or client.call("POST", path, one.body, None, headers, once_within)
                 results[index] = outcome if isinstance(outcome, Error) else one._execution_id(outcome)

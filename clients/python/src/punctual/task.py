@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import inspect
 import sys
+import types
 from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
 
 from . import _key_limits
 from ._bulk import Group
-from ._codec import has_notes
-from ._definition import READS_NOTES, Definition
+from ._definition import Definition
+from ._payloads import LABEL
 from ._values import to_json
 from .calls import ParentResult, SubmitExecution
 from .errors import Refused
 from .handle import AsyncHandle, Handle, ResultUnavailable, _restored
 from .job import Job, current_job
-from .submission import EnqueueOptions, Submission, _check_names, _fields
+from .submission import EnqueueOptions, Submission, _check_names, _fields, _merged
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -34,13 +36,28 @@ R = TypeVar("R")
 F = TypeVar("F", bound=Callable[..., Any])
 
 
+class _EagerMethod(functools.partial):  # type: ignore[type-arg]
+    """Calls `__wrapped__`. Before Python 3.12, `inspect` can only be convinced by the `func` of a partial."""
+
+    __wrapped__: Callable[..., Any]
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return self.__wrapped__(*args, **kwargs)
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        return self.__wrapped__ if instance is None else types.MethodType(self, instance)
+
+
 def _returns_coroutine(function: F) -> F:
     """Frameworks such as Starlette await only what looks like a coroutine function."""
     if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(function)
-    else:
-        vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return function
+        return inspect.markcoroutinefunction(function)
+
+    async def call(*args: Any, **kwargs: Any) -> Any:
+        return await function(*args, **kwargs)
+
+    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return cast(F, functools.update_wrapper(_EagerMethod(call), function))
 
 
 class Enqueuer(Generic[P, R]):
@@ -55,18 +72,14 @@ class Enqueuer(Generic[P, R]):
     def options(self, **options: Unpack[EnqueueOptions]) -> Enqueuer[P, R]:
         """Returns the task with these options on top of its defaults. `labels`, `requires` and `retry` are merged."""
         _check_names(options, EnqueueOptions)
-        given: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
-        merged = {**self._options, **given}
-        for name in given.keys() & self._options.keys() & {"labels", "requires", "retry"}:
-            merged[name] = {**(self._options[name] or {}), **given[name]}
-        if "max_attempts" in given.get("retry", ()) and "max_attempts" not in given:
-            merged.pop("max_attempts", None)
-        return Enqueuer(self._app, self._definition, merged)
+        if "retry_on" in options and options["retry_on"] != self._options.get("retry_on"):
+            raise TypeError("workers apply retry_on, so set it where the task is defined")
+        return Enqueuer(self._app, self._definition, _merged(self._options, options))
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
         """Stores the call on the server and returns when it is durable.
 
-        Raises `TypeError` or `ValueError` if an argument would not arrive unchanged.
+        Raises `TypeError` or `ValueError` if an argument would lose its content.
         """
         one, client = self.prepare(*args, **kwargs), self._app.client
         one._write_key_limits(client)
@@ -85,13 +98,13 @@ class Enqueuer(Generic[P, R]):
         """Returns the call without sending it, for `App.enqueue_many`, `punctual.outbox.add` or a batch's follow-up."""
         options, body = self._options, self._body(args, kwargs)
         if options.get("unique_by_args") and "unique" not in body:
-            key = self._definition.unique_key(body["payload"])
+            key = self._definition.unique_key(body)
             body["unique"] = {"key": key, "on_conflict": options.get("on_conflict", "return_existing")}
         hooks = self._app._before_enqueue
         # A hook may change nested fields, which must not be the task's defaults.
         body = to_json(body, -1) if hooks else body
         submission = Submission(self._tenant(), cast(SubmitExecution, body), options.get("idempotency_key"))
-        submission.batch = options.get("batch")
+        submission.batch, submission._hooks = options.get("batch"), self._app._on_enqueued
         if "unique" in body:
             submission.requires_same_task = "on_conflict" not in options
         if "key_limit" in options or "key_rate" in options:
@@ -157,13 +170,12 @@ class Enqueuer(Generic[P, R]):
         return self._app.client.get_execution(job.lease["tenant"], parent["execution_id"], view="basic")["kind"]
 
     def _body(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-        body = {**self._fields, "payload": self._definition.payload(args, kwargs)}
-        # A 0.2.0 worker would spend the attempts of a job with type notes, so it must not claim one. Workers in other
-        # languages lack the label too, so a stub's job gets it only if a 0.2.0 worker would misread it or end it at once.
-        if has_notes(body["payload"]) and not self._definition.is_json:
-            is_fragile = self._definition.extra or body.get("retry", {}).get("max_attempts") == 1
-            if is_fragile or not self._definition.is_stub:
-                body["requires"] = {**body.get("requires", {}), **READS_NOTES}
+        payload, notes, needs_notes = self._definition.payload(args, kwargs)
+        body = {**self._fields, "payload": payload}
+        if notes:
+            body["payload_types"] = {"python": notes}
+            # "2?" keeps the job only from workers of version 0.3.0, whose programs expect the types but would get JSON.
+            body["requires"] = {**body.get("requires", {}), LABEL: "2" if needs_notes else "2?"}
         return body
 
     async def _send_async(self, one: Submission | Exception) -> AsyncHandle[R]:

@@ -6,7 +6,8 @@
         queue.run_all()
 
 Arguments and results pass through JSON and the app's middleware, as in a worker. Delays, priorities, limits and retries are
-not simulated: jobs run once, in the order in which they were enqueued. A batch enqueues its follow-ups when it ends. A bulk
+not simulated: jobs run once, in the order in which they were enqueued, and only if their `run_if` is met.
+A batch enqueues its follow-ups when it ends. A bulk
 task gets the waiting jobs of its kind together. Startup and shutdown hooks do not run. Submissions that the server would
 reject raise `Refused`.
 """
@@ -26,11 +27,10 @@ from time import monotonic
 from typing import Any, Callable, Optional, cast
 from urllib.parse import parse_qsl, unquote
 
-from . import _reports, _results
+from . import _hooks, _reports, _results
 from ._bulk import Group, members_of
-from ._codec import NOTES, has_notes
 from ._fake_batches import FakeBatch
-from ._protocol import json_text
+from ._protocol import Existing, json_text
 from ._validation import check_idempotency_key, check_submission
 from ._values import to_json
 from .app import App
@@ -47,6 +47,8 @@ _ROUTE = re.compile(r"/v1/tenants/([^/]+)/executions(?:/([^/:]+)(:cancel)?)?")
 _BATCH_ROUTE = re.compile(r"/v1/tenants/([^/]+)/batches(?:/([^/:]+)(?::(seal|cancel|retry))?)?")
 _KEY_ROUTE = re.compile(r"/v1/tenants/[^/]+/keys/[^/]+")
 _RUNS_MAX = 10_000
+_UNSTARTED = ("waiting", "ready")
+_OPEN = (*_UNSTARTED, "leased")
 
 
 def make_job(payload: Any = None, *, stop_reason: str | None = None, **lease: Any) -> Job:
@@ -108,6 +110,15 @@ class Enqueued(Submission):
 
     def __post_init__(self) -> None:
         self._shown: dict[str, Any] = {}
+        self._parents: list[Enqueued] = []
+
+    def _state_after_parents(self) -> str:
+        states, run_if = {one.state for one in self._parents}, self.body.get("run_if") or "succeeded"
+        if run_if == "succeeded" and states - {"succeeded", *_OPEN}:
+            return "dead_lettered" if self.body.get("otherwise") == "dead_letter" else "cancelled"
+        if not states.isdisjoint(_OPEN):
+            return "waiting"
+        return "cancelled" if run_if == "failed" and states.isdisjoint(("dead_lettered", "expired")) else "ready"
 
     def _outcome(self) -> dict[str, Any]:
         """The fields that an execution and a parent share. A test may have assigned `result`."""
@@ -125,12 +136,12 @@ class FakeClient(Client):
         self._app, self._inline = app, inline
         self._batches: dict[str, FakeBatch] = {}
         self._keys: dict[str, Any] = {}
+        self._dependents: list[Enqueued] = []
 
     def calls(self, task: Enqueuer[..., Any] | str) -> list[Any]:
         """The payloads that were enqueued for a task or kind: for a task, its arguments by name."""
         kind = task if isinstance(task, str) else task.name
-        payloads = [one.payload for one in self.enqueued if one.kind == kind]
-        return [{name: one[name] for name in one if name != NOTES} if has_notes(one) else one for one in payloads]
+        return [one.payload for one in self.enqueued if one.kind == kind]
 
     def run_all(self) -> None:
         """Runs the waiting jobs, and those that they enqueue. A job's exception propagates."""
@@ -170,13 +181,24 @@ class FakeClient(Client):
         if route and (route[2] or method == "POST"):
             batch = self._batch(route[2]) if route[2] else self._create_batch(unquote(route[1]), body or {})
             batch.steer(route[3])
+            self._settle()
             batch.submit_follow_ups()
             is_waiting = headers == _WAITING
             if is_waiting and batch.view()["state"] == "open":
                 raise RuntimeError(f"batch {batch.id} would never end; call seal() before wait()")
             return self._waiting(None if self._inline else batch.members) if self._inline or is_waiting else (), batch.view
+        count = len(self.enqueued)
         one, is_due = self._handle_execution(method, path, body, {**query, **dict(parse_qsl(search))}, headers)
-        return [one] if is_due else [], lambda: _execution(one)
+        kind = Existing if len(self.enqueued) == count else dict
+        self._settle()
+        return self._waiting(None if self._inline else [one]) if is_due else [], lambda: kind(_execution(one))
+
+    def _settle(self) -> None:
+        """Readies or ends the jobs that wait for others. One pass is enough, because parents come first."""
+        for one in [one for one in self._dependents if one.state == "waiting"]:
+            one.state = one._state_after_parents()
+            if one.batch_id and one.state not in _OPEN:
+                self._batches[one.batch_id].submit_follow_ups()
 
     def _batch(self, batch_id: str) -> FakeBatch:
         if batch_id not in self._batches:
@@ -203,13 +225,13 @@ class FakeClient(Client):
             if batch:
                 batch.check_open(query.get("added_by"))
             one = self._record(tenant, json.loads(json_text(body)), headers, batch)
-            return one, self._inline and one.state == "ready"
+            return one, self._inline and one.state in _UNSTARTED
         found = [one for one in self.enqueued if (one.tenant, one.execution_id) == (tenant, unquote(route[2]))]
         if not found:
             raise _refused(404, "execution_not_found", f"no execution {route[2]}")
-        if route[3] and found[0].state == "ready":
+        if route[3] and found[0].state in _UNSTARTED:
             found[0].state = "cancelled"
-        return found[0], bool(query.get("wait_ms")) and found[0].state == "ready"
+        return found[0], bool(query.get("wait_ms")) and found[0].state in _UNSTARTED
 
     def _record(self, tenant: str, body: Any, headers: Mapping[str, str | None], batch: FakeBatch | None = None) -> Enqueued:
         key = headers.get("Idempotency-Key")
@@ -222,6 +244,13 @@ class FakeClient(Client):
             return existing
         execution_id = body.get("execution_id") or f"test-{len(self.enqueued) + 1}"
         one = Enqueued(tenant, body, key, headers.get("traceparent"), execution_id=execution_id)
+        one.tracestate = headers.get("tracestate")
+        if after := body.get("after"):
+            one._parents = [
+                other for name in after for other in self.enqueued if (other.tenant, other.execution_id) == (tenant, name)
+            ]
+            one.state = one._state_after_parents()
+            self._dependents.append(one)
         self.enqueued.append(one)
         if batch:
             one.batch_id = batch.id
@@ -241,9 +270,9 @@ class FakeClient(Client):
                 return one
         for one in others if unique else ():
             held, policy = one.body.get("unique"), unique.get("on_conflict")
-            if not held or held["key"] != unique["key"] or one.state not in ("ready", "leased"):
+            if not held or held["key"] != unique["key"] or one.state not in _OPEN:
                 continue
-            if policy == "replace" and one.state == "ready":
+            if policy == "replace" and one.state in _UNSTARTED:
                 one.state = "cancelled"
             elif policy == "buffer_one" and one.state == "leased":
                 continue
@@ -255,12 +284,20 @@ class FakeClient(Client):
 
     def _waiting(self, among: list[Enqueued] | None = None) -> Iterator[Enqueued]:
         among = self.enqueued if among is None else among
+        self._settle()
         limit = len(among) + _RUNS_MAX
         for index, one in enumerate(among):  # the list grows while jobs enqueue others
             if index >= limit:
                 raise RuntimeError(f"the jobs have enqueued {_RUNS_MAX} more jobs; does a task enqueue itself?")
-            if one.state == "ready":
-                yield one
+            path = [one]
+            while path:  # its parents run first
+                parent = next((other for other in path[-1]._parents if other.state in _UNSTARTED), None)
+                if path[-1].state == "waiting" and parent:
+                    path.append(parent)
+                elif path[-1].state == "ready":
+                    yield path.pop()
+                elif path.pop().state == "waiting":  # for a job that is running
+                    break
 
     def _run(self, one: Enqueued) -> None:
         with self._attempt(one) as (app, job):
@@ -301,6 +338,7 @@ class FakeClient(Client):
         return make_job(
             one.payload, execution_id=one.execution_id, kind=one.kind, tenant=one.tenant, traceparent=one.traceparent,
             queue=one.body.get("queue") or "default", labels=one.body.get("labels") or {}, **self._links(one),
+            payload_types=one.body.get("payload_types"), tracestate=one.tracestate,
         )  # fmt: skip
 
     def _end(self, taken: list[Enqueued], job: Job, report: _reports.Report) -> None:
@@ -308,6 +346,10 @@ class FakeClient(Client):
             one.state = "succeeded" if outcome["action"] == "complete" else "dead_lettered"
             one._shown = _results.shown({"result": outcome.get("result")})
             one.result, one.error, one.log = one._shown["result"], outcome.get("error"), logged(member)
+            if self._app:
+                response = {"status": "ok", "final_reason": outcome["action"] != "release" and one.state}
+                Context().run(_hooks.call, self._app._handlers, member, outcome, response, _wait_for)
+        self._settle()
         for one in taken:
             if one.batch_id:
                 self._batches[one.batch_id].submit_follow_ups()
@@ -315,12 +357,7 @@ class FakeClient(Client):
     def _links(self, one: Enqueued) -> dict[str, Any]:
         """The fields of a lease about the job's batch and parents."""
         followed = [batch.view() for batch in self._batches.values() if one in batch.follow_ups.values()]
-        parents = [
-            {"schedule_id": None, "truncated": False, **other._outcome()}
-            for name in one.body.get("after") or ()
-            for other in self.enqueued
-            if other.execution_id == name
-        ]
+        parents = [{"schedule_id": None, "truncated": False, **other._outcome()} for other in one._parents]
         return {"batch_id": one.batch_id, "batch": followed[0] if followed else None, "parents": parents}
 
 

@@ -7,6 +7,7 @@ the reports with large logs, one renews leases and watches their timers, and one
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import concurrent.futures
 import contextlib
@@ -20,11 +21,12 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import timedelta
 from time import monotonic
-from typing import Any, Callable, Optional, TypeVar, Union
+from typing import Any, Callable, Literal, Optional, TypeVar, Union
 from urllib.parse import quote
 
 from . import _bulk, _health, _reports, _signals, logs
-from ._leases import Finished, Leases
+from ._hooks import FailedHook, HookQueue, SucceededHook
+from ._leases import REPORT_SECONDS_AFTER_LEASE, Finished, Leases
 from ._protocol import BAD_CONTENT, is_foreign
 from ._renewals import Renewals
 from ._results import RESULT_MAX
@@ -44,8 +46,6 @@ F = TypeVar("F", bound=Function)
 Bulk = TypeVar("Bulk", bound=Callable[[list[Job]], Any])
 Hook = TypeVar("Hook", bound=Callable[[], Any])
 
-# How long after the end of its lease a report is still retried. The server accepts a repeat of one that arrived.
-_REPORT_SECONDS_AFTER_LEASE = 60.0
 _CLAIM_KINDS_MAX = 256
 # Kubernetes can take this long to update a mounted token file.
 _REJECTED_TOKEN_SECONDS = 120.0
@@ -82,6 +82,7 @@ class Worker:
     `reuse_threads`: with False, each job gets a new thread, and so empty `threading.local` objects.
     `share_event_loop`: with False, each async job gets an event loop of its own in a thread, so it may block.
     `health_listen`: the host:port for `GET /healthz` and `GET /readyz` (default: PUNCTUAL_HEALTH_LISTEN, else none).
+    `confirm`: "singly" starts last attempts one at a time. That is slow, but a crash then costs at most one unstarted job.
     """
 
     def __init__(
@@ -98,7 +99,10 @@ class Worker:
         reuse_threads: bool = True,
         share_event_loop: bool = True,
         health_listen: Optional[str] = None,
+        confirm: Literal["together", "singly"] = "together",
     ) -> None:
+        if confirm not in ("together", "singly"):
+            raise ValueError(f'confirm must be "together" or "singly", not {confirm!r}')
         if slots < 1:
             raise ValueError(f"slots must be 1 or more, not {slots}")
         if not 1 <= lease <= 86_400:
@@ -118,6 +122,11 @@ class Worker:
         self._runner: Runner = LocalRunner(self._handlers, self._crash, self._sharing)
         self._leases = Leases(slots, prefetch, self._start_job, self._handlers.bulk)
         self._leases.turns.loop_of = lambda job: self._runner.loop_of(job) if isinstance(self._runner, LocalRunner) else None
+        self._leases.turns.is_single = confirm == "singly"
+        self._hooks = HookQueue(self._handlers)
+        # The workers of queues with slots of their own. They start and end with this one.
+        self._pools: list[Worker] = []
+        self._stopped_at = math.inf
         self._is_old_server_until = 0.0
         # Further loops, which run in threads of their own until `_over` is set.
         self._background: list[Callable[[], None]] = []
@@ -165,6 +174,19 @@ class Worker:
     def middleware(self, function: F) -> F:
         """Registers a generator that takes the `Job` and yields once, where the handler runs. The first is outermost."""
         self._handlers.add_middleware(function)
+        return function
+
+    def on_succeeded(self, function: SucceededHook) -> SucceededHook:
+        """Registers `function(job, result)`, which the worker calls once the server has recorded the success."""
+        self._handlers.succeeded.append(function)
+        return function
+
+    def on_failed(self, function: FailedHook) -> FailedHook:
+        """Registers `function(job, error, final)` for each failed attempt. `final`: the job will not run again.
+
+        After a timeout, a cancel, a lost lease or the death of the job's process, the error is a `Stopped`.
+        """
+        self._handlers.failed.append(function)
         return function
 
     def on_startup(self, function: Hook) -> Hook:
@@ -222,6 +244,8 @@ class Worker:
             leases.can_report.notify()
             leases.can_report_large_logs.notify()
             leases.timers_changed.notify()
+        for pool in self._pools:
+            pool.drain()
 
     def stop(self) -> None:
         """Drains, and asks the running jobs to stop. Those that do are released without spending an attempt."""
@@ -229,6 +253,9 @@ class Worker:
             self.drain()
             for job in self._leases.jobs.values():
                 job._stop(_WORKER_STOPPED)
+        self._stopped_at = min(self._stopped_at, monotonic())
+        for pool in self._pools:
+            pool.stop()
 
     @contextlib.contextmanager
     def _inside_program(self, main_loop: asyncio.AbstractEventLoop | None) -> Iterator[None]:
@@ -253,7 +280,11 @@ class Worker:
             try:
                 with signals:
                     log.info("worker %s started; its queues are %s", self.worker_id, ", ".join(self._queues))
+                    pools = [self._start_pool(pool) for pool in self._pools]
                     self._serve()
+                    for thread in pools:
+                        while thread.is_alive():
+                            thread.join(0.25)
             finally:
                 self._over.set()
                 self.drain()
@@ -262,12 +293,33 @@ class Worker:
             raise self._failure
         log.info("worker %s stopped", self.worker_id)
 
+    def _start_pool(self, pool: Worker) -> threading.Thread:
+        pool._handlers.extend(self._handlers)
+        pool._handlers.startup, pool._handlers.shutdown = [], []
+        if isinstance(self._runner, LocalRunner):
+            pool._runner = LocalRunner(pool._handlers, pool._crash, self._sharing, self._runner._loop)
+
+        def run_pool() -> None:
+            try:
+                pool._run(contextlib.nullcontext())
+            except Exception as error:
+                self._give_up(error)
+            self.drain()
+
+        return self._start(run_pool)
+
+    def _run_hooks(self) -> None:
+        self._hooks.run(self._runner._wait_for if isinstance(self._runner, LocalRunner) else asyncio.run)
+
     def _serve(self) -> None:
         leases = self._leases
+        leases.reports_lost = bool(self._handlers.failed)
+        hooks = self._start(self._run_hooks)
         claims = self._start(self._claim)
         for loop in (self._report, self._report_large_logs, self._renew, self._send_logs, *self._background):
             self._start(loop)
         self._wait_until(lambda: leases.is_draining)
+        log.info("worker %s is draining; it waits for %d running jobs", self.worker_id, leases.running)
         # Ends a long poll, so that the server grants nothing more.
         self._notify_server("POST", f"{self._path}:drain")
         claims.join(2.0)
@@ -279,6 +331,9 @@ class Worker:
         # Signing off releases every lease, which must not happen under a running job.
         if is_idle:
             self._notify_server("DELETE", self._path)
+        self._hooks.close()
+        while hooks.is_alive() and monotonic() < self._stopped_at + self._grace:
+            hooks.join(0.25)
 
     def _send_logs(self) -> None:
         logs._stream(self.client, self.worker_id, self._leases, self._over)
@@ -294,6 +349,8 @@ class Worker:
     def _health_problem(self, path: str) -> str | None:
         if self._has_crashed:
             return "the worker has crashed"
+        if stall := self._leases.stall() or self._hooks.stall():
+            return stall
         if path == "/healthz":
             return None
         if self._leases.is_draining:
@@ -310,9 +367,9 @@ class Worker:
         self._runner.start(job, running, finish)
 
     def _on_signal(self) -> None:
-        # In a thread, because the interrupted one may hold the lock.
+        # In a thread, because the interrupted one may hold the lock. `Thread.start` waits, which gevent forbids here.
         is_second, self._was_signalled = self._was_signalled or self._leases.is_draining, True
-        self._start(self.stop if is_second else self.drain)
+        _thread.start_new_thread(self.stop if is_second else self.drain, ())
 
     def _start(self, target: Callable[[], None]) -> threading.Thread:
         def guarded() -> None:
@@ -356,6 +413,10 @@ class Worker:
         }  # fmt: skip
         while True:
             with leases.lock:
+                while self._hooks.is_full() and not leases.is_draining:
+                    leases.is_claim_parked = True
+                    leases.advance()
+                    leases.can_claim.wait(0.05)
                 leases.is_claim_parked = False
                 leases.can_claim.wait_for(lambda: leases.is_draining or leases.wanted() or leases.collection_to_fill())
                 if leases.is_draining:
@@ -521,6 +582,7 @@ class Worker:
             self._retry_reports(taken, backoff.next())
         else:
             with self._leases.lock:
+                self._hooks.add(job, report, {})
                 self._leases.forget(job)
                 self._leases.advance()
 
@@ -533,20 +595,22 @@ class Worker:
         now, kept = monotonic(), []
         with self._leases.lock:
             for job, report in taken:
-                if now + pause < job._deadline + _REPORT_SECONDS_AFTER_LEASE:
+                if now + pause < job._deadline + REPORT_SECONDS_AFTER_LEASE:
                     kept.append((job, report))
                 else:
                     log.error(
                         "the outcome of job %s could not be sent to the server, so the job may run again", job.execution_id
                     )
+                    self._hooks.add(job, report, {})
                     self._leases.forget(job)
             if kept:
                 self._reports_paused_until = now + pause
             self._leases.return_reports(kept)
 
     def _acknowledge(self, taken: list[Finished], results: list[ReportResult], drain: bool) -> None:
-        for result in results:
-            if result["status"] != "ok":
+        for (job, report), result in zip(taken, results):
+            self._hooks.add(job, report, result)
+            if result["status"] != "ok" and not job._is_overdue:
                 message = "the outcome of job %s was not recorded because its lease had already ended (%s)"
                 log.warning(message, result["execution_id"], result.get("reason"))
         for job, _ in taken:

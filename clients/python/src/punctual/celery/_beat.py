@@ -20,6 +20,7 @@ from typing import Any, cast
 from celery import beat, schedules
 from kombu.exceptions import EncodeError
 
+from .._periodic import log_warnings
 from .._protocol import is_foreign
 from ..calls import Schedule
 from ..client import pages
@@ -143,7 +144,7 @@ class Scheduler(beat.Scheduler):
                 body["rule"] = stored["rule"]
         try:
             condition = {"if_match": stored["revision"]} if stored else {"if_none_match": "*"}
-            client.put_schedule(tenant, name, cast(Schedule, body), **condition)
+            log_warnings(name, client.put_schedule(tenant, name, cast(Schedule, body), **condition))
         except Refused as error:
             if error.status != 412:
                 error.args = (f"beat entry {entry.name!r}: {error}",)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
 import importlib.util
+import sys
 from typing import Any
 
 from django.conf import settings
@@ -23,15 +25,45 @@ def _package() -> str:
     return "django_tasks"
 
 
+def is_supported(package: str) -> bool:
+    if importlib.util.find_spec(f"{package}.base") is None:
+        return False
+    base = importlib.import_module(f"{package}.base")
+    status = getattr(base, "TaskResultStatus", None)
+    return hasattr(status, "SUCCESSFUL") and "metadata" not in base.TaskResult.__dataclass_fields__
+
+
+def modules(name: str) -> list[Any]:
+    """This module of each Tasks API in use. A project has both if it uses Django's and a dependency uses the package."""
+    return _modules(name, tuple(package for package in ("django.tasks", "django_tasks") if package in sys.modules))
+
+
+@functools.cache
+def _modules(name: str, packages: tuple[str, ...]) -> list[Any]:
+    return [importlib.import_module(f"{package}.{name}") for package in packages if is_supported(package)]
+
+
+def does_not_exist(message: str) -> Exception:
+    bases = tuple(one.TaskResultDoesNotExist for one in modules("exceptions"))
+    error: Exception = (bases[0] if len(bases) == 1 else type("TaskResultDoesNotExist", bases, {}))(message)
+    return error
+
+
+def checked_task(**fields: Any) -> Any:
+    """Stands for the task class while an old django-tasks, whose `@task` passes other fields, is in use beside Django's."""
+    if "enqueue_on_commit" in fields:
+        raise ImproperlyConfigured(f"{fields['func'].__module__} uses an old django-tasks. {_NEEDED}")
+    return base.Task(**fields)
+
+
 PACKAGE = _package()
+if not is_supported(PACKAGE):
+    raise ImproperlyConfigured(_NEEDED)
 tasks: Any = importlib.import_module(PACKAGE)
 base: Any = importlib.import_module(f"{PACKAGE}.base")
-signals: Any = importlib.import_module(f"{PACKAGE}.signals")
 exceptions: Any = importlib.import_module(f"{PACKAGE}.exceptions")
 BaseTaskBackend: Any = importlib.import_module(f"{PACKAGE}.backends.base").BaseTaskBackend
 
 Status: Any = base.TaskResultStatus
-if not hasattr(Status, "SUCCESSFUL") or "metadata" in base.TaskResult.__dataclass_fields__:
-    raise ImproperlyConfigured(_NEEDED)
 InvalidTask: type[Exception] = getattr(exceptions, "InvalidTask", None) or exceptions.InvalidTaskError
 normalize_json: Any = base.normalize_json

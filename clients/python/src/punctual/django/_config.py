@@ -12,6 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ..app import App
 from ..client import Client
+from . import _handler
 from ._declarations import check_options
 
 _MODES = ("immediately", "on_commit", "outbox")
@@ -62,6 +63,8 @@ class Config:
         self.app = BackendApp(name, values)
         #: Whether this process has searched the project for tasks.
         self.is_loaded = False
+        #: Whether the next enqueue inside a transaction logs a warning.
+        self.warns_in_transaction = "ENQUEUE" not in given
 
     def priority(self, django_priority: int) -> int:
         return bisect.bisect_right(self._steps, django_priority)
@@ -73,6 +76,7 @@ class BackendApp(App):
     def __init__(self, name: str, values: Mapping[str, Any]) -> None:
         super().__init__(name, tenant=values["TENANT"])
         self._values = values
+        _handler.add_hooks(self)
 
     @functools.cached_property
     def client(self) -> Client:

@@ -32,6 +32,8 @@ _SKIPPED = re.compile(r"tests?|tests?_.*|.*_tests?|conftest|migrations|node_modu
 
 #: The tasks that the backend has validated, by module path.
 known: dict[str, Any] = {}
+#: The modules that defined tasks while Django started, which they do in a worker too.
+imported_at_startup: set[str] = set()
 
 
 def discover(imports: Sequence[str]) -> dict[str, Any]:
@@ -51,7 +53,7 @@ def discover(imports: Sequence[str]) -> dict[str, Any]:
 
 def is_discoverable(module: str, imports: Sequence[str]) -> bool:
     """Whether `discover` searches this module. If not, it finds the module only if another one imports it."""
-    if module in imports:
+    if module in imports or module in imported_at_startup:
         return True
     inner = [module[len(package) + 1 :] for package in packages() if f"{module}.".startswith(f"{package}.")]
     return any(not any(map(_SKIPPED.fullmatch, name.split("."))) for name in inner)

@@ -11,6 +11,7 @@ import logging
 import os
 import signal
 import subprocess
+import tempfile
 import time
 from pathlib import Path
 
@@ -23,6 +24,9 @@ log = logging.getLogger("punctual")
 
 _SUPERVISOR = "PUNCTUAL_DJANGO_SUPERVISOR"
 _POLL_SECONDS = 0.5
+# On Windows, `terminate` kills at once. There the supervisor asks for a drain by creating the file that this variable names.
+_DRAIN_FILE = "PUNCTUAL_DJANGO_DRAIN_FILE"
+_HAS_SIGTERM = os.name == "posix"
 
 
 def take_supervisor() -> int | None:
@@ -30,9 +34,9 @@ def take_supervisor() -> int | None:
     return int(os.environ.pop(_SUPERVISOR, "0")) or None
 
 
-def drain_when_orphaned(worker: Worker, supervisor: int) -> None:
+def drain_when_dismissed(worker: Worker, supervisor: int) -> None:
     while not worker._over.wait(_POLL_SECONDS):
-        if os.getppid() != supervisor and os.name == "posix":
+        if (os.getppid() != supervisor and os.name == "posix") or os.path.exists(os.environ.get(_DRAIN_FILE, "")):
             return worker.drain()
 
 
@@ -60,15 +64,25 @@ class Supervisor:
 
     def _run_child(self) -> int | None:
         """Returns the exit code, or None if the code has changed."""
-        # In a session of its own, the child gets Ctrl-C once, from here.
-        environment = {**os.environ, _SUPERVISOR: str(os.getpid())}
-        child = subprocess.Popen(autoreload.get_child_arguments(), env=environment, start_new_session=True)
+        with tempfile.TemporaryDirectory(prefix="punctual-") as directory:
+            return self._watch_child(Path(directory, "drain"))
+
+    def _watch_child(self, drain_file: Path) -> int | None:
+        # In a session or group of its own, the child gets Ctrl-C once, from here.
+        environment = {**os.environ, _SUPERVISOR: str(os.getpid()), _DRAIN_FILE: str(drain_file)}
+        flags = getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0)
+        child = subprocess.Popen(
+            autoreload.get_child_arguments(), env=environment, start_new_session=True, creationflags=flags
+        )
         changed, sent = None, 0
         while child.poll() is None:
             if not changed and not self._signals and (changed := self._changed()):
                 log.info("%s changed; the worker restarts when its running jobs have finished", changed)
             if sent < max(self._signals, changed is not None):
-                child.terminate()
+                if _HAS_SIGTERM or sent:
+                    child.terminate()
+                else:
+                    drain_file.touch()
                 sent += 1
             with contextlib.suppress(subprocess.TimeoutExpired):
                 child.wait(_POLL_SECONDS)

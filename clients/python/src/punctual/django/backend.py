@@ -6,6 +6,7 @@ import functools
 import json
 import logging
 import re
+import sys
 import threading
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,7 +23,7 @@ from .._validation import check_submission
 from ..app import App
 from ..calls import Execution
 from ..errors import Error, Refused
-from ..submission import Submission, _submit_all
+from ..submission import Submission, _merged, _submit_all
 from ..task import Enqueuer
 from . import _api, _declarations, _discovery, _handler, _results
 from ._config import config_of
@@ -33,6 +34,10 @@ log = logging.getLogger("punctual")
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}")
 _QUEUE = re.compile(r"[a-z0-9][a-z0-9._-]{0,127}")
 _OUTBOX_ID = re.compile(r"outbox-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
+_IN_TRANSACTION = (
+    "the task %s was enqueued inside a transaction, so it may run before its data is committed. In "
+    'TASKS["%s"]["OPTIONS"], set ENQUEUE to "on_commit", or to "immediately" to keep this behaviour without the warning'
+)
 _Base: Any = _api.BaseTaskBackend
 _registering = threading.Lock()
 
@@ -48,6 +53,8 @@ class PunctualBackend(_Base):
     def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
         super().__init__(alias, params)
         self.config = config_of(alias, self.options)
+        if "django_tasks" in sys.modules and not _api.is_supported("django_tasks"):
+            self.task_class = _api.checked_task
 
     @property
     def app(self) -> App:
@@ -66,6 +73,8 @@ class PunctualBackend(_Base):
                 "has up to 128 ASCII characters and starts with a letter"
             )
         _discovery.known.setdefault(task.module_path, task)
+        if not apps.ready:
+            _discovery.imported_at_startup.add(task.func.__module__)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
         self.validate_task(task)
@@ -85,6 +94,9 @@ class PunctualBackend(_Base):
             _results.update(result, id=submission.body["execution_id"], enqueued_at=None)
             transaction.on_commit(functools.partial(self._submit, submission, result), using=config.database)
         else:
+            if config.warns_in_transaction and any(map(_is_in_transaction, connections.all(initialized_only=True))):
+                config.warns_in_transaction = False
+                log.warning(_IN_TRANSACTION, task.module_path, self.alias)
             self._submit(submission, result)
         return result
 
@@ -99,7 +111,7 @@ class PunctualBackend(_Base):
             # A relay may have moved the row between the two lookups.
             execution = self._execution(result_id)
         if execution is None:
-            raise _api.exceptions.TaskResultDoesNotExist(result_id)
+            raise _api.does_not_exist(result_id)
         return _results.of_execution(self._task(execution["kind"], result_id), self.alias, execution)
 
     def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:
@@ -130,10 +142,7 @@ class PunctualBackend(_Base):
                 declared = _discovery.known.setdefault(path, task)
                 definition = _handler.TaskDefinition(declared, self.alias, type(self))
                 shared = {**self.config.task_options, **self._placement(declared)}
-                defaults: Enqueuer[..., Any] = Enqueuer(self.app, definition, shared)
-                self.app._register(
-                    Enqueuer, definition, defaults.options(**_declarations.task_options.get(path, {}))._options
-                )
+                self.app._register(Enqueuer, definition, _merged(shared, _declarations.task_options.get(path, {})))
                 if not self.config.is_loaded and not _discovery.is_discoverable(task.func.__module__, self.config.imports):
                     log.warning("workers may not find the task %s; add its module to IMPORTS in the TASKS setting", path)
             return self.app.tasks[path]
@@ -160,7 +169,8 @@ class PunctualBackend(_Base):
         self._announce(_results.update(result, id=outcome, enqueued_at=_results.local(submission.payload["enqueued_at"])))
 
     def _announce(self, result: TaskResult) -> None:
-        _api.signals.task_enqueued.send(type(self), task_result=result)
+        for signals in _api.modules("signals"):
+            signals.task_enqueued.send(type(self), task_result=result)
 
     def _execution(self, result_id: str) -> Execution | None:
         if not _NAME.fullmatch(result_id):
@@ -176,9 +186,7 @@ class PunctualBackend(_Base):
         if path not in _discovery.known and not self.config.is_loaded:
             self._discover()
         if path not in _discovery.known:
-            raise _api.exceptions.TaskResultDoesNotExist(
-                f"{result_id} is a job of {path}, which is not a task of this project"
-            )
+            raise _api.does_not_exist(f"{result_id} is a job of {path}, which is not a task of this project")
         return _discovery.known[path]
 
     def _outbox_connection(self) -> Any:

@@ -33,6 +33,20 @@ def write_to_job_log(signal, sender, task_result, **_):
     punctual.current_job().log(sender.__name__, name, task_result.status, task_result.attempts, len(task_result.errors))
     if task_result.args == ["break the receiver"]:
         raise KeyError("receiver")
+    if "signals_file" in task_result.kwargs:
+        with open(task_result.kwargs["signals_file"], "a") as file:
+            print(task_result.status, file=file)
+
+
+@task
+def crash(signals_file):
+    os._exit(7)
+
+
+@options(max_attempts=2, retry={"non_retryable": ["Exception"]})
+@task
+def decline_for_good():
+    raise Declined("no funds")
 
 
 @task

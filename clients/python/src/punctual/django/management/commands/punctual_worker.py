@@ -41,7 +41,7 @@ class Command(ProjectCommand):
         if supervisor:
 
             def watch_supervisor() -> None:
-                _reload.drain_when_orphaned(worker, supervisor)
+                _reload.drain_when_dismissed(worker, supervisor)
 
             worker._background.append(watch_supervisor)
         if project.backend.config.mode == "outbox" if arguments.relay is None else arguments.relay:

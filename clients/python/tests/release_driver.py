@@ -1,0 +1,54 @@
+"""Carries out the command in PUNCTUAL_COMMAND for clients/tests/test_releases.py, with any release of the library."""
+
+import json
+import os
+import sys
+import warnings
+
+from value_table import ERROR, ROWS, described, function_of, outcome
+
+import punctual
+
+warnings.filterwarnings("ignore", "Pydantic serializer warnings")
+command = json.loads(os.environ["PUNCTUAL_COMMAND"])
+app = punctual.App(client=punctual.Client(timeout=120))
+for row in ROWS:
+    function = function_of(row, row.later if command["do"] == "work" else row.hint)
+    app.task(name=row.name, max_attempts=2, retry={"initial_backoff": "0s"})(function)
+
+
+def say(**fields):
+    print(json.dumps(fields))
+
+
+def rows():
+    for row in ROWS:
+        expected = "error" if row.arrives is ERROR else outcome(row, row.arrives)
+        say(row=row.name, kind=row.kind, marks=row.marks, expect=expected)
+
+
+def enqueue():
+    prepared = []
+    for queue in command["queues"]:
+        for row in ROWS:
+            try:
+                prepared.append(
+                    app.tasks[row.name].options(queue=queue).prepare(*[] if row.kind == "result" else [row.value])
+                )
+            except (TypeError, ValueError) as error:
+                say(row=row.name, queue=queue, error=str(error))
+    # In small requests, which a busy machine handles within their timeout.
+    handles = [one for at in range(0, len(prepared), 100) for one in app.enqueue_many(prepared[at : at + 100])]
+    for one, handle in zip(prepared, handles):
+        say(row=one.kind, queue=one.body["queue"], id=handle.id)
+
+
+def read():
+    for job in json.load(sys.stdin):
+        try:
+            say(id=job["id"], value=str(described(app.tasks[job["row"]].handle(job["id"]).result())))
+        except Exception as error:
+            say(id=job["id"], error=str(error))
+
+
+{"rows": rows, "enqueue": enqueue, "read": read, "work": lambda: app.run(command["queue"], slots=20)}[command["do"]]()
