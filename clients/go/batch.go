@@ -47,9 +47,13 @@ type Batch struct {
 
 // NewBatch creates an open batch.
 func (c *Client) NewBatch(ctx context.Context, options BatchOptions) (*Batch, error) {
-	for _, followUp := range []FollowUp{options.OnSuccess, options.OnFailure, options.OnEnd} {
+	for _, followUp := range []*FollowUp{&options.OnSuccess, &options.OnFailure, &options.OnEnd} {
 		if followUp.err != nil {
 			return nil, followUp.err
+		}
+		if followUp.body != nil {
+			followUp.options = api.Ptr(c.withDefaults(*followUp.options))
+			followUp.body = followUp.options.bodyInOwnQueue(*followUp.body.Kind, followUp.body.Payload)
 		}
 		if err := c.limitKey(ctx, c.tenant, deref(followUp.options)); err != nil {
 			return nil, err

@@ -55,11 +55,13 @@ type submission struct {
 type outcome struct {
 	content []byte
 	err     error
+	receipt receipt
 }
 
 type batchResult struct {
 	ExecutionID string          `json:"execution_id"`
 	Execution   json.RawMessage `json:"execution"`
+	Replayed    bool            `json:"replayed"`
 	Result      struct {
 		Status  int          `json:"status"`
 		Problem *api.Problem `json:"problem"`
@@ -79,7 +81,7 @@ func (b *batcher) accepts(r *request) bool {
 		}
 	}
 	for name, values := range r.Header {
-		isPerItem := (name == "Idempotency-Key" || name == "Traceparent") && isPlainKey(values[0])
+		isPerItem := (name == "Idempotency-Key" || name == "Traceparent") && isPlainKey(values[0]) || name == "Tracestate"
 		if len(values) > 1 || !isPerItem && !(name == "Prefer" && r.isMinimal()) {
 			return false
 		}
@@ -112,6 +114,7 @@ func (b *batcher) submit(ctx context.Context, r *request) ([]byte, error) {
 		if result.content == nil && result.err == nil {
 			return b.client.send(ctx, r)
 		}
+		r.receipt = result.receipt
 		return result.content, result.err
 	case <-ctx.Done():
 		b.mu.Lock()
@@ -163,7 +166,10 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 		if batch = filter(batch, func(one *submission) bool { return one.ctx.Err() == nil }); batch == nil {
 			return
 		}
-		results, err := b.tryBatch(batch)
+		results, err := b.tryBatch(batch, true)
+		if rejectsField(err, "/tracestates") { // a server before 0.4
+			results, err = b.tryBatch(batch, false)
+		}
 		var unavailable *UnavailableError
 		if errors.As(err, &unavailable) {
 			b.mu.Lock()
@@ -185,10 +191,14 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 	}
 }
 
-func (b *batcher) tryBatch(batch []*submission) ([]batchResult, error) {
+func (b *batcher) tryBatch(batch []*submission, withStates bool) ([]batchResult, error) {
 	items, keys, header := make([]json.RawMessage, len(batch)), make([]string, len(batch)), http.Header{}
 	body, traceparents := map[string]any{"items": items, "idempotency_keys": keys}, make([]*string, len(batch))
+	tracestates := make([]*string, len(batch))
 	for i, one := range batch {
+		if tracestates[i] = optional(one.request.Header.Get("Tracestate")); tracestates[i] != nil && withStates {
+			body["tracestates"] = tracestates
+		}
 		if traceparents[i] = optional(one.request.Header.Get("Traceparent")); traceparents[i] != nil {
 			body["traceparents"] = traceparents
 		}
@@ -210,17 +220,23 @@ func (b *batcher) tryBatch(batch []*submission) ([]batchResult, error) {
 }
 
 func (b *batcher) noticeOldServer(err error) {
-	var refused *RefusedError
-	if !errors.As(err, &refused) {
-		return
+	if rejectsField(err, "/idempotency_keys") {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.singlyUntil = time.Now().Add(time.Minute)
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, field := range refused.Errors {
-		if field.Pointer == "/idempotency_keys" {
-			b.singlyUntil = time.Now().Add(time.Minute)
+}
+
+func rejectsField(err error, pointer string) bool {
+	var refused *RefusedError
+	if errors.As(err, &refused) {
+		for _, field := range refused.Errors {
+			if field.Pointer == pointer {
+				return true
+			}
 		}
 	}
+	return false
 }
 
 func (result batchResult) outcome(r *request) outcome {
@@ -228,9 +244,9 @@ func (result batchResult) outcome(r *request) outcome {
 	switch {
 	case status/100 == 2 && r.isMinimal():
 		content, err := encode(map[string]string{"execution_id": result.ExecutionID})
-		return outcome{content, err}
+		return outcome{content, err, receipt{status, result.Replayed}}
 	case status/100 == 2 && len(result.Execution) > len("null"):
-		return outcome{content: result.Execution}
+		return outcome{result.Execution, nil, receipt{status, result.Replayed}}
 	case status == http.StatusConflict && problem != nil && problem.Code != "idempotency_in_progress":
 		return outcome{err: &RefusedError{*problem}}
 	}

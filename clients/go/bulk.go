@@ -113,7 +113,7 @@ func untilAllEnd(contexts []context.Context) (context.Context, context.CancelFun
 // bulkCall gathers jobs that started together. Each passes through the middleware in its own goroutine, and the first to reach
 // the handler makes the call when the others have arrived or ended.
 type bulkCall struct {
-	unfinished int // belongs to the session's loop
+	unfinished, overdue int // belong to the session's loop
 
 	mu             sync.Mutex
 	items          []any // by seat; nil for a job that has not joined

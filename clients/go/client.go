@@ -69,6 +69,10 @@ func (e *UnavailableError) Unwrap() error { return e.Err }
 type Client struct {
 	api.Calls
 
+	// Defaults are the options of every task that this client enqueues or that its workers run. A task's own options win.
+	// Set them before the client is used.
+	Defaults Options
+
 	tenant, outboxTable string
 	timeout             time.Duration
 	transport           http.RoundTripper
@@ -77,6 +81,7 @@ type Client struct {
 	tokens              *tokens
 	login               *jwtLogin
 	keyLimits           keyLimits
+	onEnqueued          []func(context.Context, Enqueued)
 	hasReached          atomic.Bool // Punctual has responded, so the address and the token were right
 }
 
@@ -124,9 +129,14 @@ func (c *Client) Close() { (&http.Client{Transport: c.transport}).CloseIdleConne
 // Call sends any request, with retries, and decodes the response into out unless out is nil.
 // Retries are safe because a POST carries an idempotency key and every other method is idempotent.
 func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
+	_, err := c.call(ctx, given, out)
+	return err
+}
+
+func (c *Client) call(ctx context.Context, given api.Request, out any) (receipt, error) {
 	r, err := newRequest(given)
 	if err != nil {
-		return err
+		return receipt{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout+r.wait)
 	defer cancel()
@@ -136,7 +146,7 @@ func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
 	} else {
 		content, err = c.send(ctx, r)
 	}
-	return decodeResponse(content, err, out)
+	return r.receipt, decodeResponse(content, err, out)
 }
 
 // callOnce makes one try, for callers that have their own rules for retries.
@@ -159,6 +169,12 @@ func decodeResponse(content []byte, err error, out any) error {
 	return nil
 }
 
+// receipt is what a successful response says outside its body.
+type receipt struct {
+	status     int
+	isReplayed bool
+}
+
 // request is a request with the state of its retries.
 type request struct {
 	api.Request
@@ -167,6 +183,7 @@ type request struct {
 	backoff     backoff
 	failedNodes int
 	lastTry     error
+	receipt     receipt
 }
 
 func newRequest(given api.Request) (r *request, err error) {
@@ -284,6 +301,7 @@ func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, 
 		return nil, &UnavailableError{Err: fmt.Errorf("cannot reach Punctual at %s: %w", server, err)}
 	}
 	if response.StatusCode < 300 && r.isExpected(response.StatusCode, content) {
+		r.receipt = receipt{response.StatusCode, response.Header.Get("Idempotency-Replayed") == "true"}
 		c.nodes.responded(server, response.Header)
 		c.hasReached.Store(true)
 		return content, nil

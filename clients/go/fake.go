@@ -95,6 +95,7 @@ func (f *Fake) RunAll(ctx context.Context, worker *Worker) (first error) {
 					errs[i] = fmt.Errorf("panic: %s", deref(report.Error.Message))
 				}
 				f.finish(taken[i], jobs[i], report)
+				worker.hooks.call(ctx, worker.config.Logger, jobs[i], errs[i], true)
 			})
 		}
 		running.Wait()
@@ -118,7 +119,7 @@ func (f *Fake) take(worker *Worker) (taken []*fakeJob, jobs []*Job) {
 		lease := api.Lease{
 			ExecutionID: job.ExecutionID, Kind: job.Kind, Tenant: job.Tenant, Queue: job.Queue, Payload: job.Payload,
 			Labels: merged(job.Labels), Traceparent: job.Traceparent, BatchID: job.BatchID, Attempt: 1, FencingToken: 1,
-			MaxAttempts: or(deref(job.Retry.MaxAttempts), 15),
+			MaxAttempts: or(deref(job.Retry.MaxAttempts), 15), Tracestate: job.Tracestate,
 		}
 		if job.follows != nil {
 			lease.Batch = api.Ptr(job.follows.Batch)
@@ -255,14 +256,17 @@ func (f *Fake) settle() {
 }
 
 func (f *Fake) settleWaiting(job *fakeJob) {
-	isBlocked, hasFailure := job.behind != nil && job.behind.isOpen(), false
+	isBlocked, hasFailure, isUnmet := job.behind != nil && job.behind.isOpen(), false, false
 	for _, id := range job.After {
 		parent := f.find(job.Tenant, id)
 		isBlocked = isBlocked || parent.isOpen()
-		hasFailure = hasFailure || !parent.isOpen() && parent.State != api.ExecutionStateSucceeded
+		hasFailure = hasFailure || parent.State == api.ExecutionStateDeadLettered
+		isUnmet = isUnmet || !parent.isOpen() && parent.State != api.ExecutionStateSucceeded
 	}
 	switch runIf := or(deref(job.RunIf), api.RunIfSucceeded); {
-	case runIf == api.RunIfSucceeded && hasFailure, runIf == api.RunIfFailed && !isBlocked && !hasFailure:
+	case runIf == api.RunIfSucceeded && isUnmet && deref(job.body.Otherwise) == "dead_letter":
+		job.end(api.ExecutionStateDeadLettered)
+	case runIf == api.RunIfSucceeded && isUnmet, runIf == api.RunIfFailed && !isBlocked && !hasFailure:
 		job.end(api.ExecutionStateCancelled)
 	case !isBlocked:
 		job.State = api.ExecutionStateReady

@@ -37,10 +37,12 @@ func (f fakeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	status := http.StatusOK
+	status, count := http.StatusOK, len(f.jobs)
 	response, err := f.respondOnce(r, content)
 	if refused := (&RefusedError{}); errors.As(err, &refused) {
 		status, response = int(refused.Status), refused.Problem
+	} else if len(f.jobs) > count {
+		status = http.StatusCreated
 	}
 	f.settle()
 	content, err = encode(response)
@@ -114,6 +116,7 @@ func (f *Fake) submitFrom(r *http.Request, tenant string, content []byte) (any, 
 		return nil, err
 	}
 	job.Traceparent = or(job.Traceparent, optional(r.Header.Get("Traceparent")))
+	job.Tracestate = or(job.Tracestate, optional(r.Header.Get("Tracestate")))
 	return &job.Execution, nil
 }
 

@@ -73,9 +73,9 @@ func (h *healthServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), healthTime)
 	defer cancel()
 	for s, running := range sessions {
-		problem := ""
-		if isAlive, isConnected := s.probe(ctx); !isAlive {
-			problem = "the worker's loop does not respond"
+		problem, isConnected := s.probe(ctx)
+		if problem != "" {
+			problem = "the worker cannot run jobs: " + problem
 		} else if r.URL.Path == "/readyz" && running.Err() != nil {
 			problem = "the worker is draining"
 		} else if r.URL.Path == "/readyz" && !isConnected {
@@ -90,17 +90,21 @@ func (h *healthServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // probe asks the loop. A session that has ended counts as alive, because the worker's other sessions may still drain.
-func (s *session) probe(ctx context.Context) (isAlive, isConnected bool) {
-	answer := make(chan bool, 1)
+func (s *session) probe(ctx context.Context) (problem string, isConnected bool) {
+	type state struct{ isStuck, isConnected bool }
+	answer := make(chan state, 1)
 	for events := s.events; ; events = nil {
 		select {
-		case events <- func() { answer <- s.isConnected }:
-		case isConnected = <-answer:
-			return true, isConnected
+		case events <- func() { answer <- state{s.usableSlots() <= 0, s.isConnected} }:
+		case found := <-answer:
+			if found.isStuck {
+				return "overdue handlers hold all slots", false
+			}
+			return "", found.isConnected
 		case <-s.ended:
-			return true, false
+			return "", false
 		case <-ctx.Done():
-			return false, false
+			return "its loop does not respond", false
 		}
 	}
 }

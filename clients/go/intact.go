@@ -1,29 +1,30 @@
 package punctual
 
 import (
-	"bytes"
 	"encoding"
 	"encoding/json"
 	"fmt"
+	"log"
 	"math"
 	"reflect"
+	"regexp"
+	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
 )
 
-// A task gets the value that was sent. encoding/json drops or alters many values without an error, so each value is decoded
-// again and compared with the original. The JSON itself is always that of encoding/json, which older workers read too.
+// A task reads its arguments as encoding/json reads their JSON. That package drops some content without an error, so each value
+// is decoded again, and the copy is searched for parts that are missing or masked.
 
 const jsonDepthMax = 64
 
 var (
-	timeType   = reflect.TypeOf(time.Time{})
-	numberType = reflect.TypeOf(json.Number(""))
-	rawType    = reflect.TypeOf(json.RawMessage{})
+	isMask       = regexp.MustCompile(`(?i)^"?(.{0,8}[*•]{3,}.{0,8}|[\[<]?(redacted|masked|filtered)[\]>]?|[\[<](secret|hidden)[\]>])"?$`).MatchString
+	warnedFields sync.Map
 )
 
-// ValueError means that an argument or a result would not arrive as it was sent.
+// ValueError means that an argument would lose its content.
 type ValueError struct {
 	// Path names the part of the value, such as args.Items[2].Price.
 	Path string
@@ -47,7 +48,7 @@ func (e *ValueError) under(step string) *ValueError {
 	return e
 }
 
-// encodeIntact returns JSON that decodes to an equal value of the same type, or a *ValueError.
+// encodeIntact returns JSON that keeps the content of the value, or a *ValueError.
 func encodeIntact(name string, sent reflect.Value) (json.RawMessage, error) {
 	sent = addressable(sent)
 	var loss *ValueError
@@ -57,7 +58,7 @@ func encodeIntact(name string, sent reflect.Value) (json.RawMessage, error) {
 		if err != nil {
 			loss = locate(sent, err, 0)
 			loss.cause = err
-		} else if loss = (&comparison{}).compare(sent, got); loss == nil {
+		} else if loss = (comparison{visited: map[uintptr]bool{}}).compare(sent, got); loss == nil {
 			return content, nil
 		}
 	}
@@ -91,7 +92,7 @@ func locate(value reflect.Value, err error, depth int) *ValueError {
 	if value.Kind() == reflect.Interface && value.Type().NumMethod() > 0 {
 		return lost("has the interface type %s, which JSON cannot restore; use punctual.OneOf[%[1]s]", value.Type())
 	}
-	if depth < jsonDepthMax && !codingOf(value.Type()).isCustom {
+	if depth < jsonDepthMax && !encodesItself(value.Type()) {
 		for _, part := range partsOf(value) {
 			if _, _, err := roundTrip(addressable(part.value).Addr(), part.value.Type()); err != nil {
 				return locate(part.value, err, depth+1).under(part.step)
@@ -156,236 +157,162 @@ func fieldOf(value reflect.Value, i int) reflect.Value {
 	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
 }
 
-// coding describes a type that encodes itself. Such a type may have several forms of one value, so its own Equal or Cmp
-// method decides. That of other types does not: it may compare only an id.
-type coding struct {
-	isCustom bool
-	equal    func(a, b reflect.Value) bool
-}
-
-var codings sync.Map // of reflect.Type to coding
-
-func codingOf(kind reflect.Type) coding {
-	if known, ok := codings.Load(kind); ok {
-		return known.(coding)
-	}
-	var found coding
-	switch reflect.New(kind).Interface().(type) {
+func encodesItself(kind reflect.Type) bool {
+	switch reflect.Zero(reflect.PointerTo(kind)).Interface().(type) {
 	case interface{ isOneOf() }: // an error should name the part inside it
 	case json.Marshaler, encoding.TextMarshaler, json.Unmarshaler, encoding.TextUnmarshaler:
-		found.isCustom = true
+		return true
 	}
-	for _, one := range []struct {
-		name     string
-		whenSame any
-	}{{"Cmp", 0}, {"Equal", true}} {
-		method, ok := reflect.PointerTo(kind).MethodByName(one.name)
-		if !found.isCustom || !ok || method.Type.NumIn() != 2 || method.Type.NumOut() != 1 {
-			continue
-		}
-		if other, whenSame := method.Type.In(1), one.whenSame; other == kind || other == reflect.PointerTo(kind) {
-			found.equal = func(a, b reflect.Value) bool {
-				if other != kind {
-					b = addressable(b).Addr()
-				}
-				return method.Func.Call([]reflect.Value{addressable(a).Addr(), b})[0].Interface() == whenSame
-			}
-		}
-	}
-	codings.Store(kind, found)
-	return found
+	return false
 }
 
-// comparison compares a value with its decoded copy. Its errors never quote a value, which may be a secret.
+// comparison finds what the decoded copy of a value lacks. Its errors never quote a value, which may be a secret.
 type comparison struct {
-	visited map[visit]bool // types that decode themselves can restore cycles
+	visited  map[uintptr]bool // the pointers above this part, because a type that encodes itself may have cycles
+	depth    int
+	isCustom bool // inside a type that encodes itself, whose unexported fields are its own concern
 }
 
-type visit struct {
-	sent, got uintptr
-	kind      reflect.Type
-}
-
-func (c *comparison) compare(sent, got reflect.Value) *ValueError {
-	if got.Kind() == reflect.Interface {
-		return c.inInterface(sent, got.Elem())
-	}
-	kind := sent.Type()
-	if kind == rawType {
-		return compareRaw(sent.Bytes(), got.Bytes())
-	}
-	if kind.Kind() == reflect.Struct && kind.ConvertibleTo(timeType) {
-		return compareTimes(sent.Convert(timeType).Interface().(time.Time), got.Convert(timeType).Interface().(time.Time))
-	}
-	own := codingOf(kind)
-	if own.equal == nil {
-		if loss := c.byKind(sent, got); loss == nil || !own.isCustom {
-			return loss
-		}
-	} else if own.equal(sent, got) {
+func (c comparison) compare(sent, got reflect.Value) *ValueError {
+	if c.depth++; c.depth > 3*jsonDepthMax {
 		return nil
 	}
-	return lost("changes when its type %s is encoded and decoded; give the type MarshalJSON and UnmarshalJSON methods that "+
+	if !encodesItself(sent.Type()) {
+		return c.byKind(sent, got)
+	}
+	switch value := sent.Interface().(type) {
+	case json.RawMessage:
+		return c.byKind(reflect.ValueOf(string(value)), reflect.ValueOf(strings.ToValidUTF8(string(got.Bytes()), "?")))
+	case time.Time:
+		// JSON has no seconds in an offset.
+		if _, offset := value.Zone(); !value.Equal(got.Interface().(time.Time)) && (offset%60 != 0 || got.IsZero()) {
+			return lost("would arrive as another time; send a time.Time in UTC, in a field with a JSON name of its own")
+		}
+		return nil
+	}
+	if isEquivalent(sent, got) {
+		return nil
+	}
+	if c.isCustom = true; !got.IsZero() && !isMasked(sent) && c.byKind(sent, got) == nil {
+		return nil
+	}
+	return lostByType(sent.Type())
+}
+
+func lostByType(kind reflect.Type) *ValueError {
+	return lost("loses content when its type %s is encoded and decoded; give the type MarshalJSON and UnmarshalJSON methods that "+
 		"keep the whole value, or an Equal method if the copy is equivalent", kind)
 }
 
-func (c *comparison) byKind(sent, got reflect.Value) *ValueError {
-	isSame := false
-	switch sent.Kind() {
-	case reflect.Struct:
+func isMasked(value reflect.Value) bool {
+	content, _ := encode(addressable(value).Addr().Interface()) // it has been encoded before
+	return isMask(string(content))
+}
+
+// isEquivalent asks the type's own Equal or Cmp method, because it may have several forms of one value.
+func isEquivalent(sent, got reflect.Value) bool {
+	for name, whenSame := range map[string]any{"Cmp": 0, "Equal": true} {
+		method := addressable(sent).Addr().MethodByName(name)
+		for _, other := range []reflect.Value{got, addressable(got).Addr()} {
+			if method.IsValid() && method.Type().NumIn() == 1 && method.Type().NumOut() == 1 && method.Type().In(0) == other.Type() {
+				return method.Call([]reflect.Value{other})[0].Interface() == whenSame
+			}
+		}
+	}
+	return reflect.DeepEqual(sent.Interface(), got.Interface()) || isEmpty(sent)
+}
+
+func isEmpty(value reflect.Value) bool {
+	kind := value.Kind()
+	return value.IsZero() || value.CanFloat() && value.Float() == 0 || (kind == reflect.Slice || kind == reflect.Map) && value.Len() == 0
+}
+
+func (c comparison) byKind(sent, got reflect.Value) *ValueError {
+	switch kind := sent.Kind(); {
+	case kind == reflect.Struct:
 		return c.fields(addressable(sent), addressable(got))
-	case reflect.Slice, reflect.Array:
-		if isSame = sent.Len() == got.Len(); isSame {
-			return c.elements(sent, got)
+	case kind == reflect.Interface && !sent.IsNil() && !got.IsNil() && sent.Elem().Type() == got.Elem().Type():
+		return c.compare(sent.Elem(), got.Elem())
+	case kind == reflect.Interface && !sent.IsNil():
+		return c.inInterface(sent.Elem())
+	case kind == reflect.Pointer && !sent.IsNil():
+		if got.IsNil() {
+			got = reflect.New(sent.Type().Elem())
 		}
-	case reflect.Map:
-		if isSame = sent.Len() == 0 && got.Len() == 0; !isSame && !got.IsNil() {
-			return c.entries(sent, got)
+		if c.visited[sent.Pointer()] {
+			return nil
 		}
-	case reflect.Pointer:
-		if isSame = sent.Pointer() == got.Pointer(); !isSame && !sent.IsNil() {
-			return c.targets(sent, got)
+		c.visited[sent.Pointer()] = true
+		defer delete(c.visited, sent.Pointer())
+		return c.compare(sent.Elem(), got.Elem())
+	case kind == reflect.String && !utf8.ValidString(sent.String()) && sent.String() != got.String():
+		return lost("is not valid UTF-8; send it as []byte, or clean it with strings.ToValidUTF8")
+	case kind != reflect.Array && isEmpty(got) && !isEmpty(sent), kind == reflect.Bool && sent.Bool() != got.Bool(),
+		kind == reflect.String && sent.String() != got.String() && isMask(got.String()):
+		return lost("would arrive as another value; check that its field has a JSON name of its own")
+	case (kind == reflect.Slice || kind == reflect.Array) && sent.Type().Elem().Kind() != reflect.Uint8:
+		for i := 0; i < least(sent.Len(), got.Len()); i++ {
+			if loss := c.compare(sent.Index(i), got.Index(i)); loss != nil {
+				return loss.under(fmt.Sprintf("[%d]", i))
+			}
 		}
-	case reflect.String:
-		if isSame = sent.String() == got.String(); !isSame && !utf8.ValidString(sent.String()) {
-			return lost("is not valid UTF-8; send it as []byte, or clean it with strings.ToValidUTF8")
-		}
-	case reflect.Float32, reflect.Float64:
-		isSame = sent.Float() == got.Float() || math.IsNaN(sent.Float()) && math.IsNaN(got.Float())
-	case reflect.Func, reflect.Chan:
-		isSame = sent.IsNil() == got.IsNil()
-	default:
-		isSame = sent.Interface() == got.Interface()
+	case kind == reflect.Map:
+		return c.entries(sent, got)
 	}
-	if isSame {
-		return nil
-	}
-	return lost("would arrive as another value; check that its field has a JSON name of its own")
+	return nil
 }
 
-func (c *comparison) fields(sent, got reflect.Value) *ValueError {
+// fields accepts a struct that leaves out some of its fields, as its declaration says, but not one that leaves out all.
+func (c comparison) fields(sent, got reflect.Value) *ValueError {
 	for i := 0; i < sent.NumField(); i++ {
-		loss := c.compare(fieldOf(sent, i), fieldOf(got, i))
-		if loss == nil {
-			continue
+		field, value := sent.Type().Field(i), fieldOf(sent, i)
+		var loss *ValueError
+		switch isLeftOut := field.Tag.Get("json") == "-" || !field.IsExported() && !field.Anonymous; {
+		case field.Tag.Get("punctual") == "-", isLeftOut && (c.isCustom || isEmpty(value)):
+		case !isLeftOut:
+			loss = c.compare(value, fieldOf(got, i))
+		default:
+			const problem = "is set, but JSON leaves out a field that is unexported or tagged `json:\"-\"`; export it, " +
+				"remove that tag, or tag it `punctual:\"-\"` if it need not arrive"
+			if partsOf(sent) == nil {
+				loss = lost(problem)
+			} else if _, isRepeat := warnedFields.LoadOrStore([2]any{sent.Type(), i}, true); !isRepeat {
+				log.Printf("punctual: the field %s of %s %s", field.Name, sent.Type(), problem)
+			}
 		}
-		const optOut = "or tag it `punctual:\"-\"` if it need not arrive"
-		field := sent.Type().Field(i)
-		switch {
-		case field.Tag.Get("punctual") == "-":
-			continue
-		case field.Tag.Get("json") == "-":
-			loss = lost("is set, but its tag `json:\"-\"` leaves it out; remove that tag, %s", optOut)
-		case !field.IsExported() && !field.Anonymous:
-			loss = lost("is set, but JSON leaves out unexported fields; export it, %s", optOut)
-		}
-		return loss.under("." + field.Name)
-	}
-	return nil
-}
-
-func (c *comparison) elements(sent, got reflect.Value) *ValueError {
-	if sent.Kind() == reflect.Slice && sent.Type().Elem().Kind() == reflect.Uint8 && sent.Type() == got.Type() &&
-		bytes.Equal(sent.Bytes(), got.Bytes()) {
-		return nil
-	}
-	for i := 0; i < sent.Len(); i++ {
-		if loss := c.compare(sent.Index(i), got.Index(i)); loss != nil {
-			return loss.under(fmt.Sprintf("[%d]", i))
+		if loss != nil {
+			return loss.under("." + field.Name)
 		}
 	}
 	return nil
 }
 
-func (c *comparison) entries(sent, got reflect.Value) *ValueError {
+func (c comparison) entries(sent, got reflect.Value) (loss *ValueError) {
 	for entries := sent.MapRange(); entries.Next(); {
-		found := got.MapIndex(entries.Key())
-		if !found.IsValid() {
-			return lost("has a key that changes in JSON; use integers or valid UTF-8 as keys").under(keyStep(entries.Key()))
+		key := entries.Key()
+		if found := got.MapIndex(key); found.IsValid() {
+			loss = c.compare(entries.Value(), found)
+		} else if got.Len() < sent.Len() || key.Kind() == reflect.String && !utf8.ValidString(key.String()) {
+			loss = lost("has a key that changes in JSON; use integers or valid UTF-8 as keys")
 		}
-		if loss := c.compare(entries.Value(), found); loss != nil {
-			return loss.under(keyStep(entries.Key()))
+		if loss != nil {
+			return loss.under(keyStep(key))
 		}
-	}
-	if sent.Len() != got.Len() {
-		return lost("would arrive with more entries; check that its field has a JSON name of its own")
 	}
 	return nil
 }
 
-func (c *comparison) targets(sent, got reflect.Value) *ValueError {
-	if got.IsNil() {
-		return lost("would arrive as a nil pointer; give its field a JSON name of its own, and do not point to a nil value")
-	}
-	pair := visit{sent.Pointer(), got.Pointer(), sent.Type()}
-	if c.visited[pair] {
+// inInterface checks a value that arrives as plain JSON, so its own type need not be able to decode it.
+func (c comparison) inInterface(sent reflect.Value) *ValueError {
+	if sent.Type().PkgPath() == "" && (sent.CanInt() || sent.CanFloat()) {
 		return nil
 	}
-	if c.visited == nil {
-		c.visited = map[visit]bool{}
-	}
-	c.visited[pair] = true
-	return c.compare(sent.Elem(), got.Elem())
-}
-
-// inInterface accepts built-in types in their JSON form: a number as json.Number, a list as []any, a map as map[string]any.
-// A named type carries a meaning that the receiver could not see.
-func (c *comparison) inInterface(sent, got reflect.Value) *ValueError {
-	if sent.Kind() == reflect.Interface {
-		sent = sent.Elem()
-	}
-	if !sent.IsValid() {
-		if got.IsValid() {
-			return lost("is nil, but would arrive with a value; check that its field has a JSON name of its own")
-		}
-		return nil
-	}
-	kind, arrives := sent.Type(), reflect.TypeOf(nil)
-	if got.IsValid() {
-		arrives = got.Type()
-	}
-	switch {
-	case kind == arrives:
+	content, got, err := roundTrip(sent, sent.Type())
+	if err == nil {
 		return c.compare(sent, got)
-	case kind == rawType:
-		content, _ := encode(sent.Interface()) // it has been encoded before
-		return compareRaw(sent.Bytes(), content)
-	case kind.PkgPath() != "":
-	case kind.Kind() == reflect.Pointer:
-		return c.inInterface(sent.Elem(), got)
-	case arrives == nil && (kind.Kind() == reflect.Slice || kind.Kind() == reflect.Map) && sent.IsNil():
-		return nil
-	case arrives == numberType && (sent.CanInt() || sent.CanUint() || sent.CanFloat()):
-		return nil
-	case arrives == reflect.TypeOf([]any{}) && (kind.Kind() == reflect.Slice || kind.Kind() == reflect.Array):
-		return c.byKind(sent, got)
-	case arrives == reflect.TypeOf(map[string]any{}) && kind.Kind() == reflect.Map && kind.Key() == arrives.Key():
-		return c.byKind(sent, got)
 	}
-	return lost("holds a %s in an interface, and would arrive as %v; declare it with its own type, or use punctual.OneOf",
-		kind, arrives)
-}
-
-func compareRaw(sent, got []byte) *ValueError {
-	if !utf8.Valid(sent) {
-		return lost("is not valid UTF-8, so it is not JSON; send it as []byte")
+	if string(content) == "{}" || isMask(string(content)) {
+		return lostByType(sent.Type())
 	}
-	compact := func(text []byte) string {
-		var buffer bytes.Buffer
-		_ = json.Compact(&buffer, text) // empty text stays empty
-		return or(buffer.String(), "null")
-	}
-	if compact(sent) != compact(got) {
-		return lost("would arrive as other JSON; check that its field has a JSON name of its own")
-	}
-	return nil
-}
-
-// compareTimes ignores what belongs to one process: the monotonic reading, and the rules of the Location.
-func compareTimes(sent, got time.Time) *ValueError {
-	_, sentOffset := sent.Zone()
-	if _, gotOffset := got.Zone(); !sent.Equal(got) || sentOffset != gotOffset {
-		return lost("would arrive as another time; send a time.Time in UTC, in a field with a JSON name of its own")
-	}
-	return nil
+	return c.compare(sent, sent)
 }

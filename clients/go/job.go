@@ -35,12 +35,15 @@ type Handler func(ctx context.Context, job *Job) (any, error)
 type Job struct {
 	api.Lease
 
-	stopReason   atomic.Pointer[string]
-	progress     atomic.Pointer[json.RawMessage]
-	output       output
-	checksResult atomic.Bool
-	timeUp       time.Time // the deadline of the handler's context; zero if there is none
-	seat         *seat     // its place in a call of a bulk handler
+	stopReason     atomic.Pointer[string]
+	progress       atomic.Pointer[json.RawMessage]
+	output         output
+	checksResult   atomic.Bool
+	isNotRetryable atomic.Bool // by the options of its task
+	result         any         // what the handler returned, for the hooks
+	err            error
+	timeUp         time.Time // the deadline of the handler's context; zero if there is none
+	seat           *seat     // its place in a call of a bulk handler
 }
 
 // StopReason says why the job's context ended. It is empty before that.
@@ -118,6 +121,9 @@ func runHandler(ctx context.Context, handler Handler, job *Job, log Logger, fini
 		// Without a report, there was a panic or a call of runtime.Goexit.
 		if cause := recover(); report.Action == "" {
 			crash := newPanicError(cause)
+			if !hasSucceeded {
+				job.err = crash
+			}
 			if report = crash.report(job, log); hasSucceeded {
 				report = resultLeftOut(crash.message)
 			}
@@ -126,6 +132,7 @@ func runHandler(ctx context.Context, handler Handler, job *Job, log Logger, fini
 		finish(report)
 	}()
 	result, err := handler(ctx, job)
+	job.result, job.err = result, err
 	if hasSucceeded = err == nil; hasSucceeded {
 		report = success(job, result, log)
 	} else {
@@ -135,7 +142,7 @@ func runHandler(ctx context.Context, handler Handler, job *Job, log Logger, fini
 
 // success leaves out a result that cannot be stored. The work is done, and a retry would repeat its side effects.
 func success(job *Job, result any, log Logger) api.ReportItem {
-	content, err := encodeResult(job, result)
+	content, err := encodeResult(job, result, log)
 	if err == nil && len(content) > resultBytesMax {
 		err = fmt.Errorf("it has %d bytes, and the limit is %d", len(content), resultBytesMax)
 	}
@@ -146,11 +153,20 @@ func success(job *Job, result any, log Logger) api.ReportItem {
 	return api.ReportItem{Action: api.ReportActionComplete, Result: content}
 }
 
-func encodeResult(job *Job, result any) (json.RawMessage, error) {
+func encodeResult(job *Job, result any, log Logger) (json.RawMessage, error) {
 	if result == nil || !job.checksResult.Load() {
 		return encode(result)
 	}
-	return encodeIntact("result", reflect.ValueOf(result))
+	content, loss := encodeIntact("result", reflect.ValueOf(result))
+	if loss == nil {
+		return content, nil
+	}
+	content, err := encode(result)
+	if err != nil {
+		return nil, loss
+	}
+	log.Printf("punctual: the result of %s %s is stored as JSON, but %v", job.Kind, job.ExecutionID, loss)
+	return content, nil
 }
 
 func resultLeftOut(reason string) api.ReportItem {
@@ -187,7 +203,7 @@ func failure(job *Job, err error, log Logger) api.ReportItem {
 	}
 	log.Printf("punctual: %s %s failed, attempt %d: %s", job.Kind, job.ExecutionID, job.Attempt, cut(message, messageBytesMax))
 	report := failed(errorType(cause), message, stack)
-	report.Retryable, report.RetryInMS = api.Ptr(!how.isFinal), how.delayMS
+	report.Retryable, report.RetryInMS = api.Ptr(!how.isFinal && (how.delayMS != nil || !job.isNotRetryable.Load())), how.delayMS
 	return report
 }
 

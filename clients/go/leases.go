@@ -29,10 +29,14 @@ type leaseKey struct {
 // A lease counts from when its claim or renewal was sent, so it ends here before it ends at the server.
 type lease struct {
 	leaseKey
-	grant  api.Lease
-	job    *Job
-	cancel context.CancelFunc // set when the job starts
-	report api.ReportItem
+	grant     api.Lease
+	job       *Job
+	cancel    context.CancelFunc // set when the job starts
+	report    api.ReportItem
+	err       error            // why the attempt failed
+	loss      api.ReportResult // the renewal that found the lease lost
+	lostAt    time.Time
+	isOverdue bool
 
 	length, grace, notice       time.Duration
 	renewAt, deadline           time.Time
@@ -90,7 +94,7 @@ func (l *lease) renewed(result api.ReportResult, serverTime *time.Time, sent, no
 	if result.Status != api.ReportStatusOk {
 		// A report in flight may have ended the lease, and its own response says so.
 		if !l.isSent {
-			l.isLost = true
+			l.isLost, l.loss, l.lostAt = true, result, now
 			l.stop("the lease was lost (" + string(deref(result.Reason)) + ")")
 		}
 		return
@@ -143,6 +147,7 @@ func (l *lease) wantsRenewal(now time.Time) bool {
 // A lease is waiting (for a slot or for its confirmation), running, or finished with a report to send. All are renewed.
 type leases struct {
 	slots, prefetchMax int
+	confirmsSingly     bool
 
 	held              map[leaseKey]*lease
 	waiting, finished []*lease
@@ -153,7 +158,7 @@ type leases struct {
 
 // wanted is the number of leases to claim now. Waiting until half of the prefetched jobs are gone keeps claims large.
 func (s *leases) wanted() int {
-	if len(s.waiting) > s.prefetch/2 {
+	if len(s.waiting) > s.prefetch/2 || s.slots <= 0 {
 		return 0
 	}
 	return least(greatest(s.slots+s.prefetch-s.running-len(s.waiting), 0), itemsMax)
@@ -195,7 +200,7 @@ func (s *leases) finish(l *lease, report api.ReportItem, took time.Duration) {
 // Prefetch resumes when short jobs have brought the average down again.
 func (s *leases) endStalledPrefetch(now time.Time) {
 	starting := 0 // these have a slot, and wait only for their confirmation
-	for starting < least(s.slots-s.running, len(s.waiting)) && !s.waiting[starting].isConfirmed {
+	for starting < least(s.slots-s.running, len(s.waiting)) && (s.confirmsSingly || !s.waiting[starting].isConfirmed) {
 		starting++
 	}
 	for _, l := range s.waiting[starting:] {
@@ -262,6 +267,7 @@ func (s *leases) checkTimers(now time.Time) time.Time {
 		}
 		consider(at)
 		consider(l.renewAt)
+		consider(l.overdueAt())
 	}
 	for _, l := range s.waiting {
 		consider(l.readyAt.Add(waitMax))
@@ -273,6 +279,9 @@ func (s *leases) checkTimers(now time.Time) time.Time {
 func (s *leases) dueRenewals(now time.Time) []*lease {
 	var due, soon []*lease
 	for _, l := range s.held {
+		if s.confirmsSingly && !l.isConfirmed && !l.canWait && len(s.waiting) > 0 && l != s.waiting[0] {
+			continue
+		}
 		if left := l.renewAt.Sub(now); l.wantsRenewal(now) && left <= 0 {
 			due = append(due, l)
 		} else if l.wantsRenewal(now) && left <= l.length/10 {

@@ -52,10 +52,12 @@ create index if not exists %[2]s_send_at on %[1]s (send_at);
 // It returns the id that the execution will have. If the call's unique key is taken by then, no execution gets that id.
 // It contacts the server only to set the limits of Options.KeyLimit and KeyRate.
 func (t Task[Args, Result]) EnqueueTx(ctx context.Context, client *Client, tx Tx, args Args) (string, error) {
+	t.defaults = client.withDefaults(t.defaults)
 	id, err := t.insert(ctx, client, tx, args)
 	if err != nil {
 		return "", fmt.Errorf("punctual: cannot add %s to the outbox: %w", t.name, err)
 	}
+	client.enqueued(ctx, Enqueued{id, t.name, t.tenant(client)})
 	return id, nil
 }
 
@@ -90,6 +92,8 @@ func (t Task[Args, Result]) insert(ctx context.Context, client *Client, tx Tx, a
 	// The casts keep a driver from encoding the body a second time.
 	query := "insert into " + client.outboxTable + " (id, tenant, body, traceparent) " +
 		"values (cast(cast($1 as text) as uuid), $2, cast(cast($3 as text) as json), $4)"
-	_, err = tx.ExecContext(ctx, query, row, tenant, string(content), optional(t.defaults.Traceparent))
+	// The table has one column for both headers.
+	trace := strings.TrimSpace(t.defaults.Traceparent + " " + t.defaults.Tracestate)
+	_, err = tx.ExecContext(ctx, query, row, tenant, string(content), optional(trace))
 	return or(t.defaults.ExecutionID, "outbox-"+row), err
 }

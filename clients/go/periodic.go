@@ -25,7 +25,7 @@ const (
 	conflictsMax = 20
 )
 
-// Periodic says when a task runs. Set exactly one of Cron, Every and After.
+// Periodic says when a task runs. Set exactly one of Cron, Every and After, unless Rule has the times.
 type Periodic struct {
 	Cron     string
 	Every    time.Duration
@@ -41,6 +41,8 @@ type Periodic struct {
 	// EachHost runs the task once on every host, on at most MaxParallel at a time, and stops after MaxFailures.
 	EachHost                 bool
 	MaxParallel, MaxFailures int
+	// Rule has the other fields of the rule, such as DayMatch, Jitter or Calendars.
+	Rule *api.Rule
 }
 
 // SyncOptions configure [Worker.SyncSchedules].
@@ -65,6 +67,7 @@ type declaration struct {
 // Periodic declares a schedule for the task, with these arguments and the task's options, and returns the schedule's id.
 // [Worker.Run] writes it to the server, or returns the error if the declaration is invalid.
 func (t Task[Args, Result]) Periodic(worker *Worker, when Periodic, args Args) string {
+	t.defaults = worker.client.withDefaults(t.defaults)
 	name := strings.NewReplacer(":", ".", "/", ".").Replace(strings.ToLower(or(when.Name, t.name)))
 	d := &declaration{id: worker.config.App + "." + name, tenant: t.tenant(worker.client), options: t.defaults}
 	payload, err := t.payload(args)
@@ -72,7 +75,7 @@ func (t Task[Args, Result]) Periodic(worker *Worker, when Periodic, args Args) s
 	d.err, d.body = firstError(err, when.check(t.defaults)), api.Schedule{
 		Kind: job.Kind, Payload: payload, Queue: job.Queue, Priority: job.Priority, Retry: job.Retry, Timeouts: job.Timeouts,
 		ConcurrencyKey: job.ConcurrencyKey, KeySlots: job.KeySlots, Labels: job.Labels, Requires: job.Requires, RunIf: job.RunIf,
-		Rule:           api.Rule{Cron: optional(when.Cron), Every: optionalSpan(when.Every), TimeZone: optional(when.TimeZone)},
+		Rule:           when.rule(),
 		AfterSchedules: when.After, Overlap: optional(api.OverlapPolicy{Policy: optional(when.Overlap)}), Misfire: when.Misfire,
 		MaxParallel: optional(int64(when.MaxParallel)), MaxFailures: optional(int64(when.MaxFailures)),
 		ParentsWithin: optionalSpan(when.ParentsWithin), IncludeUpstream: optional(when.IncludeUpstream),
@@ -88,8 +91,16 @@ func (t Task[Args, Result]) Periodic(worker *Worker, when Periodic, args Args) s
 	return d.id
 }
 
+func (p Periodic) rule() api.Rule {
+	rule := deref(p.Rule)
+	rule.Cron, rule.Every = or(optional(p.Cron), rule.Cron), or(optionalSpan(p.Every), rule.Every)
+	rule.TimeZone = or(optional(p.TimeZone), rule.TimeZone)
+	return rule
+}
+
 func (p Periodic) check(o Options) error {
-	if len(filter([]bool{p.Cron != "", p.Every != 0, len(p.After) > 0}, func(isSet bool) bool { return isSet })) != 1 {
+	count := len(filter([]bool{p.Cron != "", p.Every != 0, len(p.After) > 0}, func(isSet bool) bool { return isSet }))
+	if count > 1 || count == 0 && p.Rule == nil {
 		return errors.New("set exactly one of Cron, Every and After")
 	}
 	if o.Delay != 0 || !o.RunAt.IsZero() || len(o.After) > 0 || o.Batch != nil || or(o.UniqueKey, o.IdempotencyKey, o.ExecutionID) != "" {
@@ -126,7 +137,7 @@ func (w *Worker) labels() map[string]string {
 
 // SyncSchedules writes the periodic tasks to the server, as Run does at its start. It returns an outcome for each schedule:
 // "created", "updated", "unchanged", "deferred" (a newer deploy changed it in the last hour), "undeclared" or "deleted".
-// It logs a warning for "deferred", for "undeclared", and for jobs that a deleted schedule leaves behind.
+// It logs each rule's warnings, and one for "deferred", for "undeclared", and for jobs that a deleted schedule leaves behind.
 func (w *Worker) SyncSchedules(ctx context.Context, options SyncOptions) (map[string]string, error) {
 	if w.config.App == "" || options.Cancel && !options.Prune {
 		return nil, errors.New("punctual: SyncSchedules needs WorkerConfig.App, and Cancel needs Prune")
@@ -171,7 +182,7 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 		if options.isRecheck {
 			return "unchanged", nil
 		}
-		_, err = w.client.PutSchedule(ctx, d.tenant, d.id, body, &api.PutScheduleOptions{IfNoneMatch: "*"})
+		_, err = w.putSchedule(ctx, d, body, &api.PutScheduleOptions{IfNoneMatch: "*"})
 		return "created", err
 	} else if err != nil {
 		return "", err
@@ -192,11 +203,19 @@ func (w *Worker) syncOne(ctx context.Context, d *declaration, options SyncOption
 	if others != nil {
 		body.Labels[replacedLabel] = strings.Join(others[:least(len(others), replacedMax)], " ")
 	}
-	written, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, &api.PutScheduleOptions{IfMatch: deref(current.Revision)})
+	written, err := w.putSchedule(ctx, d, body, &api.PutScheduleOptions{IfMatch: deref(current.Revision)})
 	if err == nil && deref(written.Revision) == deref(current.Revision) {
 		return "unchanged", nil
 	}
 	return "updated", err
+}
+
+func (w *Worker) putSchedule(ctx context.Context, d *declaration, body api.Schedule, options *api.PutScheduleOptions) (*api.Schedule, error) {
+	written, err := w.client.PutSchedule(ctx, d.tenant, d.id, body, options)
+	for _, warning := range deref(deref(written).Status).Warnings {
+		w.config.Logger.Printf("punctual: warning for the schedule %s: %s", d.id, warning.Detail)
+	}
+	return written, err
 }
 
 // handleUndeclared finds the app's schedules that have left the code. They go on creating jobs that no worker may claim.

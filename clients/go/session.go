@@ -11,7 +11,7 @@ import (
 	"punctual/api"
 )
 
-// session is one Worker.Run, or its part for one bulk task. Its loop alone changes the state. Requests and handlers run in other
+// session is one Worker.Run, or its part for one pool. Its loop alone changes the state. Requests and handlers run in other
 // goroutines and send their outcome to the loop as a function. At most one claim, one report, one report with large logs, one
 // renewal and one log request are in flight.
 type session struct {
@@ -19,6 +19,7 @@ type session struct {
 	leases
 	client    *Client
 	handler   Handler
+	hooks     hooks
 	claimBody api.Claim
 	base      context.Context
 	events    chan func()
@@ -34,11 +35,12 @@ type session struct {
 	isReportingLargeLogs                      bool
 	isDraining, isAnnouncing                  bool
 	claimAt, reportAt, timersAt, stopJobsAt   time.Time
-	isPrefetching                             bool      // the claim with this request id asks for more than the free slots
+	isPrefetching                             bool      // the claim with this request id asks for leases that need a confirmation
 	isConnected                               bool      // the latest claim or renewal succeeded
 	logsAt, progressAt                        time.Time // zero while no job runs
 	unauthenticatedSince                      time.Time
 	claimBackoff, reportBackoff, renewBackoff backoff
+	overdue, runningHooks                     int
 	failure                                   error
 }
 
@@ -53,7 +55,7 @@ func (s *session) run(shutdown <-chan struct{}) error {
 		}
 		now := time.Now()
 		s.step(now)
-		isDrained := s.isDraining && len(s.held) == 0
+		isDrained := s.isDraining && len(s.held) == 0 && s.runningHooks == 0
 		if isDrained && s.cancelAppend != nil {
 			s.cancelAppend() // the reports have carried that output
 		} else if isDrained && s.cancelClaim == nil && !s.isAnnouncing && !s.isReporting && !s.isReportingLargeLogs && !s.isRenewing {
@@ -94,6 +96,7 @@ func (s *session) step(now time.Time) {
 	areTimersDue := !now.Before(s.timersAt)
 	if areTimersDue {
 		s.timersAt = s.checkTimers(now)
+		s.abandonOverdue(now)
 	}
 	if s.bulk != nil {
 		s.startBulkCall(now)
@@ -108,7 +111,7 @@ func (s *session) step(now time.Time) {
 	if s.running > 0 && s.progressAt.IsZero() {
 		s.progressAt = now.Add(progressInterval)
 	}
-	mayClaim := !s.isDraining && !now.Before(s.claimAt)
+	mayClaim := !s.isDraining && !now.Before(s.claimAt) && s.runningHooks < hooksMax
 	// Without this limit, a server that grants leases but fails on reports would fill the memory.
 	if mayClaim && s.cancelClaim == nil && s.claimSize() > 0 && len(s.finished) < s.slots+s.prefetchMax+itemsMax {
 		s.claim(now)
@@ -138,7 +141,7 @@ func (s *session) step(now time.Time) {
 
 func (s *session) freeSlots() int {
 	if s.bulk != nil {
-		return s.bulk.MaxSize * least(s.Slots-s.bulk.running, 1)
+		return s.bulk.MaxSize * greatest(least(s.usableSlots()-s.bulk.running, 1), 0)
 	}
 	return s.slots - s.running
 }
@@ -156,14 +159,29 @@ func (s *session) start(l *lease, now time.Time) {
 	ctx, l.cancel = withOptionalDeadline(WithJob(s.base, l.job), l.timeUp)
 	go runHandler(ctx, s.handler, l.job, s.Logger, func(report api.ReportItem) {
 		took := time.Since(now)
-		s.events <- func() {
-			l.cancel()
-			s.finish(l, report, took)
-			if s.bulk != nil {
-				s.bulk.finish(l.job.seat.call)
+		returned := func() {
+			if l.cancel(); l.isOverdue {
+				s.countOverdue(l, -1)
+			} else {
+				s.endAttempt(l, report, l.job.err, took)
 			}
 		}
+		select {
+		case s.events <- returned:
+		case <-s.ended: // the handler was overdue
+		}
 	})
+}
+
+func (s *session) endAttempt(l *lease, report api.ReportItem, err error, took time.Duration) {
+	l.err = err
+	s.finish(l, report, took)
+	if s.bulk != nil {
+		s.bulk.finish(l.job.seat.call)
+	}
+	if l.isLost {
+		s.announce(l, l.loss)
+	}
 }
 
 func withOptionalDeadline(ctx context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
@@ -217,7 +235,7 @@ func (s *session) claim(now time.Time) {
 	}
 	body := s.claimBody
 	body.RequestID, body.Max, body.Reports = api.Ptr(s.requestID), api.Ptr(int64(s.claimSize())), reportsOf(carried)
-	if s.isPrefetching = s.isPrefetching || s.claimSize()+len(s.waiting) > s.freeSlots(); s.isPrefetching {
+	if s.isPrefetching = s.isPrefetching || s.confirmsSingly || s.claimSize()+len(s.waiting) > s.freeSlots(); s.isPrefetching {
 		body.StartConfirmationMS = api.Ptr(least(confirmationTime, s.Lease).Milliseconds())
 	}
 	// A claim with reports does not wait for work, so their acknowledgement is never delayed.
@@ -348,6 +366,7 @@ func (s *session) retryReports(taken []*lease, at time.Time) {
 			l.isSent, s.finished, s.reportAt, s.timersAt = false, append(s.finished, l), at, time.Now()
 		} else {
 			s.Logger.Printf("punctual: the outcome of job %s could not be sent to the server, so the job may run again", l.executionID)
+			s.announce(l, api.ReportResult{})
 			delete(s.held, l.leaseKey)
 		}
 	}
@@ -360,8 +379,13 @@ func (s *session) acknowledge(taken []*lease, results []api.ReportResult, mustDr
 				result.ExecutionID, deref(result.Reason))
 		}
 	}
-	for _, l := range taken {
+	for i, l := range taken {
 		delete(s.held, l.leaseKey)
+		if i < len(results) {
+			s.announce(l, results[i])
+		} else {
+			s.announce(l, api.ReportResult{})
+		}
 	}
 	if mustDrain {
 		s.drain()

@@ -42,13 +42,23 @@ type Options struct {
 	KeyLimit int       // the key's slots: how many jobs run at once
 	KeyRate  *api.Rate // how often a job may start
 	KeySlots int       // how many of the key's slots this job takes; default: 1
-	// SkipValueCheck sends arguments and results as encoding/json writes them, even if they do not decode to the same value.
+	// SkipValueCheck sends arguments and results as encoding/json writes them, even if they lose content.
 	SkipValueCheck bool
+	// RetryOn limits retries to these errors of the handler, matched by errors.Is. A nil pointer, such as (*net.OpError)(nil),
+	// matches its type by errors.As. Timeouts, panics and [RetryIn] are still retried. The worker's value counts.
+	RetryOn    []error
+	Tracestate string // the W3C header that goes with Traceparent
 }
 
 func (o Options) over(base Options) Options {
 	if o.After == nil {
 		o.After = base.After
+	}
+	if o.RetryOn == nil {
+		o.RetryOn = base.RetryOn
+	}
+	if o.Traceparent == "" {
+		o.Tracestate = or(o.Tracestate, base.Tracestate)
 	}
 	if o.Delay == 0 && o.RunAt.IsZero() {
 		o.Delay, o.RunAt = base.Delay, base.RunAt
@@ -142,8 +152,9 @@ func (t Task[Args, Result]) With(options Options) Task[Args, Result] {
 }
 
 // Enqueue stores an execution of the task and returns when it is durable. Concurrent calls share batch requests.
-// If the handler would not get the same arguments, the error wraps a [*ValueError].
+// If the arguments would lose their content, the error wraps a [*ValueError].
 func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Args) (*Handle[Result], error) {
+	t.defaults = client.withDefaults(t.defaults)
 	payload, err := t.payload(args)
 	if err != nil {
 		return nil, fmt.Errorf("punctual: cannot enqueue %s: %w", t.name, err)
@@ -161,6 +172,9 @@ func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Ar
 	if t.defaults.Traceparent != "" {
 		header.Set("Traceparent", t.defaults.Traceparent)
 	}
+	if t.defaults.Tracestate != "" {
+		header.Set("Tracestate", t.defaults.Tracestate)
+	}
 	var response struct {
 		ID   string  `json:"execution_id"`
 		Kind *string `json:"kind"`
@@ -170,13 +184,18 @@ func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Ar
 	if batch := t.defaults.Batch; batch != nil {
 		request.Query, request.Body = batch.query(), t.defaults.bodyInOwnQueue(t.name, payload)
 	}
-	if err := client.Call(ctx, request, &response); err != nil {
+	sent, err := client.call(ctx, request, &response)
+	if err != nil {
 		return nil, err
 	}
 	if needsKind && response.Kind != nil && *response.Kind != t.name {
 		return nil, heldByOtherTask(t.name, body.Unique.Key, response.ID, *response.Kind)
 	}
 	handle.ID = response.ID
+	// A generated key is replayed only for a retry of this call.
+	if sent.status == http.StatusCreated && !(sent.isReplayed && t.defaults.IdempotencyKey != "") {
+		client.enqueued(ctx, Enqueued{handle.ID, t.name, handle.Tenant})
+	}
 	return handle, nil
 }
 
@@ -192,7 +211,7 @@ func (t Task[Args, Result]) payload(args Args) (json.RawMessage, error) {
 }
 
 func (t Task[Args, Result]) tenant(client *Client) string {
-	return or(t.defaults.Tenant, deref(t.defaults.Batch).Tenant, client.tenant)
+	return or(t.defaults.Tenant, deref(t.defaults.Batch).Tenant, client.Defaults.Tenant, client.tenant)
 }
 
 // Handle returns the handle of an execution that was enqueued earlier.
@@ -202,13 +221,16 @@ func (t Task[Args, Result]) Handle(client *Client, executionID string) *Handle[R
 
 // Register makes the worker run the task with this function. Call it before [Worker.Run].
 func (t Task[Args, Result]) Register(worker *Worker, work func(ctx context.Context, job *Job, args Args) (Result, error)) {
+	t.defaults = worker.client.withDefaults(t.defaults)
 	worker.serve(t.name, t.defaults.Queue)
 	worker.Register(t.name, func(ctx context.Context, job *Job) (any, error) {
 		args, err := t.receive(job)
 		if err != nil {
 			return nil, err
 		}
-		return work(ctx, job, args)
+		result, err := work(ctx, job, args)
+		job.isNotRetryable.Store(err != nil && job.StopReason() == "" && !t.defaults.retries(err))
+		return result, err
 	})
 }
 
@@ -239,7 +261,7 @@ func (t Task[Args, Result]) ParentResult(job *Job, parent string) (result Result
 	return result, fmt.Errorf("punctual: job %s did not run after %s", job.ExecutionID, parent)
 }
 
-// ErrResultUnavailable means that a task succeeded, but its result was too large or would not arrive intact.
+// ErrResultUnavailable means that a task succeeded, but its result was too large or cannot be written as JSON.
 var ErrResultUnavailable = errors.New("punctual: the task succeeded, but its result was not stored")
 
 // TaskFailedError means that an execution ended without success.

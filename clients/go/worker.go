@@ -36,6 +36,7 @@ type WorkerConfig struct {
 	// A negative number turns it off.
 	Prefetch int
 	// ID names the worker on the server. Default: host name, process id and a random suffix.
+	// Only with the default can the server keep jobs that may crash the process apart across QueueSlots and bulk tasks.
 	ID string
 	// Logger defaults to the standard logger.
 	Logger Logger
@@ -48,6 +49,11 @@ type WorkerConfig struct {
 	App string
 	// NoSync keeps Run from writing the schedules of periodic tasks; see [Worker.SyncSchedules].
 	NoSync bool
+	// QueueSlots gives each of these queues its own number of slots. The other queues share Slots.
+	QueueSlots map[string]int
+	// ConfirmSingly starts jobs on their last attempt one at a time, each after a request of its own, so that a crash costs at
+	// most one job an attempt that it never began. By default, all jobs that have a free slot start together.
+	ConfirmSingly bool
 }
 
 // Worker runs handlers for the jobs of some queues, each job in a goroutine of its own.
@@ -59,12 +65,14 @@ type Worker struct {
 	queuesOf   map[string][]string // by task
 	bulkTasks  map[string]BulkOptions
 	periodic   []*declaration
+	hasOwnID   bool
+	hooks      hooks
 }
 
 // NewWorker returns a worker without handlers.
 func NewWorker(client *Client, config WorkerConfig) *Worker {
-	host, _ := os.Hostname()
-	config.ID = or(config.ID, fmt.Sprintf("%.60s-%d-%.8s%s", host, os.Getpid(), randomID(), bootSuffix()))
+	hasOwnID := config.ID != ""
+	config.ID = or(config.ID, newWorkerID())
 	config.Slots, config.Lease = or(config.Slots, 1), or(config.Lease, 30*time.Second)
 	config.StopGrace = greatest(or(config.StopGrace, 5*time.Second), 0)
 	config.Prefetch = greatest(or(config.Prefetch, least(16*config.Slots, 256)), 0)
@@ -73,9 +81,15 @@ func NewWorker(client *Client, config WorkerConfig) *Worker {
 		config.Logger = log.Default()
 	}
 	return &Worker{
-		client: client, config: config,
+		client: client, config: config, hasOwnID: hasOwnID,
 		handlers: map[string]Handler{}, queuesOf: map[string][]string{}, bulkTasks: map[string]BulkOptions{},
 	}
+}
+
+// newWorkerID has the form by which the server recognises the pools of one process.
+func newWorkerID() string {
+	host, _ := os.Hostname()
+	return fmt.Sprintf("%.60s-%d-%.8s%s", host, os.Getpid(), randomID(), bootSuffix())
 }
 
 // bootSuffix lets the server notice two machines with one host name.
@@ -120,7 +134,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	if w.config.Slots < 1 || w.config.Lease < time.Second || w.config.Lease > 24*time.Hour {
 		return errors.New("punctual: Slots must be 1 or more, and Lease must be between 1 s and 24 h")
 	}
-	if err := w.checkPeriodic(); err != nil {
+	if err := firstError(w.checkPeriodic(), w.checkQueueSlots()); err != nil {
 		return err
 	}
 	running, drain := context.WithCancel(ctx)
@@ -145,28 +159,52 @@ func (w *Worker) Run(ctx context.Context) error {
 	return err
 }
 
-// sessions gives each bulk task a session of its own, because one claim cannot ask for many jobs of one kind and few of others.
+func (w *Worker) checkQueueSlots() error {
+	served := w.claimBody(sortedKeys(w.handlers)).Queues
+	for queue, slots := range w.config.QueueSlots {
+		if slots < 1 || filter(served, func(one string) bool { return one == queue }) == nil {
+			return fmt.Errorf("punctual: QueueSlots has %d for %q; give 1 or more for one of the worker's queues %q", slots, queue, served)
+		}
+	}
+	return nil
+}
+
+// sessions gives each bulk task and each queue in QueueSlots a session of its own, because one claim cannot ask for many jobs
+// of one kind or queue and few of others.
 func (w *Worker) sessions(base context.Context, drain func()) (all []*session) {
 	handler := w.chain()
-	add := func(kinds []string) *session {
+	add := func(claim api.Claim, queues []string, slots int, bulk BulkOptions) {
 		s := &session{
-			WorkerConfig: w.config, client: w.client, handler: handler, claimBody: w.claimBody(kinds), base: base,
-			leases: leases{slots: w.config.Slots, prefetchMax: w.config.Prefetch, held: map[leaseKey]*lease{}},
+			WorkerConfig: w.config, client: w.client, handler: handler, hooks: w.hooks, claimBody: claim, base: base,
+			leases: leases{slots: slots, prefetchMax: w.config.Prefetch, confirmsSingly: w.config.ConfirmSingly, held: map[leaseKey]*lease{}},
 			events: make(chan func(), 64), requestID: randomID(), drainAll: drain, ended: make(chan struct{}),
 		}
-		if len(all) > 0 {
-			s.ID = fmt.Sprintf("bulk%d-%.190s", len(all), s.ID)
+		prefix := "pool"
+		if bulk.MaxSize > 0 {
+			prefix, s.bulk = "bulk", &bulkCalls{BulkOptions: bulk}
+			s.slots, s.prefetchMax, s.confirmsSingly = slots*bulk.MaxSize, 0, false
 		}
-		s.claimBody.WorkerID, all = s.ID, append(all, s)
-		return s
+		if len(all) > 0 && !w.hasOwnID {
+			s.ID = newWorkerID()
+		} else if len(all) > 0 {
+			s.ID = fmt.Sprintf("%s%d-%.190s", prefix, len(all), s.ID)
+		}
+		s.Slots, s.claimBody.Queues, s.claimBody.WorkerID, all = slots, queues, s.ID, append(all, s)
+	}
+	addPools := func(kinds []string, bulk BulkOptions) {
+		claim, own := w.claimBody(kinds), w.config.QueueSlots
+		if shared := filter(claim.Queues, func(queue string) bool { return own[queue] == 0 }); shared != nil {
+			add(claim, shared, w.config.Slots, bulk)
+		}
+		for _, queue := range filter(claim.Queues, func(queue string) bool { return own[queue] > 0 }) {
+			add(claim, []string{queue}, own[queue], bulk)
+		}
 	}
 	if kinds := filter(sortedKeys(w.handlers), func(kind string) bool { return w.bulkTasks[kind].MaxSize == 0 }); kinds != nil {
-		add(kinds)
+		addPools(kinds, BulkOptions{})
 	}
 	for _, kind := range sortedKeys(w.bulkTasks) {
-		s := add([]string{kind})
-		s.bulk = &bulkCalls{BulkOptions: w.bulkTasks[kind]}
-		s.slots, s.prefetchMax = s.Slots*s.bulk.MaxSize, 0
+		addPools([]string{kind}, w.bulkTasks[kind])
 	}
 	return all
 }
