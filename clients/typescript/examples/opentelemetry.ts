@@ -6,14 +6,17 @@ export function tracing(tracer = trace.getTracer("punctual")): Middleware {
   return {
     // The caller's span becomes the parent.
     enqueue(enqueueing, next) {
-      const carrier: { traceparent?: string } = {};
+      const carrier: { traceparent?: string; tracestate?: string } = {};
       propagation.inject(context.active(), carrier);
-      enqueueing.traceparent ??= carrier.traceparent;
+      if (!enqueueing.traceparent) {
+        enqueueing.traceparent = carrier.traceparent;
+        enqueueing.tracestate = carrier.tracestate;
+      }
       return next();
     },
 
     run(job, next) {
-      const parent = propagation.extract(ROOT_CONTEXT, { traceparent: job.traceparent ?? undefined });
+      const parent = propagation.extract(ROOT_CONTEXT, { traceparent: job.traceparent, tracestate: job.tracestate });
       const attributes = {
         "messaging.system": "punctual",
         "messaging.destination.name": job.queue,

@@ -1,25 +1,28 @@
 /** Sends failed attempts to Sentry, tagged with their job. Call `Sentry.init`, then `reportToSentry(app)`. */
 import * as Sentry from "@sentry/node";
-import { GiveBack, RetryIn, type App } from "punctual";
+import { RetryIn, type App, type TaskJob } from "punctual";
 
 export function reportToSentry(app: App): void {
+  // Each job gets its own scope, so concurrent jobs do not share tags or breadcrumbs.
+  const scopes = new WeakMap<TaskJob, Sentry.Scope>();
   app.use({
-    // Each job gets its own scope, so concurrent jobs do not share tags or breadcrumbs.
     run: (job, next) =>
-      Sentry.withIsolationScope(async (scope) => {
-        scope.setTags({ task: job.kind, queue: job.queue });
-        scope.setContext("job", {
-          execution_id: job.execution_id,
-          attempt: job.attempt,
-          max_attempts: job.max_attempts,
-        });
-        try {
-          return await next();
-        } catch (error) {
-          if (!(error instanceof GiveBack || error instanceof RetryIn)) Sentry.captureException(error);
-          throw error;
-        }
+      Sentry.withIsolationScope((scope) => {
+        scopes.set(job, scope);
+        return next();
       }),
+  });
+  // Unlike middleware, the hook also hears of timeouts and lost leases.
+  app.onFailed((job, error, final) => {
+    if (error instanceof RetryIn && !final) return;
+    const { execution_id, attempt, max_attempts } = job;
+    Sentry.withIsolationScope(scopes.get(job), () =>
+      Sentry.captureException(error, {
+        level: final ? "error" : "warning",
+        tags: { task: job.kind, queue: job.queue, final },
+        contexts: { job: { execution_id, attempt, max_attempts } },
+      }),
+    );
   });
   app.onShutdown(() => Sentry.flush(2_000));
 }

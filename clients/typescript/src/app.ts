@@ -4,30 +4,37 @@ import { hostname } from "node:os";
 import { BatchHandle, creationOf, type BatchOptions } from "./batch.js";
 import { Bulk, type BulkHandler, type BulkOptions } from "./bulk.js";
 import { Client } from "./client.js";
+import { Hooks, hooksOf, type EnqueuedHook, type FailedHook, type SucceededHook } from "./hooks.js";
 import { NotRetryable, type RunningHandler, type RunningJob } from "./job.js";
+import { isObject } from "./json.js";
 import { Keys } from "./keys.js";
-import { PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, type PeriodicOptions, type TaskOptions } from "./options.js";
+import { DEFAULT_OPTIONS, isRetried, PERIODIC_OPTIONS, scheduleOf, TASK_OPTIONS, withDefaults } from "./options.js";
+import type { PeriodicOptions, TaskOptions } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
-import { InvalidArguments, validate, type StandardSchema } from "./schema.js";
+import { InvalidArguments, validate, validateTyped, type StandardSchema } from "./schema.js";
 import { CLIENT_OPTIONS, type ClientOptions } from "./settings.js";
+import { handleSignals } from "./signals.js";
 import { PeriodicTask, storedResults, Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
-import { argumentsOf, packResult, TYPES_LABEL, unpackResult, WORKER_LABELS } from "./values.js";
+import { argumentsOf, packResult, sendWithTypes, TYPES_LABEL, unpackResult, WORKER_LABELS } from "./values.js";
 import { only, optionNames, reportUnknown } from "./warnings.js";
 import { extensions, Worker, WORKER_OPTIONS, type SignalSource, type WorkerOptions } from "./worker.js";
 
 const APP_OPTIONS = optionNames(
   CLIENT_OPTIONS,
-  "name rolloutWindow tenant client values retryInvalidArguments outboxTable",
+  "name rolloutWindow tenant client values retryInvalidArguments outboxTable defaults",
 );
 const RUN_OPTIONS = optionNames(
   [...WORKER_OPTIONS].filter((name) => name !== "kinds" && name !== "client").join(" "),
-  "syncSchedules",
+  "syncSchedules queueSlots",
 );
 const BULK_OPTIONS = optionNames(TASK_OPTIONS, "maxSize maxWait");
 const SYNC_OPTIONS = optionNames("prune cancel force");
 
 /** For each app, the function that gives the stored form of a task's result. The test fake needs it too. */
 export const packers = new WeakMap<App, (task: string, result: unknown) => unknown>();
+
+/** The arguments that have more types than JSON. */
+const typedArguments = new WeakSet<object>();
 
 const TASK_NAME = /^[A-Za-z0-9][\w.:/-]{0,127}$/;
 const APP_NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;
@@ -44,6 +51,8 @@ export interface AppOptions extends ClientOptions, Pick<TaskOptions, "values" | 
   client?: Client;
   /** The table for `addToOutbox`. Default: "punctual_outbox". */
   outboxTable?: string;
+  /** Options for all tasks. A task's own options win, and `retry`, `labels` and `requires` are merged. */
+  defaults?: TaskOptions;
 }
 
 export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "client"> {
@@ -51,6 +60,8 @@ export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "cl
   queues?: string | string[];
   /** How many jobs run at the same time. Default: 10. */
   slots?: number;
+  /** Gives each of these queues its own number of slots. The other queues share `slots`. */
+  queueSlots?: Record<string, number>;
   /** Whether the schedules of periodic tasks and the limits of keys are synchronised at startup. Default: true. */
   syncSchedules?: boolean;
 }
@@ -73,6 +84,8 @@ export class App {
   readonly #middleware: Middleware[] = [];
   readonly #startupHooks: Hook[] = [];
   readonly #shutdownHooks: Hook[] = [];
+  readonly #hooks = new Hooks();
+  readonly #overdue = new Set<unknown>();
   #client: Client | undefined;
   #tenant: string | undefined;
   /** Empty unless the app is running. */
@@ -80,6 +93,8 @@ export class App {
 
   constructor(options: AppOptions = {}) {
     reportUnknown("App", options, APP_OPTIONS);
+    reportUnknown("defaults", options.defaults, DEFAULT_OPTIONS);
+    hooksOf.set(this, this.#hooks);
     this.name = options.name ?? "app";
     if (!APP_NAME.test(this.name))
       throw new TypeError(`invalid app name "${this.name}": use up to 63 characters of a-z, 0-9, _ and -`);
@@ -171,7 +186,7 @@ export class App {
     if (this.#schedules.declared.has(id))
       throw new TypeError(`two periodic tasks have the schedule id ${id}; rename ${name}`);
     reportUnknown(`the periodic task ${name}`, options, PERIODIC_OPTIONS);
-    const schedule = scheduleOf(name, withKey(name, options));
+    const schedule = scheduleOf(name, this.#completed(name, options));
     const completed = this.#define(name, { options, schema: undefined, handler: (_, job) => handler(job) });
     this.#schedules.declared.set(id, schedule);
     // In `enqueue`, `after` and `runIf` are about jobs and not schedules.
@@ -181,7 +196,10 @@ export class App {
 
   /** Creates an open batch. Add jobs with `task.enqueue(args, { batch })`, then call `batch.seal()`. */
   async createBatch(options: BatchOptions = {}): Promise<BatchHandle> {
-    return this.batch((await this.client.createBatch(this.tenant, await creationOf(options))).batch_id);
+    const created = await sendWithTypes(async (format) =>
+      this.client.createBatch(this.tenant, await creationOf(options, format)),
+    );
+    return this.batch(created.batch_id);
   }
 
   /**
@@ -209,6 +227,24 @@ export class App {
   /** `run` awaits these hooks in reverse order after the last job, also when it ends with an error. */
   onShutdown(hook: Hook): this {
     this.#shutdownHooks.push(hook);
+    return this;
+  }
+
+  /** `enqueue` awaits the hook when the server has stored a new job, and `addToOutbox` when it has inserted the row. */
+  onEnqueued(hook: EnqueuedHook): this {
+    this.#hooks.enqueued.push(hook);
+    return this;
+  }
+
+  /** The worker calls the hook when the server has recorded a success. */
+  onSucceeded(hook: SucceededHook): this {
+    this.#hooks.succeeded.push(hook);
+    return this;
+  }
+
+  /** The worker calls the hook for each attempt that fails, times out or loses its lease. */
+  onFailed(hook: FailedHook): this {
+    this.#hooks.failed.push(hook);
     return this;
   }
 
@@ -241,8 +277,12 @@ export class App {
     const workers = (this.#workers = this.#newWorkers(options));
     const ended = new AbortController();
     const errors: unknown[] = [];
+    let endSignals: ReturnType<typeof handleSignals> | undefined;
     try {
       for (const hook of this.#startupHooks) await hook();
+      // Also during the shutdown hooks, which only a second signal interrupts.
+      const stop = (): void => (ended.signal.aborted ? process.exit(1) : this.stop());
+      if (options.handleSignals ?? true) endSignals = handleSignals({ drain: () => this.drain(), stop });
       const giveUp = (error: unknown): void => {
         // The workers of bulk tasks fail for the same causes as the others.
         if (!errors.some((other) => String(other) === String(error))) errors.push(error);
@@ -265,6 +305,7 @@ export class App {
         .then(hook)
         .catch((error: unknown) => errors.push(error));
     }
+    endSignals?.(this.#overdue.size > 0);
     this.#workers = [];
     if (errors.length > 0)
       throw errors.length === 1 ? errors[0] : new AggregateError(errors, `the app failed: ${errors.join("; ")}`);
@@ -280,6 +321,16 @@ export class App {
     for (const worker of this.#workers) worker.stop();
   }
 
+  /** Adds the app's defaults, and the key that a `keyLimit` needs. */
+  #completed<Options extends TaskOptions>(task: string, own: Options): Options {
+    const { defaults } = this.#options;
+    const options = defaults ? withDefaults(only(defaults, DEFAULT_OPTIONS), own) : own;
+    return {
+      ...options,
+      concurrencyKey: options.concurrencyKey ?? (options.keyLimit === undefined ? undefined : task),
+    };
+  }
+
   /** Returns the task's options, completed with the app's. */
   #define(name: string, definition: Definition): TaskOptions {
     if (!TASK_NAME.test(name)) {
@@ -289,35 +340,63 @@ export class App {
     }
     if (this.#definitions.has(name))
       throw new TypeError(`the task ${name} is already defined; task names must be unique in an app`);
-    const options = withKey(name, definition.options);
-    options.values ??= this.#options.values ?? (definition.handler && "typed");
+    const options = this.#completed(name, definition.options);
+    options.values ??= this.#options.values;
     options.retryInvalidArguments ??= this.#options.retryInvalidArguments;
     if (![undefined, "json", "typed"].includes(options.values))
       throw new TypeError(`the option values of task ${name} must be "json" or "typed", not ${options.values}`);
+    if (options.retryOn && !(Array.isArray(options.retryOn) && options.retryOn.every((type) => type?.prototype)))
+      throw new TypeError(`the option retryOn of task ${name} must be an array of classes, such as [TypeError]`);
     if (options.keyLimit !== undefined) this.#keys.declare(options.concurrencyKey!, options.keyLimit);
-    this.#definitions.set(name, { ...definition, options });
+    this.#definitions.set(name, { ...definition, options, handler: withRetryRules(definition.handler, options) });
     return options;
   }
 
-  /** One worker for the ordinary tasks, and one for each bulk task, whose waiting jobs would otherwise fill the slots. */
+  /** A worker for each pool of slots. Each bulk task has its own, because its waiting jobs would fill the others. */
   #newWorkers(options: RunOptions): Worker[] {
     const runnable = [...this.#definitions].filter(([, definition]) => definition.handler);
     if (runnable.length === 0)
       throw new TypeError("the app has no task with a handler; import the modules that define them before run()");
     const ordinary = runnable.filter(([, { bulk }]) => !bulk);
     const groups = [ordinary, ...runnable.filter(([, { bulk }]) => bulk).map((task) => [task])];
-    return groups.filter((tasks) => tasks.length > 0).map((tasks) => this.#newWorker(tasks, options));
+    const queuesOf = (tasks: [string, Definition][]): string[] => [
+      ...new Set([options.queues ?? tasks.map(([, definition]) => definition.options.queue ?? "default")].flat()),
+    ];
+    const own = new Map(Object.entries(options.queueSlots ?? {}));
+    for (const [queue, slots] of own) {
+      if (slots >= 1 && queuesOf(runnable).includes(queue)) continue;
+      throw new RangeError(
+        `queueSlots has ${slots} for "${queue}"; give 1 or more for one of the worker's queues: ${queuesOf(runnable).join(", ")}`,
+      );
+    }
+    return groups.flatMap((tasks) => {
+      if (tasks.length === 0) return [];
+      const shared = queuesOf(tasks).filter((queue) => !own.has(queue));
+      const pools = queuesOf(tasks)
+        .filter((queue) => own.has(queue))
+        .map((queue) => this.#newWorker(tasks, [queue], { ...options, slots: own.get(queue) }));
+      return shared.length === 0 && pools.length > 0 ? pools : [this.#newWorker(tasks, shared, options), ...pools];
+    });
   }
 
-  #newWorker(tasks: [string, Definition][], options: RunOptions): Worker {
-    const queues = options.queues ?? [...new Set(tasks.map(([, definition]) => definition.options.queue ?? "default"))];
-    const invoke = (job: RunningJob, source: SignalSource): unknown =>
-      this.#dispatch(withSignal(restored(job), source), 0);
+  #newWorker(tasks: [string, Definition][], queues: string[], options: RunOptions): Worker {
+    const invoke = (lease: RunningJob, source: SignalSource): unknown => {
+      let job = lease;
+      try {
+        job = restored(lease);
+      } finally {
+        // The hooks also hear of a job whose arguments cannot be restored.
+        source.job = withSignal(job, source);
+      }
+      return this.#dispatch(job as TaskJob, 0);
+    };
     const handler: RunningHandler = (job, signal) => invoke(job, { signal, timeLimit: Infinity });
     const bulk = tasks[0]![1].bulk;
     const { log = console, syncSchedules = true, slots = 10 } = options;
     extensions.set(handler, {
       invoke,
+      hooks: this.#hooks,
+      overdue: this.#overdue,
       isBulk: bulk !== undefined,
       pack: packers.get(this)!,
       prepare: syncSchedules ? (signal) => this.#keys.syncPatiently(log, signal) : undefined,
@@ -333,8 +412,8 @@ export class App {
     const capacity = bulk ? { slots: Math.max(bulk.maxSize, slots), prefetch: 0 } : { slots };
     return new Worker(
       {
-        ...only(options, RUN_OPTIONS),
-        ...{ syncSchedules: undefined },
+        ...only(options, WORKER_OPTIONS),
+        handleSignals: false,
         ...capacity,
         labels,
         rotateQueues,
@@ -356,7 +435,10 @@ export class App {
     if (!handler) throw new NotRetryable(`the app has no handler for the task ${job.kind}`);
     const args = job.payload ?? {};
     if (!schema) return handler(args as never, job);
-    return validate(job.kind, schema, args).then(
+    const validating = typedArguments.has(args)
+      ? validateTyped(job.kind, schema, args).then(({ output }) => output)
+      : validate(job.kind, schema, args);
+    return validating.then(
       (valid) => handler(valid as never, job),
       (error: unknown) => {
         if (!(error instanceof InvalidArguments && options?.retryInvalidArguments)) throw error;
@@ -366,14 +448,23 @@ export class App {
   }
 }
 
-/** A `keyLimit` needs a key. */
-function withKey<Options extends TaskOptions>(task: string, options: Options): Options {
-  return { ...options, concurrencyKey: options.concurrencyKey ?? (options.keyLimit === undefined ? undefined : task) };
+/** Marks the attempt and leaves the error as it is, for middleware and hooks to see. */
+function withRetryRules(handler: Definition["handler"], options: TaskOptions): Definition["handler"] {
+  if (!handler || !(options.retryOn || options.retry?.non_retryable)) return handler;
+  return async (args, job: TaskJob & { [SOURCE]?: SignalSource }) => {
+    try {
+      return await handler(args, job);
+    } catch (error) {
+      if (job[SOURCE]) job[SOURCE].isRetryable = isRetried(error, options);
+      throw error;
+    }
+  };
 }
 
 /** The job with the types of its arguments and of its parents' results restored. */
 function restored<Job extends RunningJob<unknown>>(job: Job): Job {
-  const payload = argumentsOf(job.payload, job.labels);
+  const payload = argumentsOf(job);
+  if (payload !== job.payload && isObject(payload)) typedArguments.add(payload);
   if (payload === job.payload && !job.parents?.length) return job;
   // A handler may pass its labels on to a job with other arguments.
   const labels = { ...job.labels };
@@ -391,7 +482,7 @@ function restored<Job extends RunningJob<unknown>>(job: Job): Job {
       return marked;
     }
   });
-  return { ...job, payload, labels, parents };
+  return { ...job, payload, payload_types: undefined, labels, parents };
 }
 
 /** How long a job may wait for the rest of its bulk. A crash in that time would spend an attempt, and its time limit runs. */

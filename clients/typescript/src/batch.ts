@@ -31,10 +31,14 @@ export interface BatchOptions {
   queue?: string;
 }
 
-export async function creationOf(options: BatchOptions): Promise<CreateBatch> {
+export async function creationOf(
+  options: BatchOptions,
+  format: (followUp: SubmitExecution) => SubmitExecution,
+): Promise<CreateBatch> {
   reportUnknown("createBatch", options, BATCH_OPTIONS);
   const { description, labels, queue } = options;
-  const [on_success, on_failure, on_end] = await Promise.all([options.onSuccess, options.onFailure, options.onEnd]);
+  const followUps = await Promise.all([options.onSuccess, options.onFailure, options.onEnd]);
+  const [on_success, on_failure, on_end] = followUps.map((followUp) => followUp && format(followUp));
   const expires_after = spanOf("expiresAfter", options.expiresAfter);
   return { description, labels, queue, expires_after, on_success, on_failure, on_end };
 }

@@ -8,8 +8,8 @@ import { AsyncResource } from "node:async_hooks";
 import { randomBytes } from "node:crypto";
 
 import type { Problem, SubmitResult } from "./calls.js";
-import type { Connection } from "./connection.js";
-import { Backoff, errorOf, notPunctual, Refused, Unavailable } from "./errors.js";
+import { noteRepeat, type Connection } from "./connection.js";
+import { Backoff, errorOf, notPunctual, Refused, rejectsField, Unavailable } from "./errors.js";
 import { copierOf, isObject } from "./json.js";
 
 const BATCH_ITEMS_MAX = 1_000;
@@ -37,11 +37,16 @@ interface Tick {
   deadline: number;
 }
 
+interface Trace {
+  traceparent: string;
+  tracestate: string | undefined;
+}
+
 interface Pending {
   readonly body: string;
   /** The caller's idempotency key, or the serial number of a generated one. */
   readonly key: string | number;
-  readonly traceparent: string | undefined;
+  readonly trace: Trace | undefined;
   readonly tick: Tick;
   /** The caller's async context, kept only for a submission that may start a request. */
   readonly context: AsyncResource | undefined;
@@ -99,7 +104,7 @@ export class Batcher {
     body: string,
     key: string | undefined,
     isMinimal: boolean,
-    traceparent: string | undefined,
+    trace: Trace | undefined,
   ): Promise<unknown> {
     if (this.#pendingBytes > 0 && this.#pendingBytes + body.length + OVERHEAD_BYTES > this.#pendingBytesMax) {
       const message = `not submitted: earlier submissions that still wait for the server use all of maxPendingBytes (${this.#pendingBytesMax})`;
@@ -111,7 +116,7 @@ export class Batcher {
     const tick = this.#tick ?? this.#schedule();
     this.#pendingBytes += body.length + OVERHEAD_BYTES;
     return new Promise((resolve, reject) => {
-      queue.push({ body, key: key ?? this.#keyCount++, traceparent, tick, context, isAlone: false, resolve, reject });
+      queue.push({ body, key: key ?? this.#keyCount++, trace, tick, context, isAlone: false, resolve, reject });
     });
   }
 
@@ -196,7 +201,8 @@ export class Batcher {
   async #sendOne(lane: Lane, item: Pending): Promise<unknown> {
     const headers: Record<string, string> = { "idempotency-key": this.#keyOf(item) };
     if (lane.isMinimal) headers["prefer"] = "return=minimal";
-    if (item.traceparent) headers["traceparent"] = item.traceparent;
+    if (item.trace) headers["traceparent"] = item.trace.traceparent;
+    if (item.trace?.tracestate) headers["tracestate"] = item.trace.tracestate;
     const request = { method: "POST", target: lane.path, headers, body: item.body };
     const execution = await this.#connection.send(request, item.tick);
     if (isObject(execution) && typeof execution["execution_id"] === "string") return execution;
@@ -228,9 +234,12 @@ export class Batcher {
       const comma = i === 0 ? "" : ",";
       keys += typeof item.key === "string" ? comma + JSON.stringify(item.key) : `${comma}"${this.#keyOf(item)}"`;
       bodies += comma + item.body;
-      isTraced ||= item.traceparent !== undefined;
+      isTraced ||= item.trace !== undefined;
     }
-    const traces = isTraced ? `"traceparents":${JSON.stringify(items.map((item) => item.traceparent))},` : "";
+    const list = (name: keyof Trace): string =>
+      `"${name}s":${JSON.stringify(items.map((item) => item.trace?.[name]))},`;
+    const hasStates = isTraced && items.some((item) => item.trace?.tracestate);
+    const traces = (isTraced ? list("traceparent") : "") + (hasStates ? list("tracestate") : "");
     return `{"idempotency_keys":[${keys}],${traces}"items":[${bodies}]}`;
   }
 
@@ -243,6 +252,7 @@ export class Batcher {
       const id = result?.execution_id;
       const isAccepted = typeof id === "string" && !result!.result?.problem;
       const execution = isAccepted && (isMinimal ? { execution_id: id } : result!.execution);
+      noteRepeat(execution, result?.result?.status, result?.replayed);
       if (execution) this.#resolve(item, execution);
       else unsettled.push([item, result ?? undefined]);
       const ids = result?.next_ids;
@@ -285,8 +295,11 @@ export class Batcher {
   /** Rejects the items for which the error is final, and returns those to send again. */
   #afterFailure(items: Pending[], error: unknown, deadline: number): Pending[] {
     if (error instanceof Refused && items.length > 1) {
-      const isOlderServer = error.problem.errors?.some?.((field) => field?.pointer === "/idempotency_keys");
-      if (isOlderServer) this.#singlesUntil = performance.now() + FALLBACK_MS;
+      if (rejectsField(error, "/tracestates") && items.some((item) => item.trace?.tracestate)) {
+        for (const { trace } of items) if (trace) trace.tracestate = undefined;
+        return items;
+      }
+      if (rejectsField(error, "/idempotency_keys")) this.#singlesUntil = performance.now() + FALLBACK_MS;
       return alone(items);
     }
     // The request ended at the earliest deadline among its items. Those that joined much later still have time.

@@ -86,6 +86,7 @@ export class Client extends Calls {
     for (const name in query) if (((query as Record<string, unknown>)[name] ?? null) !== null) return undefined;
     let key: string | undefined;
     let traceparent: string | undefined;
+    let tracestate: string | undefined;
     let isMinimal = false;
     for (const name in headers) {
       const value = headers[name];
@@ -94,9 +95,16 @@ export class Client extends Calls {
       if (header === "idempotency-key" && PORTABLE_KEY.test(value)) key = value;
       else if (header === "prefer" && value === "return=minimal") isMinimal = true;
       else if (header === "traceparent") traceparent = value;
+      else if (header === "tracestate") tracestate = value;
       else return undefined;
     }
-    return this.#batcher.submit(path, this.#connection.encode(body), key, isMinimal, traceparent);
+    return this.#batcher.submit(
+      path,
+      this.#connection.encode(body),
+      key,
+      isMinimal,
+      traceparent ? { traceparent, tracestate } : undefined,
+    );
   }
 
   async #request(method: string, path: string, parts: RequestParts, onceWithin: number | undefined): Promise<unknown> {

@@ -1,6 +1,6 @@
 /**
  * Protects last attempts. The server does not count such an attempt until a renewal confirms its start, and the worker sends
- * that renewal only when the job is next in line and has a slot.
+ * that renewal only when the job has a slot.
  */
 import type { Claim } from "./calls.js";
 import { Refused } from "./errors.js";

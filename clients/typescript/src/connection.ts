@@ -9,7 +9,7 @@ import type { Problem } from "./calls.js";
 import { Backoff, errorOf, isForeign, notPunctual, Refused, Unavailable } from "./errors.js";
 import { decode, encode, isObject } from "./json.js";
 import { authoritiesOf, originOf, serversOf, tokenFileOf, tokensOf, type ClientOptions } from "./settings.js";
-import { transportFor, usesSockets, type HttpRequest, type HttpResponse, type Transport } from "./transport.js";
+import { transportFor, type HttpRequest, type HttpResponse, type Transport } from "./transport.js";
 
 const ATTEMPT_MS = 10_000;
 const PROBE_MS = 2_000;
@@ -33,6 +33,14 @@ export interface Endpoint {
   origin: string;
   headers: Record<string, string>;
   ca: string | undefined;
+}
+
+/** The responses to submissions that created no job, with the reason. The body does not show it. */
+export const repeats = new WeakMap<object, "existing" | "replayed">();
+
+export function noteRepeat(body: unknown, status: number | undefined, isReplayed: unknown): void {
+  if ((status === 200 || isReplayed) && isObject(body) && "execution_id" in body)
+    repeats.set(body, status === 200 ? "existing" : "replayed");
 }
 
 export class Connection {
@@ -65,9 +73,9 @@ export class Connection {
     return tokenFileOf(this.#options) !== undefined;
   }
 
-  /** Nothing if requests must go through `fetch`. */
+  /** Nothing if requests must go through the program's own `fetch`. */
   get endpoint(): Endpoint | undefined {
-    if (!usesSockets(this.#options.fetch, this.#authorities)) return undefined;
+    if (this.#options.fetch) return undefined;
     const authorization = this.secret && { authorization: `Bearer ${this.secret}` };
     const headers = { ...this.#headers, ...authorization, "content-type": "application/json" };
     return { origin: this.#current, headers, ca: this.#authorities };
@@ -95,6 +103,11 @@ export class Connection {
       try {
         response = await this.#transport(origin, complete, timeout);
         const value = valueOf(origin, request, response, this.#options.bigint === false ? JSON.parse : decode);
+        noteRepeat(
+          value,
+          response.status,
+          request.headers["idempotency-key"] && response.header("idempotency-replayed"),
+        );
         const leader = response.header("x-leader");
         if (leader && this.#followsLeader) this.#follow(leader, response.header("x-leader-id"), origin);
         return value;

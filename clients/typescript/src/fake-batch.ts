@@ -29,9 +29,9 @@ export class FakeBatch {
     if (action === "seal" && this.#intake === "open") this.#intake = "sealed";
     if (action === "cancel") this.#intake = "cancelled";
     for (const job of this.members) {
-      if (action === "cancel" && job.state === "ready") job.state = "cancelled";
+      if (action === "cancel" && ["ready", "waiting"].includes(job.state)) job.state = "cancelled";
       if (action === "retry" && job.state === "dead_lettered") {
-        job.state = "ready";
+        job.state = "waiting";
         this.#round++;
       }
     }
@@ -49,7 +49,7 @@ export class FakeBatch {
   /** Only the fields that a fake can know. */
   view(): Batch {
     const count = (...states: string[]): number => this.members.filter((job) => states.includes(job.state)).length;
-    const [total, open, succeeded] = [this.members.length, count("ready", "leased"), count("succeeded")];
+    const [total, open, succeeded] = [this.members.length, count("waiting", "ready", "leased"), count("succeeded")];
     const [failed, cancelled] = [count("dead_lettered"), count("cancelled")];
     const whenSealed = open > 0 ? "running" : succeeded === total ? "succeeded" : "failed";
     const state = this.#intake === "sealed" ? whenSealed : this.#intake;

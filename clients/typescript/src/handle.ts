@@ -41,7 +41,7 @@ export class ResultTimeout extends PunctualError {
   override name = "ResultTimeout";
 }
 
-/** The result was too large or cannot arrive intact, or it is that of a parent that did not succeed. */
+/** The result was too large or lost content, or it is that of a parent that did not succeed. */
 export class ResultUnavailable extends PunctualError {
   override name = "ResultUnavailable";
 }

@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 
-/** Returns why a worker is not ready, or nothing. */
-export type Probe = () => string | undefined;
+/** Returns why a worker is not ready, or not even alive, or nothing. */
+export type Probe = (isReadiness: boolean) => string | undefined;
 
 interface Listener {
   readonly server: Server;
@@ -45,7 +45,7 @@ function listen(address: string): Listener {
   const probes = new Set<Probe>();
   const server = createServer((request, response) => {
     const path = request.url?.split("?")[0];
-    const problem = path === "/readyz" ? [...probes].map((probe) => probe()).find(Boolean) : undefined;
+    const problem = [...probes].map((probe) => probe(path === "/readyz")).find(Boolean);
     const isKnown = path === "/readyz" || path === "/healthz";
     response.writeHead(!isKnown ? 404 : problem ? 503 : 200, { "content-type": "text/plain" });
     response.end(`${isKnown ? (problem ?? "ok") : "use /healthz or /readyz"}\n`);

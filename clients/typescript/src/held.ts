@@ -4,7 +4,7 @@
  * All times are monotonic. A lease counts from when its claim or renewal was sent, so it ends here before it ends on the
  * server, whatever the network does.
  */
-import type { Lease, LeaseRef, ReportItem } from "./calls.js";
+import type { Lease, LeaseRef, ReportItem, ReportResult } from "./calls.js";
 import { Stopped } from "./job.js";
 import type { Output } from "./output.js";
 
@@ -23,6 +23,14 @@ export class Held {
   /** The lease must not be renewed, because it is not yet the job's turn. */
   awaitsTurn: boolean;
   isLost = false;
+  /** The renewal that found the lease lost. */
+  loss: { at: number; response: ReportResult | undefined } | undefined = undefined;
+  /** The job that the handler got, and what it returned or threw. */
+  job: unknown = undefined;
+  outcome: unknown = undefined;
+  hasFailed = false;
+  /** False if the task's options rule out a retry after the handler's error. */
+  isRetryable = true;
   /** Progress that the server does not have yet. */
   progress: unknown = undefined;
   hasDroppedProgress = false;
@@ -86,6 +94,12 @@ export class Held {
   /** When the job is told to stop, unless a renewal comes first. */
   get stopAt(): number {
     return Math.min(this.#timeUpAt, this.deadline - this.#leaseGrace);
+  }
+
+  /** When the worker gives up on a handler that has not stopped. A new leader may extend a lease that could not be renewed. */
+  get overdueAt(): number {
+    const endedAt = Math.min(this.#timeLimitAt, this.loss?.at ?? this.deadline + this.length);
+    return endedAt + Math.min(this.#leaseGrace, 5_000);
   }
 
   get #leaseGrace(): number {

@@ -7,6 +7,7 @@ export { Client, pages, type RequestParts } from "./client.js";
 export { captureConsole, type ConsoleCapture } from "./console.js";
 export { PunctualError, Refused, Unavailable } from "./errors.js";
 export { JobFailed, JobHandle, ResultTimeout, ResultUnavailable, type WaitOptions } from "./handle.js";
+export type { EnqueuedHook, EnqueuedJob, FailedHook, SucceededHook } from "./hooks.js";
 export { GiveBack, NotRetryable, RetryIn, Stopped } from "./job.js";
 export type { Handler, Job, RunningHandler, RunningJob } from "./job.js";
 export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions, TaskOptions } from "./options.js";

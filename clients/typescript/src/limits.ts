@@ -143,7 +143,7 @@ function contradictionOf({
 
 /** Throws `Refused` for a submission that every server rejects. */
 export function checkSubmission(body: SubmitExecution, idempotencyKey?: string): void {
-  const bytes = Buffer.byteLength(encode(body.payload));
+  const bytes = Buffer.byteLength(encode(body.payload) + (body.payload_types ? ` ${encode(body.payload_types)}` : ""));
   if (bytes > PAYLOAD_BYTES_MAX)
     throw refusal(413, "payload_too_large", `/payload has ${bytes} bytes; the maximum is ${PAYLOAD_BYTES_MAX}`);
   const keyProblem = idempotencyKey && text(1, 256)(idempotencyKey);

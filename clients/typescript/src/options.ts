@@ -44,12 +44,14 @@ export interface TaskOptions extends JobOptions {
    */
   keyLimit?: number | Pick<KeyLimits, "max_leased" | "rate">;
   /**
-   * "json" converts arguments and results as `JSON.stringify` does, even if that changes them. "typed" declares that this
-   * library runs a task that has no handler here, so that its arguments may have any supported type.
+   * "json" converts arguments and results as `JSON.stringify` does, even if that changes them. "typed" keeps a job
+   * whose arguments have a Date, URL or bigint from the workers that would get only their JSON.
    */
   values?: "json" | "typed";
   /** Whether a job whose arguments fail the schema in the worker is retried, for a newer worker to take. Default: false. */
   retryInvalidArguments?: boolean;
+  /** Retries only these errors of the handler, and their subclasses. Timeouts and `RetryIn` are still retried. Default: all. */
+  retryOn?: readonly (abstract new (...args: never[]) => unknown)[];
 }
 
 export interface EnqueueOptions extends JobOptions {
@@ -71,6 +73,8 @@ export interface EnqueueOptions extends JobOptions {
   batch?: BatchHandle;
   /** W3C trace context. The job gets it as `traceparent`. */
   traceparent?: string;
+  /** The W3C header that goes with `traceparent`. */
+  tracestate?: string;
 }
 
 export interface PeriodicOptions extends TaskOptions {
@@ -94,7 +98,7 @@ export interface PeriodicOptions extends TaskOptions {
   maxFailures?: number;
   /** IANA name, such as "Europe/Berlin". Default: UTC. */
   timeZone?: string;
-  /** Any other field of the rule, such as `jitter` or `calendars`. */
+  /** Any other field of the rule, such as `day_match`, `jitter` or `calendars`. */
   rule?: Rule;
   /** Any other field of the schedule, such as `overlap`, `misfire` or `notify`. */
   schedule?: Pick<Schedule, "description" | "misfire" | "notify" | "overlap" | "pause_after_failures" | "prefers">;
@@ -105,12 +109,13 @@ const JOB_OPTIONS = optionNames(
 );
 /** The options that are part of a submission's body. */
 export const PREPARE_OPTIONS = optionNames(JOB_OPTIONS, "delay runAt uniqueKey id after runIf");
-export const OUTBOX_OPTIONS = optionNames(PREPARE_OPTIONS, "traceparent");
+export const OUTBOX_OPTIONS = optionNames(PREPARE_OPTIONS, "traceparent tracestate");
 export const ENQUEUE_OPTIONS = optionNames(OUTBOX_OPTIONS, "idempotencyKey batch");
-export const TASK_OPTIONS = optionNames(PREPARE_OPTIONS, "schema keyLimit values retryInvalidArguments");
+export const TASK_OPTIONS = optionNames(PREPARE_OPTIONS, "schema keyLimit values retryInvalidArguments retryOn");
+export const DEFAULT_OPTIONS = optionNames(JOB_OPTIONS, "keyLimit values retryInvalidArguments retryOn");
 export const PERIODIC_OPTIONS = optionNames(
   JOB_OPTIONS,
-  "keyLimit values cron every after runIf parentsWithin includeUpstream each maxParallel maxFailures timeZone rule schedule",
+  "keyLimit values retryOn cron every after runIf parentsWithin includeUpstream each maxParallel maxFailures timeZone rule schedule",
 );
 
 export function spanOf(option: string, duration: Duration | undefined): string | undefined {
@@ -128,14 +133,23 @@ function instantOf(runAt: Date | string | undefined): string | undefined {
 }
 
 /** An option that is `undefined` keeps the default. */
-export function withDefaults(defaults: JobOptions, options: EnqueueOptions): EnqueueOptions {
+export function withDefaults<Options extends JobOptions>(defaults: JobOptions, options: Options): Options {
   const merged: Record<string, unknown> = { ...defaults };
   for (const [name, value] of Object.entries(options)) if (value !== undefined) merged[name] = value;
   for (const name of ["labels", "requires", "retry"] as const)
     if (defaults[name] && options[name]) merged[name] = { ...defaults[name], ...options[name] };
   merged["maxAttempts"] = options.maxAttempts ?? options.retry?.max_attempts ?? defaults.maxAttempts;
   merged["backoff"] = options.backoff ?? options.retry?.initial_backoff ?? defaults.backoff;
-  return merged;
+  return merged as Options;
+}
+
+/** Applies `retryOn` and `retry.non_retryable` to a handler's error. The server knows only the name of its own class. */
+export function isRetried(error: unknown, { retryOn, retry }: TaskOptions): boolean {
+  // `Error` in the list stands for errors without a class of their own.
+  const names = retry?.non_retryable?.filter((name) => name !== "Error") ?? [];
+  for (let base = Object(error) as object | null; base; base = Object.getPrototypeOf(base) as object | null)
+    if (names.includes(base.constructor?.name)) return false;
+  return retryOn?.some((type) => error instanceof type) ?? true;
 }
 
 function retryOf({ retry, maxAttempts, backoff }: JobOptions): RetryPolicy | undefined {

@@ -101,8 +101,8 @@ export class Outbox {
   delivered(reported: Held[], results: ReportResult[]): void {
     this.#backoff.failures = 0;
     reported.forEach((held, i) => {
-      this.#session.held.delete(held);
       const result = results[i];
+      this.#session.settle(held, result);
       if (result?.status !== "ok")
         this.#session.log.warn(
           `the outcome of job ${held.reference.execution_id} was not recorded because its lease had already ended (${result?.reason})`,
@@ -164,7 +164,7 @@ export class Outbox {
   }
 
   #giveUp(held: Held, error: Error): false {
-    this.#session.held.delete(held);
+    this.#session.settle(held);
     this.#session.log.error(
       `the outcome of job ${held.reference.execution_id} could not be sent to the server, so the job may run again: ${error}`,
     );

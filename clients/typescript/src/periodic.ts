@@ -36,6 +36,7 @@ export type SyncOutcome = "created" | "updated" | "unchanged" | "deferred" | "de
 
 /** A recheck only replaces another version's definition. It does not undo an operator's edit or deletion. */
 type Mode = "start" | "force" | "recheck";
+type Warn = (message: string) => void;
 
 export class Schedules {
   readonly declared = new Map<string, Schedule>();
@@ -53,12 +54,12 @@ export class Schedules {
     return `${this.#app}.${task.toLowerCase().replace(/[:/]/g, ".")}`;
   }
 
-  async sync(mode: Mode): Promise<Record<string, SyncOutcome>> {
+  async sync(mode: Mode, warn: Warn = warnOnce): Promise<Record<string, SyncOutcome>> {
     const outcomes: Record<string, SyncOutcome> = {};
     for (const [id, schedule] of this.#parentsFirst()) {
       for (let attempt = 1; !outcomes[id]; attempt++) {
         try {
-          outcomes[id] = await this.#write(id, schedule, mode);
+          outcomes[id] = await this.#write(id, schedule, mode, warn);
         } catch (error) {
           // 412 means that another replica wrote first.
           if (error instanceof Refused && error.status === 412 && attempt < CONFLICTS_MAX) continue;
@@ -119,7 +120,7 @@ export class Schedules {
     for (let mode: Mode = "start"; !signal.aborted;) {
       let pause = Math.min(Math.max(this.#rolloutWindow, 1_000), RECHECK_MS);
       try {
-        for (const [id, outcome] of Object.entries(await this.sync(mode))) {
+        for (const [id, outcome] of Object.entries(await this.sync(mode, (text) => log.warn(text)))) {
           if (outcome === "updated") log.info(`schedule ${id}: updated`);
           if (outcome === "deferred")
             log.warn(
@@ -155,14 +156,19 @@ export class Schedules {
     return sorted;
   }
 
-  async #write(id: string, schedule: Schedule, mode: Mode): Promise<SyncOutcome> {
+  async #write(id: string, schedule: Schedule, mode: Mode, warn: Warn): Promise<SyncOutcome> {
     const { client, tenant } = this.#host;
     const mine = createHash("sha256").update(encode(schedule)).digest("hex").slice(0, 12);
     const labels: Record<string, string> = { ...schedule.labels, [APP]: this.#app, [DEFINITION]: mine };
+    const put = async (condition: Parameters<Client["putSchedule"]>[3]): Promise<Schedule> => {
+      const written = await client.putSchedule(tenant, id, { ...schedule, labels }, condition);
+      for (const { detail } of written.status?.warnings ?? []) warn(`schedule ${id}: ${detail}`);
+      return written;
+    };
     const current = await client.getSchedule(tenant, id).catch(ignoreMissing);
     if (!current) {
       if (mode === "recheck") return "unchanged";
-      await client.putSchedule(tenant, id, { ...schedule, labels }, { if_none_match: "*" });
+      await put({ if_none_match: "*" });
       return "created";
     }
     const { [APP]: owner, [DEFINITION]: theirs = "", [REPLACED]: earlier = "" } = current.labels ?? {};
@@ -178,7 +184,7 @@ export class Schedules {
     const others = replaced.filter((hash) => hash && hash !== mine).slice(0, REPLACED_MAX);
     if (others.length > 0) labels[REPLACED] = others.join(" ");
     // A PUT keeps an operator's pause, and the server ignores one that changes nothing.
-    const written = await client.putSchedule(tenant, id, { ...schedule, labels }, { if_match: current.revision! });
+    const written = await put({ if_match: current.revision! });
     return written.generation === current.generation ? "unchanged" : "updated";
   }
 }

@@ -15,6 +15,11 @@ export function mayWait({ lease, isLastAttempt, timeLimit }: Held): boolean {
   return lease.attempt === 1 && !isLastAttempt && timeLimit >= TIME_LIMIT_MIN_MS;
 }
 
+/** A job with one attempt is safe while it waits, as long as its start is not confirmed. */
+export function mayWaitUnconfirmed({ lease, confirmsStart, timeLimit }: Held): boolean {
+  return lease.max_attempts === 1 && confirmsStart && timeLimit >= TIME_LIMIT_MIN_MS;
+}
+
 export class Prefetch {
   readonly #slots: number;
   readonly #max: number;

@@ -97,6 +97,10 @@ export class Renewals {
         if (held.stopAt <= now) held.expire();
         else next = Math.min(next, held.stopAt);
       }
+      if (held.stopped && held.state === "running") {
+        if (held.overdueAt <= now) this.#session.abandon(held);
+        else next = Math.min(next, held.overdueAt);
+      }
       if (held.isLost || held.progress === undefined) sendReport(held);
       if (held.isLost || (now >= held.deadline && !held.afterProgress)) continue;
       // The worker drops a waiting lease at its deadline.
@@ -160,6 +164,8 @@ export class Renewals {
     } else {
       // A report in flight may have ended the lease. It is still delivered, and its job is not disturbed.
       held.isLost = true;
+      held.loss ??= { at: performance.now(), response: result };
+      this.#alarm.set(held.overdueAt);
       if (held.state !== "reporting") held.stop(`the lease was lost (${result?.reason})`);
     }
   }

@@ -1,6 +1,9 @@
 /** Validates task arguments with any Standard Schema validator (https://standardschema.dev), such as Zod, Valibot or ArkType. */
+import { isDeepStrictEqual } from "node:util";
+
 import { NotRetryable } from "./job.js";
-import { isObject } from "./json.js";
+import { decode, encode, isObject } from "./json.js";
+import { split } from "./shapes.js";
 
 const ISO_INSTANT = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/;
 const ISSUES_SHOWN_MAX = 10;
@@ -57,16 +60,91 @@ export async function validate<Output>(
   throw new InvalidArguments(task, second.issues.map(describe));
 }
 
+/**
+ * Validates a value that has more types than JSON. The schema decides: it gets the JSON of each part whose type it rejects, or
+ * that it would replace although it takes that JSON unchanged. `input` is what it accepted. With `acceptJson`, the plain
+ * JSON gives the same output, and with `rejectJson` an error or other content.
+ */
+export async function validateTyped(
+  task: string,
+  schema: StandardSchema,
+  sent: unknown,
+): Promise<{ input: unknown; output: unknown; acceptJson: boolean; rejectJson?: boolean }> {
+  let input = sent;
+  const attempt = async (make: () => unknown): Promise<unknown> => validate(task, schema, copyOf(make()));
+  const [typed, plain] = await Promise.allSettled([
+    attempt(() => sent).catch((error: unknown) => {
+      input = withJsonAt(sent, error instanceof InvalidArguments ? error.issues.map(keysOf) : [[]]);
+      return attempt(() => input).catch(() => Promise.reject(error));
+    }),
+    attempt(() => decode(encode(sent))),
+  ]);
+  if (typed.status === "rejected") throw typed.reason;
+  if (plain.status === "rejected") return { input, output: typed.value, acceptJson: false, rejectJson: true };
+  if (isDeepStrictEqual(typed.value, plain.value)) return { input, output: typed.value, acceptJson: true };
+  const preferred = withJsonIfKept(input, typed.value, plain.value);
+  const output = isDeepStrictEqual(preferred, input) ? typed.value : await attempt(() => (input = preferred));
+  const rejectJson = !haveSameJson(output, plain.value);
+  return { input, output, acceptJson: isDeepStrictEqual(output, plain.value), rejectJson };
+}
+
+function haveSameJson(one: unknown, other: unknown): boolean {
+  try {
+    return encode(one) === encode(other);
+  } catch {
+    return false; // A schema may transform its input into an object with cycles.
+  }
+}
+
+/** A value that would lose its content stays as it is. */
+function jsonOf(value: unknown): unknown {
+  const { json, problem } = split(value, "args");
+  return problem || typeof value === "number" || value === undefined ? value : decode(encode(json));
+}
+
+function withJsonAt(value: unknown, paths: string[][]): unknown {
+  if (paths.length === 0) return value;
+  if (!isContainer(value) || paths.some((path) => path.length === 0)) return jsonOf(value);
+  const byKey = new Map<string, string[][]>(paths.map(([key]) => [key!, []]));
+  for (const [key, ...rest] of paths) byKey.get(key!)!.push(rest);
+  return mapped(value, (inner, key) => withJsonAt(inner, byKey.get(key) ?? []));
+}
+
+/** `typed` and `plain` are what the schema made of the value and of its JSON. */
+function withJsonIfKept(value: unknown, typed: unknown, plain: unknown): unknown {
+  if (isContainer(value))
+    return mapped(value, (inner, key) => withJsonIfKept(inner, child(typed, key), child(plain, key)));
+  return !isDeepStrictEqual(typed, value) && isDeepStrictEqual(plain, jsonOf(value)) ? plain : value;
+}
+
+/** The place of a getter that JSON left out, and for which the schema's output has another value. */
+export function replacedGetter(sent: unknown, output: unknown, place: string): string | undefined {
+  if (!isObject(sent) || !isContainer(output) || "toJSON" in sent) return undefined;
+  for (const [key, inner] of Object.entries(output)) {
+    const isHidden = !Object.hasOwn(sent, key) && sent[key] !== undefined && typeof sent[key] !== "function";
+    if (isHidden && !isDeepStrictEqual(sent[key], inner)) return `${place}.${key}`;
+    const found = replacedGetter(sent[key], inner, `${place}.${key}`);
+    if (found) return found;
+  }
+  return undefined;
+}
+
 /** Copies arrays and plain objects. Instances of other classes are shared. */
 function copyOf(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(copyOf);
-  if (!isContainer(value)) return value;
-  return Object.fromEntries(Object.entries(value).map(([key, inner]) => [key, copyOf(inner)]));
+  return isContainer(value) ? mapped(value, copyOf) : value;
+}
+
+function mapped(container: object, change: (inner: unknown, key: string) => unknown): unknown {
+  if (Array.isArray(container)) return container.map((inner, index) => change(inner, String(index)));
+  const copy = Object.fromEntries(Object.entries(container).map(([key, inner]) => [key, change(inner, key)]));
+  return Object.getPrototypeOf(container) ? copy : Object.setPrototypeOf(copy, null);
+}
+
+function child(parent: unknown, key: string): unknown {
+  return isContainer(parent) && Object.hasOwn(parent, key) ? parent[key] : undefined;
 }
 
 function revive(root: unknown, keys: string[]): boolean {
-  const child = (parent: unknown, key: string): unknown =>
-    isContainer(parent) && Object.hasOwn(parent, key) ? parent[key] : undefined;
   const key = keys.pop();
   const parent = keys.reduce(child, root);
   if (key === undefined || !isObject(parent)) return false;

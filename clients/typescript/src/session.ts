@@ -1,5 +1,5 @@
 /** What a worker shares with its outbox, its renewals and its logs. */
-import type { ReportResults } from "./calls.js";
+import type { ReportResult, ReportResults } from "./calls.js";
 import type { Contact } from "./contact.js";
 import type { Held } from "./held.js";
 
@@ -16,6 +16,10 @@ export interface Session {
   /** Asks the worker to look for something to start, send or finish. */
   changed(): void;
   drain(): void;
+  /** Forgets a lease. The response is the server's last about it, if any. */
+  settle(held: Held, response?: ReportResult): void;
+  /** Goes on without a handler that is overdue. */
+  abandon(held: Held): void;
   /** Ends the worker because of an unexpected error. */
   crash(error: unknown): void;
 }

@@ -1,15 +1,20 @@
 /**
  * Splits a value into plain JSON and a shape, which says where the JSON stands for another type, and joins them again.
  *
- * Invariant: `join(json, shape)` equals the value, unless `split` reports a problem.
+ * Invariant: `join(json, shape)` has the content of the value, unless `split` reports a problem. An instance of an unregistered
+ * class becomes the result of its `toJSON`, or a plain object.
  */
 import { encode as encodeJson, isObject, needsBigInt } from "./json.js";
 
 const DEPTH_MAX = 64;
+/** More than fit into any request. A sparse array can be far longer at no cost to its caller. */
+const ITEMS_MAX = 4 << 20;
 /** The server rejects numbers from 1.8e308. */
 const BIGINT_MAX = 10n ** 308n;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 const EACH = "*";
+/** What the wrappers of secrets write instead of their content. */
+const MASK = /^([*•]{3,}|\[(redacted|masked|filtered|hidden|secret)\]|<(redacted|masked|secret)>|redacted)$/i;
 
 /** A type's name; a name and the shape of its content; `["*", shape]` for all items of an array; or shapes by key or index. */
 export type Shape = string | [string, Shape] | { [key: string]: Shape };
@@ -155,7 +160,7 @@ class Splitter implements Split {
           ? value
           : this.#typed("bigint", Loss.type, value);
       case "undefined":
-        return this.#typed("undefined", typeof this.#path.at(-1) === "number" ? Loss.meaning : Loss.trivial, undefined);
+        return this.#typed("undefined", typeof this.#path.at(-1) === "number" ? Loss.type : Loss.trivial, undefined);
       case "object":
         return value === null ? null : this.#object(value);
       default:
@@ -169,23 +174,34 @@ class Splitter implements Split {
         `${placeOf(this.#path.slice(0, 3))} contains itself or is nested more than ${DEPTH_MAX} levels deep`,
       );
     const prototype = Object.getPrototypeOf(value) as object | null;
-    if (prototype === Object.prototype) return this.#record(value);
-    if (prototype === null) return this.#typed("no prototype", Loss.trivial, this.#record(value), this.shape);
+    const { toJSON } = value as { toJSON?: unknown };
+    const hasToJson = typeof toJSON === "function";
+    if (prototype === Object.prototype && !hasToJson) return this.#record(value, true);
     const registered = byPrototype.get(prototype);
     if (registered) return this.#encoded(value, registered);
+    const tag = Buffer.isBuffer(value) ? "Buffer" : Object.prototype.toString.call(value).slice("[object ".length, -1);
+    const builtIn = BUILT_IN.get(tag);
+    if (hasToJson && !(builtIn && inheritsToJson(value, tag))) {
+      const json: unknown = toJSON.call(value, String(this.#path.at(-1)));
+      if (typeof json === "string" && MASK.test(json))
+        return this.#reject(
+          value,
+          "is masked by its toJSON; send the secret's name, or call registerType for the class",
+        );
+      if (json !== value) return this.#child("", json);
+    }
+    if (Array.isArray(value)) return this.#array(value);
+    if (prototype === null) return this.#typed("no prototype", Loss.trivial, this.#record(value, true), this.shape);
     const name = Object.hasOwn(prototype, "constructor") ? prototype.constructor?.name : undefined;
-    if (name === "Array" && Array.isArray(value)) return this.#array(value);
-    if (name === "Object" && Object.getPrototypeOf(prototype) === null) return this.#record(value);
-    const isGenuine = Buffer.isBuffer(value) || Object.prototype.toString.call(value) === `[object ${name}]`;
-    const builtIn = isGenuine ? BUILT_IN.get(name ?? "") : fakedBuiltIn(value, prototype);
-    if (!builtIn)
-      return this.#reject(
-        value,
-        `is an instance of ${name || "a class"}; send a plain object, or call registerType for the class`,
-      );
-    if (Object.keys(value).length > (ArrayBuffer.isView(value) ? value.byteLength : 0))
-      return this.#reject(value, `is a ${builtIn.name} with properties of its own; send them separately`);
-    return this.#encoded(value, builtIn);
+    if (builtIn && !hasToJson && name === tag && !ArrayBuffer.isView(value) && Object.keys(value).length > 0)
+      return this.#reject(value, `is a ${tag} with properties of its own; send them separately`);
+    if (builtIn) return this.#encoded(value, builtIn);
+    if (["String", "Number", "Boolean"].includes(tag)) return this.#child("", value.valueOf());
+    if (name === "Object" || !hidesContent(value, tag)) return this.#record(value, name === "Object" && !hasToJson);
+    return this.#reject(
+      value,
+      `is an instance of ${name || "a class"}, whose content JSON would lose; send a plain object, or call registerType for the class`,
+    );
   }
 
   #encoded(value: object, { name, loss, encode }: Codec): unknown {
@@ -199,16 +215,19 @@ class Splitter implements Split {
     return this.#typed(name, loss, this.#child("", encoded) ?? null, this.shape);
   }
 
-  #record(value: object): object {
+  /** The functions and symbols of an instance are its methods and metadata, but those of a plain object are content. */
+  #record(value: object, isPlain: boolean): object {
     const json: Record<string, unknown> = {};
     let shapes: Record<string, Shape> | undefined;
     for (const key of Object.keys(value)) {
       if (LONE_SURROGATE.test(key)) this.#reject(value, "has a key with half of a surrogate pair; use toWellFormed()");
-      put(json, key, this.#child(key, (value as Record<string, unknown>)[key]));
+      const inner = (value as Record<string, unknown>)[key];
+      if (!isPlain && typeof inner === "function") continue;
+      put(json, key, this.#child(key, inner));
       if (this.shape) put((shapes ??= {}), key, this.shape);
     }
     for (const symbol of Object.getOwnPropertySymbols(value)) {
-      if (Object.prototype.propertyIsEnumerable.call(value, symbol))
+      if (isPlain && Object.prototype.propertyIsEnumerable.call(value, symbol))
         this.#reject(value, `has the key ${String(symbol)}; use strings as keys`);
     }
     this.shape = shapes;
@@ -216,9 +235,7 @@ class Splitter implements Split {
   }
 
   #array(value: unknown[]): unknown[] {
-    const keys = Object.keys(value);
-    if (keys.length !== value.length || (keys.length > 0 && keys.at(-1) !== String(keys.length - 1)))
-      this.#reject(value, "is an array with holes or named properties; copy it with Array.from()");
+    if (value.length > ITEMS_MAX) throw new RangeError(`${placeOf(this.#path)} has more than ${ITEMS_MAX} items`);
     let shapes: Record<string, Shape> | undefined;
     const json: unknown[] = [];
     for (let i = 0; i < value.length; i++) {
@@ -251,16 +268,27 @@ class Splitter implements Split {
   }
 }
 
-/**
- * Fake timers replace a global class with a subclass. Jest's also gives each instance the original as its `constructor`,
- * which identifies it after the global is restored. Any other subclass may have private state.
- */
-function fakedBuiltIn(value: object, prototype: object): Codec | undefined {
-  const name = Object.prototype.toString.call(value).slice("[object ".length, -1);
-  const builtIn = BUILT_IN.get(name);
-  if (!builtIn) return undefined;
-  const isGlobal = prototype === (Reflect.get(globalThis, name) as { prototype: unknown } | undefined)?.prototype;
-  return isGlobal || (Object.hasOwn(value, "constructor") && value.constructor?.name === name) ? builtIn : undefined;
+/** The object and its prototypes, without `Object.prototype`. */
+function chainOf(value: object): object[] {
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  return prototype ? [value, ...chainOf(prototype)] : [];
+}
+
+/** Whether `toJSON` is that of the built-in class, and not one that a subclass added. */
+function inheritsToJson(value: object, tag: string): boolean {
+  const owner = chainOf(value).find((one) => Object.hasOwn(one, "toJSON"));
+  return owner !== value && owner?.constructor?.name === tag;
+}
+
+/** An error's message is not among its fields. Other instances need a field, unless nothing suggests private state. */
+function hidesContent(value: object, tag: string): boolean {
+  const keys = Object.keys(value);
+  if (tag === "Error") return !keys.includes("message");
+  if (keys.length > 0) return false;
+  const hasState = (one: object): boolean =>
+    Object.values(Object.getOwnPropertyDescriptors(one)).some((member) => typeof member.value !== "function") ||
+    /\.#\w/.test(String(one.constructor));
+  return tag !== "Object" || Reflect.ownKeys(value).length > 0 || chainOf(value).some(hasState);
 }
 
 function placeOf([root, ...keys]: (string | number)[]): string {
@@ -274,26 +302,40 @@ function put(target: object, key: string, value: unknown): void {
   else (target as Record<string, unknown>)[key] = value;
 }
 
-/** Does not modify `json`. Throws if the shape names a type that is not registered. */
-export function join(json: unknown, shape: Shape | undefined): unknown {
-  if (shape === undefined) return json;
+/**
+ * Does not modify `json`. Throws if the shape names a type that is not registered. A part that does not fit its type stays JSON,
+ * or with `isStrict` becomes a value that equals no other, because a worker of 0.3 would misread it.
+ */
+export function join(json: unknown, shape: Shape | undefined, isStrict = false): unknown {
+  if (!shape) return json;
   if (typeof shape === "string" || Array.isArray(shape)) {
     const [name, content] = typeof shape === "string" ? [shape] : shape;
-    if (name === EACH) return Array.isArray(json) ? json.map((item) => join(item, content)) : json;
+    if (name === EACH) return Array.isArray(json) ? json.map((item) => join(item, content, isStrict)) : json;
     const registered = byName.get(name);
     const decode = registered?.decode ?? BUILT_IN.get(name)?.decode ?? PRIMITIVE.get(name);
     if (!decode)
       throw new TypeError(`the type ${name} is not registered in this process; call registerType("${name}", ...)`);
+    if (registered || fits(name, json)) return decode(join(json, content, isStrict));
     // A generalised shape also covers the items in which the value is null.
-    return json === null && !registered && name !== "undefined" ? null : decode(join(json, content));
+    return isStrict && json !== null ? Symbol() : json;
   }
   if (!isObject(json)) return json;
   const copy = Array.isArray(json) ? [...json] : { ...json };
   for (const [key, inner] of Object.entries(shape)) {
-    if (Object.hasOwn(json, key)) put(copy, key, join(json[key], inner));
+    if (Object.hasOwn(json, key)) put(copy, key, join(json[key], inner, isStrict));
     else if (inner === "undefined" && !Array.isArray(json)) put(copy, key, undefined);
   }
   return copy;
+}
+
+function fits(name: string, json: unknown): boolean {
+  if (name === "undefined") return json === null || json === undefined;
+  if (name === "-0") return json === 0;
+  if (name === "Set" || name === "Map") return Array.isArray(json) && (name === "Set" || json.every(Array.isArray));
+  if (name === "bigint") return /^-?\d+$/.test(String(json));
+  if (name === "no prototype") return isObject(json);
+  if (typeof json !== "string") return false;
+  return name === "Date" ? !Number.isNaN(Date.parse(json)) : name !== "URL" || URL.canParse(json);
 }
 
 /** Text that is the same for equal values, and only for those. Trivial losses and the order of keys and members do not count. */
@@ -302,7 +344,11 @@ export function canonical(json: unknown, shape?: Shape): string {
     const [name, content] = typeof shape === "string" ? [shape] : shape;
     if (name === "-0" || name === "no prototype") return canonical(json, content);
     const isUnordered = name === "Set" || name === "Map";
-    const text = isUnordered ? canonicalItems(json as unknown[], content).sort().join() : canonical(json, content);
+    const text = isUnordered
+      ? canonicalItems(json as unknown[], content)
+          .sort()
+          .join()
+      : canonical(json, content);
     return `${encodeJson(name)}(${text})`;
   }
   if (Array.isArray(json)) return `[${canonicalItems(json, shape).join()}]`;

@@ -2,26 +2,30 @@
 import type { BatchHandle } from "./batch.js";
 import type { Execution, ParentResult, SubmitExecution } from "./calls.js";
 import { MINIMAL, submissionPath, type Client } from "./client.js";
+import { repeats } from "./connection.js";
 import { refusal } from "./errors.js";
 import { JobHandle, resultOf, ResultUnavailable } from "./handle.js";
+import { Hooks, hooksOf } from "./hooks.js";
 import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { ENQUEUE_OPTIONS, OUTBOX_OPTIONS, PREPARE_OPTIONS, submissionOf, withDefaults } from "./options.js";
 import type { EnqueueOptions, JobOptions, TaskOptions } from "./options.js";
 import { validate, type StandardSchema } from "./schema.js";
-import { Loss, type Split } from "./shapes.js";
+import type { Split } from "./shapes.js";
 import { insertRow, type Transaction } from "./transaction.js";
 import {
   asJson,
   checkArguments,
+  inOlderFormat,
   isPlain,
   keyOf,
+  sendWithTypes,
   splitArguments,
   valueOf,
   withArguments,
   type Readers,
 } from "./values.js";
-import { reportUnknown, warnOnce } from "./warnings.js";
+import { reportUnknown } from "./warnings.js";
 
 /** The stored results of the parents whose `result` has been restored. */
 export const storedResults = new WeakMap<ParentResult, unknown>();
@@ -40,6 +44,7 @@ export interface Enqueueing {
   submission: SubmitExecution;
   idempotencyKey: string | undefined;
   traceparent: string | undefined;
+  tracestate?: string | undefined;
 }
 
 /** Each method must call `next` and return its result, or throw. The middleware that was added first is the outermost. */
@@ -70,6 +75,7 @@ export class Task<Args = void, Result = unknown> {
   /** The `kind` of its executions. */
   readonly name: string;
   readonly #host: TaskHost;
+  readonly #hooks: Hooks;
   readonly #defaults: TaskOptions;
   readonly #schema: StandardSchema | undefined;
   readonly #toHandle = (response: { execution_id: string }): JobHandle<Result> => this.handle(response.execution_id);
@@ -80,6 +86,7 @@ export class Task<Args = void, Result = unknown> {
   constructor(host: TaskHost, name: string, defaults: TaskOptions, schema: StandardSchema | undefined) {
     this.name = name;
     this.#host = host;
+    this.#hooks = hooksOf.get(host) ?? new Hooks();
     this.#defaults = defaults;
     this.#schema = schema;
   }
@@ -101,7 +108,7 @@ export class Task<Args = void, Result = unknown> {
     const payload = args ?? {};
     // The common case avoids async functions, whose promises cost more than the rest of the call.
     try {
-      if (!options && this.#template && this.#host.middleware.length === 0) {
+      if (!options && this.#template && this.#host.middleware.length + this.#hooks.enqueued.length === 0) {
         const parts = this.#split(payload);
         if (isPlain(parts)) {
           const body = { ...this.#template };
@@ -145,9 +152,14 @@ export class Task<Args = void, Result = unknown> {
       throw new TypeError("the outbox sets the idempotency key itself; use uniqueKey or id to avoid duplicates");
     reportUnknown("addToOutbox", options, OUTBOX_OPTIONS);
     const { tenant, outboxTable: table } = this.#host;
-    const handle = await this.#send(args ?? {}, options, async ({ submission, traceparent }, { needsSameTask }) =>
-      this.handle(await insertRow(transaction, { table, tenant, submission, traceparent, needsSameTask })),
-    );
+    const handle = await this.#send(args ?? {}, options, async ({ submission, ...trace }, { needsSameTask }) => {
+      // The table has one column for both headers.
+      const traceparent = trace.traceparent && `${trace.traceparent} ${trace.tracestate ?? ""}`.trim();
+      const row = { table, tenant, submission: inOlderFormat(submission), traceparent, needsSameTask };
+      const id = await insertRow(transaction, row);
+      await this.#hooks.announceNew({ id, task: this.name, tenant });
+      return this.handle(id);
+    });
     return handle.id;
   }
 
@@ -191,13 +203,9 @@ export class Task<Args = void, Result = unknown> {
       return validate(this.name, this.#schema, valueOf(parts)).then(() => finish(parts, true));
     }
     this.#expectObject(payload);
-    return checkArguments(this.name, this.#schema, payload).then(({ parts, acceptJson }) => {
-      if (acceptJson || values === "typed" || parts.loss === Loss.trivial) return finish(parts, acceptJson);
-      warnOnce(
-        `only TypeScript workers can claim some jobs of ${this.name}, because its schema needs more than JSON; confirm this with values: "typed"`,
-      );
-      return finish(parts, acceptJson, true);
-    });
+    return checkArguments(this.name, this.#schema, payload).then(({ parts, acceptJson, rejectJson }) =>
+      finish(parts, acceptJson, rejectJson || values === "typed"),
+    );
   }
 
   /** Takes a call through the middleware to `deliver`. */
@@ -206,13 +214,13 @@ export class Task<Args = void, Result = unknown> {
     options: EnqueueOptions | undefined,
     deliver: (enqueueing: Enqueueing, call: Call) => Promise<JobHandle<Result>>,
   ): Promise<JobHandle<Result>> {
-    const { idempotencyKey, traceparent } = options ?? {};
+    const { idempotencyKey, traceparent, tracestate } = options ?? {};
     const checking = this.#callOf(payload, options);
     const call = checking instanceof Promise ? await checking : checking;
     const { submission, parts, readers } = call;
     if (!options && !this.#schema && !submission.unique)
       this.#template ??= decode(encode({ ...submission, payload: {} })) as SubmitExecution;
-    const enqueueing: Enqueueing = { task: this.name, submission, idempotencyKey, traceparent };
+    const enqueueing: Enqueueing = { task: this.name, submission, idempotencyKey, traceparent, tracestate };
     const wrappers = this.#host.middleware.filter((middleware) => middleware.enqueue);
     // Middleware gets a copy of the arguments, which it may change.
     if (wrappers.length > 0) submission.payload = valueOf(parts);
@@ -240,10 +248,14 @@ export class Task<Args = void, Result = unknown> {
     const body = batch ? inOwnQueue(enqueueing.submission) : enqueueing.submission;
     const key = needsSameTask ? body.unique?.key : undefined;
     const headers = headersOf(enqueueing, key === undefined);
-    const { execution_id: id, kind } = await client.call<Execution>("POST", submissionPath(tenant) + search, {
-      body,
-      headers,
-    });
+    const response = await sendWithTypes((format) =>
+      client.call<Execution>("POST", submissionPath(tenant) + search, { body: format(body), headers }),
+    );
+    const { execution_id: id, kind } = response;
+    const repeat = repeats.get(response);
+    // A generated key is replayed only for a retry of this call.
+    if (this.#hooks.enqueued.length > 0 && (!repeat || (repeat === "replayed" && !enqueueing.idempotencyKey)))
+      await this.#hooks.announceNew({ id, task: this.name, tenant });
     if (key === undefined || kind === undefined || kind === body.kind) return new JobHandle(client, tenant, id);
     const detail =
       `${body.kind} was not enqueued, because job ${id} of the task ${kind} holds the unique key "${key}"; ` +
@@ -291,10 +303,10 @@ function inOwnQueue(submission: SubmitExecution): SubmitExecution {
 }
 
 function headersOf(
-  { idempotencyKey, traceparent }: Enqueueing,
+  { idempotencyKey, traceparent, tracestate }: Enqueueing,
   isMinimal: boolean,
 ): Record<string, string | undefined> {
   return idempotencyKey || traceparent || !isMinimal
-    ? { ...(isMinimal && MINIMAL), "idempotency-key": idempotencyKey, traceparent }
+    ? { ...(isMinimal && MINIMAL), "idempotency-key": idempotencyKey, traceparent, tracestate }
     : MINIMAL;
 }

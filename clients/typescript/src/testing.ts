@@ -13,8 +13,10 @@ import type {
   SubmitExecution,
 } from "./calls.js";
 import { Client, type RequestParts } from "./client.js";
+import { repeats } from "./connection.js";
 import { PunctualError, refusal } from "./errors.js";
 import { FakeBatch } from "./fake-batch.js";
+import { hooksOf, type Ending } from "./hooks.js";
 import { checkedProgress, storedError, storedResult } from "./job.js";
 import { decode, encode } from "./json.js";
 import { checkSubmission } from "./limits.js";
@@ -81,6 +83,7 @@ export interface RecordedJob<Args = unknown> {
   readonly submission: SubmitExecution;
   readonly idempotencyKey: string | undefined;
   readonly traceparent: string | undefined;
+  readonly tracestate?: string | undefined;
   /** The batch that the job is a member of. */
   readonly batchId: string | undefined;
   state: ExecutionState;
@@ -97,8 +100,8 @@ export interface FakeOptions {
 }
 
 /**
- * A client that stores submissions and batches in memory. It also gets and cancels them, and honours unique and idempotency keys.
- * It rejects a submission that every server would reject. Any other request throws.
+ * A client that stores submissions and batches in memory. It also gets and cancels them, and honours dependencies,
+ * unique keys and idempotency keys. It rejects a submission that every server would reject. Any other request throws.
  */
 export class FakeClient extends Client {
   /** In the order of submission. */
@@ -125,7 +128,7 @@ export class FakeClient extends Client {
 
   /** Runs each waiting job once, in order and without its delay, including jobs that they enqueue. Throws the first error. */
   async runAll(): Promise<void> {
-    for (const job of waiting(this.jobs)) await this.#runOrThrow(job);
+    for (const job of this.#runnable(this.jobs)) await this.#runOrThrow(job);
   }
 
   /** Forgets all recorded jobs and batches. */
@@ -143,15 +146,25 @@ export class FakeClient extends Client {
       const query = new URLSearchParams(search);
       const batch = query.has("batch") ? this.#batch(query.get("batch")!) : undefined;
       batch?.checkOpen(query.get("added_by"));
+      const count = this.jobs.length;
       const job = this.#record(tenant, parts, batch);
-      if (this.#isInline && job.state === "ready") await this.#runOrThrow(job);
-      return executionOf(job) as T;
+      const isNew = this.jobs.length > count;
+      this.#settle();
+      if (this.#isInline && job.state === "ready") {
+        await this.#runOrThrow(job);
+        await this.runAll();
+      }
+      const execution = executionOf(job);
+      if (!isNew) repeats.set(execution, "existing");
+      return execution as T;
     }
     if (!id || method !== (cancel ? "POST" : "GET"))
       throw new PunctualError(`FakeClient does not support ${method} ${path}`);
     const job = this.jobs.find((one) => one.id === id && one.tenant === tenant);
     if (!job) throw refusal(404, "execution_not_found", `no job with the id ${id} was recorded`);
-    if (cancel) return cancelled(job) as T;
+    const outcome = cancel && cancelled(job);
+    this.#settle();
+    if (outcome) return outcome as T;
     // Waiting for a result runs the job, because no worker would.
     const waits = (parts.query as { wait_ms?: number } | undefined)?.wait_ms;
     if (waits && job.state !== "cancelled") await this.#run(job);
@@ -168,12 +181,12 @@ export class FakeClient extends Client {
     }
     const batch = this.#batch(id);
     batch.steer(action);
-    batch.submitFollowUps();
+    this.#settle();
     if (this.#isInline) await this.runAll();
     if (headers === WAITING) {
       if (batch.view().state === "open")
         throw new PunctualError(`batch ${id} would never end; call seal() before wait()`);
-      for (const job of waiting(batch.members)) await this.#run(job);
+      for (const job of this.#runnable(batch.members)) await this.#run(job);
     }
     return batch.view();
   }
@@ -196,12 +209,13 @@ export class FakeClient extends Client {
       id,
       tenant,
       task: submission.kind ?? "",
-      args: argumentsOf(decode(encode(submission.payload)) ?? submission.payload, submission.labels),
+      args: argumentsOf(decode(encode(submission)) as SubmitExecution),
       submission,
       idempotencyKey,
       traceparent,
+      tracestate: headers?.["tracestate"],
       batchId: batch?.id,
-      state: "ready",
+      state: submission.after?.length ? "waiting" : "ready",
     };
     this.jobs.push(job);
     batch?.members.push(job);
@@ -228,9 +242,9 @@ export class FakeClient extends Client {
     if (missing) throw refusal(422, "dependency_not_found", `no job with the id ${missing} was recorded`);
     const holders = unique ? jobs.filter((job) => job.submission.unique?.key === unique.key && isOpen(job)) : [];
     const policy = namesake ? "return_existing" : (unique?.on_conflict ?? "reject");
-    const holder = namesake ?? (policy === "buffer_one" ? holders.find((job) => job.state === "ready") : holders[0]);
+    const holder = namesake ?? (policy === "buffer_one" ? holders.find(isPending) : holders[0]);
     if (!holder) return undefined;
-    if (policy === "replace" && holder.state === "ready") return void cancelled(holder);
+    if (policy === "replace" && isPending(holder)) return void cancelled(holder);
     if (policy === "reject" || policy === "replace" || (batch && holder.batchId !== batch.id))
       throw refusal(409, "unique_key_held", `the job ${holder.id} holds the unique key ${unique?.key ?? execution_id}`);
     return holder;
@@ -241,33 +255,60 @@ export class FakeClient extends Client {
     if (job.state !== "succeeded") throw job.error;
   }
 
-  #run(job: RecordedJob): Promise<void> {
+  async #run(job: RecordedJob): Promise<void> {
     if (!this.#app) throw new PunctualError("this FakeClient cannot run jobs; create it with mockApp(app)");
+    for (const parent of this.#parentsOf(job)) if (job.state === "waiting") await this.#run(parent);
     if (job.state === "ready") {
       const run = execute(this.#app, job, this.#linksOf(job));
       this.#runs.set(
         job,
-        run.then(() => this.#batches.get(job.batchId ?? "")?.submitFollowUps()),
+        run.then(() => this.#settle()),
       );
     }
-    return this.#runs.get(job) ?? Promise.resolve();
+    return this.#runs.get(job);
+  }
+
+  #parentsOf({ submission, tenant }: RecordedJob): RecordedJob[] {
+    return submission.after?.flatMap((id) => this.jobs.filter((job) => job.id === id && job.tenant === tenant)) ?? [];
+  }
+
+  /** Applies the consequences of a change. Parents come before their dependents, so one pass is enough. */
+  #settle(): void {
+    for (const job of this.jobs)
+      if (job.state === "waiting") job.state = stateAfter(this.#parentsOf(job), job.submission);
+    for (const batch of this.#batches.values()) batch.submitFollowUps();
+  }
+
+  /** Also yields the jobs that are added meanwhile, and the parents that these jobs wait for. */
+  *#runnable(jobs: RecordedJob[]): Generator<RecordedJob> {
+    for (let runs = 0; runs < RUNS_MAX; runs++) {
+      this.#settle();
+      const job = jobs.find((one) => one.state === "ready") ?? this.#readyAncestor(jobs);
+      if (!job) return;
+      yield job;
+    }
+    throw new PunctualError(`the fake client stopped after ${RUNS_MAX} jobs; does a task enqueue itself without end?`);
+  }
+
+  #readyAncestor(jobs: RecordedJob[]): RecordedJob | undefined {
+    const found = new Set(jobs);
+    for (const job of found) if (job.state === "waiting") for (const parent of this.#parentsOf(job)) found.add(parent);
+    return [...found].find((job) => job.state === "ready");
   }
 
   /** The fields of a lease about the job's batch and parents. */
   #linksOf(job: RecordedJob): Partial<TaskJob> {
     const followed = [...this.#batches.values()].find((batch) => [...batch.followUps.values()].includes(job));
-    const parents = job.submission.after
-      ?.flatMap((id) => this.jobs.filter((other) => other.id === id))
-      .map((parent) => ({
-        schedule_id: null,
-        execution_id: parent.id,
-        state: parent.state,
-        kind: parent.task,
-        ...shownResult(storedResultOf(parent)),
-        truncated: false,
-        expired: false,
-      }));
-    return { batch_id: job.batchId, batch: followed?.view(), parents };
+    const parents = this.#parentsOf(job).map((parent) => ({
+      schedule_id: null,
+      execution_id: parent.id,
+      state: parent.state,
+      kind: parent.task,
+      ...shownResult(storedResultOf(parent)),
+      truncated: false,
+      expired: false,
+    }));
+    return { batch_id: job.batchId, batch: followed?.view(), parents: parents.length > 0 ? parents : undefined };
   }
 }
 
@@ -276,33 +317,35 @@ export function mockApp(app: App, options?: FakeOptions): FakeClient {
   return (app.client = new FakeClient(app, options));
 }
 
-/** Also yields the jobs that are added meanwhile. */
-function* waiting(jobs: RecordedJob[]): Generator<RecordedJob> {
-  for (let runs = 0; runs < RUNS_MAX; runs++) {
-    const job = jobs.find((one) => one.state === "ready");
-    if (!job) return;
-    yield job;
-  }
-  throw new PunctualError(`the fake client stopped after ${RUNS_MAX} jobs; does a task enqueue itself without end?`);
+function stateAfter(parents: RecordedJob[], { run_if, otherwise }: SubmitExecution): ExecutionState {
+  if ((run_if ?? "succeeded") === "succeeded" && parents.some((job) => !isOpen(job) && job.state !== "succeeded"))
+    return otherwise === "dead_letter" ? "dead_lettered" : "cancelled";
+  if (parents.some(isOpen)) return "waiting";
+  const hasFailure = parents.some(({ state }) => state === "dead_lettered" || state === "expired");
+  return run_if === "failed" && !hasFailure ? "cancelled" : "ready";
 }
 
 async function execute(app: App, job: RecordedJob, links: Partial<TaskJob>): Promise<void> {
-  const { queue, labels, retry } = job.submission;
+  const { queue, labels, retry, payload_types } = job.submission;
   job.state = "leased";
   const fields = { execution_id: job.id, tenant: job.tenant, kind: job.task, traceparent: job.traceparent ?? null };
   const options = { queue: queue ?? "default", labels: labels ?? {}, max_attempts: retry?.max_attempts ?? 15 };
-  const attempt = makeJob({ ...fields, ...options, ...links, payload: decode(encode(job.submission.payload)) });
+  const payload = decode(encode(job.submission.payload));
+  const attempt = makeJob({ ...fields, ...options, ...links, payload, payload_types, tracestate: job.tracestate });
+  let ending: Ending;
   try {
-    const stored =
-      storedResult(await app.execute(attempt), (result) => packers.get(app)!(job.task, result)).value ?? null;
+    ending = { result: await app.execute(attempt) };
+    const stored = storedResult(ending.result, (result) => packers.get(app)!(job.task, result)).value ?? null;
     results.set(job, stored);
     job.result = restoredOrStored(stored);
     job.state = "succeeded";
   } catch (error) {
     job.error = error;
+    ending = { error, final: true };
     job.state = "dead_lettered";
   }
   job.logged = attempt.logged;
+  await hooksOf.get(app)!.announceEnd({ ...attempt, payload: job.args }, ending, console);
 }
 
 function restoredOrStored(stored: unknown): unknown {
@@ -318,13 +361,17 @@ function storedResultOf(job: RecordedJob): unknown {
   return results.has(job) ? results.get(job) : (storedResult(job.result, packResult).value ?? null);
 }
 
+function isPending(job: RecordedJob): boolean {
+  return job.state === "ready" || job.state === "waiting";
+}
+
 function isOpen(job: RecordedJob): boolean {
-  return job.state === "ready" || job.state === "leased";
+  return isPending(job) || job.state === "leased";
 }
 
 function cancelled(job: RecordedJob): CancelResult {
-  const outcome = job.state === "ready" ? "cancelled" : isOpen(job) ? "requested" : "already_final";
-  if (job.state === "ready") job.state = "cancelled";
+  const outcome = isPending(job) ? "cancelled" : isOpen(job) ? "requested" : "already_final";
+  if (isPending(job)) job.state = "cancelled";
   return { execution_id: job.id, outcome, state: job.state };
 }
 
@@ -342,6 +389,6 @@ function executionOf(job: RecordedJob): Partial<Omit<Execution, "attempts">> & {
     },
     ...{ queue: submission.queue ?? "default", labels: submission.labels ?? {} },
     finished_at: isOpen(job) ? null : new Date().toISOString(),
-    attempts: state === "dead_lettered" ? [{ attempt: 1, error: storedError(job.error) }] : [],
+    attempts: state === "dead_lettered" && "error" in job ? [{ attempt: 1, error: storedError(job.error) }] : [],
   };
 }

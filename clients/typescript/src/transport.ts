@@ -25,7 +25,7 @@ export function transportFor(custom: typeof fetch | undefined, authorities: stri
   return fetchTransport(custom ?? ((...request) => fetch(...request)));
 }
 
-export function usesSockets(custom: unknown, authorities: string | undefined): boolean {
+function usesSockets(custom: unknown, authorities: string | undefined): boolean {
   const { node, bun, deno } = process.versions;
   const isNode = node && !bun && !deno && !("WebSocketPair" in globalThis); // Cloudflare Workers also report a Node.js version.
   // Standard `fetch` has no option for certificate authorities.

@@ -1,22 +1,27 @@
 /**
  * The stored form of a task's arguments and results.
  *
- * Plain JSON is stored as it is. Arguments whose JSON still makes sense to any worker keep it, with their shape in a label.
- * Other arguments go into an envelope, and the job requires a worker that can open it.
+ * The payload is plain JSON, and its shape travels beside it: in a label, which servers and workers of 0.3 know too, or in
+ * `payload_types` if it is too long for that. A job requires a worker label only if an older worker would misread it.
  */
 import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
 import type { SubmitExecution } from "./calls.js";
+import { rejectsField } from "./errors.js";
 import { RESULT_BYTES_MAX } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { LABELS_MAX } from "./limits.js";
-import { validate, type StandardSchema } from "./schema.js";
+import { replacedGetter, validate, validateTyped, type StandardSchema } from "./schema.js";
 import { canonical, generalised, join, Loss, split, type Shape, type Split } from "./shapes.js";
 
 export const TYPES_LABEL = "punctual.types";
-export const WORKER_LABELS = { "punctual.values": "typescript" };
+const READER = "punctual.values";
+const READS_LABEL = "typescript";
+const READS_FIELD = "typescript-2";
+export const WORKER_LABELS = { [READER]: `${READS_LABEL},${READS_FIELD}` };
 const LABEL_BYTES_MAX = 255;
+/** The keys of the envelope in which release 0.3 stored a payload with its shape. */
 const HEADER = "$punctual.ts";
 const CONTENT = "$value";
 const RESULT_TYPES = "$punctual.types";
@@ -25,15 +30,15 @@ interface Header {
   types?: Shape;
 }
 
-/** An execution's `result_types`. Other libraries write other keys. */
-interface ResultTypes {
-  /** `json` is left out if it is the execution's `result`. */
+/** An execution's `payload_types` or `result_types`. Other libraries write other keys. */
+interface Notes {
+  /** Only release 0.3 wrote `json`, for a result that it hid from other readers. */
   typescript?: { shape?: Shape; json?: unknown; problem?: string };
 }
 
 /** What is known about the workers of a task. */
 export interface Readers {
-  /** They use this library, so they can open an envelope. */
+  /** The task has `values: "typed"`, or its schema rejects the plain JSON. */
   areTyped: boolean;
   /** Their schema turns the plain JSON into the same value. */
   acceptJson: boolean;
@@ -43,7 +48,7 @@ function invalid(task: string, problem: string): TypeError {
   return new TypeError(`cannot enqueue ${task}: ${problem}`);
 }
 
-/** Copies the arguments. Unless `isLenient`, throws if they cannot arrive intact. */
+/** Copies the arguments. Unless `isLenient`, throws if they would lose content. */
 export function splitArguments(task: string, args: unknown, isLenient = false): Split {
   let parts: Split;
   try {
@@ -74,19 +79,20 @@ export async function checkArguments(
   task: string,
   schema: StandardSchema,
   args: unknown,
-): Promise<{ parts: Split; acceptJson: boolean }> {
+): Promise<{ parts: Split; acceptJson: boolean; rejectJson?: boolean }> {
   const parts = splitArguments(task, args, true);
-  if (!parts.shape && !parts.problem)
-    return validate(task, schema, valueOf(parts)).then(() => ({ parts, acceptJson: true }));
-  const plain = asJson(args);
-  const [intact, fromJson] = await Promise.allSettled([
-    validate(task, schema, parts.problem ? args : valueOf(parts)),
-    validate(task, schema, valueOf(plain)),
-  ]);
-  if (intact.status === "rejected") throw intact.reason;
-  const acceptJson = fromJson.status === "fulfilled" && isDeepStrictEqual(intact.value, fromJson.value);
+  const plain = parts.shape || parts.problem ? asJson(args) : parts;
+  const sent = parts.problem ? args : valueOf(parts);
+  const { input, output, acceptJson, rejectJson } =
+    plain === parts
+      ? { input: sent, output: await validate(task, schema, sent), acceptJson: true, rejectJson: false }
+      : await validateTyped(task, schema, sent);
   if (parts.problem && !acceptJson) throw invalid(task, parts.problem);
-  return { parts: acceptJson && (parts.problem || parts.loss === Loss.meaning) ? plain : parts, acceptJson };
+  const getter = replacedGetter(args, output, "args");
+  if (getter)
+    throw invalid(task, `${getter} is a getter, which JSON leaves out; send a plain object, or add a toJSON method`);
+  if (acceptJson && (parts.problem || parts.loss === Loss.meaning)) return { parts: plain, acceptJson };
+  return { parts: input === sent ? parts : splitArguments(task, input), acceptJson, rejectJson };
 }
 
 /** The submission with these arguments. */
@@ -96,40 +102,47 @@ export function withArguments(
   { areTyped, acceptJson }: Readers,
 ): SubmitExecution {
   const { json, shape, loss } = parts;
-  if (isPlain(parts)) return { ...submission, payload: json };
-  // A worker of release 0.2.0 ignores the label, so it must not get a job whose types this task's handler counts on.
-  const mayBeJson = loss === Loss.trivial || (loss === Loss.type && (acceptJson || !areTyped));
-  if (shape && mayBeJson && !hasHeader(json)) {
-    const hasRoom = Object.keys(submission.labels ?? {}).length < LABELS_MAX;
-    const label = hasRoom && labelOf(parts, shape, areTyped);
-    if (label) return { ...submission, payload: json, labels: { ...submission.labels, [TYPES_LABEL]: label } };
-    if (acceptJson || (!areTyped && loss === Loss.trivial)) return { ...submission, payload: json };
-  }
-  if (!areTyped) {
-    const places = (shape ? JSON.stringify(shape) : `the key ${HEADER}`).slice(0, 300);
-    throw invalid(
-      submission.kind ?? "",
-      `only a TypeScript worker can restore these arguments: ${places}. Send plain JSON, or give the task the option ` +
-        'values: "typed" if TypeScript runs it, or values: "json" to convert them as JSON.stringify does',
-    );
-  }
-  const payload = { [HEADER]: { types: shape }, [CONTENT]: json };
-  return { ...submission, payload, requires: { ...submission.requires, ...WORKER_LABELS } };
+  const body = { ...submission, payload: json };
+  if (isPlain(parts)) return body;
+  const hasRoom = Object.keys(submission.labels ?? {}).length < LABELS_MAX && !hasHeader(json);
+  const label = shape && hasRoom ? labelOf(parts, shape) : undefined;
+  if (label) body.labels = { ...submission.labels, [TYPES_LABEL]: label.text };
+  if (!label?.isExact && (!acceptJson || hasHeader(json))) body.payload_types = { typescript: { shape } };
+  const hasTypes = loss === Loss.type && !acceptJson;
+  if (loss === Loss.meaning || hasHeader(json) || (hasTypes && areTyped))
+    body.requires = { ...submission.requires, [READER]: label ? READS_LABEL : READS_FIELD };
+  // With "?", only workers of 0.3 pass the job over. Their handlers count on types that they cannot find.
+  else if (hasTypes && !label) body.requires = { ...submission.requires, [READER]: `${READS_FIELD}?` };
+  return body;
 }
 
-function labelOf(parts: Split, shape: Shape, isExact: boolean): string | undefined {
+/** The submission without `payload_types`, for a server or relay that may be older than 0.4. */
+export function inOlderFormat({ payload_types, ...body }: SubmitExecution): SubmitExecution {
+  if (!body.requires?.[READER]?.startsWith(READS_FIELD)) return body;
+  const payload = {
+    [HEADER]: { types: (payload_types as Notes | undefined)?.typescript?.shape },
+    [CONTENT]: body.payload,
+  };
+  return { ...body, payload, requires: { ...body.requires, [READER]: READS_LABEL } };
+}
+
+/** Sends a request, and again with its submissions in the older format if the server needs that. */
+export function sendWithTypes<T>(send: (format: typeof inOlderFormat) => Promise<T>): Promise<T> {
+  return send((body) => body).catch((error: unknown) =>
+    rejectsField(error, "/payload_types") ? send(inOlderFormat) : Promise.reject(error),
+  );
+}
+
+/** A label that is not exact only leaves out undefined properties. */
+function labelOf(parts: Split, shape: Shape): { text: string; isExact: boolean } | undefined {
   const fits = (text: string): boolean => Buffer.byteLength(text) <= LABEL_BYTES_MAX && !/\p{Cc}/u.test(text);
   const exact = JSON.stringify(shape);
-  if (fits(exact)) return exact;
+  if (fits(exact)) return { text: exact, isExact: true };
   const shorter = generalised(parts.json, shape);
-  if (!fits(JSON.stringify(shorter))) return undefined;
-  try {
-    const [got, sent] = [valueOf({ ...parts, shape: shorter }), valueOf(parts)];
-    const isSame = isExact ? isDeepStrictEqual(got, sent) : isDeepStrictEqual(defined(got), defined(sent));
-    return isSame ? JSON.stringify(shorter) : undefined;
-  } catch {
-    return undefined; // The items have different types in the same place.
-  }
+  const text = JSON.stringify(shorter);
+  if (parts.loss === Loss.meaning || !fits(text)) return undefined;
+  const [got, sent] = [join(decode(encode(parts.json)), shorter, true), valueOf(parts)];
+  return isDeepStrictEqual(defined(got), defined(sent)) ? { text, isExact: isDeepStrictEqual(got, sent) } : undefined;
 }
 
 /** A copy without undefined properties. */
@@ -142,7 +155,13 @@ function defined(value: unknown): unknown {
 }
 
 /** Restores the arguments of a job. */
-export function argumentsOf(payload: unknown, labels: Record<string, string> | null | undefined): unknown {
+export function argumentsOf({
+  payload,
+  payload_types,
+  labels,
+}: Pick<SubmitExecution, "payload" | "payload_types" | "labels">): unknown {
+  const note = (payload_types as Notes | null | undefined)?.typescript;
+  if (note) return join(payload, note.shape);
   if (hasHeader(payload) && Object.hasOwn(payload, CONTENT)) return join(payload[CONTENT], payload[HEADER].types);
   const label = labels?.[TYPES_LABEL];
   return label === undefined ? payload : join(payload, JSON.parse(label) as Shape);
@@ -158,31 +177,25 @@ export function keyOf(task: string, { json, shape }: Split, acceptJson: boolean)
   return `${task}:${createHash("sha256").update(text).digest("hex")}`;
 }
 
-/** The stored form of a result. The work is done, so a result that cannot arrive intact is stored as JSON, with the cause. */
+/** The stored form of a result. The work is done, so a result that loses content is stored as JSON, with the cause. */
 export function packResult(result: unknown): unknown {
   let parts: Split;
   try {
     parts = split(result, "result");
   } catch (error) {
-    // Objects of an ORM often refer to each other, but have a `toJSON` without cycles.
+    // JSON does not see a cycle that passes through a Set or Map.
     parts = { ...asJson(result), problem: error instanceof Error ? error.message : String(error) };
   }
-  const { json, shape, loss, problem } = parts;
-  if (problem) return withTypes(asJson(result).json, { problem });
-  if (!shape && !isLeftOut(json)) return json;
-  if (loss === Loss.meaning) {
-    const reason =
-      "it is not plain JSON; read it with the TypeScript library, version 0.3 or later, " +
-      'or give the task the option values: "json" in its worker';
-    return withTypes({ result_left_out: true, reason }, { shape, json });
-  }
-  const packed = withTypes(json, { shape });
-  if (Buffer.byteLength(encode(packed)) <= RESULT_BYTES_MAX) return packed;
-  return withTypes(json, { problem: `with its types, it exceeds the limit of ${RESULT_BYTES_MAX} bytes` });
+  const { shape, problem } = parts;
+  const { json } = problem ? asJson(result) : parts;
+  if (!problem && !shape && !isLeftOut(json)) return json;
+  const tooLarge = { problem: `with its types, it exceeds the limit of ${RESULT_BYTES_MAX} bytes` };
+  const forms = [problem ? { problem } : { shape }, tooLarge].map((note) => withTypes(json, note));
+  return forms.find((packed) => Buffer.byteLength(encode(packed)) <= RESULT_BYTES_MAX) ?? json;
 }
 
 /** The server shows `value` as the result, so other readers get plain JSON. With an older server, they throw. */
-function withTypes(value: unknown, typescript: ResultTypes["typescript"]): unknown {
+function withTypes(value: unknown, typescript: Notes["typescript"]): unknown {
   const reason = "it has types; upgrade the server or this library to version 0.3";
   return { [RESULT_TYPES]: { typescript }, value: value ?? null, result_left_out: true, reason };
 }
@@ -196,7 +209,7 @@ export function shownResult(stored: unknown): { result: unknown; result_types?: 
 /** Restores a stored result. Throws an error whose message is the reason if that is not possible. */
 export function unpackResult(stored: unknown, types?: unknown): unknown {
   if (!types && isLeftOut(stored) && stored[RESULT_TYPES]) return unpackResult(stored["value"], stored[RESULT_TYPES]);
-  const own = (types as ResultTypes | null | undefined)?.typescript;
+  const own = (types as Notes | null | undefined)?.typescript;
   // The library of any language may have marked the result as changed.
   for (const note of isObject(types) ? Object.values(types) : [])
     if (isObject(note) && typeof note["problem"] === "string") throw new TypeError(note["problem"]);

@@ -6,7 +6,7 @@ const reported = new Set<string>();
 const COUNTERPARTS = new Map(
   Object.entries({
     attempts: "maxAttempts",
-    jobId: "uniqueKey or id",
+    jobId: "uniqueKey",
     deduplication: "uniqueKey",
     concurrency: "slots",
     connection: "server",

@@ -9,7 +9,7 @@ import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
-import type { Claim, ClaimResult, ReportItem } from "./calls.js";
+import type { Claim, ClaimResult, ReportItem, ReportResult } from "./calls.js";
 import { Client, connections } from "./client.js";
 import { Confirmation, type ConfirmationFields } from "./confirmation.js";
 import type { Endpoint } from "./connection.js";
@@ -17,6 +17,7 @@ import { Contact } from "./contact.js";
 import { Refused, Unavailable } from "./errors.js";
 import { serveHealth } from "./health.js";
 import { Held } from "./held.js";
+import { endingOf, type Hooks } from "./hooks.js";
 import {
   checkedProgress,
   cut,
@@ -30,9 +31,11 @@ import {
 } from "./job.js";
 import { Logs, logsOf } from "./logs.js";
 import { Outbox } from "./outbox.js";
-import { HOLD_MS, mayWait, Prefetch } from "./prefetch.js";
+import { HOLD_MS, mayWait, mayWaitUnconfirmed, Prefetch } from "./prefetch.js";
 import { Renewals } from "./renewals.js";
 import { Alarm, type Log, type Session } from "./session.js";
+import { handleSignals } from "./signals.js";
+import type { TaskJob } from "./task.js";
 import { optionNames, reportUnknown } from "./warnings.js";
 import { Watchdog } from "./watchdog.js";
 
@@ -44,6 +47,10 @@ const TURN_MS = 20;
 /** After jobs have blocked the event loop for `BLOCKED_MS`, the next one waits up to `CATCH_UP_MS` for a renewal. */
 const BLOCKED_MS = 100;
 const CATCH_UP_MS = 1_000;
+/** The worker claims nothing while the hooks of this many jobs run. */
+const HOOKS_MAX = 1_000;
+/** A slot starts one unconfirmed job in each round trip, so more than these would wait too long. */
+const UNCONFIRMED_ROUNDS = 5;
 const STOPPED = "the worker was stopped";
 
 export interface WorkerOptions {
@@ -71,16 +78,23 @@ export interface WorkerOptions {
   log?: Pick<Console, "info" | "warn" | "error">;
   /** host:port on which to serve `GET /healthz` and `GET /readyz`. Default: PUNCTUAL_HEALTH_LISTEN, then none. */
   healthListen?: string;
+  /**
+   * How jobs on their last attempt start. "together" (default) confirms all that have a free slot in one request. "singly" is
+   * much slower, but a crash costs at most one job an attempt that it never began.
+   */
+  confirm?: "together" | "singly";
 }
 
 export const WORKER_OPTIONS = optionNames(
-  "queues rotateQueues client slots prefetch lease kinds labels stopGrace handleSignals log healthListen",
+  "queues rotateQueues client slots prefetch lease kinds labels stopGrace handleSignals log healthListen confirm",
 );
 
 export interface SignalSource {
   readonly signal: AbortSignal;
   /** In milliseconds. */
   readonly timeLimit: number;
+  job?: unknown;
+  isRetryable?: boolean;
 }
 
 /** How an app runs its tasks on a worker. */
@@ -94,6 +108,10 @@ interface Extension {
   onDrain?(): void;
   /** The jobs in the slots share one call of a handler, so none can block the start of another. */
   isBulk?: boolean;
+  /** They get the `job` that `invoke` stores in its source. */
+  hooks?: Hooks;
+  /** The handlers that still run although their attempts have ended. */
+  overdue?: Set<unknown>;
 }
 
 /** The key is the `Handler` that stands for the extension. */
@@ -110,7 +128,7 @@ export class Worker {
   readonly #options: WorkerOptions;
   readonly #client: Client;
   readonly #log: Log;
-  readonly #slots: number;
+  readonly #slotsMax: number;
   readonly #lease: number;
   readonly #held = new Set<Held>();
   readonly #prefetch: Prefetch;
@@ -129,6 +147,9 @@ export class Worker {
   /** Leases whose jobs have not started, oldest first. */
   #waiting: Held[] = [];
   #running = 0;
+  /** Overdue handlers, which do not count as running. */
+  #overdue = 0;
+  #runningHooks = 0;
   /** Claims in flight, and the leases that they ask for. */
   #claims = 0;
   #asked = 0;
@@ -140,6 +161,8 @@ export class Worker {
   /** The server holds a claim until work arrives, so reports cannot wait for the next claim. */
   #isPolling = false;
   #hasBacklog = false;
+  /** The latest job had one attempt. Only then are such jobs prefetched, because each confirmation holds up the jobs behind it. */
+  #prefetchesUnconfirmed = false;
   #pollAt = 0;
   #isScheduled = false;
   #isDraining = false;
@@ -150,13 +173,15 @@ export class Worker {
 
   constructor(options: WorkerOptions, handler: RunningHandler) {
     reportUnknown("Worker", options, WORKER_OPTIONS);
-    this.#slots = Math.floor(options.slots ?? 1);
+    this.#slotsMax = Math.floor(options.slots ?? 1);
     this.#lease = Math.round(options.lease ?? 30_000);
-    if (!(this.#slots >= 1)) throw new RangeError(`slots must be 1 or more, not ${options.slots}`);
+    if (!(this.#slotsMax >= 1)) throw new RangeError(`slots must be 1 or more, not ${options.slots}`);
     if (!(this.#lease >= 1_000 && this.#lease <= 86_400_000))
       throw new RangeError(`lease must be between 1000 and 86400000 milliseconds, not ${options.lease}`);
     if (!(Number.isInteger(options.prefetch ?? 0) && (options.prefetch ?? 0) >= 0))
       throw new RangeError("prefetch must be an integer, 0 or more");
+    if (![undefined, "together", "singly"].includes(options.confirm))
+      throw new TypeError(`confirm must be "together" or "singly", not ${options.confirm}`);
     this.#options = { ...options };
     this.#extension = extensions.get(handler) ?? { invoke: (job, held) => handler(job, held.signal) };
     this.#client = options.client ?? new Client();
@@ -173,6 +198,8 @@ export class Worker {
       post: (path, body, within) => this.#client.call("POST", path, { body, signal: this.#over.signal }, within),
       changed: () => this.#changed(),
       drain: () => this.drain(),
+      settle: (held, response) => this.#settle(held, response),
+      abandon: (held) => this.#abandon(held),
       contact: this.#contact,
       crash: (error) => this.#crash(error),
     };
@@ -210,16 +237,23 @@ export class Worker {
     for (const held of this.#held) if (held.state === "running") held.stop(STOPPED);
   }
 
+  /** A handler cannot be killed, so each slot is replaced once. That limits what overdue handlers can hold. */
+  get #slots(): number {
+    return Math.min(this.#slotsMax, 2 * this.#slotsMax - this.#overdue);
+  }
+
+  #problem(isReadiness: boolean): string | undefined {
+    if (this.#slots <= 0) return "overdue handlers hold all slots";
+    if (!isReadiness) return undefined;
+    return this.#isDraining ? "draining" : this.#contact.problem;
+  }
+
   async #work(): Promise<void> {
-    // Counted, because the program's own handler or an operator may have started the drain before the first signal.
-    let signals = 0;
-    const onSignal = (): void => (++signals > 1 ? this.stop() : this.drain());
     const address = this.#options.healthListen ?? process.env["PUNCTUAL_HEALTH_LISTEN"];
     let closeHealth: (() => void) | undefined;
-    if (this.#options.handleSignals ?? true) process.on("SIGTERM", onSignal).on("SIGINT", onSignal);
+    const endSignals = (this.#options.handleSignals ?? true) ? handleSignals(this) : undefined;
     try {
-      if (address)
-        closeHealth = await serveHealth(address, () => (this.#isDraining ? "draining" : this.#contact.problem));
+      if (address) closeHealth = await serveHealth(address, (isReadiness) => this.#problem(isReadiness));
       if (this.#extension.prepare) await this.#extension.prepare(this.#draining.signal);
       await new Promise<void>((resolve, reject) => {
         this.#run = { resolve, reject };
@@ -227,7 +261,7 @@ export class Worker {
       });
       await this.#tell("DELETE", "");
     } finally {
-      process.off("SIGTERM", onSignal).off("SIGINT", onSignal);
+      endSignals?.(this.#overdue > 0);
       closeHealth?.();
     }
     if (this.#refusal) throw this.#refusal;
@@ -297,7 +331,7 @@ export class Worker {
       if (!isClaimNear) this.#outbox.send();
       this.#hasReleases = false;
     }
-    if (!this.#isDraining || this.#held.size > 0) return;
+    if (!this.#isDraining || this.#held.size > 0 || this.#runningHooks > 0) return;
     if (this.#claims > 0 && now < this.#lastClaimUntil) return this.#alarm.set(this.#lastClaimUntil);
     this.#end();
     this.#run?.resolve();
@@ -305,7 +339,9 @@ export class Worker {
 
   /** Starts a claim if there is room for more jobs. */
   #startClaim(now: number): boolean {
-    const prefetch = this.#hasBacklog ? this.#prefetch.count : 0;
+    if (this.#slots <= 0 || this.#runningHooks >= HOOKS_MAX) return false;
+    const prefetchMax = this.#prefetchesUnconfirmed ? UNCONFIRMED_ROUNDS * this.#slots : Infinity;
+    const prefetch = this.#hasBacklog ? Math.min(this.#prefetch.count, prefetchMax) : 0;
     // With two claims in flight, the server fills one while the worker runs the jobs of the other.
     const claimsMax = prefetch >= this.#slots && !this.#isPolling ? 2 : 1;
     if (this.#claims >= claimsMax || this.#outbox.isFull) return false;
@@ -399,7 +435,7 @@ export class Worker {
       held.acceptsOutput = accepts_logs === true;
       this.#held.add(held);
       this.#renewals.watch(held);
-      if (held.isPrefetched && !mayWait(held)) {
+      if (held.isPrefetched && !mayWait(held) && !(this.#prefetchesUnconfirmed && mayWaitUnconfirmed(held))) {
         this.#release(held, "the job was prefetched, but it cannot wait for a worker slot");
       } else {
         this.#waiting.push(held);
@@ -427,12 +463,13 @@ export class Worker {
     if (this.#waiting[0]?.awaitsTurn && this.#running < this.#slots) setImmediate(() => this.#confirmNext());
   }
 
-  /** Confirms the start of the first waiting job if it has a slot, and of the jobs that share its call. */
+  /** Confirms the start of the waiting jobs that have a slot. */
   #confirmNext(): void {
     if (!this.#waiting[0]?.awaitsTurn || this.#isDraining || this.#over.signal.aborted) return;
     for (const held of this.#waiting.slice(0, this.#slots - this.#running)) {
+      held.isPrefetched &&= !held.awaitsTurn;
       if (held.awaitsTurn && !held.stopped) this.#renewals.renewNow(held);
-      if (!this.#extension.isBulk) break;
+      if (this.#options.confirm === "singly" && !this.#extension.isBulk) break;
     }
   }
 
@@ -487,15 +524,50 @@ export class Worker {
       outcome = thrown;
       hasFailed = true;
     }
-    this.#running -= 1;
-    this.#logs.finish(held);
-    if (mayWait(held)) this.#prefetch.finished(performance.now() - startedAt);
-    else this.#prefetch.reset();
-    if (held.isLost) this.#held.delete(held);
-    else if (hasFailed) this.#reportFailure(held, outcome);
-    else this.#reportSuccess(held, outcome);
+    if (held.state === "running") {
+      this.#finish(held, outcome, hasFailed, performance.now() - startedAt);
+    } else {
+      this.#overdue -= 1;
+      this.#extension.overdue?.delete(held);
+    }
     this.#startJobs();
     this.#changed();
+  }
+
+  #abandon(held: Held): void {
+    this.#overdue += 1;
+    this.#extension.overdue?.add(held);
+    this.#log.warn(
+      `${held.lease.kind} ${held.reference.execution_id} is overdue: its handler still runs although ${held.stopped?.message}; ` +
+        "make it end when the job's signal is aborted",
+    );
+    this.#finish(held, held.stopped, true, Infinity);
+  }
+
+  #finish(held: Held, outcome: unknown, hasFailed: boolean, durationMs: number): void {
+    this.#running -= 1;
+    held.state = "reporting";
+    held.outcome = outcome;
+    held.hasFailed = hasFailed;
+    this.#logs.finish(held);
+    this.#prefetchesUnconfirmed = mayWaitUnconfirmed(held) && this.#options.confirm !== "singly";
+    if (mayWait(held) || this.#prefetchesUnconfirmed) this.#prefetch.finished(durationMs);
+    else this.#prefetch.reset();
+    if (held.isLost) this.#settle(held, held.loss?.response);
+    else if (hasFailed) this.#reportFailure(held, outcome);
+    else this.#reportSuccess(held, outcome);
+  }
+
+  #settle(held: Held, response: ReportResult | undefined): void {
+    const { hooks } = this.#extension;
+    if (!this.#held.delete(held) || !hooks || hooks.succeeded.length + hooks.failed.length === 0 || !held.job) return;
+    const ending = endingOf(held, response);
+    if (!ending) return;
+    this.#runningHooks += 1;
+    hooks.announceEnd(held.job as TaskJob, ending, this.#log).then(() => {
+      this.#runningHooks -= 1;
+      this.#changed();
+    }, this.#onError);
   }
 
   #setProgress(held: Held, value: unknown): void {
@@ -537,7 +609,9 @@ export class Worker {
     } else {
       const error = storedError(thrown);
       const retry_in_ms = thrown instanceof RetryIn ? clamp(thrown.ms, 2_592_000_000) : undefined;
-      report = { ...reference, action: "fail", error, retryable: !(thrown instanceof NotRetryable), retry_in_ms };
+      const isAllowed = held.isRetryable || held.stopped !== undefined || thrown instanceof RetryIn;
+      const retryable = isAllowed && !(thrown instanceof NotRetryable);
+      report = { ...reference, action: "fail", error, retryable, retry_in_ms };
       const heading = `${held.lease.kind} ${reference.execution_id} failed, attempt ${reference.attempt}:`;
       try {
         this.#log.warn(heading, thrown);

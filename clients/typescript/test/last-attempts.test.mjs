@@ -42,13 +42,28 @@ for (const [server, rejection] of Object.entries(REJECTIONS)) {
   });
 }
 
-test("last attempts are confirmed one at a time", async (t) => {
+for (const [confirm, most] of [
+  [undefined, 4],
+  ["singly", 1],
+]) {
+  test(`with four slots and confirm: ${confirm}, ${most} last attempts are confirmed at a time`, async (t) => {
+    freezeClock(t);
+    const queue = await mockQueue(60, { lease: { max_attempts: 1, needs_confirmation: true } });
+    run(t, { client: queue.client, slots: 4, confirm }, () => undefined);
+    await until("all are reported", () => queue.reports.length === 60);
+    const sizes = queue.requests.filter(({ path }) => path.endsWith(":renew")).map(({ body }) => body.leases.length);
+    assert.equal(Math.max(...sizes), most);
+  });
+}
+
+test("short jobs with one attempt are prefetched, but confirmed only for free slots", async (t) => {
   freezeClock(t);
-  const queue = await mockQueue(60, { lease: { max_attempts: 1, needs_confirmation: true } });
-  run(t, { client: queue.client, slots: 4 }, () => undefined);
-  await until("all are reported", () => queue.reports.length === 60);
-  const sizes = queue.requests.filter(({ path }) => path.endsWith(":renew")).map(({ body }) => body.leases.length);
-  assert.deepEqual(new Set(sizes), new Set([1]));
+  const queue = await mockQueue(200, { lease: { max_attempts: 1, needs_confirmation: true } });
+  let ended = 0;
+  run(t, { client: queue.client, slots: 4 }, () => assert.ok(queue.renewed.length - ended++ <= 4));
+  await until("all are reported", () => queue.reports.length === 200);
+  assert.ok(queue.reports.every(({ action }) => action === "complete"));
+  assert.ok(queue.claims().some(({ max }) => max > 4));
 });
 
 const CRASHING = `
@@ -58,7 +73,7 @@ const [client, queues] = [new Client(), process.env.MOMENT];
 const call = client.call.bind(client);
 if (queues === "claim")
   client.call = (...request) => call(...request).then((response) => (response.leases?.length ? die() : response));
-await new Worker({ client, queues, slots: 5, lease: 4000 }, die).run();
+await new Worker({ client, queues, slots: 5, lease: 4000, confirm: "singly" }, die).run();
 `;
 
 test("a process that dies during a claim or in a job spends only that job's attempt", async (t) => {

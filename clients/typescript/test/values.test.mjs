@@ -8,6 +8,7 @@ import { makeJob, mockApp } from "punctual/testing";
 import { z } from "zod";
 
 import { decode, encode } from "../dist/json.js";
+import { describe, rows as table } from "./releases/table.mjs";
 import { accept, mockServer, range } from "./support/mock.mjs";
 import { startNode } from "./support/processes.mjs";
 import { runApp } from "./support/workers.mjs";
@@ -81,40 +82,6 @@ test("generated results arrive intact", () =>
     { seed: SEED, numRuns: 500 },
   ));
 
-test("any value arrives intact at another program's task, or enqueue names the fix", () => {
-  const anything = fc.anything({
-    withBigInt: true,
-    withDate: true,
-    withBoxedValues: true,
-    withMap: true,
-    withSet: true,
-    withTypedArray: true,
-    withSparseArray: true,
-    withNullPrototype: true,
-  });
-  return fc.assert(
-    fc.asyncProperty(anything, async (value) => {
-      const body = await prepared({ value }).catch((error) =>
-        assert.match(error.message, /^cannot enqueue t: .*(args\.value|"value")/s),
-      );
-      if (!body) return;
-      const app = new App();
-      app.task("t", (args) => args);
-      const sent = JSON.stringify(value, (_, inner) => (typeof inner === "bigint" ? String(inner) : inner));
-      const got = await app.execute(makeJob({ ...body, labels: body.labels ?? {} }));
-      assert.equal(body.requires, undefined);
-      // Without room in the label, only undefined properties and the like may differ.
-      if (body.labels) assert.deepEqual(got, { value });
-      else
-        assert.equal(
-          JSON.stringify(got.value, (_, inner) => (typeof inner === "bigint" ? String(inner) : inner)),
-          sent,
-        );
-    }),
-    { seed: SEED, numRuns: 300 },
-  );
-});
-
 test("a number stays a number in any request", () =>
   fc.assert(
     fc.property(fc.double({ min: 1e15, max: 1e22, noNaN: true }), fc.boolean(), (size, isNegative) => {
@@ -125,21 +92,20 @@ test("a number stays a number in any request", () =>
     { seed: SEED, numRuns: 1_000 },
   ));
 
-test("a value that cannot arrive intact is named, with the fix", async () => {
+test("a value that would lose its content is named, with the fix", async () => {
   const loop = {};
   loop.self = loop;
   const cases = [
-    [new (class Charge {})(), /args\.list\[0\] is an instance of Charge; .*registerType/],
-    [new (class Tip extends Money {})(), /instance of Tip/],
-    [new (class Tags extends Set {})(), /instance of Tags/],
+    [new Error("a"), /args\.list\[0\] is an instance of Error, .*registerType/],
     [Object.create({ inherited: 1 }), /instance of a class/],
-    [{ toJSON: () => 1 }, /args\.list\[0\]\.toJSON is a function/],
+    [{ toJSON: () => "***" }, /args\.list\[0\] is masked/],
+    [{ callback() {} }, /callback is a function/],
     [Promise.resolve(), /instance of Promise/],
     [Symbol("s"), /is a symbol/],
     [{ [Symbol("s")]: 1 }, /has the key Symbol\(s\)/],
     [new Date(NaN), /Date that cannot be encoded/],
     [Object.assign(new Map(), { a: 1 }), /properties of its own/],
-    [Array(2), /holes/],
+    [Array(2 ** 31), /more than \d+ items/],
     ["\ud800", /surrogate/],
     [loop, /contains itself/],
   ];
@@ -147,17 +113,14 @@ test("a value that cannot arrive intact is named, with the fix", async () => {
     await assert.rejects(received({ list: [value] }), { name: "TypeError", message });
 });
 
-test("a result that cannot arrive intact is stored as JSON, and result() throws", async () => {
+test("a result that loses content is stored as JSON, and result() throws", async () => {
   const app = new App();
   mockApp(app);
-  const job = await app
-    .task("t", () => ({
-      user: new (class User {
-        id = 7;
-      })(),
-    }))
-    .enqueue();
-  await assert.rejects(job.result(), { name: "ResultUnavailable", message: /result\.user is an instance of User/ });
+  const job = await app.task("t", () => ({ user: { id: 7 }, pattern: /a/ })).enqueue();
+  await assert.rejects(job.result(), {
+    name: "ResultUnavailable",
+    message: /result\.pattern is an instance of RegExp/,
+  });
   assert.deepEqual((await job.get()).result.user, { id: 7 });
 });
 
@@ -166,33 +129,25 @@ test("values from another realm, as under Jest, are known", async () => {
   assert.deepEqual(await received(args), { list: [new Set([new Date(0)])] });
 });
 
-test("an instance of a faked global class is the built-in value, unlike one of a subclass", async (t) => {
-  const samples = { Date: 0, Set: [1], Map: [[1, 2]], Uint8Array: [1] };
-  for (const [name, content] of Object.entries(samples)) {
-    const Native = globalThis[name];
-    const options = { values: "typed" };
-    const expected = await prepared({ value: new Native(content) }, options);
-    class Fake extends Native {}
-    class Zoned extends Fake {
-      #zone = "UTC";
-      get zone() {
-        return this.#zone;
-      }
-    }
-    t.after(() => (globalThis[name] = Native));
-    globalThis[name] = Fake;
-    assert.deepEqual(await prepared({ value: new Fake(content) }, options), expected);
-    await assert.rejects(prepared({ value: new Zoned(content) }, options), /is an instance of Zoned/);
-    await assert.rejects(prepared({ value: Object.assign(new Fake(content), { a: 1 }) }, options), /of its own/);
-    globalThis[name] = Native;
-    // Jest's fake Date marks its instances like this, and they may outlive the fake timers.
-    const marked = Object.defineProperty(new Fake(content), "constructor", { value: Native });
-    assert.deepEqual(await prepared({ value: marked }, options), expected);
+test("each row of the table of releases arrives as it expects", async () => {
+  for (const { row, kind, value, options, expect } of table) {
+    if (kind !== "argument" || !expect || row.endsWith(".registered")) continue;
+    assert.equal(await received(value, options).then(describe, () => "error"), expect, row);
+  }
+});
+
+test("a note that does not fit the payload is ignored", async () => {
+  const app = new App();
+  app.task("t", (args) => args);
+  for (const v of ["Date", "URL", "Set", "Map", "bigint", "undefined", "-0"]) {
+    const job = makeJob({ kind: "t", payload: { v: "edited" }, payload_types: { typescript: { shape: { v } } } });
+    assert.deepEqual(await app.execute(job), { v: "edited" });
   }
 });
 
 test("uniqueByArgs separates different values and merges equal ones", async () => {
-  const keyOf = async (v, schema) => (await prepared({ v }, { uniqueByArgs: true, values: "typed", schema })).unique.key;
+  const keyOf = async (v, schema) =>
+    (await prepared({ v }, { uniqueByArgs: true, values: "typed", schema })).unique.key;
   const [date, text] = [new Date(0), new Date(0).toISOString()];
   const different = [
     ...[date, text, 5n, 5, [1, 2], [2, 1], new Set([1, 2]), [null], [undefined], [date, text], [text, date]],
@@ -214,12 +169,12 @@ test("uniqueByArgs separates different values and merges equal ones", async () =
   assert.equal(await keyOf({ b: null, a: [2, "x"] }), `t:${hash}`);
 });
 
-test("a result that other libraries cannot read names the option that keeps it plain", async () => {
+test("other libraries read a result as plain JSON", async () => {
   const app = new App();
   mockApp(app);
   const job = await app.task("t", () => new Set([1])).enqueue();
   await job.result();
-  assert.match((await job.get()).result.reason, /values: "json"/);
+  assert.deepEqual((await job.get()).result, [1]);
 });
 
 test("arguments and options are captured at the call", async () => {
@@ -257,10 +212,9 @@ test("a schema gets the value that was sent, and may strip what cannot be sent",
     save = () => {};
   })();
   assert.deepEqual(await received(entity, { schema: z.object({ id: z.number() }) }), { id: 7 });
-  await assert.rejects(received({ entity }, { schema: z.any() }), /args\.entity is an instance of User/);
 });
 
-test("a task of another program gets the usual JSON, or enqueue throws", async () => {
+test("a task of another program gets the usual JSON", async () => {
   const rows = range(100).map((n) => ({
     at: new Date(n),
     deletedAt: n % 3 ? null : new Date(n),
@@ -273,8 +227,10 @@ test("a task of another program gets the usual JSON, or enqueue throws", async (
   assert.deepEqual(await app.execute(makeJob({ kind: "t", payload, labels })), new Date(3));
 
   assert.deepEqual(await prepared({ n: 1 }), { kind: "t", queue: "default", payload: { n: 1 } });
-  await assert.rejects(prepared({ ids: new Set() }), /\{"ids":"Set"\}.*values: "typed"/);
-  assert.ok((await prepared({ ids: new Set() }, { values: "typed" })).requires);
+  assert.ok((await prepared({ ids: new Set() })).requires);
+  const args = { at: new Date(0) };
+  assert.ok((await prepared(args, { values: "typed" })).requires);
+  assert.equal((await app.task("with-handler", () => {}).prepare(args)).requires, undefined);
 });
 
 test('values: "json" converts as JSON.stringify does', async () => {

@@ -16,6 +16,7 @@ test("each job continues the trace that enqueued it, also when enqueues are conc
   propagation.setGlobalPropagator(new W3CTraceContextPropagator());
   const app = new App({ server: (await startNode(t)).url }).use(tracing());
   const traced = app.task("traced", async () => trace.getActiveSpan().spanContext().traceId);
+  const state = app.task("state", () => trace.getActiveSpan().spanContext().traceState.serialize());
   const broken = app.task("broken", { maxAttempts: 1 }, () => Promise.reject(new Error("no")));
   const running = app.run({ log: quiet });
   t.after(() => app.stop());
@@ -27,6 +28,9 @@ test("each job continues the trace that enqueued it, also when enqueues are conc
       return span.spanContext().spanId;
     });
   const parents = await Promise.all([request(), request()]);
+  const headers = { traceparent: `00-${"a".repeat(32)}-${"b".repeat(16)}-01`, tracestate: "vendor=1" };
+  const job = await context.with(propagation.extract(context.active(), headers), () => state.enqueue());
+  assert.equal(await job.result(), "vendor=1");
   await assert.rejects((await broken.enqueue()).result(), JobFailed);
   app.drain();
   await running;

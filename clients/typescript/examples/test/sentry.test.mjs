@@ -1,12 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import * as Sentry from "@sentry/node";
-import { App, GiveBack } from "punctual";
-import { makeJob } from "punctual/testing";
+import { App, RetryIn } from "punctual";
 
+import { startNode, until } from "../../test/support/processes.mjs";
+import { runApp } from "../../test/support/workers.mjs";
 import { reportToSentry } from "../dist/sentry.js";
 
-test("a failed attempt reaches Sentry with the tags of its own job", async () => {
+test("every dead letter reaches Sentry with the tags of its own job", async (t) => {
   const events = [];
   const send = async ([, items]) => (
     events.push(...items.filter(([header]) => header.type === "event").map(([, event]) => event)),
@@ -17,17 +18,24 @@ test("a failed attempt reaches Sentry with the tags of its own job", async () =>
     defaultIntegrations: false,
     transport: () => ({ send, flush: async () => true }),
   });
-  const app = new App();
+  const app = new App({ server: (await startNode(t)).url, defaults: { maxAttempts: 1 } });
   reportToSentry(app);
-  const errors = { first: new Error("first"), second: new Error("second"), later: new GiveBack() };
-  for (const [name, error] of Object.entries(errors))
-    app.task(name, () => new Promise((_, reject) => setImmediate(reject, error)));
+  const cases = {
+    hangs: [{ timeout: "3s" }, () => new Promise(() => {})],
+    retries: [{ maxAttempts: 2 }, () => Promise.reject(new RetryIn(0))],
+    throws: [{}, () => Promise.reject(new Error("no"))],
+  };
+  for (const [name, [options, work]] of Object.entries(cases))
+    await app.task(name, options, () => (Sentry.setTag("own", name), work())).enqueue();
+  runApp(t, app, { stopGrace: 10 });
 
-  await Promise.all(Object.keys(errors).map((kind) => assert.rejects(app.execute(makeJob({ kind })), errors[kind])));
-  await Sentry.flush();
-
-  assert.deepEqual(events.map((event) => [event.tags.task, event.exception.values[0].value]).sort(), [
-    ["first", "first"],
-    ["second", "second"],
-  ]);
+  await until("all have failed", () => events.length >= 3);
+  assert.deepEqual(
+    events.map(({ tags, exception }) => [tags.task, tags.own, tags.final, exception.values[0].type]).sort(),
+    [
+      ["hangs", "hangs", true, "Stopped"],
+      ["retries", "retries", true, "RetryIn"],
+      ["throws", "throws", true, "Error"],
+    ],
+  );
 });

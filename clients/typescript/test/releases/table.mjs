@@ -1,0 +1,165 @@
+// The values, schemas and task versions that clients/tests/test_releases.py sends through every pairing of releases.
+import { inspect } from "node:util";
+import { z } from "zod";
+
+export const describe = (value) =>
+  inspect(value, { depth: null, compact: true, breakLength: Infinity, sorted: true, maxArrayLength: null });
+
+export class Money {
+  cents = 150;
+}
+class User {
+  email = "ann@example.com";
+}
+class Secret {
+  #text = "hunter2";
+  reveal() {
+    return this.#text;
+  }
+}
+const instance = (fields) => Object.assign(new (class Dto {})(), fields);
+const subclass = (Base, ...args) => new (class Child extends Base {})(...args);
+const at = new Date("2030-01-02T00:00:00Z");
+const iso = at.toISOString();
+const url = new URL("https://example.com/?a=1");
+const many = (value) => Object.fromEntries(Array.from({ length: 30 }, (_, n) => [`field${n}`, value]));
+
+const ERROR = Symbol("error");
+const CONFLICT = { "0.2.0": "conflict" };
+const LOST = { "0.2.0": "corrected: the content was lost" };
+const REJECTED = { "0.3.0": "corrected: an ordinary value was rejected" };
+const UNREADABLE = { "0.2.0": "corrected: the schema could not read the JSON" };
+const OVERRIDDEN = { "0.3.0": "corrected: the type that was sent overrode the schema" };
+
+const JSON_VALUES = {
+  ...{ null: null, true: true, false: false, zero: 0, negative: -7, fraction: 0.1, tiny: 5e-324, huge: 1e300 },
+  ...{
+    int64: 2n ** 63n - 1n,
+    empty: "",
+    unicode: "é😀\0\n",
+    timestamp: iso,
+    digits: "12345678901234567890",
+    stars: "***",
+  },
+  ...{ array: [], object: {}, nested: { a: [1, { b: null }] }, reserved: { $value: 1, toJSON: 2, "*": 3 } },
+};
+
+/** The value, its marks, what arrives if that differs, and the JSON that 0.2.0 reads if `JSON.stringify` would lose it. */
+const VALUES = {
+  ...Object.fromEntries(Object.entries(JSON_VALUES).map(([name, value]) => [name, [value]])),
+  date: [at, CONFLICT],
+  url: [url, CONFLICT],
+  bigint: [5n, CONFLICT],
+  undefined: [{ a: undefined }, CONFLICT],
+  "undefined-item": [[undefined], CONFLICT],
+  "minus-zero": [-0, CONFLICT],
+  "no-prototype": [Object.create(null), CONFLICT],
+  "many-dates": [many(at), CONFLICT],
+  rows: [Array.from({ length: 40 }, (_, n) => ({ at: n % 2 ? at : null })), CONFLICT],
+  buffer: [Buffer.from("a"), CONFLICT, undefined, "YQ=="],
+  bytes: [Uint8Array.of(97), CONFLICT, undefined, "YQ=="],
+  registered: [new Money(), CONFLICT, undefined, 150],
+  nan: [NaN, LOST, undefined, "NaN"],
+  set: [new Set([at]), LOST, undefined, [iso]],
+  map: [new Map([[1, 2]]), LOST, undefined, [[1, 2]]],
+  "many-sets": [many(new Set([1])), LOST, undefined, many([1])],
+  instance: [new User(), REJECTED, { email: "ann@example.com" }],
+  "empty-instance": [instance(), REJECTED, {}],
+  "with-method": [instance({ id: 7, save() {}, [Symbol("meta")]: 1 }), REJECTED, { id: 7 }],
+  "to-json": [{ toJSON: () => "65f1" }, REJECTED, "65f1"],
+  "to-json-object": [instance({ toJSON: () => ({ id: 7 }) }), REJECTED, { id: 7 }],
+  "date-to-json": [Object.assign(subclass(Date, at), { toJSON: () => "2030-01-02" }), REJECTED, "2030-01-02"],
+  "array-subclass": [Object.assign(subclass(Array, 1, 2), { count: 2 }), REJECTED, [1, 2]],
+  "registered-subclass": [subclass(Money), REJECTED, { cents: 150 }],
+  boxed: [Object("a"), REJECTED, "a"],
+  floats: [Float32Array.of(0.5), REJECTED, { 0: 0.5 }],
+  "date-in-instance": [instance({ at }), { ...CONFLICT, ...REJECTED }, { at }],
+  "date-subclass": [subclass(Date, at), { ...CONFLICT, ...REJECTED }, at],
+  "set-subclass": [subclass(Set, [1]), { ...LOST, ...REJECTED }, new Set([1]), [1]],
+  function: [() => 1, LOST, ERROR],
+  promise: [Promise.resolve(), LOST, ERROR],
+  regexp: [/a/, LOST, ERROR],
+  error: [new Error("no"), LOST, ERROR],
+  private: [new Secret(), LOST, ERROR],
+  masked: [instance({ toJSON: () => "[REDACTED]" }), LOST, ERROR],
+  "invalid-date": [new Date(NaN), LOST, ERROR],
+};
+
+/** The schema, the value, what arrives, and the marks. */
+const SCHEMAS = {
+  date: [z.date(), at, at],
+  "text-to-date": [z.date(), iso, at],
+  "coerced-date": [z.coerce.date(), at, at],
+  bigint: [z.bigint(), 5n, 5n],
+  default: [z.number().default(1), undefined, 1],
+  transform: [z.string().transform((text) => text.length), "abc", 3],
+  instance: [z.object({ email: z.email() }), new User(), { email: "ann@example.com" }],
+  stripped: [z.object({ id: z.number() }), { id: 7, then: Promise.resolve() }, { id: 7 }],
+  invalid: [z.number(), "a", ERROR],
+  "too-early": [z.date().min(at), new Date(0), ERROR],
+  "date-to-string": [z.string(), at, iso, REJECTED],
+  "date-to-iso": [z.iso.datetime(), at, iso, REJECTED],
+  "url-to-string": [z.url(), url, url.href, REJECTED],
+  "bigint-to-number": [z.number(), 5n, 5, REJECTED],
+  "to-json": [z.string(), { toJSON: () => "65f1" }, "65f1", REJECTED],
+  strict: [z.strictObject({}), { a: undefined }, {}, REJECTED],
+  mixed: [z.tuple([z.string(), z.date()]), [at, at], [iso, at], REJECTED],
+  "in-union": [z.union([z.object({ a: z.string() }), z.object({ b: z.null() })]), { a: at }, { a: iso }, REJECTED],
+  "coerced-string": [z.coerce.string(), at, iso, OVERRIDDEN],
+  "caught-string": [z.string().catch("none"), at, iso, OVERRIDDEN],
+  "caught-date": [z.date().catch(new Date(0)), at, at, LOST],
+  "union-member": [z.union([z.string(), z.date()]), at, at, CONFLICT],
+  set: [z.set(z.number()), new Set([1]), new Set([1]), UNREADABLE],
+  "set-to-array": [z.array(z.number()), new Set([1]), [1], { ...UNREADABLE, ...REJECTED }],
+  "string-and-set": [
+    z.tuple([z.string(), z.set(z.date())]),
+    [at, new Set([at])],
+    [iso, new Set([at])],
+    { ...UNREADABLE, ...REJECTED },
+  ],
+  getter: [
+    z.object({ dryRun: z.boolean().default(false) }),
+    Object.assign(Object.create({ dryRun: true }), { id: 7 }),
+    ERROR,
+    LOST,
+  ],
+};
+
+/** The producer's schema, then as in `SCHEMAS` for the worker. */
+const order = z.object({ count: z.number() });
+const VERSIONS = {
+  "added-default": [order, order.extend({ gift: z.boolean().default(false) }), { count: 5 }, { count: 5, gift: false }],
+  "added-required": [order, order.extend({ gift: z.boolean() }), { count: 5 }, ERROR],
+  removed: [order, z.object({}), { count: 5 }, {}],
+  "removed-strict": [order, z.strictObject({}), { count: 5 }, ERROR],
+  renamed: [order, order.transform(({ count }) => ({ quantity: count })), { count: 5 }, { quantity: 5 }],
+  "string-to-date": [z.string(), z.date(), iso, at],
+  "date-to-string": [z.date(), z.string(), at, iso, OVERRIDDEN],
+  "number-to-bigint": [z.number(), z.bigint(), 5, 5n],
+  "bigint-to-number": [z.bigint(), z.number(), 5n, 5, OVERRIDDEN],
+  "set-to-array": [z.set(z.number()), z.array(z.number()), new Set([1]), [1], { ...UNREADABLE, ...OVERRIDDEN }],
+};
+
+const expected = (v) => (v === ERROR ? "error" : describe({ v }));
+const withSchema = (v) => ({ schema: z.object({ v }) });
+
+export const rows = [
+  ...Object.entries(VALUES).flatMap(([name, [v, marks, arrives = v, json]]) => {
+    const row = { kind: "argument", value: { v }, marks, expect: expected(arrives) };
+    return [
+      { ...row, row: `bare.${name}` },
+      { ...row, row: `item.${name}`, value: { v: [v] }, expect: expected(arrives === ERROR ? ERROR : [arrives]) },
+      { ...row, row: `any.${name}`, options: withSchema(z.any().optional()) },
+      { ...row, row: `result.${name}`, kind: "result", plain: json && expected(json) },
+      { row: `json.${name}`, kind: "argument", value: { v }, options: { values: "json" } },
+    ];
+  }),
+  ...Object.entries(SCHEMAS).map(([name, [schema, v, arrives, marks]]) => ({
+    ...{ row: `schema.${name}`, kind: "argument", value: { v }, marks, expect: expected(arrives) },
+    options: withSchema(schema),
+  })),
+  ...Object.entries(VERSIONS).map(([name, [before, after, v, arrives, marks]]) => ({
+    ...{ row: `versions.${name}`, kind: "versions", value: { v }, marks, expect: expected(arrives) },
+    ...{ options: withSchema(before), workerOptions: withSchema(after) },
+  })),
+];
