@@ -1,6 +1,6 @@
 // The Node.js side of the comparison: `drivers.mjs SYSTEM submit SECONDS` or `drivers.mjs SYSTEM work`. See compare.py.
 const IN_FLIGHT = 64;
-const SLOTS = 16;
+const SLOTS = Number(process.env.SLOTS ?? 16);
 const payload = { text: "x".repeat(89) }; // 100 bytes of JSON
 
 const systems = {

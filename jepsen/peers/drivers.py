@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Callable
 
 IN_FLIGHT = 64
-SLOTS = 16
+SLOTS = int(os.environ.get("SLOTS", "16"))
 TEXT = "x" * 89  # {"text": TEXT} is 100 bytes of JSON
 
 
