@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 mod batches;
 mod outcomes;
 mod tenants;
+mod week;
 
 use crate::processes::{Process, TIMEOUT, free_address, punctual};
 

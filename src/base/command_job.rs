@@ -10,6 +10,8 @@ pub const OWN_USER_LABEL: (&str, &str) = ("command-user", "optional");
 pub const DIRECTORY_LABEL: (&str, &str) = ("command-directory", "yes");
 /// The label of workers that have a directory of secrets for commands.
 pub const SECRETS_LABEL: (&str, &str) = ("command-secrets", "yes");
+/// The label that the jobs of `punctual cron` require, so that no other worker claims them.
+pub const CRONTAB_LABEL: &str = "crontab";
 /// The queue of commands that run on every host. Each host gets its job in its own queue, so access to this queue is
 /// access to all of those.
 pub const ALL_HOSTS_QUEUE: &str = "all-hosts.cron";

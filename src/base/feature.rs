@@ -148,3 +148,11 @@ pub const PROBLEM_ALERTS: Feature = Feature(5);
 /// A schedule remembers that it was written with the field `command`, and a command for all hosts runs in each host's own
 /// queue.
 pub const COMMAND_JOBS: Feature = Feature(5);
+/// The runs of an infrequent schedule can be kept longer than the default retention.
+pub const LONG_HISTORY: Feature = Feature(5);
+/// Tenants and schedules record their outcomes of the last day by the hour.
+pub const HOURLY_ACTIVITY: Feature = Feature(5);
+/// A host forgets a worker's old labels soon after the worker has restarted with others.
+pub const REPLACED_WORKERS: Feature = Feature(5);
+/// A time that a clock change drops is also recorded as skipped by the schedules that are chained after it.
+pub const CHAINED_DST_GAPS: Feature = Feature(5);

@@ -13,8 +13,7 @@ use super::{
     forecast, import, job_kind, login, operation, preview, queue, schedule, tenant, throttle,
     token, tzdata, workers,
 };
-use punctual_base::rt::SystemClock;
-use punctual_base::time::{Clock, Timestamp, duration};
+use punctual_base::time::{Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Options};
 use punctual_wire::v1::Token;
 use punctual_wire::{Instant, Pause, Span};
@@ -427,7 +426,12 @@ pub(super) fn span(text: &str) -> Result<Duration, String> {
 /// Parses a past time for clap: a timestamp, a duration before now, or the most recent occurrence of a local time of
 /// day.
 pub(super) fn past(text: &str) -> Result<Instant, String> {
-    past_at(text, SystemClock.wall(), &jiff::tz::TimeZone::system()).ok_or_else(|| {
+    past_at(
+        text,
+        crate::server_time::now(),
+        &jiff::tz::TimeZone::system(),
+    )
+    .ok_or_else(|| {
         "write how long ago (12h), a time of day (18:00), or a timestamp (2026-03-01T18:00:00Z)"
             .to_owned()
     })
@@ -435,7 +439,12 @@ pub(super) fn past(text: &str) -> Result<Instant, String> {
 
 /// Parses a future time for clap: a timestamp, a duration from now, or the next occurrence of a local time of day.
 pub(super) fn future(text: &str) -> Result<Instant, String> {
-    future_at(text, SystemClock.wall(), &jiff::tz::TimeZone::system()).ok_or_else(|| {
+    future_at(
+        text,
+        crate::server_time::now(),
+        &jiff::tz::TimeZone::system(),
+    )
+    .ok_or_else(|| {
         "write a duration (2h), a time of day (18:00) or a timestamp (2027-03-01T18:00:00Z)"
             .to_owned()
     })

@@ -128,8 +128,9 @@ impl Failure {
                     &problem.detail
                 };
                 let mut lines = vec![format!("{what} ({} {})", problem.status, problem.code)];
-                // Skip field errors that the main message already contains, as it usually does when there is only one.
-                for place in problem.errors.iter().filter(|p| !what.contains(&p.detail)) {
+                // The main message usually contains the first field error. Other fields can have the same text.
+                let has_first = problem.errors.first().is_some_and(|it| what.contains(&it.detail));
+                for place in problem.errors.iter().skip(usize::from(has_first)) {
                     lines.push(format!("  at {}: {}", place.pointer, place.detail));
                 }
                 if let Some(revision) = &problem.current_revision {

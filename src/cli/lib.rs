@@ -77,6 +77,7 @@ mod rules_and_times;
 mod run_worker;
 mod schedule;
 mod serve;
+mod server_time;
 mod settings;
 mod shortcuts;
 mod status;
@@ -137,6 +138,9 @@ fn run(words: &[OsString]) -> ExitCode {
             Ok(arguments) => arguments,
             Err(error) => return output::usage(&error),
         };
+        if server_time::adopt(&arguments.connection) {
+            return run(words);
+        }
         let follows =
             matches!(&arguments.noun, CliCommand::Batch(verb) if verb.has_own_watch_loop());
         let (is_watched, output) = (
@@ -158,24 +162,7 @@ fn run(words: &[OsString]) -> ExitCode {
         if let Some(warning) = guesses::timeout_warning(&matches).filter(|_| done.is_ok()) {
             output.note(&warning);
         }
-        let code = done.unwrap_or_else(|failure| {
-            let failure = if output.is_json() {
-                failure
-            } else {
-                failure.with_flags(words)
-            };
-            let failure = match is_about_plan(words) {
-                true => control::with_plan_exit_code(failure),
-                false => failure,
-            };
-            output.failure(&failure);
-            if !output.is_json() {
-                for tip in guesses::tips_after(&failure, words) {
-                    output.note(&format!("  tip: {tip}"));
-                }
-            }
-            failure.code()
-        });
+        let code = done.unwrap_or_else(|failure| report(failure, words, &output));
         // With `--watch`, keep trying while the cluster is unavailable, so that the user sees it recover.
         if !is_watched
             || output.is_closed()
@@ -189,6 +176,26 @@ fn run(words: &[OsString]) -> ExitCode {
         )]
         std::thread::sleep(WATCH_PAUSE);
     }
+}
+
+/// Prints a failure with its tips, and returns its exit code.
+fn report(failure: Failure, words: &[OsString], output: &Output) -> exit::Code {
+    let failure = if output.is_json() {
+        failure
+    } else {
+        failure.with_flags(words)
+    };
+    let failure = match is_about_plan(words) {
+        true => control::with_plan_exit_code(failure),
+        false => failure,
+    };
+    output.failure(&failure);
+    if !output.is_json() {
+        for tip in guesses::tips_after(&failure, words) {
+            output.note(&format!("  tip: {tip}"));
+        }
+    }
+    failure.code()
 }
 
 /// If the token is limited to one tenant, selects that tenant, unless `--tenant` or `PUNCTUAL_TENANT` names one.

@@ -147,7 +147,7 @@ async fn of_hosts(
             if let Some(id) = member.execution_id {
                 match of_execution(&id, args.clone(), client, output).await {
                     Err(failure) if failure.code() == Code::NotFound => {
-                        output.note(&format!("{id} is no longer in the history"))
+                        output.note(&format!("{id} is no longer in the history; --long-history keeps a schedule's runs longer"))
                     }
                     result => {
                         result?;

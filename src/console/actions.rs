@@ -377,7 +377,7 @@ const ACTIONS: &[Action] = &[
         is_grave: true,
         ..action(
             "cancelExecution",
-            "Cancel",
+            "Stop the job",
             "Cancellation requested. A running execution stops when its worker receives the request.",
             &[CANCEL_MODE, REASON],
         )
@@ -423,6 +423,8 @@ const ACTIONS: &[Action] = &[
         )
     },
     action("pauseQueue", "Pause", "Paused.", &[REASON, UNTIL]),
+    action("resumeKind", "Resume", "Resumed.", &[REASON]),
+    action("resumeKey", "Resume", "Resumed.", &[REASON]),
     action("resumeQueue", "Resume", "Resumed.", &[REASON]),
     Action {
         source: InitialValues::Present("getQueue"),

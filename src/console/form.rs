@@ -3,10 +3,13 @@
 //! Each input is named after its JSON pointer or query parameter in that request, so the API's errors can be shown next
 //! to the right input.
 
+mod copy;
 mod job_type;
+mod outdated_runs;
 mod redirect;
 mod request;
 mod selection;
+pub(crate) mod subscription;
 
 use std::collections::BTreeSet;
 
@@ -192,6 +195,8 @@ struct FormPage<'a> {
     object: &'a str,
     back: &'a str,
     given: Vec<(&'a str, &'a str)>,
+    /// The number of runs that are cancelled before the action.
+    outdated_runs: usize,
     inputs: Vec<FormInput>,
     /// The chosen type of job, if the form offers that choice.
     job_type: Option<&'a str>,
@@ -273,6 +278,8 @@ impl<'a> ActionContext<'a> {
             return Err(PageError::new(403, "Permission denied", detail));
         }
         let reader = match action.source {
+            // With the parameter `schedule`, the new schedule is a copy of that one.
+            _ if call == "createSchedule" => visitor.endpoint("getSchedule", named),
             InitialValues::Nothing => None,
             InitialValues::Present(reader) => visitor.endpoint(reader, named),
             InitialValues::Generation => visitor.endpoint("getSchedule", named),
@@ -283,6 +290,8 @@ impl<'a> ActionContext<'a> {
         };
         if action.source == InitialValues::Present("getSchedule") {
             present = job_type::with_command(&present).unwrap_or(present);
+        } else if call == "createSchedule" {
+            present = copy::of(&present).unwrap_or_default();
         }
         let begin = match (action.source, &reader) {
             (InitialValues::Generation, Some(reader)) => earlier(visitor, &reader.path).await?,
@@ -302,6 +311,7 @@ impl<'a> ActionContext<'a> {
         match (self.action.call, self.visitor.param("/action")) {
             ("createOperation", Some(action)) => crate::words::operation(action),
             ("replayExecution", _) if self.visitor.param("/force").is_some() => "Run again",
+            ("createSchedule", _) if !self.begin.is_null() => "Copy schedule",
             _ => self.action.verb,
         }
     }
@@ -317,6 +327,8 @@ impl<'a> ActionContext<'a> {
             "channel",
             "operation",
             "queue",
+            "kind",
+            "key",
             "worker",
             "node",
             "plan",
@@ -463,6 +475,7 @@ impl<'a> ActionContext<'a> {
                     .filter(|(place, _)| *place != "/force"),
             ),
             inputs,
+            outdated_runs: self.outdated_runs().len(),
             job_type: has_choice.then(|| chosen.unwrap_or_else(|| job_type::of(&self.begin))),
             revision: revision.unwrap_or_default(),
             key: self.visitor.name(),
@@ -506,6 +519,7 @@ pub(crate) async fn posted(visitor: &RequestContext) -> Result<Reply, PageError>
     match visitor.path() {
         "/sign-in" => return session::sign_in(visitor).await,
         "/sign-out" => return session::sign_out(visitor).await,
+        "/do/subscription" => return subscription::posted(visitor).await,
         "/do/selected" => return selection::posted(visitor).await,
         _ => {}
     }

@@ -53,7 +53,10 @@ impl Layout {
             true => visitor.try_get::<Token>("/v1/tokens:self", &[]).await,
             false => None,
         };
-        let done = visitor.param("done").and_then(Action::named);
+        let done = visitor.param("done").and_then(|call| match call {
+            "subscription" => Some("Saved."),
+            _ => Action::named(call).map(|action| action.done),
+        });
         let tenants = match visitor.is_refresh() {
             true => Tenants::default(),
             false => Tenants::of(visitor).await,
@@ -67,7 +70,7 @@ impl Layout {
             who: own.map(|token| token.parent.unwrap_or(token.token)),
             is_whole: true,
             has_no_leader: visitor.has_no_leader(),
-            done: done.map(|action| action.done),
+            done,
             every: 15,
             ..bare
         }
@@ -166,10 +169,6 @@ impl Layout {
 
     pub(crate) fn ms(&self, ms: &Option<u64>) -> String {
         ms.map(formatting::measured).unwrap_or_default()
-    }
-
-    pub(crate) fn span(&self, ms: &u64) -> String {
-        formatting::measured(*ms)
     }
 
     pub(crate) fn between(&self, from: &Option<Instant>, to: &Option<Instant>) -> String {

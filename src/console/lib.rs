@@ -11,13 +11,13 @@
 //! 3. Every page makes a limited number of limited reads, however large the cluster is, and works without JavaScript.
 
 mod actions;
-mod bar_chart;
 mod form;
 mod formatting;
 mod job_report;
 mod json_pointers;
 mod layout;
 mod navigation;
+mod next_step;
 mod page_cache;
 mod pages;
 mod run_chart;
@@ -26,6 +26,7 @@ mod shell_commands;
 mod terminal;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod visitor;
 mod words;
 
@@ -42,6 +43,7 @@ use crate::visitor::{PageError, RequestContext};
 const STYLE: &str = concat!(
     include_str!("assets/console.css"),
     include_str!("assets/batches.css"),
+    include_str!("assets/timeline.css"),
     include_str!("assets/icons.css")
 );
 const SCRIPT: &str = concat!(

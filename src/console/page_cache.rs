@@ -21,7 +21,7 @@ const KEPT: Duration = Duration::from_millis(4_900);
 const CACHE_BYTES: usize = 16 << 20;
 /// A page counts as at least this size, which limits the number of pages.
 const BYTES_MIN: usize = 8 << 10;
-const BYTES_MAX: usize = 64 << 10;
+const BYTES_MAX: usize = 128 << 10;
 
 /// Minimum time between two automatic page refreshes, across all browsers.
 const TURN: Duration = Duration::from_millis(100);

@@ -11,6 +11,7 @@ mod dead_letters;
 mod drift;
 mod execution;
 mod executions;
+mod failing_first;
 mod forecast;
 mod hosts;
 mod log;
@@ -23,6 +24,7 @@ mod problems;
 mod queues;
 mod schedules;
 mod search;
+mod versions;
 
 use askama::Template;
 use punctual_api::reply::Reply;
@@ -77,7 +79,7 @@ pub(crate) async fn route_page(visitor: &RequestContext) -> Result<Reply, PageEr
         ["t", tenant, list] if !tenant.is_empty() => list_in(visitor, tenant, list).await,
         ["t", tenant, "schedules", schedule] => schedules::one(visitor, tenant, schedule).await,
         ["t", tenant, "schedules", schedule, "versions"] => {
-            schedules::versions(visitor, tenant, schedule).await
+            versions::page(visitor, tenant, schedule).await
         }
         ["t", tenant, "executions", execution] => execution::page(visitor, tenant, execution).await,
         ["t", tenant, "executions", execution, "log"] => {

@@ -13,7 +13,7 @@ use crate::formatting::{StatusBadge, encoded, measured};
 /// Maximum number of runs in a chart.
 pub(crate) const RUNS: usize = 50;
 /// Minimum number of bar positions, so that a few bars do not stretch to fill the chart.
-const SLOTS_MIN: usize = 20;
+const SLOTS_MIN: usize = 10;
 /// Heights in pixels. Widths are percentages, so that text keeps its size on any screen.
 const BASELINE: u64 = 140;
 const TALLEST: u64 = 120;
@@ -106,13 +106,17 @@ impl RunChart {
     pub(crate) fn durations(&self) -> Vec<(&'static str, String)> {
         let mut all: Vec<_> = self.0.iter().filter_map(|run| run.duration_ms).collect();
         all.sort_unstable();
+        let basis = match all.len() < self.0.len() {
+            true => format!(" ({} of {} runs)", all.len(), self.0.len()),
+            false => String::new(),
+        };
         let named = [
             ("Median duration", all.get(all.len() / 2)),
             ("Longest duration", all.last()),
         ];
         named
             .into_iter()
-            .filter_map(|(name, ms)| Some((name, measured(*ms?))))
+            .filter_map(|(name, ms)| Some((name, measured(*ms?) + &basis)))
             .collect()
     }
 }
@@ -131,11 +135,12 @@ impl fmt::Display for RunChart {
             return Ok(());
         };
         let durations = self.0.iter().filter_map(|run| run.duration_ms);
+        let known = durations.clone().count();
         let top = durations.max().unwrap_or(0).max(2);
         f.write_str(
             "<figure class=\"plot\"><svg role=\"group\" aria-label=\"Duration and outcome of recent runs\">",
         )?;
-        for half in 0..=2 {
+        for half in (0..=2).filter(|_| known > 0) {
             let (y, ms) = (BASELINE - TALLEST * half / 2, measured(top * half / 2));
             write!(
                 f,
@@ -151,7 +156,11 @@ impl fmt::Display for RunChart {
         );
         for run in &self.0 {
             let StatusBadge { class, mark, word } = &run.badge;
-            let height = (TALLEST * run.duration_ms.unwrap_or(0) / top).max(2);
+            // An empty outline of full height shows that the duration is unknown.
+            let (height, outline) = match run.duration_ms {
+                Some(ms) => ((TALLEST * ms / top).max(2), ""),
+                None => (TALLEST, " class=\"unknown\""),
+            };
             let duration = run
                 .duration_ms
                 .map_or("no duration stored".to_owned(), measured);
@@ -167,7 +176,7 @@ impl fmt::Display for RunChart {
             write!(
                 f,
                 "<a{link} class=\"{class}\"><title>{at} UTC: {word}, {duration}</title>\
-                 <rect x=\"{}\" y=\"{y}\" width=\"{bar}\" height=\"{height}\"/>",
+                 <rect{outline} x=\"{}\" y=\"{y}\" width=\"{bar}\" height=\"{height}\"/>",
                 percent(x)
             )?;
             if *class != "ok" || run.duration_ms.is_none() {
@@ -177,9 +186,13 @@ impl fmt::Display for RunChart {
             f.write_str("</a>")?;
             x += slot;
         }
+        let legend = match known < self.0.len() {
+            true => "A dashed outline is a run without a stored duration",
+            false => "One bar for each recent run",
+        };
         write!(
             f,
-            "</svg><figcaption><span>One bar for each recent run</span><span>{} to {} UTC</span></figcaption></figure>",
+            "</svg><figcaption><span>{legend}</span><span>{} to {} UTC</span></figcaption></figure>",
             label(first.finished_at),
             label(last.finished_at)
         )

@@ -147,16 +147,17 @@ fn every_action_matches_an_openapi_endpoint_and_its_fields() {
 }
 
 #[test]
-fn a_linear_chart_draws_failures_as_their_true_share() {
-    let chart = crate::bar_chart::MinuteBarChart {
-        names: ["finished", "failed"],
-        class: "bad",
-        unit: formatting::grouped,
-        is_logarithmic: false,
-        minutes: vec![[50, 10]],
-    };
-    let html = chart.to_string();
-    assert!(html.contains("v-60h") && html.contains("v-12h"), "{html}");
+fn the_timeline_draws_failures_as_their_true_share_and_no_unknown_delay() {
+    let activity = json(r#"{"hours": [{"succeeded": 40, "failed": 10}]}"#)
+        .parse()
+        .unwrap();
+    let html = crate::timeline::Timeline {
+        activity: &activity,
+        tenant: "",
+    }
+    .to_string();
+    assert!(html.contains(r#"class="bad" x="0%" y="80%""#), "{html}");
+    assert_eq!(html.matches("<rect").count(), 2, "{html}");
 }
 
 #[test]

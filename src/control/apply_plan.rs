@@ -178,7 +178,7 @@ impl<'a> PlanActionRequest<'a> {
                 }
                 let evaluation = repairs::evaluate(
                     &checker,
-                    registry,
+                    &reader,
                     &registry.state()?,
                     &plan.frozen.collection,
                     &changes,

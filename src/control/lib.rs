@@ -17,6 +17,7 @@ pub mod concerns;
 mod endpoints;
 mod grants;
 mod health;
+mod inherited_times;
 pub mod metrics;
 mod native_resources;
 mod planning;

@@ -406,7 +406,7 @@ fn draft(api: &Api, call: &Call, source: &PlanSource) -> Result<DraftPlan, Error
     let collection = &asked.request.collection;
     let evaluation = repairs::evaluate(
         &checker,
-        registry,
+        &reader,
         &registry.state()?,
         collection,
         &planned.changes,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::planning::{PlanSource, create_plan};
 use super::stored_resources::{self, SpecAllowance};
-use super::{as_leader, grants, native_resources};
+use super::{as_leader, grants, inherited_times, native_resources};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::actions::WriteContext;
@@ -28,6 +28,7 @@ use punctual_state::desired_state::plan::PlannerInput;
 use punctual_state::desired_state::scope_counts::ScopeCounts;
 use punctual_state::desired_state::steps::{self, AUTOMATIC};
 use punctual_state::desired_state::{evaluation_summary, plan_status};
+use punctual_state::reader::StateReader;
 use punctual_validate::problem::Error;
 use punctual_wire::{self as wire, v1};
 
@@ -265,14 +266,14 @@ pub(crate) async fn evaluate_operation(
     };
     if row.operation.repair_at.is_none() || !limits_blast_radius(&policies) {
         let evaluation =
-            checker.evaluate_policies(&policies, &row.collection, &changes, |_| Ok(()))?;
+            checker.evaluate_policies(&policies, &row.collection, &changes, &[], |_| Ok(()))?;
         return Ok(Some((row, evaluation)));
     }
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
         let registry = ResourceRegistry(view.as_ref());
         let evaluation =
-            checker.evaluate_policies(&policies, &row.collection, &changes, |counts| {
+            checker.evaluate_policies(&policies, &row.collection, &changes, &[], |counts| {
                 count_members(registry, &row.collection, counts)?;
                 for other in rows_of(registry, &row.collection) {
                     let other = other?;
@@ -470,14 +471,17 @@ impl RepairPlanStatus {
 /// Evaluates the policies in `state` for changes to one named set of manifests.
 pub(crate) fn evaluate(
     checker: &ManifestChecker,
-    registry: ResourceRegistry<'_>,
+    reader: &StateReader<'_>,
     state: &ControlState,
     collection: &str,
     changes: &[PlannedChange],
 ) -> Result<Evaluation, Error> {
-    let mut evaluation = checker.evaluate_policies(state, collection, changes, |counts| {
-        count_members(registry, collection, counts)
-    })?;
+    let registry = reader.registry();
+    let inherited = inherited_times::find(reader, state, checker.now, collection, changes)?;
+    let mut evaluation =
+        checker.evaluate_policies(state, collection, changes, &inherited, |counts| {
+            count_members(registry, collection, counts)
+        })?;
     inherit_approvers(registry, changes, &mut evaluation)?;
     Ok(evaluation)
 }

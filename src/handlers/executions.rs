@@ -36,6 +36,7 @@ const ADDED_BY: &str = "With `batch`: the id of the running execution that sends
     from its own unfinished members.";
 const CONTAINS: &str =
     "Only executions whose id, kind or schedule name contains this text, ignoring case.";
+const HIDE: &str = "Leaves out the executions that deliver notifications.";
 const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
 const ITEM: &str = "/v1/tenants/{tenant}/executions/{execution}";
 
@@ -162,7 +163,8 @@ fn reads() -> Vec<Route> {
             handler!(list_all),
             "Lists executions.",
         )
-        .param("state", "string", states),
+        .param("state", "string", states)
+        .param("hide_notifications", "boolean", HIDE),
         list(
             "/v1/tenants/{tenant}/dead-letters",
             "listDeadLetters",
@@ -283,6 +285,8 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn list_all(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
+    // This only validates the flag. The pager reads it from `query`, which includes the filters of a cursor.
+    call.flag("hide_notifications")?;
     let states = words(&query, "state", &ExecutionState::words(), state_filter)?;
     list(api, call, query, states).await
 }

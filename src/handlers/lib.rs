@@ -14,6 +14,7 @@
     )
 )]
 
+mod activity;
 mod audit;
 mod backup;
 mod backup_status;
@@ -109,6 +110,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(tokens::routes());
     rows.extend(sso::routes());
     rows.push(overview::route());
+    rows.push(activity::route());
     rows.extend(problems::routes());
     rows.extend(cluster::routes());
     rows.extend(backup::routes());

@@ -231,7 +231,7 @@ async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let memory = api.replica.memory();
     let no = tenant_no(&memory, &call.tenant()?)?;
     let row = memory.tenants.get(&no).ok_or(Refusal::TenantNotFound)?;
-    let used = memory.usage.get(&no).copied().unwrap_or_default();
+    let used = memory.usage.get(&no).cloned().unwrap_or_default();
     Reply::json(200, &usage_out(row, &used))
 }
 

@@ -329,6 +329,10 @@ impl ManifestChecker {
             let detail = "needs release 0.4.0 on every node; finish the upgrade";
             return Err(field_error("/command", "upgrade_unfinished", detail));
         }
+        if defined.spec.long_history.is_some() && !feature::LONG_HISTORY.is_in(self.level) {
+            let detail = "needs release 0.4.0 on every node; finish the upgrade";
+            return Err(field_error("/long_history", "upgrade_unfinished", detail));
+        }
         let mut shown = spec_out(&defined.spec, defined.queue.to_string(), false);
         if shown.payload_types.is_some() && !feature::PAYLOAD_TYPES.is_in(self.level) {
             let detail = "needs release 0.4.0 on every node; finish the upgrade";

@@ -11,7 +11,9 @@ use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
     PolicyVersion, ResourceName, StepPurpose, Waves,
 };
-use punctual_state::desired_state::rules::{self, PolicyInput, PolicyTimeCalculator};
+use punctual_state::desired_state::rules::{
+    self, InheritedTimes, PolicyInput, PolicyTimeCalculator,
+};
 use punctual_state::desired_state::scope_counts::ScopeCounts;
 use punctual_state::desired_state::steps::DIMENSIONS;
 use punctual_validate::convert::labels;
@@ -312,11 +314,13 @@ impl ManifestChecker {
         state: &ControlState,
         collection: &str,
         changes: &[PlannedChange],
+        inherited: &[InheritedTimes],
         count_others: impl FnOnce(&mut ScopeCounts<'_>) -> Result<(), Error>,
     ) -> Result<Evaluation, Error> {
         let subject = PolicyInput {
             collection,
             changes,
+            inherited,
             now: self.now,
         };
         let mut others = ScopeCounts::new(state, subject);

@@ -48,6 +48,8 @@ pub struct OccurrenceRef {
     pub generation: u64,
     /// The scheduled time; `None` for a manually triggered run.
     pub nominal_at: Option<Timestamp>,
+    /// Whether the run is kept longer if its schedule is infrequent. Other runs end without reading the definition.
+    pub long_history: bool,
 }
 
 /// A finished attempt.
@@ -193,6 +195,18 @@ impl Execution {
         let retry = &self.template.retry;
         self.attempts_started.saturating_add(1) >= retry.max_attempts
             || self.lease_losses_in_row.saturating_add(1) >= retry.max_lease_losses
+    }
+
+    /// Whether the execution is a notification, or has [`UNLISTED_LABEL`].
+    #[must_use]
+    pub fn is_housekeeping(&self) -> bool {
+        self.is_notification() || self.template.labels.contains_key(UNLISTED_LABEL)
+    }
+
+    /// Whether the execution delivers a notification, including a channel's test message.
+    #[must_use]
+    pub fn is_notification(&self) -> bool {
+        self.cause == Cause::Notification || self.template.kind.as_str() == crate::channel::KIND
     }
 
     /// The batch that the execution belongs to.

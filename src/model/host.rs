@@ -15,6 +15,8 @@ use punctual_base::{command_job, http_job, limits};
 pub const LABEL: &str = "host";
 /// A worker that has not been seen for this long is removed from its host. A host is removed with its last worker.
 pub const FORGET_AFTER: Millis = Millis(limits::HOST_FORGET_MS.max);
+/// A worker that another has replaced is removed once it has not been seen for this long.
+pub const REPLACE_AFTER: Millis = Millis::minutes(5);
 /// How long a host has to start its execution before it is missed, unless the schedule has `timeouts.start`.
 pub const START_WITHIN: Millis = Millis::minutes(5);
 
@@ -109,6 +111,8 @@ pub struct Host {
     /// The host's distinct worker configurations, oldest first, each with the time of its last report on the cluster's
     /// replicated clock.
     pub workers: Vec<(HostWorker, Timestamp)>,
+    /// The report times, as in `workers`, of the workers that have not reported since a similar one first appeared.
+    pub replaced: Vec<Timestamp>,
 }
 
 impl Host {

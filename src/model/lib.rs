@@ -16,6 +16,7 @@
 
 pub mod access;
 pub mod alert;
+pub mod activity;
 pub mod batch;
 pub mod calendars;
 pub mod chain;

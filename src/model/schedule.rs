@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::day_tallies::DayTallies;
+use crate::activity::OutcomeHours;
 use crate::chain::ParentSkip;
 use crate::due::DueKey;
 use crate::execution::{Execution, ExecutionState};
@@ -20,6 +21,7 @@ use crate::policy::{
     MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, Preference, RetryPolicy, Timeouts,
 };
 use crate::problem::ScheduleEvidence;
+use punctual_base::command_job::CRONTAB_LABEL;
 use punctual_base::http_job;
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo};
 use punctual_base::rule::RuleSpec;
@@ -92,6 +94,8 @@ pub struct ScheduleSpec {
     pub each: Option<EachHost>,
     /// Whether the job was written with the field `command`. Responses then show that field instead of the payload.
     pub has_command_field: bool,
+    /// `None`: the default of [`ScheduleSpec::has_long_history`].
+    pub long_history: Option<bool>,
 }
 
 impl ScheduleSpec {
@@ -112,7 +116,16 @@ impl ScheduleSpec {
             pause_after_failures: None,
             each: None,
             has_command_field: false,
+            long_history: None,
         }
+    }
+
+    /// Whether runs are kept longer if they are infrequent. By default, those of commands and of `punctual cron` are.
+    #[must_use]
+    pub fn has_long_history(&self) -> bool {
+        self.long_history.unwrap_or_else(|| {
+            self.has_command_field || self.template.requires.contains_key(CRONTAB_LABEL)
+        })
     }
 }
 
@@ -240,6 +253,8 @@ pub struct ScheduleStatus {
     pub evidence: Option<Box<ScheduleEvidence>>,
     /// The end of the latest mute, on the cluster's replicated clock. It may have passed.
     pub muted_until: Option<Timestamp>,
+    /// The outcomes of the last day.
+    pub hours: Option<OutcomeHours>,
 }
 
 /// Outcome counts for a schedule's executions that were due on one day. They outlast the occurrence history, which
@@ -350,6 +365,7 @@ impl ScheduleStatus {
             usual_minutes: 0,
             evidence: None,
             muted_until: None,
+            hours: None,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::activity::HourTally;
 use crate::label_index::LabelIndex;
 use crate::notification::Notify;
 use crate::policy::{PauseInfo, RateLimit};
@@ -62,7 +63,7 @@ pub struct Tenant {
 }
 
 /// A tenant's usage, as counted against its quotas. The state machine writes it once per log entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantUsage {
     /// Number of schedules, including completed ones.
     pub schedules: u64,
@@ -72,4 +73,17 @@ pub struct TenantUsage {
     pub leased: u64,
     /// Batches that have not ended.
     pub batches: u64,
+    /// The latest hours in which jobs ended, oldest first; at most [`crate::activity::HOURS`].
+    pub hours: Vec<HourTally>,
+}
+
+impl TenantUsage {
+    /// The counts that can be checked against the stored rows.
+    #[must_use]
+    pub const fn without_hours(&self) -> Self {
+        Self {
+            hours: Vec::new(),
+            ..*self
+        }
+    }
 }

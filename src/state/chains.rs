@@ -124,7 +124,8 @@ pub(crate) fn note_skip(
     schedule: &Schedule,
     record: &SkipRecord,
 ) -> Result<(), Fault> {
-    // Skips with these reasons can have the same scheduled time as a real run, so they are not reported.
+    // Skips with these reasons can have the same scheduled time as a real run. Callers that can rule that out use
+    // `report_skip`.
     if matches!(record.reason, SkipReason::DstGap | SkipReason::Superseded)
         && record.parent.is_none()
     {

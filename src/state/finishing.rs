@@ -111,7 +111,14 @@ pub(super) fn move_to_history(
         tally.ended += 1;
         tally.tried += u64::from(execution.attempts_started == 0);
     })?;
-    let class = history::class_for(context.state, execution.tenant, execution.queue, end.state);
+    let minimum = crate::long_history::minimum(context, &execution)?;
+    let class = history::class_with_minimum(
+        context.state,
+        execution.tenant,
+        execution.queue,
+        end.state,
+        minimum,
+    );
     let bucket = class.bucket(context.now);
     let place = HistoryLocation { class, bucket };
     inline_payload(context, &mut execution)?;
@@ -136,6 +143,7 @@ pub(super) fn move_to_history(
     };
     dead_letter_groups::add_to_group(context, &mut done, (class, bucket))?;
     context.feed_ended(&done);
+    crate::activity::count_end(context, &done.execution);
     let execution = &done.execution;
     context.delete(
         Family::Live,
@@ -385,6 +393,10 @@ pub(super) fn count_outcome(
 ) {
     if context.has(feature::DAILY_TALLIES) {
         status.count_day(&done.execution, done.finished_at);
+    }
+    if context.has(feature::HOURLY_ACTIVITY) {
+        let hours = status.hours.get_or_insert_default();
+        hours.note(Some(done.execution.state), context.now);
     }
     let total = match done.execution.state {
         ExecutionState::Succeeded => &mut status.succeeded,

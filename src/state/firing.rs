@@ -110,6 +110,7 @@ impl Apply for TriggerSchedule {
                 schedule: schedule.id.clone(),
                 incarnation: schedule.incarnation,
                 generation: schedule.generation,
+                long_history: crate::long_history::applies(context, &schedule),
                 nominal_at: None,
             }),
             cause: Cause::Triggered,

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use crate::apply::NO_TENANT;
 use crate::memory::MemoryState;
 use punctual_base::fault::Fault;
+use punctual_base::feature;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::cluster::ClusterState;
@@ -38,16 +39,28 @@ pub fn class_for(
     queue: QueueNo,
     state: ExecutionState,
 ) -> RetentionClass {
+    class_with_minimum(memory, tenant, queue, state, Millis::ZERO)
+}
+
+/// Like [`class_for`], but raises the default to `minimum`.
+pub(crate) fn class_with_minimum(
+    memory: &MemoryState,
+    tenant: TenantNo,
+    queue: QueueNo,
+    state: ExecutionState,
+    minimum: Millis,
+) -> RetentionClass {
     let of_queue = memory
         .queues
         .get(&queue)
         .and_then(|row| span_of(row.spec.retention, state));
     let of_tenant = || span_of(memory.tenants.get(&tenant)?.spec.retention?, state);
-    RetentionClass::for_span(of_queue.or_else(of_tenant).unwrap_or(match state {
+    let default = match state {
         ExecutionState::Succeeded => KEEP_SUCCEEDED,
         ExecutionState::DeadLettered => KEEP_DEAD,
         _ => KEEP_OTHER,
-    }))
+    };
+    RetentionClass::for_span(of_queue.or_else(of_tenant).unwrap_or(default.max(minimum)))
 }
 
 const fn span_of(retention: QueueRetention, state: ExecutionState) -> Option<Millis> {
@@ -183,7 +196,7 @@ pub fn find_final(
     Ok(None)
 }
 
-/// Returns the retention classes that the current queues and tenants use for finished executions.
+/// Returns the retention classes that the current queues, tenants and schedules can use for finished executions.
 #[must_use]
 pub fn classes_in_use(memory: &MemoryState) -> BTreeSet<RetentionClass> {
     let of = |queue: &QueueNo| {
@@ -197,11 +210,14 @@ pub fn classes_in_use(memory: &MemoryState) -> BTreeSet<RetentionClass> {
     let of_tenants = memory.tenants.values().filter_map(|row| row.spec.retention);
     let spans = of_tenants.flat_map(|own| [own.succeeded, own.other, own.dead_lettered]);
     let of_tenants = spans.flatten().map(RetentionClass::for_span);
+    let of_long_history = RetentionClass::all()
+        .filter(|class| class.span() > KEEP_SUCCEEDED && memory.cluster.has(feature::LONG_HISTORY));
     memory
         .queues
         .keys()
         .flat_map(of)
         .chain(of_tenants)
+        .chain(of_long_history)
         .collect()
 }
 

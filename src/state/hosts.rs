@@ -127,13 +127,39 @@ impl Apply for NoteHosts {
                 name: name.to_owned(),
                 first_seen_at: context.now,
                 workers: Vec::new(),
+                replaced: Vec::new(),
             });
+            if context.has(feature::REPLACED_WORKERS) {
+                drop_replaced(&mut row, worker, context.now);
+            }
             remember(&mut row, worker, context.now)?;
             context.put(Family::Live, key, &row)?;
             done += 1;
         }
         Ok(Outcome::Processed { done })
     }
+}
+
+/// Drops the earlier labels of a worker that was restarted with others. Workers that have run side by side do not
+/// replace each other, so the host is still reported as missed if one of them dies.
+fn drop_replaced(host: &mut Host, worker: &HostWorker, now: Timestamp) {
+    let is_similar = |other: &HostWorker| {
+        let shares_queue =
+            other.queues == worker.queues || !other.queues.is_disjoint(&worker.queues);
+        other != worker && other.kinds == worker.kinds && shares_queue
+    };
+    let is_new = host.workers.iter().all(|(other, _)| other != worker);
+    let mut replaced = Vec::new();
+    host.workers.retain(|(other, seen_at)| {
+        if other == worker || !(host.replaced.contains(seen_at) || (is_new && is_similar(other))) {
+            return true;
+        }
+        let stays = !is_similar(other) || now.since(*seen_at) < host::REPLACE_AFTER;
+        // A worker that is reported in the same log entry is still running.
+        replaced.extend((stays && *seen_at < now).then_some(*seen_at));
+        stays
+    });
+    host.replaced = replaced;
 }
 
 /// Records `worker` as the host's most recent worker, and drops the oldest workers beyond the count and size limits.

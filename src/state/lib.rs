@@ -38,6 +38,7 @@ pub mod replica;
 pub mod state_machine;
 pub mod verify;
 
+mod activity;
 mod admin;
 mod batches;
 mod calendars;
@@ -56,6 +57,7 @@ mod label_index;
 mod lease_end;
 mod lease_expiry;
 mod limits;
+mod long_history;
 mod notifications;
 mod operations;
 mod parked_executions;

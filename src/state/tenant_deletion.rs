@@ -100,7 +100,7 @@ impl Apply for DeleteTenant {
         if let Some(managed) = ResourceRegistry(&context.txn).any_of(&self.tenant)? {
             return Err(ControlRefusal::TenantManaged(managed).into());
         }
-        let used = context.state.usage.get(&no).copied().unwrap_or_default();
+        let used = context.state.usage.get(&no).cloned().unwrap_or_default();
         let begun = operation(self, used.schedules.saturating_add(used.open)).apply(context)?;
         let (id, now) = (OperationId(context.revision()), context.now);
         if let Some(operation) = context.operation_mut(id) {
@@ -191,7 +191,7 @@ fn remove_next(
     cursor: &mut Vec<u8>,
 ) -> Result<bool, Fault> {
     let (tenant, expect) = (name.clone(), Expect::Any);
-    let used = context.state.usage.get(&no).copied().unwrap_or_default();
+    let used = context.state.usage.get(&no).cloned().unwrap_or_default();
     let own = context.state.keys.range((no, String::new())..);
     let mut own = own.take_while(|((owner, _), _)| *owner == no);
     let key = own

@@ -287,8 +287,12 @@ impl StateVerifier<'_> {
             .copied()
             .collect();
         for tenant in tenants {
-            let kept = memory.usage.get(&tenant).copied().unwrap_or_default();
-            let found = *self.usage.entry(tenant).or_default();
+            let kept = memory
+                .usage
+                .get(&tenant)
+                .map(TenantUsage::without_hours)
+                .unwrap_or_default();
+            let found = self.usage.entry(tenant).or_default().clone();
             if kept != found {
                 let name = || format!("usage of tenant {}", tenant.0);
                 self.problem(

@@ -37,6 +37,7 @@
     )
 )]
 
+mod activity;
 mod audit;
 mod backup;
 mod batches;

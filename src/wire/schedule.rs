@@ -115,6 +115,11 @@ object! {
         /// With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub max_failures: Option<u32>,
+        /// Keeps each run and its log for 14 of the schedule's intervals, up to 400 days, if that is longer than the default
+        /// retention. The `retention` of a queue or tenant takes precedence. It is on by default with `command` and in
+        /// `punctual cron`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub long_history: Option<bool>,
     }
 }
 

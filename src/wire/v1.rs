@@ -3,6 +3,7 @@
 //! They are `#[non_exhaustive]`: start from `default()` or from a response, and assign the fields that you need. The
 //! types with the same names at the crate's root are frozen copies from earlier releases, and lack the newer fields.
 
+pub use crate::activity::{HourActivity, RecentActivity, ScheduleActivity};
 pub use crate::audit::AuditRecord;
 pub use crate::dead_letters::DeadLetterResults;
 pub use crate::drift::{ControlSummary, ResourceHealth};

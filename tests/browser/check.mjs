@@ -250,8 +250,6 @@ assert.equal(await viewer.evaluate(async url => (await fetch(url, { method: 'POS
 console.log('a viewer gets no buttons and no payloads, also not from a page that was just drawn for somebody else');
 await Promise.all([context.close(), viewer.context().close()]);
 
-// The manual shows the overview before the later tests fill it with problems.
-if (pictures) await looksRight({ front: '/' }, { light: views.light, phone: views.phone });
 Object.assign(pages, await plansAndDrift({ base, headers, api, punctual, visitor, says, press }));
 Object.assign(pages, await tenants({ punctual, visitor, says, press, pictures }));
 

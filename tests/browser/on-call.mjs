@@ -87,7 +87,7 @@ export async function onCall({ base, api, punctual, visitor, says, press, token 
   const problem = page.locator('.needs li', { hasText: 'ledger.sync' });
   await act('Acknowledge', {}, problem);
   assert.equal(await problem.count(), 0);
-  await follow('All problems, including acknowledged');
+  await follow('All problems (1 acknowledged)');
   await follow('Open', problem.filter({ hasText: 'Acknowledged by on-call' }));
   assert.match(await page.locator('.problem').innerText(), /permission denied/);
   await says(page, '5 of 6');

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Browser, started};
 
-fn call(browser: &Browser, method: &str, path: &str, body: &Value) -> Value {
+pub(super) fn call(browser: &Browser, method: &str, path: &str, body: &Value) -> Value {
     let body = if body.is_null() {
         String::new()
     } else {

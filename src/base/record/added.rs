@@ -565,6 +565,12 @@ pub const ADDED: &[Added] = &[
     row("ScheduleEvidence", "", 4, 5),
     row("ClusterState", "", 25, 5),
     row("RunProblem", "", 3, 5),
+    row("ScheduleStatus", "", 28, 5),
+    row("OccurrenceRef", "", 4, 5),
+    row("TenantUsage", "", 4, 5),
+    row("Host", "", 4, 5),
+    row("HourTally", "", 0, 5),
+    row("OutcomeHours", "", 0, 5),
     row("ScheduleSpec", "", 9, 5),
     row("TriggerSchedule", "", 5, 5),
 ];

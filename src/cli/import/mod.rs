@@ -96,7 +96,10 @@ pub(super) async fn run(
     let outcomes = match reached {
         true => {
             let known: Vec<&Known> = earlier.values().flatten().collect();
-            let changes = server::changes(&entries, &known, what.sets_wait(), &client).await?;
+            let mut changes = server::changes(&entries, &known, what.sets_wait(), &client).await?;
+            for change in changes.iter_mut().filter(|_| args.long_history) {
+                change.schedule["long_history"] = true.into();
+            }
             let notes = changes.iter().filter_map(server::Change::overwritten);
             notes.for_each(|note| output.note(&note));
             let sending = server::send(&changes, args.apply, &client);

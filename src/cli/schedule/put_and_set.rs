@@ -124,6 +124,10 @@ struct ScheduleFieldArgs {
     /// 5m by default).
     #[arg(long, value_name = "DURATION")]
     start_timeout: Option<String>,
+    /// Keep the last 14 runs and their logs, for up to 400 days, unless the tenant or queue sets a retention. This is the
+    /// default for a command; --long-history=false turns it off.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    long_history: Option<bool>,
     /// Add a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -153,6 +157,7 @@ impl ScheduleFieldArgs {
         self.notify.apply_to(body);
         body.set("description", self.description);
         body.set("priority", self.priority);
+        body.set("long_history", self.long_history);
         body.set_in("retry", "max_attempts", self.max_attempts);
         body.set_in("misfire", "policy", self.misfire);
         body.set_in("overlap", "policy", self.overlap);

@@ -65,7 +65,7 @@ pub(super) const ACTIONS: &[Action] = &[
         ..action(
             "putChannel",
             "New channel",
-            "The channel was created. Test it, then name it in a schedule's notifications.",
+            "The channel was created. Test it, then switch on notifications about problems.",
             CHANNEL,
         )
     },

@@ -284,6 +284,12 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
         "What to do with new runs while an earlier run has not finished.",
         FieldKind::Choice(&["allow", "skip", "buffer_one", "buffer", "cancel_running"]),
     ),
+    field(
+        "/long_history",
+        "Long history",
+        "If true, keeps the last 14 runs and their logs, for up to 400 days. True by default for a command.",
+        FieldKind::Boolean,
+    ),
     PRIORITY,
     text(
         "/concurrency_key",

@@ -28,7 +28,7 @@ function showTimes(root) {
   for (const it of root.querySelectorAll('time[datetime]')) {
     const at = new Date(it.dateTime);
     const text = new Date(at - (isLocal ? at.getTimezoneOffset() * 60000 : 0)).toJSON();
-    if (text) it.textContent = it.textContent.includes(' ') ? text.slice(0, 16).replace('T', ' ') : text.slice(11, 19);
+    if (text) it.textContent = it.textContent.includes(' ') ? text.slice(0, 16).replace('T', ' ') : text.slice(11, 11 + it.textContent.length);
   }
 }
 zone.disabled = false;

@@ -42,6 +42,9 @@ impl ActionContext<'_> {
         {
             request.errors.push(invalid("/channel", why.to_string()));
         }
+        if request.errors.is_empty() && !is_trial {
+            self.cancel_outdated_runs().await?;
+        }
         let mut problem = match request.errors.is_empty() {
             true => match self.call(request, sent, is_trial).await {
                 Ok(reply) => return Ok(reply),
@@ -181,11 +184,12 @@ impl ActionContext<'_> {
         }
     }
 
-    /// The body before the form's fields are applied: the object that a `PUT` replaces, and the values preset in the
-    /// URL.
+    /// The body before the form's fields are applied: the object that is replaced or copied, and the values preset in
+    /// the URL.
     fn preset_body(&self) -> JsonNode {
         let mut members = match self.target.method {
             "PUT" => JsonNode::opened(&self.begin),
+            _ if self.action.call == "createSchedule" => JsonNode::opened(&self.begin),
             _ => BTreeMap::new(),
         };
         // Omit the current revision from the body. The `If-Match` header carries the revision that the user saw.

@@ -6,6 +6,7 @@ use punctual_wire::{Channel, ChannelStatus};
 
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, render};
+use crate::form::subscription::SubscriptionForm;
 use crate::layout::{Button, Layout};
 use crate::navigation::Link;
 use crate::visitor::{PageError, RequestContext};
@@ -16,6 +17,7 @@ struct ChannelListPage<'a> {
     f: &'a Layout,
     list: PagedList<TenantRows<ChannelRow>>,
     create: Button,
+    subscription: Option<SubscriptionForm>,
     new: Vec<Link>,
 }
 
@@ -58,6 +60,13 @@ fn row(visitor: &RequestContext, tenant: &str, channel: Channel) -> ChannelRow {
 
 pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply, PageError> {
     let (list, _) = cross_tenant::list::<Channel>(visitor, tenant, "channels", &[]).await?;
+    let names = list
+        .items
+        .iter()
+        .flat_map(|part| &part.items)
+        .filter_map(|it| it.channel.clone())
+        .collect();
+    let subscription = SubscriptionForm::read(visitor, tenant, names).await;
     let rows = |part: TenantRows<Channel>| TenantRows {
         items: part
             .items
@@ -71,6 +80,7 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
     let f = &Layout::new(visitor, "Channels", "Channels").await.every(0);
     render(&ChannelListPage {
         f,
+        subscription,
         create: match tenant {
             "" => Button::none(),
             _ => visitor.button("putChannel", &[("tenant", tenant)]),

@@ -75,9 +75,10 @@ fn actions(
         ExecutionState::Waiting | ExecutionState::BackingOff => vec![
             button("retryExecutionNow"),
             button("rescheduleExecution"),
-            button("cancelExecution"),
+            button("cancelExecution").named("Cancel the job"),
         ],
-        ExecutionState::Ready | ExecutionState::Leased => vec![button("cancelExecution")],
+        ExecutionState::Ready => vec![button("cancelExecution").named("Cancel the job")],
+        ExecutionState::Leased => vec![button("cancelExecution")],
         ExecutionState::DeadLettered => vec![button("replayExecution"), button("deleteExecution")],
         ExecutionState::Succeeded | ExecutionState::Cancelled | ExecutionState::Expired => {
             let forced = [named.as_slice(), &[("/force", "true")]].concat();

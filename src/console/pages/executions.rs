@@ -26,6 +26,8 @@ const FILTERS: [(&str, &str, &str); 11] = [
     ("prefix", "Id starts with", ""),
     ("operation", "Created by operation", ""),
 ];
+/// The list shows the deliveries of notifications only with one of these parameters.
+const ASKS_FOR_NOTIFICATIONS: [&str; 5] = ["notifications", "label", "kind", "prefix", "operation"];
 pub(super) const OPEN: &str = "waiting,ready,leased,backing_off";
 /// Values of the state filter, with their labels.
 const STATES: [(&str, &str); 10] = [
@@ -48,6 +50,7 @@ struct ExecutionListPage<'a> {
     list: PagedList<TenantRows<Execution>>,
     invalid: Option<String>,
     state: &'a str,
+    notifications: &'a str,
     states: Vec<(&'a str, &'a str)>,
     /// The visible text filters: parameter, label, example and value.
     filters: Vec<(&'static str, &'static str, &'static str, &'a str)>,
@@ -74,7 +77,15 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
         .iter()
         .map(|(name, text)| (*name, text.as_str()))
         .collect();
-    let (list, invalid) = cross_tenant::list(visitor, tenant, "executions", &query).await?;
+    let mut sent = query.clone();
+    if ASKS_FOR_NOTIFICATIONS
+        .iter()
+        .all(|name| param(name).is_empty())
+    {
+        sent.push(("hide_notifications", "true"));
+    }
+    let (mut list, invalid) = cross_tenant::list(visitor, tenant, "executions", &sent).await?;
+    list.is_filtered = !visitor.filters().is_empty() || !param("cursor").is_empty();
     let (state, mut states) = (param("state"), Vec::from(STATES));
     if !state.is_empty() && states.iter().all(|(value, _)| *value != state) {
         states.push((state, state));
@@ -97,6 +108,7 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
             .filter(|(.., example, value)| !example.is_empty() || !value.is_empty())
             .collect(),
         label: param("label"),
+        notifications: param("notifications"),
         actions: match tenant {
             "" => [Button::none(), Button::none()],
             _ => [

@@ -1,27 +1,27 @@
-//! Renders the overview page, which shows problems that need attention and recent activity.
+//! Renders the overview page, which shows problems that need attention, the last day and running jobs.
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::v1::Token;
-use punctual_wire::{
-    Activity, Cluster, Instant, Overview, TenantUsage, Upcoming, UpcomingOccurrences,
-};
+use punctual_wire::v1::{Execution, RecentActivity, Token};
+use punctual_wire::{Cluster, TenantUsage, Upcoming, UpcomingOccurrences};
 
 use super::executions::OPEN;
 use super::problems::ProblemList;
 use super::{of_tenant, render};
-use crate::bar_chart::MinuteBarChart;
-use crate::formatting::{encoded, grouped, measured};
-use crate::layout::Layout;
+use crate::formatting::grouped;
+use crate::layout::{Button, Layout};
 use crate::navigation::{Tenants, list_address};
+use crate::timeline::Timeline;
 use crate::visitor::{PageError, RequestContext};
 
 #[derive(Template)]
 #[template(path = "overview.html")]
 struct OverviewPage<'a> {
     f: &'a Layout,
-    /// `None` if no leader responded, or if the token does not see the whole cluster.
-    overview: Option<Overview>,
+    /// `None` if the activity could not be read.
+    timeline: Option<Timeline<'a>>,
+    /// Running executions, each with its Stop button.
+    running: Vec<(&'a Execution, Button)>,
     problems: Option<ProblemList>,
     upcoming: Vec<Upcoming>,
     /// The selected tenant. Empty if none is selected, or if the user can access only one.
@@ -38,18 +38,15 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     } else {
         ""
     };
-    let mut query = vec![("count", "10")];
-    query.extend((!scope.is_empty()).then_some(("tenant", scope)));
+    let filter = Vec::from_iter((!scope.is_empty()).then_some(("tenant", scope)));
+    let query = [filter.as_slice(), &[("count", "5")]].concat();
     let upcoming: UpcomingOccurrences = visitor.get("/v1/upcoming", &query).await?;
+    let activity: Option<RecentActivity> = visitor.try_get("/v1/activity", &filter).await;
     let problems = ProblemList::read(visitor, scope, &[("limit", "20")])
         .await
         .ok();
     // Request the cluster's totals only if the token may read them, because a denial would go to the audit log.
     let sees_cluster = !visitor.is_scoped();
-    let overview = match sees_cluster && !visitor.has_no_leader() {
-        true => visitor.try_get("/v1/overview", &[]).await,
-        false => None,
-    };
     let counts = match tenant.as_str() {
         "" if sees_cluster => {
             let cluster: Option<Cluster> = visitor.try_get("/v1/cluster", &[]).await;
@@ -67,20 +64,41 @@ pub(super) async fn page(visitor: &RequestContext) -> Result<Reply, PageError> {
     };
     let lists = [
         ("Schedules", "schedules".to_owned()),
-        ("Unfinished executions", format!("executions?state={OPEN}")),
-        ("Running now", "executions?state=leased".to_owned()),
+        (
+            "Unfinished executions",
+            format!("executions?state={OPEN}&notifications=shown"),
+        ),
+        (
+            "Running now",
+            "executions?state=leased&notifications=shown".to_owned(),
+        ),
     ];
     let tiles = lists.into_iter().zip(counts.into_iter().flatten());
     let tiles = tiles.map(|((name, list), count)| (name, list_address(&tenant, &list), count));
     let tiles = tiles.collect();
+    let f = &Layout::new(visitor, "Overview", "Overview").await.every(5);
+    let running = activity.iter().flat_map(|it| &it.running);
     render(&OverviewPage {
-        f: &Layout::new(visitor, "Overview", "Overview").await.every(5),
-        overview,
+        f,
+        timeline: activity.as_ref().map(|activity| Timeline {
+            activity,
+            tenant: &tenant,
+        }),
+        running: running.map(|it| (it, stop_button(visitor, it))).collect(),
         problems,
         upcoming: upcoming.occurrences,
         scope,
         tiles,
     })
+}
+
+fn stop_button(visitor: &RequestContext, run: &Execution) -> Button {
+    let named = [
+        ("tenant", run.tenant.as_str()),
+        ("execution", &run.execution_id),
+        ("name", run.schedule_id.as_ref().unwrap_or(&run.kind)),
+    ];
+    visitor.button("cancelExecution", &named).named("Stop")
 }
 
 /// Returns the total numbers of schedules, unfinished executions and running executions of these tenants.
@@ -112,43 +130,7 @@ impl OverviewPage<'_> {
         }
     }
 
-    /// Returns the URL that an execution count links to. The counts cover all tenants, so the list does too.
-    fn executions(&self, states: &str, since: &Option<Instant>) -> String {
-        let since = since.map(|at| format!("&finished_from={}", encoded(&at.to_string())));
-        format!(
-            "/executions?state={}{}",
-            encoded(states),
-            since.unwrap_or_default()
-        )
-    }
-
     fn is_new(&self) -> bool {
         !self.tiles.is_empty() && self.tiles.iter().all(|(.., count)| *count == 0)
-    }
-
-    fn load(&self, minutes: &[Activity]) -> MinuteBarChart {
-        MinuteBarChart {
-            names: ["finished", "failed"],
-            class: "bad",
-            unit: grouped,
-            is_logarithmic: false,
-            minutes: minutes
-                .iter()
-                .map(|m| [m.succeeded + m.failed, m.failed])
-                .collect(),
-        }
-    }
-
-    fn lateness(&self, minutes: &[Activity]) -> MinuteBarChart {
-        MinuteBarChart {
-            names: ["99th percentile", "median"],
-            class: "run",
-            unit: measured,
-            is_logarithmic: true,
-            minutes: minutes
-                .iter()
-                .map(|m| [m.lateness_p99_ms, m.lateness_p50_ms])
-                .collect(),
-        }
     }
 }

@@ -3,6 +3,7 @@
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
+use punctual_base::vocabulary::ProblemCause;
 use punctual_base::width;
 use punctual_wire::ConcernObject;
 use punctual_wire::v1::{OpenProblem, OpenProblems, Schedule};
@@ -24,6 +25,8 @@ pub(super) struct ProblemRow {
     pub(super) link: Option<(String, &'static str)>,
     /// The names and URLs of some schedules that share the problem.
     pub(super) schedules: Vec<(String, String)>,
+    /// The buttons that take the next step.
+    pub(super) steps: Vec<Button>,
     pub(super) acknowledge: Button,
 }
 
@@ -36,10 +39,12 @@ impl ProblemRow {
         let others = problem
             .schedules
             .iter()
-            .filter(|_| !is_of_one_schedule(&problem) && problem.cause != "removed");
+            .filter(|name| !(is_of_one_schedule(&problem) && **name == problem.name))
+            .filter(|_| problem.cause != ProblemCause::Removed.as_str());
         let named = [("problem", problem.id.as_str()), ("name", &problem.name)];
         Self {
             link: link(visitor, &problem),
+            steps: crate::next_step::buttons(visitor, &problem),
             schedules: others.map(|name| (name.clone(), schedule(name))).collect(),
             acknowledge: match problem.can_acknowledge && problem.acknowledged_by.is_none() {
                 true => visitor.button("acknowledgeProblem", &named),
@@ -57,15 +62,17 @@ fn is_of_one_schedule(problem: &OpenProblem) -> bool {
 fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'static str)> {
     let tenant = encoded(problem.tenant.as_deref().unwrap_or_default());
     let name = encoded(&problem.name);
-    let address = match (problem.object, problem.cause.as_str()) {
+    let address = match (problem.object, ProblemCause::from_word(&problem.cause)) {
         (ConcernObject::DeadLetters, _) => {
             return Some((format!("/t/{tenant}/dead-letters/{name}"), "Review"));
         }
         (ConcernObject::Queue, _) => return Some((format!("/queues/{name}"), "See why")),
-        (ConcernObject::Cluster, "channel") => format!("/t/{tenant}/channels"),
-        (ConcernObject::Cluster, "blocked") => format!("/t/{tenant}/batches/{name}"),
-        (ConcernObject::Cluster, "host") => "/workers".to_owned(),
-        (ConcernObject::Schedule, "removed") => format!("/t/{tenant}/executions"),
+        (ConcernObject::Cluster, Some(ProblemCause::Channel)) => format!("/t/{tenant}/channels"),
+        (ConcernObject::Cluster, Some(ProblemCause::Blocked)) => {
+            format!("/t/{tenant}/batches/{name}")
+        }
+        (ConcernObject::Cluster, Some(ProblemCause::Host)) => "/workers".to_owned(),
+        (ConcernObject::Schedule, Some(ProblemCause::Removed)) => format!("/t/{tenant}/executions"),
         (ConcernObject::Schedule, _) if !name.is_empty() => format!("/t/{tenant}/schedules/{name}"),
         (ConcernObject::Cluster | ConcernObject::Schedule, _) if !tenant.is_empty() => {
             format!("/tenants?tenant={tenant}")
@@ -85,6 +92,7 @@ fn link(visitor: &RequestContext, problem: &OpenProblem) -> Option<(String, &'st
 pub(super) struct ProblemList {
     pub(super) rows: Vec<ProblemRow>,
     pub(super) more: u64,
+    pub(super) acknowledged: u64,
 }
 
 impl ProblemList {
@@ -111,6 +119,7 @@ impl ProblemList {
         Ok(Self {
             rows: rows.collect(),
             more: found.more,
+            acknowledged: found.acknowledged,
         })
     }
 
@@ -141,6 +150,23 @@ impl HealthLookup {
         }
     }
 
+    /// The schedules that may belong to `tenant` and that a problem names, most severe first.
+    pub(super) fn named(&self, tenant: &str) -> Vec<String> {
+        let problems = self
+            .listed
+            .iter()
+            .flat_map(|it| &it.rows)
+            .map(|it| &it.problem);
+        let own = problems.filter(|it| it.tenant.as_deref().is_none_or(|owner| owner == tenant));
+        let names = own.flat_map(|it| {
+            it.schedules
+                .iter()
+                .chain(is_of_one_schedule(it).then_some(&it.name))
+        });
+        let mut seen = std::collections::BTreeSet::new();
+        names.filter(|name| seen.insert(*name)).cloned().collect()
+    }
+
     pub(super) async fn of(
         &mut self,
         visitor: &RequestContext,
@@ -161,7 +187,11 @@ impl HealthLookup {
             match problem.tenant.as_deref() {
                 Some(owner) if owner != tenant => {}
                 Some(_) if is_named => return ScheduleHealth::Problem(problem.cause.clone()),
-                _ => is_unsure |= is_named || may_be_unnamed || problem.cause == "too_many",
+                _ => {
+                    is_unsure |= is_named
+                        || may_be_unnamed
+                        || problem.cause == ProblemCause::TooMany.as_str()
+                }
             }
         }
         if !is_unsure {

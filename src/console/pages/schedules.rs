@@ -1,10 +1,10 @@
-//! Renders the list of schedules, and the pages with one schedule's details and earlier versions.
+//! Renders the list of schedules, and the page with one schedule's details.
 
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
-use punctual_validate::convert::command_job::quotes_crontab_line;
-use punctual_wire::v1::{Execution, Generation, OccurrenceRecord, Schedule, ScheduleStatus};
+use punctual_validate::convert::command_job::{CRONTAB_LABEL, quotes_crontab_line};
+use punctual_wire::v1::{Execution, OccurrenceRecord, Schedule, ScheduleStatus};
 use punctual_wire::{
     CommandJob, ExecutionState, Explanation, Json, NextOccurrences, Page, Preview, PreviewResult,
     ScheduleState,
@@ -34,6 +34,8 @@ struct ScheduleRow {
     name: String,
     rule: String,
     mark: StatusBadge,
+    has_problem: bool,
+    buttons: Vec<Button>,
 }
 
 impl ScheduleRow {
@@ -64,6 +66,7 @@ impl ScheduleRow {
 
     /// Replaces the badge, so that it is green only if the schedule is known to have no problem.
     fn show(&mut self, health: &ScheduleHealth) {
+        self.has_problem = matches!(health, ScheduleHealth::Problem(_));
         match (health, self.status.state) {
             (_, ScheduleState::Paused) => {}
             (ScheduleHealth::Problem(cause), _) => self.mark = StatusBadge::named(cause),
@@ -74,12 +77,33 @@ impl ScheduleRow {
         }
     }
 
+    fn add_buttons(&mut self, visitor: &RequestContext, tenant: &str) {
+        let button = |call| visitor.button(call, &[("tenant", tenant), ("schedule", &self.name)]);
+        let run = button("triggerSchedule").named("Run");
+        self.buttons = match self.status.state {
+            ScheduleState::Active => vec![run, button("pauseSchedule")],
+            ScheduleState::Paused => vec![run, button("resumeSchedule")],
+            ScheduleState::Completed => Vec::new(),
+        };
+        // `punctual cron` runs only the lines of its file.
+        if self
+            .schedule
+            .requires
+            .iter()
+            .all(|it| !it.contains_key(CRONTAB_LABEL))
+        {
+            self.buttons.push(button("createSchedule").named("Copy"));
+        }
+    }
+
     fn of(mut schedule: Schedule) -> Self {
         let rule = rule_in_short(&schedule);
         let status = schedule.status.take().unwrap_or_default();
         Self {
             name: schedule.schedule_id.clone().unwrap_or_default(),
             mark: mark(&status),
+            has_problem: false,
+            buttons: Vec::new(),
             rule,
             schedule,
             status,
@@ -106,6 +130,7 @@ struct ScheduleListPage<'a> {
     new: Vec<Link>,
     state: &'a str,
     last: &'a str,
+    order: &'a str,
     actions: Vec<Button>,
 }
 
@@ -139,18 +164,7 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
         actions.push(visitor.button("createSchedule", &[("tenant", tenant)]));
         actions.extend(bulk_buttons(visitor, tenant, &query));
     }
-    let mut list = found.map(|part: TenantRows<Schedule>| TenantRows {
-        tenant: part.tenant,
-        items: part.items.into_iter().map(ScheduleRow::of).collect(),
-        more: part.more,
-    });
-    let mut health = HealthLookup::new(visitor, tenant).await;
-    for part in &mut list.items {
-        for row in &mut part.items {
-            let found = health.of(visitor, &part.tenant, &row.schedule).await;
-            row.show(&found);
-        }
-    }
+    let list = rows(visitor, tenant, &query, found).await;
     let f = &Layout::new(visitor, "Schedules", "Schedules")
         .await
         .for_list();
@@ -164,8 +178,42 @@ pub(super) async fn all(visitor: &RequestContext, tenant: &str) -> Result<Reply,
             .collect(),
         state: param("state"),
         last: param("last_outcome"),
+        order: param("order"),
         actions,
     })
+}
+
+/// Adds each schedule's health and buttons, and applies the chosen order.
+async fn rows(
+    visitor: &RequestContext,
+    tenant: &str,
+    query: &[(&str, &str)],
+    mut found: PagedList<TenantRows<Schedule>>,
+) -> PagedList<TenantRows<ScheduleRow>> {
+    let mut health = HealthLookup::new(visitor, tenant).await;
+    let is_failing_first = visitor.param("order") == Some("failing");
+    if is_failing_first {
+        let is_first_page = tenant.is_empty() || visitor.param("cursor").is_none();
+        super::failing_first::gather(visitor, &health, query, &mut found.items, is_first_page)
+            .await;
+    }
+    let mut list = found.map(|part: TenantRows<Schedule>| TenantRows {
+        tenant: part.tenant,
+        items: part.items.into_iter().map(ScheduleRow::of).collect(),
+        more: part.more,
+    });
+    for part in &mut list.items {
+        for row in &mut part.items {
+            let found = health.of(visitor, &part.tenant, &row.schedule).await;
+            row.show(&found);
+            row.add_buttons(visitor, &part.tenant);
+        }
+        part.items
+            .sort_by_key(|row| is_failing_first && !row.has_problem);
+    }
+    list.items
+        .sort_by_key(|part| is_failing_first && part.items.iter().all(|row| !row.has_problem));
+    list
 }
 
 /// Returns the buttons that pause or resume all listed schedules. They are omitted if a filter is not supported by bulk
@@ -225,11 +273,13 @@ struct SchedulePage<'a> {
     error: Option<Json>,
     settings: Vec<(&'static str, String)>,
     payload: Option<Json>,
+    /// The URL that cancels outdated runs, if the user may.
+    selection: Option<String>,
     actions: Vec<Button>,
 }
 
 /// Returns the schedule's payload, HTTP request or command.
-fn payload_of(schedule: &Schedule) -> Option<Json> {
+pub(super) fn payload_of(schedule: &Schedule) -> Option<Json> {
     let call = schedule.http.as_ref();
     let payload = schedule.payload.clone();
     payload
@@ -298,6 +348,7 @@ pub(super) async fn one(
         changes,
         settings,
         payload,
+        selection: visitor.selection_address(),
         actions: actions.into(),
     })
 }
@@ -376,7 +427,7 @@ async fn coming(
 }
 
 /// Lists a schedule's settings as labels and values, omitting those that are not set.
-fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
+pub(super) fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
     let text = |json: Json| serde_json::from_str(json.text()).unwrap_or_else(|_| brief(&json));
     let shown = |name, value: Result<Json, serde_json::Error>| Some((name, text(value.ok()?)));
     let rows = [
@@ -430,6 +481,7 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
                 events + &channels.chain(after).collect::<String>(),
             )
         }),
+        shown("long history", Json::from_value(&schedule.long_history)),
         shown("timeouts", Json::from_value(&schedule.timeouts)),
         shown(
             "pause after failures",
@@ -461,78 +513,4 @@ fn brief(json: &Json) -> String {
         )
     });
     shown.collect::<Vec<_>>().join("\n")
-}
-
-/// One version of a schedule, with the settings in which it differs from the current version.
-struct ScheduleVersion {
-    generation: Generation,
-    differs: Vec<(&'static str, String)>,
-    bring_back: Button,
-}
-
-#[derive(Template)]
-#[template(path = "versions.html")]
-struct ScheduleVersionsPage<'a> {
-    f: &'a Layout,
-    name: &'a str,
-    versions: Vec<ScheduleVersion>,
-}
-
-pub(super) async fn versions(
-    visitor: &RequestContext,
-    tenant: &str,
-    name: &str,
-) -> Result<Reply, PageError> {
-    let path = of_tenant(tenant, &format!("schedules/{}/generations", encoded(name)));
-    let page: Page<Generation> = visitor
-        .get(&path, &[("view", "full"), ("page_size", "100")])
-        .await?;
-    let with_payload = |item: &Generation| {
-        let schedule = &item.schedule;
-        let mut all = settings(schedule);
-        all.extend(
-            schedule
-                .description
-                .clone()
-                .map(|text| ("description", text)),
-        );
-        all.extend(payload_of(schedule).map(|json| ("payload", json.text().to_owned())));
-        all
-    };
-    let now = page.items.first().map(with_payload).unwrap_or_default();
-    let version = |item: Generation| {
-        let then = with_payload(&item);
-        let gone = now
-            .iter()
-            .filter(|(name, _)| then.iter().all(|(n, _)| n != name));
-        let gone = gone.map(|(name, _)| (*name, "not set".to_owned()));
-        let differs = then
-            .iter()
-            .filter(|row| !now.contains(row))
-            .cloned()
-            .chain(gone)
-            .collect();
-        let number = item.generation.to_string();
-        let named = [
-            ("tenant", tenant),
-            ("schedule", name),
-            ("generation", &number),
-        ];
-        let bring_back = match item.current {
-            true => Button::none(),
-            false => visitor.button("putSchedule", &named),
-        };
-        ScheduleVersion {
-            generation: item,
-            differs,
-            bring_back,
-        }
-    };
-    render(&ScheduleVersionsPage {
-        f: &Layout::new(visitor, "Schedules", format!("Versions of {name}"))
-            .await
-            .every(0),
-        name,
-        versions: page.items.into_iter().map(version).collect(),
-    })
 }

@@ -1,15 +1,15 @@
-//! Handles the search box, which accepts a label, an execution id or part of a name.
+//! Handles the search box, which accepts a label, an execution id or part of a name or command.
 
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::Json;
-use punctual_wire::v1::{Execution, Schedule};
+use punctual_wire::v1::{Execution, Schedule, Token};
 
 use super::cross_tenant::{self, TenantRows};
 use super::{PagedList, of_tenant, render};
 use crate::formatting::encoded;
 use crate::layout::Layout;
-use crate::navigation::Tenants;
+use crate::navigation::{Tenants, list_address};
 use crate::visitor::{PageError, RequestContext};
 
 /// Goes to an exact match if there is one, and otherwise searches all of the visitor's tenants.
@@ -64,7 +64,20 @@ struct SearchResultsPage<'a> {
 /// The schedules and executions of all tenants whose names contain `part`.
 async fn results(visitor: &RequestContext, part: &str) -> Result<Reply, PageError> {
     let filter = [("contains", part)];
-    let (schedules, _) = cross_tenant::list(visitor, "", "schedules", &filter).await?;
+    let (mut schedules, _) =
+        cross_tenant::list::<Schedule>(visitor, "", "schedules", &filter).await?;
+    for mut group in with_command(visitor, part).await.unwrap_or_default() {
+        let named = schedules.items.iter().find(|it| it.tenant == group.tenant);
+        group.items.retain(|it| {
+            named.is_none_or(|named| {
+                named
+                    .items
+                    .iter()
+                    .all(|other| other.schedule_id != it.schedule_id)
+            })
+        });
+        schedules.items.push(group);
+    }
     let (executions, _) = cross_tenant::list(visitor, "", "executions", &filter).await?;
     render(&SearchResultsPage {
         f: &Layout::new(visitor, "", "Search").await.every(0),
@@ -72,4 +85,28 @@ async fn results(visitor: &RequestContext, part: &str) -> Result<Reply, PageErro
         schedules,
         executions,
     })
+}
+
+/// The schedules whose command contains `part`. `None` if the user may not read commands.
+async fn with_command(visitor: &RequestContext, part: &str) -> Option<Vec<TenantRows<Schedule>>> {
+    // A denial would go to the audit log.
+    if visitor.has_token()
+        && !visitor
+            .try_get::<Token>("/v1/tokens:self", &[])
+            .await?
+            .payloads
+    {
+        return None;
+    }
+    let (mut found, _) =
+        cross_tenant::list::<Schedule>(visitor, "", "schedules", &[("command", part)])
+            .await
+            .ok()?;
+    for group in found.items.iter_mut().filter(|it| it.more.is_some()) {
+        group.more = Some(list_address(
+            &group.tenant,
+            &format!("schedules?command={}", encoded(part)),
+        ));
+    }
+    Some(found.items)
 }

@@ -240,13 +240,14 @@ async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         ..ControlState::default()
     };
     api.long_read(move |api| {
-        let (view, ..) = api.replica.view();
-        let (registry, mut plans) = (ResourceRegistry(view.as_ref()), Vec::new());
+        let copy = api.replica.dry_run()?;
+        let reader = copy.read();
+        let (registry, mut plans) = (reader.registry(), Vec::new());
         for plan in registry.plans()?.iter().rev().take(last as usize) {
             let collection = plan.frozen.collection.clone();
             let evaluation = repairs::evaluate(
                 &native_resources::checker(api, plan.author.at)?,
-                registry,
+                &reader,
                 &state,
                 &collection,
                 &registry.changes(plan)?,

@@ -65,6 +65,14 @@ impl ExecutionPager<'_> {
     }
 
     fn lists(&self, found: &StoredExecution) -> bool {
+        if found.execution().is_notification()
+            && self
+                .query
+                .filter("hide_notifications")
+                .is_some_and(|it| it != "false")
+        {
+            return false;
+        }
         let filters = ["queue", "kind", "label", "schedule", "prefix"];
         let is_hidden = found
             .execution()

@@ -102,7 +102,7 @@ async fn an_operation_survives_its_leaders_and_does_nothing_twice() {
         let done = row(&cluster, id);
         assert_eq!((done.done, done.refused), (260, 0), "seed {seed}");
         assert_eq!(done.executions.made, 260, "seed {seed}");
-        let usage = cluster.replica().memory().usage[&TenantNo::DEFAULT];
+        let usage = cluster.replica().memory().usage[&TenantNo::DEFAULT].clone();
         assert_eq!(usage.open, 260, "seed {seed}");
         cluster.check();
     }
@@ -133,7 +133,7 @@ async fn an_operation_is_paced_and_paused_and_finds_nothing_new() {
     let ended = row(&cluster, id);
     assert!(matches!(ended.state, OperationState::Done { .. }));
     assert_eq!((ended.done, ended.refused), (100, 0));
-    let usage = cluster.replica().memory().usage[&TenantNo::DEFAULT];
+    let usage = cluster.replica().memory().usage[&TenantNo::DEFAULT].clone();
     assert_eq!(usage.open, 30, "what came later is not touched");
 }
 

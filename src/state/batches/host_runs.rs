@@ -198,11 +198,13 @@ fn later_runs(
     Ok(later)
 }
 
-/// Whether a batch belongs to a run that did not succeed and is still in the history.
-pub(super) fn may_be_replayed(context: &Context<'_>, batch: &JobBatch) -> Result<bool, Fault> {
+/// Whether a batch belongs to a run that is still in the history, and either may be replayed or has `long_history`.
+pub(super) fn is_still_needed(context: &Context<'_>, batch: &JobBatch) -> Result<bool, Fault> {
     Ok(context.has(feature::HOST_RUN_GUARANTEES)
-        && batch.hosts.is_some()
-        && batch.outcome() != BatchState::Succeeded
+        && batch
+            .hosts
+            .as_ref()
+            .is_some_and(|(run, _)| run.long_history || batch.outcome() != BatchState::Succeeded)
         && !batch.has_task(BatchTask::Remove)
         && context.final_execution(batch.tenant, &batch.id)?.is_some())
 }

@@ -66,7 +66,7 @@ pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
         None,
     );
     let is_old = batch.removal_at().is_some_and(|at| at <= context.now);
-    if is_old && host_runs::may_be_replayed(context, &batch)? {
+    if is_old && host_runs::is_still_needed(context, &batch)? {
         batch.kept_until = Some(context.now.plus(KEEP));
         return store(context, batch).map(|()| true);
     }

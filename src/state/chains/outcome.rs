@@ -69,6 +69,7 @@ fn count_skip(
     record: SkipRecord,
 ) -> Result<(), Fault> {
     status.parent_skips = status.parent_skips.saturating_add(record.count);
+    crate::activity::count_skip(context, schedule.tenant, status, &record);
     note_decided(context, status, Some(record.to));
     crate::problems::note_parent_skip(context, schedule, status, &record)?;
     context.feed_schedule("skipped", schedule, Some(record.reason_name()));

@@ -5,6 +5,8 @@
 //! 2. A change to a policy may need approval but is never denied, so no policy can prevent its own replacement.
 //! 3. The result does not depend on how much of the plan has been applied.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 
 use crate::desired_state::policy_scope::{
@@ -46,7 +48,39 @@ pub trait PolicyTimeCalculator {
 pub struct PolicyInput<'a> {
     pub collection: &'a str,
     pub changes: &'a [PlannedChange],
+    pub inherited: &'a [InheritedTimes],
     pub now: Timestamp,
+}
+
+/// A schedule that has a rule, and a definition with only that rule.
+pub type TimeSource = (ResourceName, Arc<str>);
+
+/// A chained schedule that gets other times through a plan.
+#[derive(Debug)]
+pub struct InheritedTimes {
+    pub name: ResourceName,
+    /// The ids of the policies that limit its interval.
+    pub policies: Vec<String>,
+    /// `None` if it had no times.
+    pub before: Option<TimeSource>,
+    pub after: TimeSource,
+}
+
+/// Returns the ids of the policies that have a `min_interval` and cover `change`.
+#[must_use]
+pub fn interval_policies(
+    state: &ControlState,
+    now: Timestamp,
+    collection: &str,
+    change: &PlannedChange,
+) -> Vec<String> {
+    let all = state
+        .policies
+        .values()
+        .filter_map(|versions| in_effect(versions, now));
+    all.filter(|it| it.rules.min_interval.is_some() && covers(&it.scope, collection, change))
+        .map(|it| it.policy_id.clone())
+        .collect()
 }
 
 /// Returns the version of a policy that is in effect at `now`.
@@ -153,6 +187,7 @@ impl PolicyEvaluator<'_> {
                 self.add_finding(RuleEffect::Deny, rule, Some(&change.name), detail);
             }
         }
+        self.inherited_intervals(times);
         let is_over = !changes.is_empty() && self.limits(&changes);
         if !changes.is_empty()
             && let Err(why) = self.windows(times)
@@ -192,6 +227,38 @@ impl PolicyEvaluator<'_> {
             self.evaluation
                 .allowed_by
                 .push(evaluation_summary::passed(policy));
+        }
+    }
+
+    /// A chain that already runs too often can still be edited, as long as its interval does not get shorter.
+    fn inherited_intervals(&mut self, times: &mut dyn PolicyTimeCalculator) {
+        let policy = self.policy;
+        let Some(min) = policy.rules.min_interval else {
+            return;
+        };
+        for child in self
+            .subject
+            .inherited
+            .iter()
+            .filter(|it| it.policies.contains(&policy.policy_id))
+        {
+            let mut interval = |(name, spec): &TimeSource| times.shortest_interval(name, spec);
+            let before = child.before.as_ref().and_then(|it| interval(it).ok()?);
+            let (rule, detail) = match interval(&child.after) {
+                Ok(Some(found)) if found < before.unwrap_or(min).min(min) => {
+                    let [found, min] = [found, min].map(duration::format);
+                    let source = &child.after.0.name;
+                    (
+                        "min_interval",
+                        format!(
+                            "the schedule would inherit runs that are only {found} apart from {source}; the policy's minimum is {min}"
+                        ),
+                    )
+                }
+                Ok(_) => continue,
+                Err(why) => (ENGINE_ERROR, why),
+            };
+            self.add_finding(RuleEffect::Deny, rule, Some(&child.name), detail);
         }
     }
 

@@ -232,6 +232,7 @@ fn evaluate_with(changes: &[PlannedChange], edit: impl Fn(&mut PolicyVersion)) -
     let subject = PolicyInput {
         collection: "c",
         changes,
+        inherited: &[],
         now: Timestamp::EPOCH,
     };
     evaluate(

@@ -71,6 +71,7 @@ pub(crate) fn create(
             schedule: schedule.id.clone(),
             incarnation: schedule.incarnation,
             generation: schedule.generation,
+            long_history: crate::long_history::applies(context, schedule),
             nominal_at: Some(nominal_at),
         }),
         cause: Cause::Backfill,

@@ -25,6 +25,7 @@ pub(crate) fn record(
 ) -> Result<(), Fault> {
     let total = status.skipped.entry(record.reason).or_default();
     *total = total.saturating_add(record.count);
+    crate::activity::count_skip(context, schedule.tenant, status, record);
     context.feed_schedule("skipped", schedule, Some(record.reason.as_str()));
     context.effects.push(Effect::NoteSkipped {
         queue: schedule.queue,

@@ -74,8 +74,20 @@ pub(crate) fn decide(
         };
         decided.skipped = decided.skipped.saturating_add(skipped.count);
         skips::record(context, schedule, status, &skipped)?;
+        if is_dropped_time(&skipped, steps) && context.has(feature::CHAINED_DST_GAPS) {
+            crate::chains::report_skip(context, schedule, &skipped)?;
+        }
     }
     Ok(decided)
+}
+
+/// Whether `record` is a time that a clock change dropped, and no other step has an outcome for the same instant.
+fn is_dropped_time(record: &SkipRecord, steps: &[Step]) -> bool {
+    let shares_instant = |step: &Step| match step {
+        Step::Create { planned, .. } => planned.nominal_at == record.from,
+        Step::Skip(other) => other != record && (other.from..=other.to).contains(&record.from),
+    };
+    record.reason == SkipReason::DstGap && !steps.iter().any(shares_instant)
 }
 
 fn create(
@@ -139,6 +151,7 @@ pub(crate) fn start(
             schedule: schedule.id.clone(),
             incarnation: schedule.incarnation,
             generation: schedule.generation,
+            long_history: crate::long_history::applies(context, schedule),
             nominal_at: run.nominal_at,
         }),
         cause: run.cause,

@@ -154,6 +154,7 @@ impl Model {
         self.report_run(row, &news, JoinCreation::Nobody);
     }
 
+    /// As at feature level 3. From level 5, a time that a clock change drops is reported too.
     pub(super) fn report_skip(&mut self, row: &Schedule, record: &SkipRecord) {
         if !matches!(record.reason, SkipReason::DstGap | SkipReason::Superseded) {
             let news = ParentState::Skipped(record.to, record.count);

@@ -327,7 +327,11 @@ pub(super) fn of_store(view: &dyn View) -> ComparableState {
             .map(|(no, row)| (no.0, row.clone()))
             .collect(),
         throttles: state.throttles.values().cloned().collect(),
-        usage: state.usage.iter().map(|(no, row)| (no.0, *row)).collect(),
+        usage: state
+            .usage
+            .iter()
+            .map(|(no, row)| (no.0, row.without_hours()))
+            .collect(),
         ..ComparableState::default()
     };
     seen.usage.retain(|_, row| *row != TenantUsage::default());
@@ -442,7 +446,8 @@ pub(super) fn unwatch(outcome: &mut Outcome) {
     }
 }
 
-/// Leaves out the evidence of problems, which the model does not cover. `verify` checks its index.
+/// Leaves out the hourly outcomes and the evidence of problems, which the model does not cover. `verify` checks the index
+/// of problems.
 fn read_live(seen: &mut ComparableState, view: &dyn View) {
     for (key, bytes) in rows(view, Family::Live, &[]) {
         match key[0] {
@@ -463,6 +468,7 @@ fn read_live(seen: &mut ComparableState, view: &dyn View) {
                 let mut status: ScheduleStatus =
                     value::decode(&status.expect("a status")).expect("a status");
                 (status.evidence, status.usual_minutes) = (None, 0);
+                status.hours = None;
                 let row: Schedule = value::decode(&bytes).expect("a schedule");
                 assert_eq!(row.id, ScheduleId::new(&name.1).expect("a name"));
                 seen.schedules.insert(name, (row, status));

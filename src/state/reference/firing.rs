@@ -23,6 +23,7 @@ impl ModelSchedule {
             incarnation: self.row.incarnation,
             generation: self.row.generation,
             nominal_at,
+            long_history: false,
         }
     }
 }

@@ -48,6 +48,7 @@ impl Model {
                 name: label.to_owned(),
                 first_seen_at: self.now,
                 workers: Vec::new(),
+                replaced: Vec::new(),
             });
             host.workers.retain(|(known, _)| known != worker);
             host.workers.push((worker.clone(), self.now));

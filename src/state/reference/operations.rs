@@ -301,6 +301,7 @@ impl Model {
                 incarnation: row.incarnation,
                 generation: row.generation,
                 nominal_at: Some(command.nominal_at),
+                long_history: false,
             }),
             cause: Cause::Backfill,
             links: Links::of_schedule(&row.spec),

@@ -75,7 +75,7 @@ impl HotRow for Schedule {
         #[rustfmt::skip]
         let ScheduleSpec {
             description, template: job, rule, each,
-            misfire: _, overlap: _, past: _, keep_for: _, pause_after_failures: _, has_command_field: _,
+            misfire: _, overlap: _, past: _, keep_for: _, pause_after_failures: _, has_command_field: _, long_history: _,
         } = spec;
         #[rustfmt::skip]
         let RuleSpec {
@@ -100,7 +100,7 @@ impl HotRow for ScheduleStatus {
             state, open, recent, skipped, last_skip, buffered, told, days, ran,
             cursor: _, next: _, due_key: _, created_count: _, failures_in_row: _, succeeded: _, dead_lettered: _, cancelled: _,
             expired: _, catching_up: _, alarm: _, succeeded_at: _, offset: _, basis: _, parent_skips: _,
-            decided_until: _, usual_minutes: _, evidence, muted_until: _,
+            decided_until: _, usual_minutes: _, evidence, muted_until: _, hours: _,
         } = self;
         let is_plain = *state == ScheduleState::Active && last_skip.is_none() && evidence.is_none();
         let names = texts(recent.iter().map(|it| Some(execution_name(it))));
@@ -135,6 +135,7 @@ fn schedule_name(occurrence: &OccurrenceRef) -> &str {
         incarnation: _,
         generation: _,
         nominal_at: _,
+        long_history: _,
     } = occurrence;
     schedule.as_str()
 }

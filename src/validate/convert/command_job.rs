@@ -4,6 +4,7 @@
 
 mod summary;
 
+pub use punctual_base::command_job::CRONTAB_LABEL;
 pub use summary::{quotes_crontab_line, summary};
 
 use crate::body;
@@ -18,9 +19,6 @@ use punctual_base::ids::QueueId;
 use punctual_model::execution::Labels;
 use punctual_wire::http_call::is_secret_name;
 use punctual_wire::{CommandJob, Json, limits};
-
-/// The label that the jobs of `punctual cron` require, so that no other worker claims them.
-pub const CRONTAB_LABEL: &str = "crontab";
 
 /// The queue of a job that names none, if its command decides that.
 #[must_use]

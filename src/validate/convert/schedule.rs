@@ -51,7 +51,7 @@ pub fn definition(
     #[rustfmt::skip]
     let wire::Fields::<v1::Schedule> {
         schedule_id, tenant: owner, description, kind, queue, payload, payload_types, http, command, priority,
-        concurrency_key, labels,
+        concurrency_key, labels, long_history,
         requires, key_slots, prefers, rule, misfire, overlap, past, on_completed, pause_after_failures, retry, timeouts, notify, view,
         // These fields were already converted above.
         after_schedules: _, run_if: _, parents_within: _, include_upstream: _, each: _, max_parallel: _, max_failures: _,
@@ -103,6 +103,7 @@ pub fn definition(
             pause_after_failures,
             each,
             has_command_field,
+            long_history,
         },
         compiled,
     })
@@ -379,6 +380,7 @@ pub fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> v1::Sched
         each: each.map(|_| host::LABEL.to_owned()),
         max_parallel: each.and_then(|each| each.max_parallel),
         max_failures: each.and_then(|each| each.max_failures),
+        long_history: spec.long_history,
         schedule_id: None,
         tenant: None,
         incarnation: None,

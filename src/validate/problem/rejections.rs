@@ -8,6 +8,10 @@ use punctual_model::batch::BatchState;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::ExecutionState;
 
+/// An expired execution leaves no trace, so it cannot be told from one that never existed.
+const NO_EXECUTION: &str = "the execution does not exist, or has expired together with its log; to keep runs longer, set \
+    long_history on their schedule (--long-history), or the retention of their tenant or queue";
+
 const NO_TENANT: &str = "the tenant does not exist; create it with PUT /v1/tenants/{tenant}";
 const NO_OPERATION: &str = "the operation does not exist; finished operations are kept for 30 days";
 const CHAIN_UNDER_WAY: &str = "the chain is still running this scheduled time; the backfill continues when its last schedule has started";
@@ -47,7 +51,7 @@ impl From<Refusal> for Error {
             Refusal::ScheduleNotFound => (Code::ScheduleNotFound, "the schedule does not exist"),
             Refusal::CalendarNotFound => (Code::CalendarNotFound, "the calendar does not exist"),
             Refusal::CalendarInUse { schedules } => return calendar_in_use(schedules),
-            Refusal::ExecutionNotFound => (Code::ExecutionNotFound, "the execution does not exist"),
+            Refusal::ExecutionNotFound => (Code::ExecutionNotFound, NO_EXECUTION),
             Refusal::IdConflict => (
                 Code::IdConflict,
                 "an execution with this execution_id already exists and has different content; choose another id",

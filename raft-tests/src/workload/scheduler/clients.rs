@@ -534,7 +534,7 @@ impl Client {
                     left.remove(&id);
                 }
             } else if let Some((_, replica)) = self.leader() {
-                let usage = replica.memory().usage.get(&TenantNo::DEFAULT).copied();
+                let usage = replica.memory().usage.get(&TenantNo::DEFAULT).cloned();
                 open = usage.map_or(0, |usage| usage.open);
                 if open == 0 {
                     return;

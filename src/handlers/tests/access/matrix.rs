@@ -95,6 +95,7 @@ pub(super) const MATRIX: &[(&str, &str)] = &[
     ("listThrottles", "vpoa!"),
     ("listTokens", "a"),
     ("listUpcoming", "vpoa"),
+    ("getActivity", "vpoa"),
     ("listWorkers", "vpoa"),
     ("metrics", "vpoa!"),
     ("mintToken", "*"),

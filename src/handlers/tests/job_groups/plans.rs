@@ -91,3 +91,42 @@ async fn a_plan_warns_of_parents_that_never_meet() {
         );
     }
 }
+
+#[tokio::test]
+async fn min_interval_denies_only_plans_that_shorten_an_inherited_interval() {
+    let admin = TestUser::admin().await;
+    let every = |name, every: &str| with(job(name, 0), "spec.rule", json!({"every": every}));
+    let prod = |name, parent| with(after(name, parent), "class", json!("prod"));
+    let chain = json!([
+        every("root", "10m"),
+        every("fast", "1m"),
+        after("middle", "root"),
+        prod("bill", "middle")
+    ]);
+    admin.apply(chain, &[]).await;
+    let spec = json!({"scope": {"classes": ["prod"]}, "rules": {"min_interval": "1h"}});
+    admin
+        .apply(
+            json!([{"kind": "Policy", "name": "prod", "spec": spec}]),
+            &[],
+        )
+        .await;
+    for (manifest, is_denied) in [
+        (every("root", "5m"), true),
+        (after("middle", "fast"), true),
+        (prod("bill", "fast"), true),
+        (prod("new", "fast"), true),
+        (every("root", "20m"), false),
+        (every("fast", "30s"), false),
+        (with(every("root", "10m"), "spec.priority", json!(1)), false),
+        (prod("bill", "root"), false),
+    ] {
+        let plan = admin.plan(json!([manifest]), &[]).await;
+        let rules = each(plan["findings"].as_array().unwrap(), "rule");
+        assert_eq!(
+            rules,
+            Vec::from_iter(is_denied.then_some("min_interval")),
+            "{manifest}"
+        );
+    }
+}

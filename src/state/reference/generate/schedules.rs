@@ -179,6 +179,7 @@ pub(super) fn spec(dice: &mut TestRng) -> ScheduleSpec {
         pause_after_failures: dice.once_in(3).then(|| 1 + dice.small(2)),
         each: None,
         has_command_field: false,
+        long_history: None,
     }
 }
 

@@ -103,7 +103,7 @@ fn schedules() -> Vec<(&'static str, ScheduleSpec)> {
 
 /// Whether all executions and batches have ended, and no chained run is still waiting.
 fn is_settled(replica: &Replica) -> bool {
-    let usage = replica.memory().usage.get(&TenantNo::DEFAULT).copied();
+    let usage = replica.memory().usage.get(&TenantNo::DEFAULT).cloned();
     let is_decided = |id: &str| {
         let id = name(ScheduleId::new(id));
         let joins = replica.read().joins(TenantNo::DEFAULT, &id, 1_000);
