@@ -148,7 +148,7 @@ async fn each_item_has_its_own_trace_context() {
         ("traceparent", shared.as_str()),
     ];
     let items = [item(1), item(2), item(3), item(4)];
-    let body = json!({"items": items, "traceparents": [trace("a"), trace("b"), null, "invalid"]});
+    let body = json!({"items": items, "traceparents": [null, trace("a"), trace("b"), "invalid"]});
     let response = api
         .ask_with("POST", BATCH, &body.to_string(), &headers)
         .await
@@ -157,7 +157,7 @@ async fn each_item_has_its_own_trace_context() {
         [0, 1, 2, 3].map(|i| response.body["items"][i]["execution"]["traceparent"].clone());
     assert_eq!(
         stored,
-        ["a", "b", "c", "c"].map(|digit| json!(trace(digit)))
+        ["c", "a", "b", "c"].map(|digit| json!(trace(digit)))
     );
 
     let body = json!({"items": items, "traceparents": [trace("a")]}).to_string();
