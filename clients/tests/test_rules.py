@@ -13,8 +13,8 @@ a string argument `text`. It carries out the JSON command in PUNCTUAL_COMMAND, a
 - `entry_points` prints `names`: every way to run a worker.
 - `work` runs a worker for `punctual worker test` through `entry_point`.
 - `serve` runs a worker with `slots`, `lease_ms` and `confirm` for the task `probe` in `queue`. The task sleeps for `ms`,
-  whatever tries to stop it. Its argument `act` then makes it `return` that number, `fail`, or `kill` its process. Hooks print
-  `hook: "succeeded"` with `id` and `result`, or `hook: "failed"` with `id` and `final`.
+  whatever tries to stop it. Its argument `act` then makes it `return` that number, `fail`, or `kill` its process. Hooks
+  print `hook: "succeeded"` with `id` and `result`, or `hook: "failed"` with `id` and `final`.
 """
 
 from __future__ import annotations
