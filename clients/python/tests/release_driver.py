@@ -4,6 +4,7 @@ import json
 import os
 import sys
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 
 from value_table import ERROR, ROWS, described, function_of, outcome
 
@@ -43,12 +44,17 @@ def enqueue():
         say(row=one.kind, queue=one.body["queue"], id=handle.id)
 
 
+def result_of(job):
+    try:
+        return {"id": job["id"], "value": str(described(app.tasks[job["row"]].handle(job["id"]).result()))}
+    except Exception as error:
+        return {"id": job["id"], "error": str(error)}
+
+
 def read():
-    for job in json.load(sys.stdin):
-        try:
-            say(id=job["id"], value=str(described(app.tasks[job["row"]].handle(job["id"]).result())))
-        except Exception as error:
-            say(id=job["id"], error=str(error))
+    with ThreadPoolExecutor(32) as pool:
+        for fields in pool.map(result_of, json.load(sys.stdin)):
+            say(**fields)
 
 
 {"rows": rows, "enqueue": enqueue, "read": read, "work": lambda: app.run(command["queue"], slots=20)}[command["do"]]()

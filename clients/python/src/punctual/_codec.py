@@ -51,12 +51,7 @@ def encode(value: Any, hint: Any, scope: Scope, depth: int) -> Stored:
         raise AnnotationMismatch(f"the value does not match its annotation: {error}") from None
     if is_readable and is_same(received, bare):
         return Stored(plain)
-    return Stored(noted, note, not is_readable or reader.differs_from_0_2 or _text(noted) != _text(plain))
-
-
-def _text(plain: Any) -> str:
-    """Pydantic writes UTC as Z."""
-    return json.dumps(plain, sort_keys=True).replace('+00:00"', 'Z"')
+    return Stored(noted, note, not is_readable or reader.differs_from_0_2 or noted != plain)
 
 
 def _plain_copy(value: Any, depth: int) -> Any:

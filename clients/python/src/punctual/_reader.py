@@ -267,7 +267,9 @@ class Reader:
                 with contextlib.suppress(Exception):  # the model's own validators may accept it
                     one = _models.adapter(kind, name, False).validate_json(json.dumps(one))
             path = getattr(field and field.validation_alias, "path", [None])
-            fields[key] = _models.placed(None, path[1:], one) if given is not None and path[0] == key else one
+            if given is not None and path[0] == key:
+                one, self.differs_from_0_2 = _models.placed(None, path[1:], one), True
+            fields[key] = one
         fields.unset = unset
         return fields.get("root", fields) if kind.__pydantic_root_model__ else _models.rekeyed(kind, fields)
 
