@@ -456,7 +456,7 @@ def test_a_note_that_does_not_fit_an_edited_payload_is_ignored(value):
 def test_a_result_that_fits_only_without_its_notes_is_stored():
     app = punctual.App()
     with testing.capture(app):
-        assert app.task(name="rows")(lambda: [(1,), 2] * 8_000).enqueue().result() == [[1], 2] * 8_000
+        assert app.task(name="rows")(lambda: [("x" * 65_500,), 2]).enqueue().result() == [["x" * 65_500], 2]
 
 
 def test_an_older_server_gets_the_notes_inside_the_payload(mock):
