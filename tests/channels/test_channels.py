@@ -253,6 +253,17 @@ class Messages(unittest.TestCase):
         second.finish(second.claim("old"))
         self.assertEqual(until("the recovery", lambda: events("resolve"))[0]["dedup_key"], opened["dedup_key"])
 
+    def test_apply_names_the_open_runs_of_the_earlier_definition(self):
+        def apply(payload):
+            spec = {"rule": {"cron": "0 0 1 1 *"}, "queue": "edited", "payload": payload}
+            (root / "edited.json").write_text(json.dumps({"kind": "Schedule", "name": "default/edited", "spec": spec}))
+            return node.run(f"apply {root}/edited.json --collection edited --ignore-health").stderr
+
+        apply(1)
+        run = node.run("schedule trigger edited").stdout.split()[-1]
+        self.assertIn(run, apply(2))
+        self.assertIn("definition: 1", node.run("schedule stop edited --outdated").stdout)
+
     def test_a_tenant_hears_of_a_job_that_runs_long_even_without_a_renewal(self):
         node.run("tenant put acme")
         node.run(f"channel put ops --tenant acme --type webhook --url {web.url}/webhook/slow")

@@ -11,6 +11,7 @@ mod health;
 mod lists;
 mod manifest_files;
 mod move_schedule;
+mod outdated_runs;
 mod plan_output;
 pub(super) mod providers;
 mod repair;
@@ -322,6 +323,7 @@ impl PlanArgs {
                 (apply_until_done(hash, wait, client).await?, warnings)
             }
         };
+        outdated_runs::warn(&plan, client, output).await;
         wait.report(
             (&plan, warnings),
             self.format,

@@ -164,3 +164,20 @@ async fn a_disk_that_runs_low_is_a_concern_before_work_is_rejected() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_followers_certificate_is_a_problem_while_it_reports_that() {
+    let nodes = TwoNodeFixture::two(705).await;
+    let request = punctual_api::request::Request {
+        path: "node-warnings".to_owned(),
+        body: r#"[["certificate", "soon"]]"#.into(),
+        ..Default::default()
+    };
+    let receiver = punctual_api::forward::ForwardReceiver::new(nodes.apis[0].clone());
+    let message = punctual_api::forward::encode_request(&request).unwrap();
+    punctual_raft::ForwardHandler::handle(&receiver, 2, message).await;
+    for (is_away, count) in [(true, 1), (true, 1), (false, 1), (false, 0)] {
+        nodes.cluster.pass(20_000).await;
+        assert_eq!(nodes.apis[0].problems.nodes.of(2, is_away).len(), count);
+    }
+}
