@@ -5,7 +5,8 @@
 //! All of these sizes are estimates, so large requests and the store's cache also follow the process's measured memory.
 //!
 //! Invariants:
-//! 1. Applying a command never depends on the budget, so nodes may have different limits.
+//! 1. Applying a command never reads the node's own budget. It enforces only the replicated limits that the leader derives
+//!    from its budget, so all nodes should have the same memory limit.
 //! 2. A request that needs two pools takes [`Part::Bodies`] first, so requests never wait for each other in a circle.
 
 mod pool;

@@ -37,7 +37,7 @@ enum ChaosCommand {
     Soak(soak::SoakOptions),
     /// Print the totals of a results file written by `soak`
     Ledger {
-        #[arg(default_value = "jepsen/ledger.jsonl")]
+        #[arg(default_value = "target/chaos-ledger.jsonl")]
         file: PathBuf,
     },
 }

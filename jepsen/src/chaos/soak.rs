@@ -61,7 +61,7 @@ pub struct SoakOptions {
     #[arg(long, default_value_t = 4)]
     jobs: usize,
     /// The results file, to which each run appends a line
-    #[arg(long, default_value = "jepsen/ledger.jsonl")]
+    #[arg(long, default_value = "target/chaos-ledger.jsonl")]
     ledger: PathBuf,
     /// A name for the tested binary in the results file, such as its commit
     #[arg(long)]
