@@ -161,7 +161,7 @@ for (const way of ['by mouse', 'without scripts', 'by keyboard']) {
     await page.getByLabel('Reason').fill('the CRM moves');
     await click('button', 'Pause');
     await says(page, 'the CRM moves');
-    await page.getByRole('link', { name: 'Resume' }).click();
+    await page.getByRole('link', { name: 'Resume' }).first().click();
     await press(page, 'Resume');
   });
   await isDoneIn(2, 'find a schedule by part of its name', '/', how, async page => {

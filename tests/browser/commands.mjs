@@ -25,7 +25,7 @@ export async function commands({ base, headers, api, visitor, says, press, pictu
   const command = { shell: 'pg_dump shop', user: 'postgres', env: { A: '1', B: '2' } };
   assert.deepEqual((await stored()).command, { ...command, host: 'db1' });
 
-  await page.getByRole('link', { name: 'Run now' }).click();
+  await page.getByRole('link', { name: 'Run now' }).first().click();
   assert.equal(await field('Shell command').inputValue(), 'pg_dump shop');
   await field('Variables').fill('A=3');
   await press(page, 'Run now');
