@@ -15,8 +15,8 @@
 )]
 
 pub mod access;
-pub mod alert;
 pub mod activity;
+pub mod alert;
 pub mod batch;
 pub mod calendars;
 pub mod chain;
