@@ -33,6 +33,13 @@ pub(super) fn request(
         "at": message.at,
     });
     if let Some((fields, (id, cause))) = fields.as_object_mut().zip(message.problem.clone()) {
+        // Many templates use only the text, and it must say what is wrong.
+        if !message.error.is_empty() {
+            fields.insert(
+                "text".to_owned(),
+                format!("{}. {}", message.error, message.text).into(),
+            );
+        }
         fields.insert("problem_id".to_owned(), id.into());
         fields.insert("cause".to_owned(), cause.into());
     }
