@@ -54,7 +54,9 @@ def _neglected(history: History, schedule: Schedule, jobs: list[Json]) -> list[s
         # A run that has just started, or has just become ready, may still succeed.
         is_stuck = all(_last_change(job) < history.now - DAY for job in jobs)
         is_stuck &= not _is_in_planned_pause(history, history.now, history.now)
-        return [describe(job) for job in unfinished if is_stuck and job["state"] in ("ready", "leased")]
+        # A backfill or catch-up may drain slowly.
+        prompt = [job for job in unfinished if job["state"] == "leased" or job["cause"] not in ("backfill", "catch_up")]
+        return [describe(job) for job in prompt if is_stuck and job["state"] in ("ready", "leased")]
     unexcused = [run for run in runs if not _is_excused(history, run)]
     failed = [describe(run) for run in unexcused if run["state"] in FAILED and _time(run) in old]
     latest = max(schedule.outcomes, default=0)

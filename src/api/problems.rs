@@ -52,6 +52,14 @@ pub enum SharedCause {
     Parent(ScheduleId),
 }
 
+/// Whether a name that a user chose freely can go into a next step, which people paste into a shell.
+fn is_plain(name: &str) -> bool {
+    !name.starts_with('-')
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c))
+}
+
 /// The latest scheduled time that was run or skipped, on the replicated clock.
 fn latest_time(status: &ScheduleStatus) -> Option<Timestamp> {
     let ran = status.ran.iter().map(|(_, last)| *last);
@@ -83,7 +91,7 @@ pub struct Finding {
     pub notify_at: Timestamp,
     /// The latest time at which it cost a run.
     pub missed_at: Option<Timestamp>,
-    /// The host or HTTP target that it concerns, for the title of a message.
+    /// The host, HTTP target or paused object that it concerns, for the title of a message.
     pub title: Option<String>,
     /// It concerns a ready job that has not started yet.
     pub is_waiting: bool,

@@ -123,7 +123,8 @@ pub(super) fn find(
                 .map(|id| sibling(&name, id.as_str()));
             left.extend(children.filter(|child| seen.insert(child.clone())));
         }
-        if after.0 == name {
+        // A schedule that had no times has no interval to shorten.
+        if after.0 == name || before.is_none() {
             continue;
         }
         let policies = match (changes.get(&name), reader.registry().resource(&name)?) {

@@ -77,7 +77,7 @@ pub(crate) struct Finder<'a> {
     workers: ConnectedWorkers,
     /// The problems that must be seen for some time before channels are told.
     timed: BTreeSet<(TenantNo, String)>,
-    /// The queues with a ready job that waits for its turn, or for the planned end of a pause.
+    /// The queues with a ready job that waits for something other than a missing worker.
     excused: BTreeSet<(TenantNo, QueueNo)>,
     /// The queues whose jobs hang, lack a worker or are stopped.
     obstructed: BTreeSet<(TenantNo, QueueNo)>,

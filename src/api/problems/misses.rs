@@ -1,7 +1,7 @@
 //! Describes a schedule's due work that ended without success.
 
 use super::waits::workers_subject;
-use super::{CLUSTER_PAUSE, Diagnosis, Finding, SharedCause, Wait, latest_time};
+use super::{CLUSTER_PAUSE, Diagnosis, Finding, SharedCause, Wait, is_plain, latest_time};
 use punctual_base::command_job::host_queue;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
@@ -76,6 +76,7 @@ impl Diagnosis<'_> {
             if found.is_consequence && !status.open.is_empty() {
                 // The parent has been repaired, and the chain is catching up.
                 found.notify_at = Timestamp::MAX;
+                found.next_step = format!("wait for the open run of {}", row.id);
             }
             all.push(found);
         }
@@ -92,13 +93,9 @@ impl Diagnosis<'_> {
         host: &str,
         since: Timestamp,
     ) -> Finding {
-        // A worker chooses its host's name, so only a plain one goes into a command.
-        let is_plain = host
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
         let retire = self.command(
             row.tenant,
-            &format!("host retire {}", if is_plain { host } else { "NAME" }),
+            &format!("host retire {}", if is_plain(host) { host } else { "NAME" }),
         );
         let miss = status.evidence.as_ref().and_then(|it| it.miss.as_ref());
         let run = miss.and_then(|it| it.execution.clone());
@@ -157,6 +154,7 @@ impl Diagnosis<'_> {
         let what = format!("expired while waiting for {}", obstacle.awaited);
         Finding {
             shared: Some(obstacle.shared),
+            title: obstacle.object,
             ..Finding::new(cause, since, what, next_step)
         }
     }

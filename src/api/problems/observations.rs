@@ -19,9 +19,11 @@ const STUCK_FOR: Millis = Millis::days(1);
 pub struct Observations {
     /// The Raft term in which they were made.
     pub term: u64,
+    /// The time of the latest round.
+    pub at: Option<Timestamp>,
     /// When each problem that must last before it is sent was first seen.
     pub first_seen: BTreeMap<(TenantNo, String), Timestamp>,
-    /// The queues whose ready jobs have waited for a good reason. Their age does not show how long a worker has been gone.
+    /// The queues whose ready jobs have waited for another reason. Their age does not show how long a worker has been gone.
     pub excused: BTreeSet<(TenantNo, QueueNo)>,
     pub backlogs: BTreeMap<(TenantNo, QueueNo), BacklogTrend>,
     /// When each alert was closed, or was last seen open after it came back. Entries expire after `at_most_every`.

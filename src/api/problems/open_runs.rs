@@ -38,6 +38,16 @@ fn is_overtaken(run: &Execution, status: &ScheduleStatus) -> bool {
     })
 }
 
+fn hung_after(run: &Execution, status: Option<&ScheduleStatus>) -> Millis {
+    let timeouts = &run.template.timeouts;
+    match status.filter(|it| it.succeeded > 0) {
+        // The user has said how long it may take.
+        _ if timeouts.attempt.or(timeouts.total).is_some() => HUNG_MAX,
+        None => HUNG_IF_NEW,
+        Some(status) => twice_usual(status).clamp(HUNG_MIN, HUNG_MAX),
+    }
+}
+
 impl Diagnosis<'_> {
     /// Examines a schedule's open runs. A problem of the job itself comes before a wait.
     pub(super) fn open_runs(
@@ -65,39 +75,53 @@ impl Diagnosis<'_> {
                 );
                 continue;
             }
-            let own = match &lease {
-                Some(lease) => self
-                    .hung(&run, lease, Some(status))
-                    .or_else(|| self.retrying(&run)),
-                None => self.retrying(&run).or(self.waiting(&run, Some(status))?),
-            };
-            let Some(mut own) = own.or_else(|| self.delayed(&run)) else {
-                continue;
-            };
-            own.is_overtaken = is_overtaken(&run, status);
-            own.missed_at = latest_time(status).filter(|_| !own.is_overtaken);
-            if !own.is_waiting {
-                own.what.insert_str(0, &self.command_of(row));
-            }
-            let generation = run
-                .occurrence
-                .as_ref()
-                .map_or(row.generation, |of| of.generation);
-            let again = self.trigger_instead(row);
-            let is_stopped = own.is_waiting && own.cause != ProblemCause::NoWorker;
-            if !is_stopped && self.is_outdated(row, generation)? {
-                own.next_step = format!(
-                    "the run has an earlier definition of {}; to replace it, run {again}",
-                    row.id
-                );
-            } else if own.cause == ProblemCause::Retrying {
-                own.next_step = format!("fix the job; if that changes its definition, run {again}");
-            }
-            found.push(own);
+            found.extend(self.open_run(row, status, &run, lease.as_deref())?);
         }
         Ok(found
             .into_iter()
             .min_by_key(|it| (it.is_overtaken, it.shared.is_some())))
+    }
+
+    fn open_run(
+        &self,
+        row: &Schedule,
+        status: &ScheduleStatus,
+        run: &Execution,
+        lease: Option<&Lease>,
+    ) -> Result<Option<Finding>, Fault> {
+        let own = match lease {
+            Some(lease) => self
+                .hung(run, lease, Some(status))
+                .or_else(|| self.retrying(run)),
+            None => self.retrying(run),
+        };
+        let own = match own.or_else(|| self.hung_before(run, status)) {
+            None if lease.is_none() => self.waiting(run, Some(status))?,
+            own => own,
+        };
+        let Some(mut own) = own.or_else(|| self.delayed(run)) else {
+            return Ok(None);
+        };
+        own.is_overtaken = is_overtaken(run, status);
+        own.missed_at = latest_time(status).filter(|_| !own.is_overtaken);
+        if !own.is_waiting {
+            own.what.insert_str(0, &self.command_of(row));
+        }
+        let generation = run
+            .occurrence
+            .as_ref()
+            .map_or(row.generation, |of| of.generation);
+        let again = self.trigger_instead(row);
+        let is_stopped = own.is_waiting && own.cause != ProblemCause::NoWorker;
+        if !is_stopped && self.is_outdated(row, generation)? {
+            own.next_step = format!(
+                "the run has an earlier definition of {}; to replace it, run {again}",
+                row.id
+            );
+        } else if own.cause == ProblemCause::Retrying {
+            own.next_step = format!("fix the job; if that changes its definition, run {again}");
+        }
+        Ok(Some(own))
     }
 
     fn about(&self, run: &Execution, cause: ProblemCause, what: &str, verb: &str) -> Finding {
@@ -126,18 +150,7 @@ impl Diagnosis<'_> {
         lease: &Lease,
         status: Option<&ScheduleStatus>,
     ) -> Option<Finding> {
-        let limit = match status.filter(|it| it.succeeded > 0) {
-            // The user has said how long it may take.
-            _ if lease
-                .attempt_deadline_at
-                .or(lease.total_deadline_at)
-                .is_some() =>
-            {
-                HUNG_MAX
-            }
-            None => HUNG_IF_NEW,
-            Some(status) => twice_usual(status).clamp(HUNG_MIN, HUNG_MAX),
-        };
+        let limit = hung_after(run, status);
         let age = self.now.since(lease.granted_at);
         (age >= limit).then(|| {
             let mut found = self.about(
@@ -150,6 +163,22 @@ impl Diagnosis<'_> {
                 .next_step
                 .insert_str(0, "check its log; if it is stuck, ");
             found
+        })
+    }
+
+    /// Losing its worker does not repair a run that hung.
+    fn hung_before(&self, run: &Execution, status: &ScheduleStatus) -> Option<Finding> {
+        let longest = run
+            .attempts
+            .iter()
+            .map(|it| it.ended_at.since(it.leased_at))
+            .max()?;
+        (run.is_watched && longest >= hung_after(run, Some(status))).then(|| {
+            let what = format!(
+                "hung for {}, and its retry has not finished",
+                rough(longest)
+            );
+            self.about(run, ProblemCause::Hung, &what, "explain")
         })
     }
 

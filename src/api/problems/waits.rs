@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Diagnosis, Finding, SharedCause, latest_time};
+use super::{Diagnosis, FORGOTTEN_AFTER, Finding, SharedCause, is_plain, latest_time};
 use crate::Api;
 use crate::explain::object_name;
 use punctual_base::fault::Fault;
@@ -11,10 +11,10 @@ use punctual_base::ids::{QueueId, QueueNo, TenantNo};
 use punctual_base::time::duration::rough;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_leader::KnownWorker;
-use punctual_model::execution::{Execution, ExecutionState};
+use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::problem::ProblemCause;
 use punctual_model::schedule::ScheduleStatus;
-use punctual_state::grant_conditions::{GrantCondition, GrantSubject, first_blocking};
+use punctual_state::grant_conditions::{BlockReason, GrantCondition, GrantSubject, first_blocking};
 use punctual_state::problems::{Stoppage, stoppage};
 
 /// A ready job is late after this long if nothing runs in its queue.
@@ -25,6 +25,8 @@ pub const LATE_IF_BUSY: Millis = Millis::minutes(5);
 const WAIT_MAX: Millis = Millis::days(1);
 /// If the workers are unknown, a job in a busy queue is taken to wait for its turn for this long.
 const TURN_MAX: Millis = Millis::hours(1);
+/// How many of a job's required labels the advice names.
+const LABELS_NAMED: usize = 5;
 /// A worker without a lease or an open request counts as gone after this long.
 const GONE_AFTER: Millis = Millis::minutes(1);
 
@@ -90,6 +92,8 @@ pub struct Obstacle {
     pub awaited: String,
     pub fix: String,
     pub shared: SharedCause,
+    /// The paused or limited object.
+    pub object: Option<String>,
 }
 
 impl Finding {
@@ -203,11 +207,12 @@ impl Diagnosis<'_> {
             return Ok(None);
         }
         let wait = self.wait_of(run);
+        let is_bulk = matches!(run.cause, Cause::Backfill | Cause::CatchUp);
         let is_problem = match wait {
             Wait::Stopped(_) | Wait::NoWorker => true,
             Wait::Planned => false,
             Wait::Turn(_) if age < LATE_IF_BUSY => false,
-            Wait::Turn(_) if status.is_some() && age >= WAIT_MAX => true,
+            Wait::Turn(_) if status.is_some() && age >= WAIT_MAX && !is_bulk => true,
             // Below that level, nothing records whether a backlog grows.
             Wait::Turn(_) => {
                 !self.reader.cluster.has(feature::PROBLEM_ALERTS)
@@ -217,7 +222,27 @@ impl Diagnosis<'_> {
         if !is_problem {
             return Ok(None);
         }
-        let obstacle = self.obstacle(run.tenant, run.queue, GrantSubject::of(run), wait);
+        Ok(Some(self.late(run, wait)))
+    }
+
+    fn late(&self, run: &Execution, wait: Wait) -> Finding {
+        let since = waiting_since(run);
+        let age = self.now.since(since);
+        let subject = GrantSubject::of(run);
+        let mut obstacle = self.obstacle(run.tenant, run.queue, subject, wait);
+        let required = run
+            .template
+            .requires
+            .iter()
+            .filter(|it| is_plain(it.0) && is_plain(it.1));
+        let labels = Vec::from_iter(
+            required
+                .take(LABELS_NAMED)
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        if wait == Wait::NoWorker && !labels.is_empty() {
+            obstacle.fix += &format!(" (they require {})", labels.join(", "));
+        }
         let what = format!("waited {} so far for {}", rough(age), obstacle.awaited);
         let explain = self.command(run.tenant, &format!("execution explain {}", run.id));
         let mut found = Finding::new(
@@ -237,7 +262,14 @@ impl Diagnosis<'_> {
         found.missed_at = Some(since);
         found.is_waiting = true;
         found.is_consequence = matches!(wait, Wait::Turn(_));
-        Ok(Some(found))
+        found.title = obstacle.object;
+        if let Wait::Stopped(condition) = wait
+            && let Some(BlockReason::Paused(pause)) =
+                condition.check(self.reader, self.now, subject, 0)
+        {
+            found.notify_at = found.notify_at.max(pause.since.plus(FORGOTTEN_AFTER));
+        }
+        found
     }
 
     /// Describes what jobs wait for. Jobs that wait, runs that expired and times that were skipped for one reason get the
@@ -279,6 +311,7 @@ impl Diagnosis<'_> {
             awaited,
             fix,
             shared,
+            object: None,
         }
     }
 
@@ -311,7 +344,16 @@ impl Diagnosis<'_> {
                 "run `punctual {}`",
                 object.replacen(' ', " resume ", 1)
             )),
-            // Users choose these names freely, so they do not go into a command.
+            KindPause | KeyPause
+                if object
+                    .split_once(' ')
+                    .is_some_and(|(_, name)| is_plain(name)) =>
+            {
+                paused(format!(
+                    "run {}",
+                    self.command(tenant, &object.replacen(' ', " resume ", 1))
+                ))
+            }
             KindPause | KeyPause => paused(format!("resume {object}")),
             QueueAccess => (
                 ProblemCause::NotAllowed,
@@ -350,6 +392,7 @@ impl Diagnosis<'_> {
             awaited: format!("{awaited} {object}"),
             fix,
             shared,
+            object: Some(object),
         }
     }
 }

@@ -58,6 +58,8 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         ],
     ),
     ("OccurrenceRecord", &["parent_reason", "parent"]),
+    ("OpenProblem", &["pending"]),
+    ("OpenProblems", &["acknowledged"]),
     ("ParentResult", &["expired", "kind", "result_types"]),
     ("Plan", &["outcome"]),
     ("Token", &["collections", "providers", "grants"]),

@@ -3,12 +3,12 @@
 use super::dead_letters::{failed_subject, target_note};
 use super::{EXAMINED_MAX, Finder, FoundProblem, LASTING, concern};
 use punctual_api::problems::{
-    CLUSTER_PAUSE, FORGOTTEN_AFTER, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait,
-    waiting_since,
+    CLUSTER_PAUSE, Finding, HUNG_MIN, LATE_IF_BUSY, SharedCause, Wait, waiting_since,
 };
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::limits::EXPLAIN_READY;
+use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_model::execution::{Execution, UNLISTED_LABEL};
 use punctual_model::problem::{ProblemCause, ProblemChange};
@@ -19,6 +19,9 @@ use punctual_state::problems::{ProblemRow, problem_id};
 use punctual_state::reader::{StateReader, StoredExecution};
 use punctual_state::wants_problems;
 use punctual_wire::ConcernObject as About;
+
+/// After a long pause, workers get this long to start the old runs.
+const CATCH_UP_TIME: Millis = Millis::hours(1);
 
 impl Finder<'_> {
     /// Reads an open execution that the caller may see, and marks its schedule for examination.
@@ -208,7 +211,7 @@ impl Finder<'_> {
         };
         let queue = (tenant, job.queue);
         let wait = self.diagnosis(reader).wait_of(&job);
-        if matches!(wait, Wait::Turn(_) | Wait::Planned) {
+        if wait != Wait::NoWorker {
             self.excused.insert(queue);
         }
         if !matches!(wait, Wait::Turn(_)) {
@@ -317,7 +320,7 @@ impl Finder<'_> {
             problem.grew_at = found.paused_at.max(Some(found.since));
         }
         problem.is_muted = status.muted_until > Some(self.now);
-        let is_outage = found.title.is_some()
+        let is_outage = (found.title.is_some() && problem.shown.object == About::Schedule)
             || matches!(found.cause, ProblemCause::NoWorker | ProblemCause::Paused);
         if is_outage && !problem.shown.pending {
             problem.worked_at = status.succeeded_at.filter(|at| *at < found.since);
@@ -423,27 +426,41 @@ impl Finder<'_> {
         shown.pending = self.now < found.notify_at;
         problem.missed_at = found.missed_at;
         problem.is_consequence = found.is_consequence;
-        problem.title = found.title;
+        problem.counted = counted;
+        problem.error_group = found.error_group;
         if found.cause == ProblemCause::Hung {
             self.obstructed.insert((tenant, queue));
         }
-        let was_excused = || {
-            self.api
-                .problems
-                .observations
-                .lock()
-                .excused
-                .contains(&(tenant, queue))
-        };
-        if found.is_waiting && was_excused() {
-            let span = if found.cause == ProblemCause::Paused {
-                FORGOTTEN_AFTER
-            } else {
-                LATE_IF_BUSY
-            };
+        if let Some(span) = self.time_to_confirm(reader, (tenant, queue), &found) {
             self.must_last(&mut problem, span);
         }
-        (problem.counted, problem.error_group) = (counted, found.error_group);
+        problem.title = found.title;
         problem
+    }
+
+    /// How long to watch a wait whose age is misleading, because the jobs spent a part of it waiting for something else.
+    fn time_to_confirm(
+        &self,
+        reader: &StateReader<'_>,
+        queue: (TenantNo, QueueNo),
+        found: &Finding,
+    ) -> Option<Millis> {
+        if !found.is_waiting {
+            return None;
+        }
+        if found.is_consequence {
+            let is_growing = reader
+                .has_growing_backlog(queue.0, queue.1)
+                .unwrap_or(false);
+            return (!is_growing).then_some(CATCH_UP_TIME);
+        }
+        let was_excused = self
+            .api
+            .problems
+            .observations
+            .lock()
+            .excused
+            .contains(&queue);
+        (was_excused && found.cause == ProblemCause::NoWorker).then_some(LATE_IF_BUSY)
     }
 }

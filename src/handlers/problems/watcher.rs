@@ -11,6 +11,7 @@ use super::{EXAMINED_MAX, Finder};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
 use punctual_api::metrics::NodeMetric;
+use punctual_api::problems::LATE_IF_BUSY;
 use punctual_api::problems::node_warnings::report_warnings;
 use punctual_api::problems::observations::Observations;
 use punctual_base::feature;
@@ -76,14 +77,20 @@ async fn run_round(api: &Arc<Api>) -> Duration {
     took
 }
 
-fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
+/// A node that is elected again soon keeps its observations, so that frequent elections do not hold messages back.
+fn forget_old_observations(api: &Api) {
     let term = api.replica.memory().cluster.office_term;
-    if api.problems.observations.lock().term != term {
-        *api.problems.observations.lock() = Observations {
-            term,
-            ..Observations::default()
-        };
+    let now = api.leader.now();
+    let mut seen = api.problems.observations.lock();
+    if seen.term != term && seen.at.is_none_or(|at| now.since(at) > LATE_IF_BUSY) {
+        *seen = Observations::default();
     }
+    seen.term = term;
+    seen.at = Some(now);
+}
+
+fn review(api: &Api) -> Result<Vec<ReviewProblems>, Error> {
+    forget_old_observations(api);
     let rights = CallerPermissions::everything();
     let mut finder = Finder::new(api, &rights);
     // Read the acknowledgements first, so that one given during the search is kept.

@@ -115,7 +115,7 @@ async fn min_interval_denies_only_plans_that_shorten_an_inherited_interval() {
         (every("root", "5m"), true),
         (after("middle", "fast"), true),
         (prod("bill", "fast"), true),
-        (prod("new", "fast"), true),
+        (prod("new", "fast"), false),
         (every("root", "20m"), false),
         (every("fast", "30s"), false),
         (with(every("root", "10m"), "spec.priority", json!(1)), false),

@@ -485,3 +485,28 @@ async fn http_jobs_are_grouped_by_their_target() {
     .await;
     assert_eq!(site.messages().await, ["failed: d.example.com"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_long_pause_is_no_backlog() {
+    let site = Site::followed(rarely()).await;
+    site.post("schedules/s:trigger").await;
+    site.post("/v1/tenants/a-1:pause").await;
+    let polled = site.live(3, 10 * 60, async || site.work_off().await).await;
+    assert_eq!(polled, ["paused: tenant a-1"]);
+    site.post("/v1/tenants/a-1:resume").await;
+    assert_eq!(site.idle(1, 2).await, [CLOSED]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_run_does_not_recover_by_losing_its_worker() {
+    let site =
+        Site::followed(json!({"rule": rarely()["rule"], "retry": {"max_attempts": 5}})).await;
+    site.post("schedules/s:trigger").await;
+    site.claim().await;
+    assert_eq!(
+        site.idle(5, 10 * 60).await,
+        ["hung: s", "no_worker: queue q"]
+    );
+    site.work("complete").await;
+    assert_eq!(site.messages().await, [CLOSED; 2]);
+}
