@@ -10,6 +10,7 @@ use super::alerts::AlertReview;
 use super::{EXAMINED_MAX, Finder};
 use punctual_api::Api;
 use punctual_api::access::CallerPermissions;
+use punctual_api::http_jobs::http_worker_runs;
 use punctual_api::metrics::NodeMetric;
 use punctual_api::problems::LATE_IF_BUSY;
 use punctual_api::problems::node_warnings::report_warnings;
@@ -26,6 +27,7 @@ use punctual_validate::problem::Error;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// After a search for problems, the next one waits this many times as long as it took.
 const REST_FACTOR: u32 = 30;
+const DELIVERY_POLL: Duration = Duration::from_millis(10);
 const ITEMS_PER_COMMAND: usize = 50;
 /// Maximum number of time series that name a tenant.
 const SERIES_MAX: usize = 1_000;
@@ -43,14 +45,26 @@ pub async fn watch_problems(api: Arc<Api>) {
 }
 
 /// A manual clock can pass days between two rounds, so each of its steps gets a round if anything depends on that.
+/// The caller limits the time.
 pub(crate) async fn review_before_clock_moves(api: &Arc<Api>) {
     let is_needed = {
         let state = api.replica.memory();
         let mut settings = state.tenants.values().filter_map(|it| it.notify.as_ref());
         state.cluster.has_unexamined_outcomes || settings.any(|it| it.wants(NoticeEvent::Problems))
     };
-    if is_needed {
-        run_round(api).await;
+    if !is_needed {
+        return;
+    }
+    run_round(api).await;
+    // The step would expire the leases of the new deliveries, so that they were sent twice.
+    let is_delivering = || {
+        let state = api.replica.memory();
+        let queue = state.queue_numbers.get(punctual_model::alert::QUEUE);
+        let mut counts = state.counts.iter().filter(|((no, _), _)| Some(no) == queue);
+        counts.any(|(_, it)| it.ready + it.leased > 0)
+    };
+    while http_worker_runs(api) == Some(true) && is_delivering() {
+        tokio::time::sleep(DELIVERY_POLL).await;
     }
 }
 
