@@ -46,7 +46,9 @@ pub(super) async fn run(
             args,
         } => match is_execution(&name, client).await? {
             true => logs::of_execution(&name, args, client, output).await,
-            false => logs::of_schedule(&name, args, client, output).await,
+            false => logs::of_schedule(&name, args, client, output)
+                .await
+                .map_err(or_expired),
         },
         Shortcut::Kill {
             schedule: name,
@@ -59,6 +61,16 @@ pub(super) async fn run(
             Ok(Code::Ok)
         }
     }
+}
+
+/// An unknown name may also be the id of an execution that has left the history.
+fn or_expired(mut failure: Failure) -> Failure {
+    if let Failure::Request(punctual_client::Error::Problem(problem)) = &mut failure
+        && problem.code == "schedule_not_found"
+    {
+        problem.detail += "; if this is an execution's id, it has expired, and --long-history keeps a schedule's runs longer";
+    }
+    failure
 }
 
 /// Whether `name` is an execution's id. A schedule with the same name takes precedence.

@@ -183,6 +183,10 @@ fn long_history_keeps_infrequent_runs_unless_a_retention_is_set() {
     }
     assert!(site.cli("schedule logs hosts").contains("all done"));
     assert!(site.cli("schedule logs plain").contains("--long-history"));
+    assert!(
+        site.cli(&format!("logs {}", runs[0].2))
+            .contains("--long-history")
+    );
     site.browser.shows(
         "/t/default/schedules/plain",
         &["class=\"unknown\""],

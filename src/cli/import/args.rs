@@ -57,7 +57,7 @@ pub(crate) struct ImportFileArgs {
     /// Queue for the imported schedules.
     #[arg(long, default_value = "default")]
     pub(super) queue: String,
-    /// Keep each schedule's last 14 runs and their logs, for up to 400 days, unless the tenant or queue sets a retention.
+    /// Keep each run and its log for 14 intervals, at most 400 days, unless the tenant or queue sets a retention.
     #[arg(long)]
     pub(super) long_history: bool,
 }

@@ -124,7 +124,7 @@ struct ScheduleFieldArgs {
     /// 5m by default).
     #[arg(long, value_name = "DURATION")]
     start_timeout: Option<String>,
-    /// Keep the last 14 runs and their logs, for up to 400 days, unless the tenant or queue sets a retention. This is the
+    /// Keep each run and its log for 14 intervals, at most 400 days, unless the tenant or queue sets a retention. This is the
     /// default for a command; --long-history=false turns it off.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     long_history: Option<bool>,

@@ -287,7 +287,7 @@ pub(super) const NEW_SCHEDULE: &[FormField] = &[
     field(
         "/long_history",
         "Long history",
-        "If true, keeps the last 14 runs and their logs, for up to 400 days. True by default for a command.",
+        "If true, keeps each run and its log for 14 intervals, at most 400 days. True by default for a command.",
         FieldKind::Boolean,
     ),
     PRIORITY,
