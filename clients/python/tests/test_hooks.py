@@ -2,15 +2,29 @@
 
 import asyncio
 import contextlib
+import pickle
 import threading
 
 import pytest
 from conftest import PATIENCE, serving, until
 
 import punctual
-from punctual import testing
+from punctual import _hooks, testing
 
 AT_ONCE = {"initial_backoff": "0s"}
+
+
+class HttpError(ConnectionError):
+    def __init__(self, code, body):
+        super().__init__(f"status {code}")
+        self.code, self.body, self.lock = code, body, threading.Lock()
+
+
+@pytest.mark.parametrize("error", [HttpError(500, "a"), punctual.RetryIn(1), OSError(2, "missing", "a"), SystemExit(3)])
+def test_an_error_leaves_a_child_process_with_its_class_message_and_attributes(error):
+    received = pickle.loads(_hooks.pickled(error))
+    assert (type(received), str(received)) == (type(error), str(error))
+    assert vars(received) == {name: one for name, one in vars(error).items() if name != "lock"}
 
 
 def recorded(app):

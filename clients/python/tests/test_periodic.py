@@ -171,10 +171,11 @@ def test_a_chain_is_written_parents_first_passes_results_on_and_runs_on_every_ho
 
 
 def test_a_periodic_task_passes_on_the_options_of_its_chain(app, client, queue):
-    @app.periodic(after=["extract", "clean"], run_if="ended", parents_within=3600, include_upstream=True)
+    @app.periodic(after=["extract", "clean"], run_if="ended", parents_within=3600, include_upstream=True, long_history=True)
     def tidy() -> None: ...
 
     assert app._schedules[f"{queue}.tidy"].items() >= {"parents_within": "3600000ms", "include_upstream": True}.items()
+    assert app._schedules[f"{queue}.tidy"]["long_history"] is True
 
 
 def test_mistakes_with_parents_name_the_fix():

@@ -111,6 +111,11 @@ class Patch(pydantic.BaseModel):
 class Account(pydantic.BaseModel, extra="allow"):
     user_id: int = pydantic.Field(0, serialization_alias="userId")
 
+    @pydantic.field_validator("user_id")
+    @classmethod
+    def shifted(cls, value):
+        return value + 1
+
 
 class Page(pydantic.BaseModel, Generic[T]):
     items: list[T]
@@ -442,6 +447,26 @@ def test_the_table_of_values(row):
         assert run(worker, producer.prepare(row.value).body) == outcome(row, row.arrives)
 
 
+@pytest.mark.parametrize(
+    "row", [row for row in ROWS if "/validated-" in row.name and row.kind != "result"], ids=lambda row: row.name
+)
+def test_a_job_in_the_format_of_0_3_0_is_not_validated_twice(row):
+    producer, worker = (punctual.App().task(function_of(row, hint)) for hint in (row.hint, row.later))
+    body = _payloads.in_old_format(producer.prepare(row.value).body)
+    assert _payloads.VALIDATED not in json.dumps(body)
+    assert run(worker, body) == outcome(row, row.arrives)
+
+
+@pytest.mark.parametrize(("value", "attribute"), [(Hidden(), "_note"), (Slug("a"), "language")])
+def test_an_attribute_that_is_not_sent_is_logged_once(value, attribute, caplog):
+    task = echo_task(list[type(value)])[1]
+    task.prepare([value])
+    assert not caplog.text
+    setattr(value, attribute, "set")
+    task.prepare([value, value])
+    assert caplog.text.count(f"is sent without its attributes {attribute};") == 1
+
+
 def test_a_field_that_was_renamed_without_an_alias_is_logged(caplog):
     run(echo_task(list[Patch])[1], {"payload": {"given": [{"mail": "a@example.com"}]}})
     assert "Patch ignores the stored fields mail and uses defaults for email" in caplog.text
@@ -453,10 +478,13 @@ def test_a_note_that_does_not_fit_an_edited_payload_is_ignored(value):
     assert run(task, {**task.prepare(value).body, "payload": {"given": "edited"}}) == "edited"
 
 
-def test_a_result_that_fits_only_without_its_notes_is_stored():
+def test_a_result_that_fits_only_without_its_notes_is_stored_with_a_warning(caplog):
     app = punctual.App()
     with testing.capture(app):
         assert app.task(name="rows")(lambda: [("x" * 65_500,), 2]).enqueue().result() == [["x" * 65_500], 2]
+        assert "is stored as plain JSON" in caplog.text
+        with pytest.raises(punctual.ResultUnavailable, match="cannot be restored"):
+            app.task(name="misread")(lambda: ["x" * 65_500, Account(user_id=1)]).enqueue().result()
 
 
 def test_an_older_server_gets_the_notes_inside_the_payload(mock):

@@ -260,6 +260,44 @@ versions("added-member", Created(1), Union[Created, Deleted], Created(1))
 versions("removed-enum-member", Level.HIGH, enum.Enum("Level", {"LOW": 0}), ERROR)
 versions("unknown-subclass", pydantic.create_model("New", __base__=Loose, b=(int, 1))(content=1, day=DAY),
          model("Loose", content=(Any, ...), day=(date, ...)), ERROR, OLD_MISREAD, hint=Loose)  # fmt: skip
+
+
+def price(name="Price", config=None, **fields):
+    in_cents = pydantic.field_validator("net_cents")(lambda value: value * 100)
+    return model(name, config, net_cents=(int, ...), __validators__={"in_cents": in_cents}, **fields)
+
+
+def contact(**members):
+    return make_dataclass("Contact", [("email", str), ("id", Any)], namespace=members)
+
+
+Cents = price("Cents")
+Scaled = Annotated[int, pydantic.AfterValidator(lambda value: value * 100)]
+SPLIT = {"split": pydantic.field_validator("tags", mode="before")(lambda text: text.split(","))}
+PREFIX = {"prefix": pydantic.model_validator(mode="after")(lambda self: setattr(self, "key", f"a/{self.key}") or self)}
+for name, value, marks in [
+    ("field", Cents(net_cents=5), OLD_MISREAD),
+    ("annotation", model("Model", a=(Scaled, ...))(a=5), OLD_MISREAD),
+    ("before", model("Model", tags=(list[str], ...), __validators__=SPLIT)(tags="a,b"), OLD_REJECTED),
+    ("model", model("Model", key=(str, ...), __validators__=PREFIX)(key="b"), OLD_MISREAD),
+    ("nested", model("Model", a=(list[Cents], ...))(a=[{"net_cents": 5}]), OLD_MISREAD),
+    ("root", pydantic.create_model("Model", __base__=pydantic.RootModel, root=(Scaled, ...))(5), OLD_MISREAD),
+    ("dataclass", pydantic.dataclasses.dataclass(make_dataclass("Record", [("a", Scaled)]))(5), OLD_MISREAD),
+]:
+    add(f"validated-{name}", type(value), value, marks)
+add("validated-unannotated", None, Cents(net_cents=5), CONFLICT)
+add("validated-from-json", Cents, {"net_cents": 5}, arrives=Cents(net_cents=5))
+for name, hint, marks in [
+    ("renamed", price("Cost", gift=FLAG), RENAMED),
+    ("aliased", price(config={**CAMEL, "populate_by_name": True}, gift=FLAG), OVERRODE),
+    ("added-field", price(gift=FLAG, taxed=FLAG), {}),
+    ("removed-field", price(), {}),
+]:
+    given = {"net_cents": 5, "gift": True}
+    versions(f"validated-{name}", price(gift=FLAG)(**given), hint, hint(**given), {**OLD_MISREAD, **marks})
+versions("forbidden-after-validation", price(gift=FLAG)(**given), price(config={"extra": "forbid"}), ERROR, OVERRODE)
+hint = contact(__post_init__=lambda self: setattr(self, "email", self.email.lower()))
+versions("added-post-init", contact()("A", ID), hint, hint("a", ID), {**OLD_MISREAD, **OVERRODE})
 # A task knows the classes that its module names.
 del hint
 

@@ -101,7 +101,9 @@ export interface PeriodicOptions extends TaskOptions {
   /** Any other field of the rule, such as `day_match`, `jitter` or `calendars`. */
   rule?: Rule;
   /** Any other field of the schedule, such as `overlap`, `misfire` or `notify`. */
-  schedule?: Pick<Schedule, "description" | "misfire" | "notify" | "overlap" | "pause_after_failures" | "prefers">;
+  schedule?: Pick<Schedule, "description" | "misfire" | "notify" | "overlap" | "pause_after_failures" | "prefers"> & {
+    long_history?: boolean;
+  };
 }
 
 const JOB_OPTIONS = optionNames(

@@ -98,8 +98,9 @@ function haveSameJson(one: unknown, other: unknown): boolean {
 
 /** A value that would lose its content stays as it is. */
 function jsonOf(value: unknown): unknown {
-  const { json, problem } = split(value, "args");
-  return problem || typeof value === "number" || value === undefined ? value : decode(encode(json));
+  const { json, problem, isEncoded } = split(value, "args");
+  if (problem || (isEncoded && !haveSameJson(json, value))) return value;
+  return typeof value === "number" || value === undefined ? value : decode(encode(json));
 }
 
 function withJsonAt(value: unknown, paths: string[][]): unknown {
@@ -117,13 +118,14 @@ function withJsonIfKept(value: unknown, typed: unknown, plain: unknown): unknown
   return !isDeepStrictEqual(typed, value) && isDeepStrictEqual(plain, jsonOf(value)) ? plain : value;
 }
 
-/** The place of a getter that JSON left out, and for which the schema's output has another value. */
-export function replacedGetter(sent: unknown, output: unknown, place: string): string | undefined {
+/** The place of a getter that the schema reads, but JSON left out. `direct` is the schema's output for the original value. */
+export function replacedGetter(sent: unknown, output: unknown, direct: unknown, place: string): string | undefined {
   if (!isObject(sent) || !isContainer(output) || "toJSON" in sent) return undefined;
-  for (const [key, inner] of Object.entries(output)) {
+  for (const key of Object.keys(isContainer(direct) ? { ...direct, ...output } : output)) {
+    const inner = output[key];
     const isHidden = !Object.hasOwn(sent, key) && sent[key] !== undefined && typeof sent[key] !== "function";
     if (isHidden && !isDeepStrictEqual(sent[key], inner)) return `${place}.${key}`;
-    const found = replacedGetter(sent[key], inner, `${place}.${key}`);
+    const found = replacedGetter(sent[key], inner, child(direct, key), `${place}.${key}`);
     if (found) return found;
   }
   return undefined;

@@ -35,6 +35,10 @@ export interface Split {
   loss: number;
   /** The first part that cannot be sent, and the fix. `json` then contains such parts unchanged. */
   problem: string | undefined;
+  /** Names the first instance that is sent without a part of its state. */
+  warning?: string;
+  /** Some of the JSON means nothing without the shape, such as Base64 for bytes. */
+  isEncoded?: boolean;
 }
 
 /** Converts the instances of a class to a value that can be sent, and back. */
@@ -135,6 +139,8 @@ class Splitter implements Split {
   shape: Shape | undefined;
   loss: number = Loss.trivial;
   problem: string | undefined;
+  warning?: string;
+  isEncoded = false;
   readonly #path: (string | number)[];
 
   constructor(root: string) {
@@ -190,13 +196,21 @@ class Splitter implements Split {
         );
       if (json !== value) return this.#child("", json);
     }
-    if (Array.isArray(value)) return this.#array(value);
+    if (Array.isArray(value)) {
+      if (/\D/.test(Object.keys(value).at(-1) ?? "")) this.#omit(value, "named properties");
+      return this.#array(value);
+    }
     if (prototype === null) return this.#typed("no prototype", Loss.trivial, this.#record(value, true), this.shape);
     const name = Object.hasOwn(prototype, "constructor") ? prototype.constructor?.name : undefined;
-    if (builtIn && !hasToJson && name === tag && !ArrayBuffer.isView(value) && Object.keys(value).length > 0)
-      return this.#reject(value, `is a ${tag} with properties of its own; send them separately`);
+    if (builtIn && !hasToJson && !ArrayBuffer.isView(value) && Object.keys(value).length > 0) {
+      if (name === tag) return this.#reject(value, `is a ${tag} with properties of its own; send them separately`);
+      this.#omit(value, "named properties");
+    }
     if (builtIn) return this.#encoded(value, builtIn);
     if (["String", "Number", "Boolean"].includes(tag)) return this.#child("", value.valueOf());
+    if (ArrayBuffer.isView(value))
+      return this.#reject(value, `is a ${tag}; send an array, or call registerType for the class`);
+    if (name !== "Object" && hasHiddenState(prototype)) this.#omit(value, "getters and private fields");
     if (name === "Object" || !hidesContent(value, tag)) return this.#record(value, name === "Object" && !hasToJson);
     return this.#reject(
       value,
@@ -257,8 +271,13 @@ class Splitter implements Split {
 
   #typed(name: string, loss: number, json: unknown, content?: Shape): unknown {
     this.shape = content ? [name, content] : name;
+    this.isEncoded ||= loss === Loss.meaning && name !== "Set" && name !== "Map";
     this.loss = Math.max(this.loss, loss);
     return json;
+  }
+
+  #omit(value: object, what: string): void {
+    this.warning ??= `an instance of ${value.constructor?.name || "a class"} is sent without its ${what}; if the receiver needs them, send a plain object, add a toJSON method, or call registerType`;
   }
 
   #reject(value: unknown, why: string): unknown {
@@ -285,10 +304,18 @@ function hidesContent(value: object, tag: string): boolean {
   const keys = Object.keys(value);
   if (tag === "Error") return !keys.includes("message");
   if (keys.length > 0) return false;
+  return tag !== "Object" || Reflect.ownKeys(value).length > 0 || hasHiddenState(Object.getPrototypeOf(value));
+}
+
+const hiddenState = new WeakMap<object, boolean>();
+
+/** Whether a class has getters, inherited data or private fields. */
+function hasHiddenState(prototype: object): boolean {
   const hasState = (one: object): boolean =>
     Object.values(Object.getOwnPropertyDescriptors(one)).some((member) => typeof member.value !== "function") ||
     /\.#\w/.test(String(one.constructor));
-  return tag !== "Object" || Reflect.ownKeys(value).length > 0 || chainOf(value).some(hasState);
+  if (!hiddenState.has(prototype)) hiddenState.set(prototype, chainOf(prototype).some(hasState));
+  return hiddenState.get(prototype)!;
 }
 
 function placeOf([root, ...keys]: (string | number)[]): string {

@@ -14,6 +14,7 @@ import { decode, encode, isObject } from "./json.js";
 import { LABELS_MAX } from "./limits.js";
 import { replacedGetter, validate, validateTyped, type StandardSchema } from "./schema.js";
 import { canonical, generalised, join, Loss, split, type Shape, type Split } from "./shapes.js";
+import { warnOnce } from "./warnings.js";
 
 export const TYPES_LABEL = "punctual.types";
 const READER = "punctual.values";
@@ -32,7 +33,7 @@ interface Header {
 
 /** An execution's `payload_types` or `result_types`. Other libraries write other keys. */
 interface Notes {
-  /** Only release 0.3 wrote `json`, for a result that it hid from other readers. */
+  /** `json` holds a result that other readers would misread. */
   typescript?: { shape?: Shape; json?: unknown; problem?: string };
 }
 
@@ -57,6 +58,7 @@ export function splitArguments(task: string, args: unknown, isLenient = false): 
     throw Object.assign(invalid(task, cause instanceof Error ? cause.message : String(cause)), { cause });
   }
   if (parts.problem && !isLenient) throw invalid(task, parts.problem);
+  if (parts.warning && !isLenient) warnOnce(parts.warning);
   return parts;
 }
 
@@ -88,9 +90,11 @@ export async function checkArguments(
       ? { input: sent, output: await validate(task, schema, sent), acceptJson: true, rejectJson: false }
       : await validateTyped(task, schema, sent);
   if (parts.problem && !acceptJson) throw invalid(task, parts.problem);
-  const getter = replacedGetter(args, output, "args");
+  const direct = parts.warning && (await validate(task, schema, args).catch(() => undefined));
+  const getter = replacedGetter(args, output, direct, "args");
   if (getter)
     throw invalid(task, `${getter} is a getter, which JSON leaves out; send a plain object, or add a toJSON method`);
+  if (parts.warning && !isDeepStrictEqual(direct, output)) warnOnce(parts.warning);
   if (acceptJson && (parts.problem || parts.loss === Loss.meaning)) return { parts: plain, acceptJson };
   return { parts: input === sent ? parts : splitArguments(task, input), acceptJson, rejectJson };
 }
@@ -186,12 +190,23 @@ export function packResult(result: unknown): unknown {
     // JSON does not see a cycle that passes through a Set or Map.
     parts = { ...asJson(result), problem: error instanceof Error ? error.message : String(error) };
   }
-  const { shape, problem } = parts;
+  const { shape, problem, warning, isEncoded } = parts;
+  if (warning && !problem) warnOnce(warning);
   const { json } = problem ? asJson(result) : parts;
   if (!problem && !shape && !isLeftOut(json)) return json;
+  if (isEncoded && !problem) {
+    const reason =
+      "it is not plain JSON; read it with the TypeScript library, version 0.3 or later, " +
+      'or give the task the option values: "json" in its worker';
+    return withTypes({ result_left_out: true, reason }, { shape, json });
+  }
   const tooLarge = { problem: `with its types, it exceeds the limit of ${RESULT_BYTES_MAX} bytes` };
   const forms = [problem ? { problem } : { shape }, tooLarge].map((note) => withTypes(json, note));
-  return forms.find((packed) => Buffer.byteLength(encode(packed)) <= RESULT_BYTES_MAX) ?? json;
+  const fitting = forms.find((packed) => Buffer.byteLength(encode(packed)) <= RESULT_BYTES_MAX);
+  if (fitting || problem || parts.loss === Loss.meaning) return fitting ?? forms[0];
+  if (Buffer.byteLength(encode(json)) <= RESULT_BYTES_MAX)
+    warnOnce(`a result is stored as plain JSON: ${tooLarge.problem}`);
+  return json;
 }
 
 /** The server shows `value` as the result, so other readers get plain JSON. With an older server, they throw. */

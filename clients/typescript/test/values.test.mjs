@@ -113,6 +113,35 @@ test("a value that would lose its content is named, with the fix", async () => {
     await assert.rejects(received({ list: [value] }), { name: "TypeError", message });
 });
 
+test("an instance that is sent without a part of its state warns once", async (t) => {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  class Price {
+    currency = "EUR";
+    get cents() {
+      return 5;
+    }
+  }
+  await received(new Price(), { schema: z.object({ currency: z.string() }) });
+  assert.equal(mock.callCount(), 0);
+  const page = Object.assign(new (class Page extends Array {})(), { total: 1 });
+  for (const value of [new Price(), new Price(), page]) await received({ value });
+  assert.deepEqual(
+    mock.calls.map((call) => /(\w+) is sent without/.exec(call.arguments[0])[1]),
+    ["Price", "Page"],
+  );
+});
+
+test("a result at the size limit never loses its types silently", async (t) => {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  const app = new App();
+  mockApp(app);
+  const task = app.task("t", ({ value }) => [value, "x".repeat(65_500)]);
+  const resultWith = async (value) => (await task.enqueue({ value })).result();
+  await assert.rejects(resultWith(new Set([1])), { name: "ResultUnavailable" });
+  assert.equal((await resultWith(5n))[0], 5);
+  assert.match(mock.calls.at(-1).arguments[0], /stored as plain JSON/);
+});
+
 test("a result that loses content is stored as JSON, and result() throws", async () => {
   const app = new App();
   mockApp(app);

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from typing import Any, NamedTuple
 
+from ._payloads import VALIDATED
 from ._reader import NO_NOTE, Reader
-from ._type_notes import Note, Scope, is_encoded, is_plain_scalar, is_same, write
+from ._type_notes import Note, Scope, has_records, is_encoded, is_plain_scalar, is_same, warn_of_lost_state, write
 from ._values import _DEPTH_MAX, to_json
 
 _MISSING = object()
@@ -29,6 +31,15 @@ def encode(value: Any, hint: Any, scope: Scope, depth: int) -> Stored:
     is_plain = plain is not _MISSING
     if is_plain and (hint is Any or type(value) is hint):
         return Stored(plain)
+    stored, received = _tried(value, plain, hint, scope, depth)
+    if not is_plain:
+        warn_of_lost_state(value, received)
+    return stored
+
+
+def _tried(value: Any, plain: Any, hint: Any, scope: Scope, depth: int) -> tuple[Stored, Any]:
+    """The simplest form that keeps the value, and what a worker reads from it."""
+    is_plain = plain is not _MISSING
     reader, bare, failure = Reader(scope, is_trial=True), _MISSING, None
     try:
         plain = plain if is_plain else _plain_copy(to_json(value, depth), depth)
@@ -37,7 +48,7 @@ def encode(value: Any, hint: Any, scope: Scope, depth: int) -> Stored:
         failure = error
     is_readable = bare is not _MISSING and not reader.differs_from_0_2
     if is_readable and is_same(value, bare):
-        return Stored(plain)
+        return Stored(plain), bare
     noted, note = write(value, scope, depth)
     reader = Reader(scope, is_trial=True)
     try:
@@ -45,13 +56,21 @@ def encode(value: Any, hint: Any, scope: Scope, depth: int) -> Stored:
         if is_plain and failure and reader.misfit:
             raise failure
     except Exception as error:
+        received, failure = _MISSING, error
+    if has_records(note) and not is_same(value, received):
+        # A validator may change or reject its own output.
+        with contextlib.suppress(Exception):
+            kept = Reader(scope, is_trial=True, is_validated=True).read(noted, hint, note)
+            if not is_same(kept, received):
+                return Stored(noted, [VALIDATED, note], True), kept
+    if received is _MISSING:
         # Some validators take only the JSON form.
         if is_readable and not is_encoded(note) and '["registered"' not in json.dumps(note):
-            return Stored(plain)
-        raise AnnotationMismatch(f"the value does not match its annotation: {error}") from None
+            return Stored(plain), bare
+        raise AnnotationMismatch(f"the value does not match its annotation: {failure}")
     if is_readable and is_same(received, bare):
-        return Stored(plain)
-    return Stored(noted, note, not is_readable or reader.differs_from_0_2 or noted != plain)
+        return Stored(plain), bare
+    return Stored(noted, note, not is_readable or reader.differs_from_0_2 or noted != plain), received
 
 
 def _plain_copy(value: Any, depth: int) -> Any:

@@ -15,7 +15,7 @@ from typing import Any, Callable
 from . import _results, _values
 from ._bulk import BulkLimits, Group
 from ._codec import Stored, encode
-from ._payloads import ITEM, NOTES, joined, notes_beside, split_item
+from ._payloads import ITEM, NOTES, joined, notes_beside, split_item, unmarked
 from ._reader import NO_NOTE, Reader
 from ._type_notes import Scope, write
 from ._values import hints, signature, to_json, unaliased
@@ -104,11 +104,13 @@ class Definition:
         payload = {} if job.payload is None else job.payload
         if not isinstance(payload, dict):
             raise TypeError(f"the payload of {self.name} must be a JSON object with the arguments by name")
-        notes, arguments = notes_beside(job.lease) or payload.get(NOTES) or {}, {}
+        beside = notes_beside(job.lease)
+        notes, arguments = beside or payload.get(NOTES) or {}, {}
         for name, value in payload.items():
             try:
                 if name != NOTES:
-                    arguments[name] = Reader(self.scope).read(value, self._type_of(name), notes.get(name, NO_NOTE))
+                    reader = Reader(self.scope, is_validated=not beside)
+                    arguments[name] = reader.read(value, self._type_of(name), notes.get(name, NO_NOTE))
             except (TypeError, ValueError, ArithmeticError) as error:
                 raise TypeError(f"argument {name!r} of {self.name} does not match its annotation: {error}") from error
         return arguments
@@ -168,7 +170,7 @@ class Definition:
         for name in (self._names - self._required) & payload.keys():
             with contextlib.suppress(TypeError, ValueError):
                 plain, note, _ = self._encode(name, self.signature.parameters[name].default)
-                if json.dumps(plain) == json.dumps(payload[name]) and note == notes.get(name, NO_NOTE):
+                if json.dumps(plain) == json.dumps(payload[name]) and unmarked(note) == notes.get(name, NO_NOTE):
                     del canonical[name]
                     notes.pop(name, None)
         return {**canonical, NOTES: notes} if notes else canonical
@@ -209,7 +211,7 @@ class BulkDefinition(Definition):
             try:
                 beside = notes_beside(member.lease)
                 plain, notes = (member.payload, beside) if beside else split_item(member.payload)
-                items.append(Reader(self.scope).read(plain, item_type, notes.get(ITEM, NO_NOTE)))
+                items.append(Reader(self.scope, is_validated=not beside).read(plain, item_type, notes.get(ITEM, NO_NOTE)))
                 member._may_retry = self.may_retry
             except Exception as error:
                 job.rejected[member] = TypeError(f"an item of {self.name} does not match its annotation: {error}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import io
 import logging
 import math
 import pickle
@@ -85,9 +86,38 @@ class _Pickled(bytes):
     """What a handler returned or raised in a child process."""
 
 
+class _Pickler(pickle.Pickler):
+    """By default, unpickling calls an exception's class with `args`, which fails for most custom constructors."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if not isinstance(value, BaseException):
+            return NotImplemented
+        base: Any = next(one for one in type(value).__mro__ if one.__module__ == "builtins")
+        if type(value).__reduce__ is not base.__reduce__:
+            return NotImplemented
+        kind, args, *state = base.__reduce__(value)
+        attributes = {name: one for name, one in dict(*state).items() if _can_pickle(one)}
+        return _rebuilt_error, (kind, base, [one if _can_pickle(one) else str(one) for one in args], attributes)
+
+
+def _can_pickle(value: Any) -> bool:
+    with contextlib.suppress(Exception):
+        return bool(pickle.dumps(value))
+    return False
+
+
+def _rebuilt_error(kind: Any, base: Any, args: list[Any], attributes: dict[str, Any]) -> Any:
+    error = kind.__new__(kind, *args)
+    base.__init__(error, *args)
+    for name, one in attributes.items():
+        BaseException.__setattr__(error, name, one)
+    return error
+
+
 def pickled(outcome: Any) -> bytes:
     with contextlib.suppress(Exception):
-        return _Pickled(pickle.dumps(outcome))
+        _Pickler(stream := io.BytesIO()).dump(outcome)
+        return _Pickled(stream.getvalue())
     return _Pickled()
 
 

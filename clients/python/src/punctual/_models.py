@@ -98,7 +98,7 @@ def _reconciled(value: Any, data: Any, warns: bool) -> Any:
             if (repaired := rekeyed(kind, data, given)).keys() != data.keys():
                 return repaired
             if warns and (ignored := data.keys() - keys.keys() - given):
-                _warn(kind.__name__, ", ".join(sorted(ignored))[:200], ", ".join(sorted(defaulted)))
+                warn_of_ignored(kind, ignored, defaulted)
         given.difference_update(getattr(data, "unset", ()))
         pairs = [(key, vars(value).get(keys[key][0])) for key in data if key in keys]
     elif isinstance(value, dict if isinstance(data, dict) else (list, tuple)) and len(value) == len(data):
@@ -111,10 +111,14 @@ def _reconciled(value: Any, data: Any, warns: bool) -> Any:
     return changed
 
 
-@functools.lru_cache(maxsize=1_024)
-def _warn(model: str, ignored: str, defaulted: str) -> None:
-    """The cache keeps a backlog of such jobs from flooding the log."""
-    message = (
-        "%s ignores the stored fields %s and uses defaults for %s; if a field was renamed, add its old name as an alias"
+def warn_of_ignored(kind: type, ignored: Collection[str], defaulted: Collection[str]) -> None:
+    warn_once(
+        f"{kind.__name__} ignores the stored fields {', '.join(sorted(ignored))[:200]} and uses defaults for "
+        f"{', '.join(sorted(defaulted))}; if a field was renamed, add its old name as an alias"
     )
-    log.warning(message, model, ignored, defaulted)
+
+
+@functools.lru_cache(maxsize=1_024)
+def warn_once(message: str) -> None:
+    """The cache keeps a backlog of similar jobs from flooding the log."""
+    log.warning("%s", message)

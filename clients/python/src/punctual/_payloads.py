@@ -13,6 +13,8 @@ NOTES = "$punctual"
 ITEM = "$item"
 #: The worker label. A worker with the value 1 reads notes inside the payload, and one with 2 those beside it.
 LABEL = "punctual.python-types"
+#: The tag around the note of a value that its validators and `__post_init__` must not change again.
+VALIDATED = "validated"
 _FOLLOW_UPS = ("on_success", "on_failure", "on_end")
 
 
@@ -22,7 +24,13 @@ def notes_beside(holder: Mapping[str, Any]) -> dict[str, Any]:
     return notes if isinstance(notes, dict) else {}
 
 
+def unmarked(note: Any) -> Any:
+    """Version 0.3.0 has no tag `VALIDATED`, because all its notes mean that."""
+    return note[1] if isinstance(note, list) and note[:1] == [VALIDATED] else note
+
+
 def joined(payload: Any, notes: Mapping[str, Any]) -> Any:
+    notes = {name: unmarked(note) for name, note in notes.items()}
     if ITEM not in notes:
         return {**payload, NOTES: notes} if notes else payload
     if isinstance(payload, dict) and NOTES not in payload:

@@ -17,6 +17,7 @@ from zoneinfo import ZoneInfo
 
 from . import _models
 from ._models import model_class
+from ._payloads import unmarked
 from ._type_notes import BUILT_IN, COLLECTIONS, DICTS, TEXTS, Note, Scope, is_encoded, is_same, tag_of
 from ._values import (
     _UNIONS,
@@ -55,12 +56,15 @@ class Reader:
     #: Grows with each part that does not match its annotation. A union takes the member that adds the least.
     misfit = 0
 
-    def __init__(self, scope: Scope, is_trial: bool = False) -> None:
-        self._scope, self._is_trial = scope, is_trial
+    def __init__(self, scope: Scope, is_trial: bool = False, is_validated: bool = False) -> None:
+        """`is_validated`: the models and dataclasses that the note names keep their stored fields, if those still fit."""
+        self._scope, self._is_trial, self._is_validated = scope, is_trial, is_validated
 
     def read(self, plain: Any, hint: Any, note: Note = NO_NOTE) -> Any:
         if (note is NO_NOTE or note is None) and (type(plain) is hint or hint is Any or plain is None):
             return plain
+        if unmarked(note) is not note:
+            note, self._is_validated = unmarked(note), True
         hint = unaliased(hint)
         if note is NO_NOTE or self._is_outdated(plain, note):
             return self._union(plain, hint)[1] if typing.get_origin(hint) in _UNIONS else self._build(plain, hint)
@@ -132,7 +136,7 @@ class Reader:
         fitting = {}
         for kind in self._scope.subclasses(declared):
             with contextlib.suppress(*_MISFITS):
-                (trial := Reader(self._scope, True))._noted(plain, kind, note, kind)
+                (trial := Reader(self._scope, True, self._is_validated))._noted(plain, kind, note, kind)
                 if not trial.misfit and (tag != "model" or _has_fields_for(kind, plain)):
                     fitting[kind] = len(_models.fields_of(kind) or getattr(kind, "__dataclass_fields__", {}))
         closest = [kind for kind, count in fitting.items() if count == min(fitting.values())]
@@ -227,17 +231,57 @@ class Reader:
         rekeyed = _models.rekeyed(kind, arguments)
         self.differs_from_0_2 |= rekeyed.keys() != arguments.keys()
         value = kind(**rekeyed)
-        # `__post_init__` has already had its effect on the values that were sent.
-        for name in (name for name in fields if is_whole and name not in validated and not name.startswith("__")):
+        constructed = validated.keys() - names if self._is_validated else arguments
+        for name in (name for name in fields if is_whole and name not in constructed and not name.startswith("__")):
             if not hasattr(value, name) and (not names <= fields.keys() or not hasattr(value, "__dict__")):
                 raise TypeError(f"{kind.__name__} has no field {name!r}")
-            self.differs_from_0_2 |= not is_same(getattr(value, name, None), fields[name])
-            object.__setattr__(value, name, fields[name])
+            if not is_same(getattr(value, name, NO_NOTE), fields[name]):
+                self.differs_from_0_2 = True
+                object.__setattr__(
+                    value, name, self._as_sent(plain[name], hints(kind).get(name, Any), _note_of(notes, name))
+                )
         return value
 
+    def _as_sent(self, plain: Any, hint: Any, note: Note) -> Any:
+        """A validator's output need not have the annotated type, so the annotation only finds renamed classes."""
+        return self._best([Any, hint], lambda one: self.read(plain, one, note))[1]
+
+    def _restored(self, plain: Any, kind: Any, notes: Note, given: list[str]) -> Any:
+        """Builds a model without its validators. None if the class has changed so that it must validate the data."""
+        declared, extra = kind.model_fields, kind.model_config.get("extra")
+        names = {field.serialization_alias or name: name for name, field in declared.items()}
+        absent = {name for key, name in names.items() if key not in plain}
+        names = {**{key: name for key, (name, _) in _models.keys_of(kind).items() if name in absent}, **names}
+        unknown, missing = plain.keys() - names.keys(), absent - {names.get(key) for key in plain}
+        may_migrate = missing and any(
+            one.info.mode != "after" for one in kind.__pydantic_decorators__.model_validators.values()
+        )
+        if (unknown and (extra == "forbid" or may_migrate)) or any(declared[name].is_required() for name in missing):
+            return None
+        fields = {}
+        for key, one in plain.items():
+            if key in unknown:
+                if extra == "allow":
+                    fields[key] = self.read(one, Any, _note_of(notes, key))
+            elif notes.get(key) if isinstance(notes, dict) else notes:
+                fields[names[key]] = self._as_sent(one, declared[names[key]].annotation, _note_of(notes, key))
+            else:
+                try:
+                    fields[names[key]] = _models.adapter(model_class(kind), names[key], True).validate_json(json.dumps(one))
+                except _MISFITS:
+                    return None
+        if unknown and missing and extra != "allow" and not self._is_trial:
+            _models.warn_of_ignored(kind, unknown, missing)
+        return kind.model_construct(_fields_set={one if one in declared else names.get(one, one) for one in given}, **fields)
+
     def _model(self, plain: Any, kind: Any, notes: Note, given: list[str] | None) -> Any:
-        # A SQLModel table validates only Python values.
-        if not kind.model_config.get("table"):
+        # A SQLModel table needs its constructor, and validates only Python values.
+        is_table = kind.model_config.get("table")
+        is_kept = self._is_validated and not is_table
+        if is_kept and given is not None and (model := self._restored(plain, kind, notes, given)) is not None:
+            return model
+        # Inner models that were validated stay instances, which Pydantic does not validate again.
+        if not is_table and not (is_kept and notes):
             with contextlib.suppress(_Gap):
                 return self._validate(kind, self._model_input(plain, kind, notes, given, is_json=True), is_json=True)
         return self._validate(kind, self._model_input(plain, kind, notes, given, is_json=False), is_json=False)

@@ -10,9 +10,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from . import _codec
+from ._models import warn_once
+from ._payloads import unmarked
 from ._protocol import json_text
 from ._reader import NO_NOTE, Reader
-from ._type_notes import Scope
+from ._type_notes import Scope, has_records
 from ._values import to_json
 
 RESULT_MAX = 65_536
@@ -29,7 +31,7 @@ def encode(value: Any, hint: Any, scope: Scope) -> Any:
         return to_json(value)
     except (TypeError, ValueError) as error:
         try:
-            return _with_problem(to_json(value, 1), str(error)[:1_000])
+            return _envelope(to_json(value, 1), {"problem": str(error)[:1_000]})
         except (TypeError, ValueError):
             raise error from None
     if note is NO_NOTE:
@@ -38,17 +40,17 @@ def encode(value: Any, hint: Any, scope: Scope) -> Any:
         plain = to_json(value, 1)
     except (TypeError, ValueError):
         plain = {"result_left_out": True, "reason": "it is not JSON; read it with the Python library, version 0.3 or later"}
-    whole = _envelope(plain, {"note": note} if json_text(plain) == json_text(noted) else {"note": note, "json": noted})
+    types = {"note": unmarked(note)}
+    if types["note"] is note and has_records(note):
+        types["validate"] = True
+    whole = _envelope(plain, types if json_text(plain) == json_text(noted) else {**types, "json": noted})
     if len(json_text(whole)) <= RESULT_MAX:
         return whole
     problem = f'with its types, it exceeds the limit of {RESULT_MAX} bytes; return less, or use App(values="json")'
-    return _with_problem(plain, problem) if needs_note else plain
-
-
-def _with_problem(plain: Any, problem: str) -> Any:
-    """JSON that fits is stored even if its envelope does not."""
-    whole = _envelope(plain, {"problem": problem})
-    return whole if len(json_text(whole)) <= RESULT_MAX else plain
+    if needs_note:
+        return _envelope(plain, {"problem": problem})
+    warn_once(f"a result of type {hint} is stored as plain JSON, so only that annotation restores its types: {problem}")
+    return plain
 
 
 def shown(holder: Mapping[str, Any]) -> dict[str, Any]:
@@ -71,7 +73,8 @@ def problem_of(holder: Mapping[str, Any]) -> str | None:
 
 def decode(holder: Mapping[str, Any], hint: Any, scope: Scope) -> Any:
     result, own = _parts(holder)
-    return Reader(scope).read((own or {}).get("json", result), hint, (own or {}).get("note", NO_NOTE))
+    own = own or {}
+    return Reader(scope, is_validated=not own.get("validate")).read(own.get("json", result), hint, own.get("note", NO_NOTE))
 
 
 def decode_foreign(holder: Mapping[str, Any]) -> Any:

@@ -28,7 +28,7 @@ from pathlib import Path, PurePath, PurePosixPath, PureWindowsPath
 from typing import Any, Callable
 from uuid import UUID
 
-from ._models import adapter, model_class
+from ._models import adapter, model_class, warn_once
 from ._values import _DEPTH_MAX, _is_model, hints, is_named_tuple, registration_of, to_json, unaliased
 
 Note = Any
@@ -208,6 +208,11 @@ def is_encoded(note: Note) -> bool:
     return bool(re.search(r'\["(bytes|bytearray|int|float)"\]', json.dumps(note)))
 
 
+def has_records(note: Note) -> bool:
+    """Whether the value contains a model or a dataclass."""
+    return bool(re.search(r'\["(model|dataclass)", ', json.dumps(note)))
+
+
 def _packed(notes: dict[str, Note], count: int) -> Note:
     first = next(iter(notes.values()), None)
     return first if len(notes) in (0, count) and all(note == first for note in notes.values()) else notes
@@ -305,6 +310,43 @@ def is_same(sent: Any, received: Any) -> bool:
         return bool(sent == received)
     except (TypeError, ValueError):  # arrays are compared item by item, and the result has no truth value
         return repr(sent) == repr(received)
+
+
+def warn_of_lost_state(sent: Any, received: Any) -> None:
+    """Version 0.2.0 delivered such values without these attributes, and many tasks do not need them."""
+    kind = type(sent)
+    if sent is received or registration_of(kind):
+        return
+    tag = None if kind in COLLECTIONS or kind in DICTS else tag_of(kind)
+    if tag and tag != "enum":
+        kept = _hidden_state(received)
+        if lost := [name for name, one in _hidden_state(sent).items() if not is_same(one, kept.get(name))]:
+            warn_once(
+                f"{kind.__name__} is sent without its attributes {', '.join(lost)[:200]}; if the receiver needs them, "
+                "make them fields, or register the type with punctual.register_type()"
+            )
+    for one, other in zip(_children(sent), _children(received)):
+        warn_of_lost_state(one, other)
+
+
+def _children(value: Any) -> Iterable[Any]:
+    if isinstance(value, (*COLLECTIONS, dict)):
+        return value.values() if isinstance(value, dict) else value
+    if dataclasses.is_dataclass(value):
+        return [getattr(value, field.name, None) for field in dataclasses.fields(value) if field.init]
+    return map(vars(value).get, type(value).model_fields) if _is_model(type(value)) else ()
+
+
+def _hidden_state(value: Any) -> dict[str, Any]:
+    """A model's private attributes, or the public data that another instance has beside its fields and items."""
+    if _is_model(type(value)):
+        return getattr(value, "__pydantic_private__", None) or {}
+    fields = getattr(value, "__dataclass_fields__", ())
+    return {
+        name: one
+        for name, one in _attributes(value).items()
+        if name not in fields and not name.startswith("_") and isinstance(one, tuple(BUILT_IN.values()))
+    }
 
 
 def _contents(value: Any) -> list[Any] | None:

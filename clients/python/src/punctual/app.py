@@ -181,6 +181,7 @@ class App:
         arguments: Mapping[str, Any] | None = None,
         overlap: Overlap | None = None,
         misfire: MisfirePolicy | None = None,
+        long_history: bool | None = None,
         **options: Unpack[PeriodicOptions],
     ) -> TaskDecorator:
         """Registers a task that runs on a cron expression, `every` interval, or `after` periodic tasks or schedule ids.
@@ -189,6 +190,7 @@ class App:
         `parents_within`: each parent but the first contributes its latest run that is scheduled this close to the first's.
         `include_upstream`: "failed" and "ended" count all ancestors, even if a parent was skipped.
         `each="host"`: run once on every host, on at most `max_parallel` at a time, and stop after `max_failures`.
+        `long_history`: keep the runs of an infrequent schedule beyond the default retention.
 
         Its schedule is named `<app name>.<name>`. Stack the decorator, with different names, for several schedules.
         """
@@ -206,7 +208,7 @@ class App:
             "overlap": {"policy": overlap} if overlap else None, "misfire": misfire or None, "run_if": run_if,
             "after_schedules": [one if isinstance(one, str) else one._schedule_id() for one in after] or None,
             "parents_within": None if parents_within is None else _span("parents_within", parents_within),
-            "include_upstream": include_upstream or None,
+            "include_upstream": include_upstream or None, "long_history": long_history,
             "each": each, "max_parallel": max_parallel, "max_failures": max_failures,
         }  # fmt: skip
 

@@ -70,7 +70,7 @@ class _Reference(Generic[R]):
 
 def _restored(job: str, holder: Mapping[str, Any], result_type: Any, scope: Scope | None = None) -> Any:
     if reason := _results.problem_of(holder):
-        raise ResultUnavailable(f"{job} succeeded, but its result was not stored: {reason}")
+        raise ResultUnavailable(f"{job} succeeded, but its result was not stored or cannot be restored: {reason}")
     return _results.decode(holder, result_type, scope or Scope([result_type], {}))
 
 
