@@ -28,8 +28,8 @@ impl WorkerRequirements<'_> {
     fn library_fix(&self, workers: &[&KnownWorker]) -> Option<String> {
         self.requires.iter().find_map(|(name, value)| {
             let (library, option) = match name.as_str() {
-                "punctual.python-types" => ("Python", r#"values="json""#),
-                "punctual.values" => ("TypeScript", r#"values: "json""#),
+                "punctual.python-types" => ("Python", r#"App(values="json")"#),
+                "punctual.values" => ("TypeScript", r#"the option values: "json""#),
                 _ => return None,
             };
             let version = match value.as_str() {
@@ -40,7 +40,7 @@ impl WorkerRequirements<'_> {
             let is_met = workers.iter().any(|w| w.filter.admits(self.kind, &label));
             (!is_met).then(|| format!(
                 "; its arguments have {library} types, so upgrade a worker to the {library} library {version} or later, or \
-                 give the task the option {option} and enqueue the job again"
+                 enqueue the job again with {option}"
             ))
         })
     }

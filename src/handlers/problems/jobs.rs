@@ -415,7 +415,7 @@ impl Finder<'_> {
             shown.execution_id.as_deref().unwrap_or_default()
         );
         (shown.count, shown.next_step, shown.since) =
-            (1, found.next_step, Some(found.since.into()));
+            (1, found.next_step.clone(), Some(found.since.into()));
         shown.schedules.extend(schedule.map(ToString::to_string));
         // A cause that spans queues includes schedules that a token for some queues cannot see.
         shown.can_acknowledge = self.rights.allows_all_queues()
