@@ -102,6 +102,15 @@ def test_a_retried_task_sees_its_attempt_and_sends_signals_for_each(site, shop):
     assert signals_of(site, result) == expected
 
 
+def test_a_task_sees_an_earlier_attempt_that_ended_without_a_report(shop):
+    from punctual import testing
+    from punctual.django import _handler
+
+    with mock.patch.object(_handler, "current_job", lambda: testing.make_job({}, attempt=2)):
+        errors = _handler._Attempt(shop.echo, "default", object)._result.errors
+    assert [error.exception_class for error in errors] == [punctual.TaskFailed]
+
+
 def test_a_receiver_that_raises_does_not_fail_the_task(shop):
     assert finished(shop.echo.enqueue("break the receiver")).status == "SUCCESSFUL"
 

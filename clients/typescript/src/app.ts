@@ -60,7 +60,7 @@ export interface RunOptions extends Omit<WorkerOptions, "queues" | "kinds" | "cl
   queues?: string | string[];
   /** How many jobs run at the same time. Default: 10. */
   slots?: number;
-  /** Gives each of these queues its own number of slots. The other queues share `slots`. */
+  /** Gives each of these queues its own number of slots. The other queues share `slots`. Bulk tasks have separate slots. */
   queueSlots?: Record<string, number>;
   /** Whether the schedules of periodic tasks and the limits of keys are synchronised at startup. Default: true. */
   syncSchedules?: boolean;

@@ -86,13 +86,13 @@ class _Attempt:
         self._sender = sender
         self._result = _results.ready(task, alias, job.execution_id, job.payload, job.lease["queue"])
         result, now = self._result, timezone.now() - timedelta(seconds=monotonic() - job._started_at)
-        # A lease has only the latest error of the earlier attempts, and not their workers.
+        # A lease has only the latest error of the earlier attempts, and not their workers. A timeout leaves no error.
         previous = job.lease["previous_error"]
         _results.update(
             result, status=Status.RUNNING, started_at=now, last_attempted_at=now,
             enqueued_at=result.enqueued_at or _results.local(job.lease["due_at"]),
             worker_ids=[*[""] * (job.attempt - 1), worker_id],
-            errors=[_results.task_error(previous, "the previous attempt failed")] if previous else [],
+            errors=[_results.task_error(previous, "the previous attempt failed")] if previous or job.attempt > 1 else [],
         )  # fmt: skip
 
     def start(self) -> None:
