@@ -229,14 +229,17 @@ class Splitter implements Split {
     return this.#typed(name, loss, this.#child("", encoded) ?? null, this.shape);
   }
 
-  /** The functions and symbols of an instance are its methods and metadata, but those of a plain object are content. */
+  /** The functions and symbols of an instance are its methods and metadata, but those of a plain object may be content. */
   #record(value: object, isPlain: boolean): object {
     const json: Record<string, unknown> = {};
     let shapes: Record<string, Shape> | undefined;
     for (const key of Object.keys(value)) {
       if (LONE_SURROGATE.test(key)) this.#reject(value, "has a key with half of a surrogate pair; use toWellFormed()");
       const inner = (value as Record<string, unknown>)[key];
-      if (!isPlain && typeof inner === "function") continue;
+      if (typeof inner === "function" && (!isPlain || Object.values(value).some((one) => typeof one !== "function"))) {
+        if (isPlain) this.warning ??= `an object is sent without its function ${key.slice(0, 100)}; send only data`;
+        continue;
+      }
       put(json, key, this.#child(key, inner));
       if (this.shape) put((shapes ??= {}), key, this.shape);
     }

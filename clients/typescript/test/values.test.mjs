@@ -124,10 +124,10 @@ test("an instance that is sent without a part of its state warns once", async (t
   await received(new Price(), { schema: z.object({ currency: z.string() }) });
   assert.equal(mock.callCount(), 0);
   const page = Object.assign(new (class Page extends Array {})(), { total: 1 });
-  for (const value of [new Price(), new Price(), page]) await received({ value });
+  for (const value of [new Price(), new Price(), page, { id: 7, greet() {} }]) await received({ value });
   assert.deepEqual(
     mock.calls.map((call) => /(\w+) is sent without/.exec(call.arguments[0])[1]),
-    ["Price", "Page"],
+    ["Price", "Page", "object"],
   );
 });
 

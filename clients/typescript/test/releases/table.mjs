@@ -66,6 +66,7 @@ const VALUES = {
   instance: [new User(), REJECTED, { email: "ann@example.com" }],
   "empty-instance": [instance(), REJECTED, {}],
   "with-method": [instance({ id: 7, save() {}, [Symbol("meta")]: 1 }), REJECTED, { id: 7 }],
+  "plain-with-method": [{ id: 7, save() {} }, REJECTED, { id: 7 }],
   "to-json": [{ toJSON: () => "65f1" }, REJECTED, "65f1"],
   "to-json-object": [instance({ toJSON: () => ({ id: 7 }) }), REJECTED, { id: 7 }],
   "date-to-json": [Object.assign(subclass(Date, at), { toJSON: () => "2030-01-02" }), REJECTED, "2030-01-02"],
