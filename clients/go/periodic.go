@@ -43,6 +43,8 @@ type Periodic struct {
 	MaxParallel, MaxFailures int
 	// Rule has the other fields of the rule, such as DayMatch, Jitter or Calendars.
 	Rule *api.Rule
+	// LongHistory keeps each run and its log for 14 intervals, at most 400 days.
+	LongHistory bool
 }
 
 // SyncOptions configure [Worker.SyncSchedules].
@@ -78,7 +80,7 @@ func (t Task[Args, Result]) Periodic(worker *Worker, when Periodic, args Args) s
 		Rule:           when.rule(),
 		AfterSchedules: when.After, Overlap: optional(api.OverlapPolicy{Policy: optional(when.Overlap)}), Misfire: when.Misfire,
 		MaxParallel: optional(int64(when.MaxParallel)), MaxFailures: optional(int64(when.MaxFailures)),
-		ParentsWithin: optionalSpan(when.ParentsWithin), IncludeUpstream: optional(when.IncludeUpstream),
+		ParentsWithin: optionalSpan(when.ParentsWithin), IncludeUpstream: optional(when.IncludeUpstream), LongHistory: optional(when.LongHistory),
 	}
 	if when.EachHost {
 		d.body.Each = api.Ptr("host")

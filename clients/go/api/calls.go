@@ -651,8 +651,9 @@ type ChangeWindow struct {
 // payloads.
 type Channel struct {
 	// For `webhook`: a JSON template for the request body. In its strings, `{{title}}`, `{{text}}`, `{{event}}`,
-	// `{{name}}`, `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}` and `{{at}}` are replaced. A
-	// template that is a single string is sent as text. Without a template, the body is an object with those fields.
+	// `{{name}}`, `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}`, `{{at}}`, `{{problem_id}}` and
+	// `{{cause}}` are replaced. A template that is a single string is sent as text. Without a template, the body is an
+	// object with those fields.
 	Body json.RawMessage `json:"body,omitempty"`
 
 	// The channel's name. In a request, it must match the path.
@@ -1854,6 +1855,30 @@ type Host struct {
 	Shared bool `json:"shared"`
 }
 
+// HourActivity: Counts of the executions that ended in one hour.
+type HourActivity struct {
+	// Executions that were cancelled.
+	Cancelled int64 `json:"cancelled"`
+
+	// Executions that were dead-lettered or expired.
+	Failed int64 `json:"failed"`
+
+	// Start of the hour.
+	From *time.Time `json:"from"`
+
+	// The longest time from being due to starting; `null` if none of the executions had started.
+	LatenessMaxMS *int64 `json:"lateness_max_ms"`
+
+	// The average time from being due to starting; `null` if none of the executions had started.
+	LatenessMeanMS *int64 `json:"lateness_mean_ms"`
+
+	// Scheduled times that were skipped because of an overlap, an outage, a quota, or a failed or missing parent.
+	Skipped int64 `json:"skipped"`
+
+	// Executions that succeeded.
+	Succeeded int64 `json:"succeeded"`
+}
+
 // HTTPCall: The request that an HTTP job sends.
 type HTTPCall struct {
 	// The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that
@@ -2480,7 +2505,9 @@ type Notify struct {
 	// `attempt_failed` imply `recovered`. The other events of schedules are `skipped`, `paused_itself` and
 	// `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and `brake_released`. With `channels`, the
 	// default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
-	// default is `failed`, or `brake_engaged` for a circuit breaker.
+	// default is `failed`, or `brake_engaged` for a circuit breaker. A tenant also has `problems`, which sends one
+	// message when a problem of `/v1/problems` opens and one when it closes. Add `cluster_problems` (which needs a
+	// token for all tenants) and `daily_reminder` to extend it.
 	On []string `json:"on,omitempty"`
 
 	// The queue for the notifications.
@@ -2613,6 +2640,9 @@ type OpenProblem struct {
 	// The kind of thing that `name` names.
 	Object ConcernObject `json:"object"`
 
+	// Whether the problem is so new that it may end by itself. Channels are notified only if it lasts.
+	Pending *bool `json:"pending,omitempty"`
+
 	// Up to ten of the affected schedules.
 	Schedules []string `json:"schedules"`
 
@@ -2625,6 +2655,9 @@ type OpenProblem struct {
 
 // OpenProblems: Response body of `/v1/problems`.
 type OpenProblems struct {
+	// The number of open problems that are acknowledged, whether or not they are listed.
+	Acknowledged *int64 `json:"acknowledged,omitempty"`
+
 	// The problems, most severe first.
 	Items []OpenProblem `json:"items"`
 
@@ -3614,6 +3647,29 @@ type Rate struct {
 	Per Span `json:"per"`
 }
 
+// RecentActivity: Response body of `/v1/activity`. It leaves out notifications and jobs with the label
+// `punctual.unlisted`.
+type RecentActivity struct {
+	// Whether other executions may be running too.
+	HasMoreRunning bool `json:"has_more_running"`
+
+	// Whether other schedules may have had outcomes too. Only the first 200 schedules, by tenant and name, are
+	// examined.
+	HasMoreSchedules bool `json:"has_more_schedules"`
+
+	// The last 24 full hours and the current one, oldest first.
+	Hours []HourActivity `json:"hours"`
+
+	// Whether `hours` has counts. It has none if the token is limited to some queues, or during an upgrade from 0.3.0.
+	IsCounted bool `json:"is_counted"`
+
+	// Up to 10 running executions in the order of their ids, without payloads.
+	Running []Execution `json:"running"`
+
+	// Up to 15 schedules that had an outcome in these hours: first those with failures, then the least frequent.
+	Schedules []ScheduleActivity `json:"schedules"`
+}
+
 // ReconciliationCheckpoint: The last known state of an external job at its provider.
 type ReconciliationCheckpoint struct {
 	// Version of the adapter that observed the job.
@@ -4332,6 +4388,11 @@ type Schedule struct {
 	// Labels for filtering the schedule and its executions, at most 32.
 	Labels map[string]string `json:"labels,omitempty"`
 
+	// Keeps each run and its log for 14 of the schedule's intervals, up to 400 days, if that is longer than the default
+	// retention. The `retention` of a queue or tenant takes precedence. It is on by default with `command` and in
+	// `punctual cron`.
+	LongHistory *bool `json:"long_history,omitempty"`
+
 	// With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit.
 	MaxFailures *int64 `json:"max_failures,omitempty"`
 
@@ -4406,6 +4467,18 @@ type Schedule struct {
 
 	// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
 	View *View `json:"view,omitempty"`
+}
+
+// ScheduleActivity: A schedule's outcomes by the hour.
+type ScheduleActivity struct {
+	// The worst outcome in each of the response's `hours`: `failed`, `skipped`, `cancelled`, `succeeded` or `none`.
+	Outcomes []string `json:"outcomes"`
+
+	// The schedule's name.
+	ScheduleID string `json:"schedule_id"`
+
+	// The schedule's tenant.
+	Tenant string `json:"tenant"`
 }
 
 // ScheduleBatch: Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`.
@@ -4505,6 +4578,11 @@ type SchedulePatch struct {
 
 	// Labels for filtering the schedule and its executions, at most 32.
 	Labels map[string]string `json:"labels,omitempty"`
+
+	// Keeps each run and its log for 14 of the schedule's intervals, up to 400 days, if that is longer than the default
+	// retention. The `retention` of a queue or tenant takes precedence. It is on by default with `command` and in
+	// `punctual cron`.
+	LongHistory *bool `json:"long_history,omitempty"`
 
 	// With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit.
 	MaxFailures *int64 `json:"max_failures,omitempty"`
@@ -4633,6 +4711,9 @@ type ScheduleStatus struct {
 
 	// Open executions by state.
 	Open OpenCounts `json:"open"`
+
+	// Up to 100 unfinished runs that still have the job of an earlier definition. Lists of schedules omit it.
+	OutdatedRuns []string `json:"outdated_runs,omitempty"`
 
 	// Who paused it, when and why. `null` if it is not paused.
 	Paused *Paused `json:"paused"`
@@ -5372,6 +5453,20 @@ type ZoneChange struct {
 
 	// The local time just after the change.
 	To string `json:"to"`
+}
+
+// GetActivityOptions has the optional parameters of [Calls.GetActivity].
+type GetActivityOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	Tenant string `query:"tenant"`
+}
+
+// GetActivity sends GET /v1/activity. Shows the outcomes of the last 24 hours, and running jobs.
+func (c Calls) GetActivity(ctx context.Context, options *GetActivityOptions) (*RecentActivity, error) {
+	return fetch[RecentActivity](ctx, c, "GET", "/v1/activity", nil, options)
 }
 
 // ListAuditOptions has the optional parameters of [Calls.ListAudit].
@@ -6166,7 +6261,7 @@ type AcknowledgeProblemOptions struct {
 }
 
 // AcknowledgeProblem sends POST /v1/problems/{problem}:acknowledge. Acknowledges a problem. It is hidden until
-// another run fails or the cause changes.
+// another run fails, the cause changes, or runs are still missed a day later.
 func (c Calls) AcknowledgeProblem(ctx context.Context, problemID string, options *AcknowledgeProblemOptions) error {
 	return send(ctx, c, "POST", at("/v1/problems/%s:acknowledge", problemID), nil, options, nil)
 }
@@ -7143,6 +7238,8 @@ type ListExecutionsOptions struct {
 	Contains string `query:"contains"`
 
 	State string `query:"state"`
+
+	HideNotifications bool `query:"hide_notifications"`
 }
 
 // ListExecutions sends GET /v1/tenants/{tenant}/executions. Lists executions.

@@ -519,8 +519,9 @@ export interface ChangeWindow {
 export interface Channel {
   /**
    * For `webhook`: a JSON template for the request body. In its strings, `{{title}}`, `{{text}}`, `{{event}}`,
-   * `{{name}}`, `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}` and `{{at}}` are replaced. A
-   * template that is a single string is sent as text. Without a template, the body is an object with those fields.
+   * `{{name}}`, `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}`, `{{at}}`, `{{problem_id}}` and
+   * `{{cause}}` are replaced. A template that is a single string is sent as text. Without a template, the body is an
+   * object with those fields.
    */
   body?: Json;
   /** The channel's name. In a request, it must match the path. */
@@ -1469,6 +1470,24 @@ export interface Host {
   shared: boolean;
 }
 
+/** Counts of the executions that ended in one hour. */
+export interface HourActivity {
+  /** Executions that were cancelled. */
+  cancelled: number;
+  /** Executions that were dead-lettered or expired. */
+  failed: number;
+  /** Start of the hour. */
+  from: Instant | null;
+  /** The longest time from being due to starting; `null` if none of the executions had started. */
+  lateness_max_ms: number | null;
+  /** The average time from being due to starting; `null` if none of the executions had started. */
+  lateness_mean_ms: number | null;
+  /** Scheduled times that were skipped because of an overlap, an outage, a quota, or a failed or missing parent. */
+  skipped: number;
+  /** Executions that succeeded. */
+  succeeded: number;
+}
+
 /** The request that an HTTP job sends. */
 export interface HttpCall {
   /**
@@ -2003,7 +2022,8 @@ export interface Notify {
    * `recovered`. The other events of schedules are `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit
    * breakers have `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`; for a
    * circuit breaker, it is both of its events. With only `http`, the default is `failed`, or `brake_engaged` for a
-   * circuit breaker.
+   * circuit breaker. A tenant also has `problems`, which sends one message when a problem of `/v1/problems` opens and
+   * one when it closes. Add `cluster_problems` (which needs a token for all tenants) and `daily_reminder` to extend it.
    */
   on?: string[] | null;
   /** The queue for the notifications. */
@@ -2100,6 +2120,8 @@ export interface OpenProblem {
   next_step: string;
   /** The kind of thing that `name` names. */
   object: ConcernObject;
+  /** Whether the problem is so new that it may end by itself. Channels are notified only if it lasts. */
+  pending?: boolean;
   /** Up to ten of the affected schedules. */
   schedules: string[];
   /** When it began, if that is known. */
@@ -2110,6 +2132,8 @@ export interface OpenProblem {
 
 /** Response body of `/v1/problems`. */
 export interface OpenProblems {
+  /** The number of open problems that are acknowledged, whether or not they are listed. */
+  acknowledged?: number;
   /** The problems, most severe first. */
   items: OpenProblem[];
   /** The number of further problems that are not listed. */
@@ -2877,6 +2901,22 @@ export interface Rate {
   per: Span;
 }
 
+/** Response body of `/v1/activity`. It leaves out notifications and jobs with the label `punctual.unlisted`. */
+export interface RecentActivity {
+  /** Whether other executions may be running too. */
+  has_more_running: boolean;
+  /** Whether other schedules may have had outcomes too. Only the first 200 schedules, by tenant and name, are examined. */
+  has_more_schedules: boolean;
+  /** The last 24 full hours and the current one, oldest first. */
+  hours: HourActivity[];
+  /** Whether `hours` has counts. It has none if the token is limited to some queues, or during an upgrade from 0.3.0. */
+  is_counted: boolean;
+  /** Up to 10 running executions in the order of their ids, without payloads. */
+  running: Execution[];
+  /** Up to 15 schedules that had an outcome in these hours: first those with failures, then the least frequent. */
+  schedules: ScheduleActivity[];
+}
+
 /** The last known state of an external job at its provider. */
 export interface ReconciliationCheckpoint {
   /** Version of the adapter that observed the job. */
@@ -3428,6 +3468,12 @@ export interface Schedule {
   kind?: string | null;
   /** Labels for filtering the schedule and its executions, at most 32. */
   labels?: Record<string, string> | null;
+  /**
+   * Keeps each run and its log for 14 of the schedule's intervals, up to 400 days, if that is longer than the default
+   * retention. The `retention` of a queue or tenant takes precedence. It is on by default with `command` and in
+   * `punctual cron`.
+   */
+  long_history?: boolean | null;
   /** With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit. */
   max_failures?: number | null;
   /** With `each`: the maximum number of hosts that run at the same time. Default: no limit. */
@@ -3485,6 +3531,16 @@ export interface Schedule {
   timeouts?: Timeouts | null;
   /** `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`. */
   view?: View | null;
+}
+
+/** A schedule's outcomes by the hour. */
+export interface ScheduleActivity {
+  /** The worst outcome in each of the response's `hours`: `failed`, `skipped`, `cancelled`, `succeeded` or `none`. */
+  outcomes: string[];
+  /** The schedule's name. */
+  schedule_id: string;
+  /** The schedule's tenant. */
+  tenant: string;
 }
 
 /**
@@ -3575,6 +3631,12 @@ export interface SchedulePatch {
   kind?: string | null;
   /** Labels for filtering the schedule and its executions, at most 32. */
   labels?: Record<string, string> | null;
+  /**
+   * Keeps each run and its log for 14 of the schedule's intervals, up to 400 days, if that is longer than the default
+   * retention. The `retention` of a queue or tenant takes precedence. It is on by default with `command` and in
+   * `punctual cron`.
+   */
+  long_history?: boolean | null;
   /** With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit. */
   max_failures?: number | null;
   /** With `each`: the maximum number of hosts that run at the same time. Default: no limit. */
@@ -3669,6 +3731,8 @@ export interface ScheduleStatus {
   next: NextOccurrence | null;
   /** Open executions by state. */
   open: OpenCounts;
+  /** Up to 100 unfinished runs that still have the job of an earlier definition. Lists of schedules omit it. */
+  outdated_runs?: string[];
   /** Who paused it, when and why. `null` if it is not paused. */
   paused: Paused | null;
   /** The last ten outcomes, newest first. */
@@ -4272,6 +4336,17 @@ const part = encodeURIComponent;
 /** Every endpoint of the API. `Client` sends the requests. */
 export abstract class Calls {
   abstract call<T>(method: string, path: string, parts?: CallParts): Promise<T>;
+
+  /** Shows the outcomes of the last 24 hours, and running jobs. */
+  getActivity(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      tenant?: string | null;
+    } = {},
+  ): Promise<RecentActivity> {
+    return this.call("GET", "/v1/activity", { query: options });
+  }
 
   /** Lists audit records, newest first. Records are kept for 90 days. */
   listAudit(
@@ -4890,7 +4965,10 @@ export abstract class Calls {
     return this.call("GET", "/v1/problems", { query: options });
   }
 
-  /** Acknowledges a problem. It is hidden until another run fails or the cause changes. */
+  /**
+   * Acknowledges a problem. It is hidden until another run fails, the cause changes, or runs are still missed a day
+   * later.
+   */
   acknowledgeProblem(
     problem: string,
     options: {
@@ -5809,6 +5887,7 @@ export abstract class Calls {
       prefix?: string | null;
       contains?: string | null;
       state?: string | null;
+      hide_notifications?: boolean | null;
     } = {},
   ): Promise<Page<Execution>> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/executions`, { query: options });

@@ -90,6 +90,7 @@ from .calls import (
     Queue,
     QueuePage,
     QueueStats,
+    RecentActivity,
     RedeemCode,
     ReleaseLeases,
     RenewLeases,
@@ -160,6 +161,20 @@ class AsyncCalls:
         headers: Optional[Mapping[str, Optional[str]]] = None,
     ) -> Any:
         raise NotImplementedError
+
+    async def get_activity(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        tenant: str | None = None,
+    ) -> RecentActivity:
+        """Shows the outcomes of the last 24 hours, and running jobs."""
+        return await self.call(
+            "GET",
+            "/v1/activity",
+            query={"consistency": consistency, "min_index": min_index, "tenant": tenant},
+        )
 
     async def list_audit(
         self,
@@ -916,7 +931,9 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Acknowledges a problem. It is hidden until another run fails or the cause changes."""
+        """Acknowledges a problem. It is hidden until another run fails, the cause changes, or runs are still missed a
+        day later.
+        """
         return await self.call(
             "POST",
             f"/v1/problems/{_part(problem)}:acknowledge",
@@ -1925,6 +1942,7 @@ class AsyncCalls:
         prefix: str | None = None,
         contains: str | None = None,
         state: str | None = None,
+        hide_notifications: bool | None = None,
     ) -> ExecutionPage:
         """Lists executions."""
         return await self.call(
@@ -1949,6 +1967,7 @@ class AsyncCalls:
                 "prefix": prefix,
                 "contains": contains,
                 "state": state,
+                "hide_notifications": hide_notifications,
             },
         )
 

@@ -1455,6 +1455,18 @@ class Host(TypedDict):
     """
 
 
+# Counts of the executions that ended in one hour.
+HourActivity = TypedDict("HourActivity", {
+    "cancelled": "int",
+    "failed": "int",
+    "from": "Instant | None",
+    "lateness_max_ms": "int | None",
+    "lateness_mean_ms": "int | None",
+    "skipped": "int",
+    "succeeded": "int",
+})
+
+
 class HttpCall(TypedDict):
     """The request that an HTTP job sends."""
 
@@ -1988,7 +2000,9 @@ class Notify(TypedDict):
     `attempt_failed` imply `recovered`. The other events of schedules are `skipped`, `paused_itself` and
     `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and `brake_released`. With `channels`, the
     default is `failed` and `recovered`; for a circuit breaker, it is both of its events. With only `http`, the
-    default is `failed`, or `brake_engaged` for a circuit breaker.
+    default is `failed`, or `brake_engaged` for a circuit breaker. A tenant also has `problems`, which sends one
+    message when a problem of `/v1/problems` opens and one when it closes. Add `cluster_problems` (which needs a
+    token for all tenants) and `daily_reminder` to extend it.
     """
     queue: NotRequired[str | None]
     """The queue for the notifications."""
@@ -2086,6 +2100,8 @@ class OpenProblem(TypedDict):
     """What to do about it."""
     object: ConcernObject
     """The kind of thing that `name` names."""
+    pending: NotRequired[bool]
+    """Whether the problem is so new that it may end by itself. Channels are notified only if it lasts."""
     schedules: list[str]
     """Up to ten of the affected schedules."""
     since: Instant | None
@@ -2097,6 +2113,8 @@ class OpenProblem(TypedDict):
 class OpenProblems(TypedDict):
     """Response body of `/v1/problems`."""
 
+    acknowledged: NotRequired[int]
+    """The number of open problems that are acknowledged, whether or not they are listed."""
     items: list[OpenProblem]
     """The problems, most severe first."""
     more: int
@@ -2870,6 +2888,23 @@ class Rate(TypedDict):
     """Length of the period: 1 ms to 24 h. From 1ms to 1d."""
 
 
+class RecentActivity(TypedDict):
+    """Response body of `/v1/activity`. It leaves out notifications and jobs with the label `punctual.unlisted`."""
+
+    has_more_running: bool
+    """Whether other executions may be running too."""
+    has_more_schedules: bool
+    """Whether other schedules may have had outcomes too. Only the first 200 schedules, by tenant and name, are examined."""
+    hours: list[HourActivity]
+    """The last 24 full hours and the current one, oldest first."""
+    is_counted: bool
+    """Whether `hours` has counts. It has none if the token is limited to some queues, or during an upgrade from 0.3.0."""
+    running: list[Execution]
+    """Up to 10 running executions in the order of their ids, without payloads."""
+    schedules: list[ScheduleActivity]
+    """Up to 15 schedules that had an outcome in these hours: first those with failures, then the least frequent."""
+
+
 class ReconciliationCheckpoint(TypedDict):
     """The last known state of an external job at its provider."""
 
@@ -3445,6 +3480,11 @@ class Schedule(TypedDict):
     """Name of the handler that a worker must have; default: the schedule's id."""
     labels: NotRequired[dict[str, str] | None]
     """Labels for filtering the schedule and its executions, at most 32."""
+    long_history: NotRequired[bool | None]
+    """Keeps each run and its log for 14 of the schedule's intervals, up to 400 days, if that is longer than the default
+    retention. The `retention` of a queue or tenant takes precedence. It is on by default with `command` and in
+    `punctual cron`.
+    """
     max_failures: NotRequired[int | None]
     """With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit."""
     max_parallel: NotRequired[int | None]
@@ -3499,6 +3539,17 @@ class Schedule(TypedDict):
     """Time limits for the schedule's executions."""
     view: NotRequired[View | None]
     """`basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`."""
+
+
+class ScheduleActivity(TypedDict):
+    """A schedule's outcomes by the hour."""
+
+    outcomes: list[str]
+    """The worst outcome in each of the response's `hours`: `failed`, `skipped`, `cancelled`, `succeeded` or `none`."""
+    schedule_id: str
+    """The schedule's name."""
+    tenant: str
+    """The schedule's tenant."""
 
 
 class ScheduleBatch(TypedDict):
@@ -3590,6 +3641,11 @@ class SchedulePatch(TypedDict):
     """Name of the handler that a worker must have; default: the schedule's id."""
     labels: NotRequired[dict[str, str] | None]
     """Labels for filtering the schedule and its executions, at most 32."""
+    long_history: NotRequired[bool | None]
+    """Keeps each run and its log for 14 of the schedule's intervals, up to 400 days, if that is longer than the default
+    retention. The `retention` of a queue or tenant takes precedence. It is on by default with `command` and in
+    `punctual cron`.
+    """
     max_failures: NotRequired[int | None]
     """With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit."""
     max_parallel: NotRequired[int | None]
@@ -3684,6 +3740,8 @@ class ScheduleStatus(TypedDict):
     """The next occurrence; `null`: none is planned."""
     open: OpenCounts
     """Open executions by state."""
+    outdated_runs: NotRequired[list[str]]
+    """Up to 100 unfinished runs that still have the job of an earlier definition. Lists of schedules omit it."""
     paused: Paused | None
     """Who paused it, when and why. `null` if it is not paused."""
     recent: list[LastOutcome]
@@ -4530,6 +4588,20 @@ class Calls:
     ) -> Any:
         raise NotImplementedError
 
+    def get_activity(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        tenant: str | None = None,
+    ) -> RecentActivity:
+        """Shows the outcomes of the last 24 hours, and running jobs."""
+        return self.call(
+            "GET",
+            "/v1/activity",
+            query={"consistency": consistency, "min_index": min_index, "tenant": tenant},
+        )
+
     def list_audit(
         self,
         *,
@@ -5242,7 +5314,9 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Acknowledges a problem. It is hidden until another run fails or the cause changes."""
+        """Acknowledges a problem. It is hidden until another run fails, the cause changes, or runs are still missed a
+        day later.
+        """
         return self.call(
             "POST",
             f"/v1/problems/{_part(problem)}:acknowledge",
@@ -6251,6 +6325,7 @@ class Calls:
         prefix: str | None = None,
         contains: str | None = None,
         state: str | None = None,
+        hide_notifications: bool | None = None,
     ) -> ExecutionPage:
         """Lists executions."""
         return self.call(
@@ -6275,6 +6350,7 @@ class Calls:
                 "prefix": prefix,
                 "contains": contains,
                 "state": state,
+                "hide_notifications": hide_notifications,
             },
         )
 
