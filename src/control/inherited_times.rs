@@ -87,12 +87,8 @@ pub(super) fn find(
     changes: &[PlannedChange],
 ) -> Result<Vec<InheritedTimes>, Error> {
     let mut found = Vec::new();
-    if state
-        .policies
-        .values()
-        .flatten()
-        .all(|it| it.rules.min_interval.is_none())
-    {
+    let mut policies = state.policies.values().flatten();
+    if policies.all(|it| it.rules.min_interval.is_none()) {
         return Ok(found);
     }
     // A released schedule keeps running as it is stored.

@@ -323,9 +323,8 @@ impl Diagnosis<'_> {
         condition: GrantCondition,
     ) -> Obstacle {
         use GrantCondition::{
-            ClusterPause, ClusterThrottle, KeyPause, KindBreaker, KindPause, KindThrottle,
+            ClusterPause, KeyPause, KindPause, QueueAccess, QueuePause, TenantPause,
         };
-        use GrantCondition::{QueueAccess, QueuePause, TenantLimit, TenantPause, TenantThrottle};
         let object = object_name(self.reader, condition, job);
         let is_deleted = self
             .reader
@@ -371,12 +370,33 @@ impl Diagnosis<'_> {
                 format!("raise the limit of {object}, which is 0"),
             ),
         };
+        let shared = self.shared_cause((tenant, queue), condition, cause, &object);
+        Obstacle {
+            cause,
+            awaited: format!("{awaited} {object}"),
+            fix,
+            shared,
+            object: Some(object),
+        }
+    }
+
+    fn shared_cause(
+        &self,
+        (tenant, queue): (TenantNo, QueueNo),
+        condition: GrantCondition,
+        cause: ProblemCause,
+        object: &str,
+    ) -> SharedCause {
+        use GrantCondition::{
+            ClusterPause, ClusterThrottle, KindBreaker, KindPause, KindThrottle, TenantLimit,
+            TenantPause, TenantThrottle,
+        };
         let name = self
             .reader
             .queue_name(queue)
             .map(QueueId::as_str)
             .unwrap_or_default();
-        let shared = match condition {
+        match condition {
             ClusterPause => SharedCause::Queues(queue, super::CLUSTER_PAUSE.to_owned()),
             TenantPause => SharedCause::Queues(queue, format!("{} paused", tenant.0)),
             ClusterThrottle | TenantLimit | TenantThrottle | KindPause | KindThrottle
@@ -386,13 +406,6 @@ impl Diagnosis<'_> {
                 SharedCause::Queue(queue, format!("queue {name} {}", condition.as_str()))
             }
             _ => SharedCause::Queue(queue, format!("queue {name} {} {object}", cause.as_str())),
-        };
-        Obstacle {
-            cause,
-            awaited: format!("{awaited} {object}"),
-            fix,
-            shared,
-            object: Some(object),
         }
     }
 }

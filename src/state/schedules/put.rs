@@ -267,7 +267,7 @@ fn replace(
         overlap::start_all(context, schedule.tenant, &mut status)?;
     }
     if queue != former.queue && context.has(feature::QUEUE_MOVES) {
-        move_open_executions(context, &schedule, &status)?;
+        move_open_executions(context, former, &schedule, &status)?;
     }
     disarm(context, former, &mut status);
     let former_cursor = chains::follows_after(context, former, &status);
@@ -299,9 +299,16 @@ fn replace(
 /// block later runs.
 fn move_open_executions(
     context: &mut Context<'_>,
+    former: &Schedule,
     schedule: &Schedule,
     status: &ScheduleStatus,
 ) -> Result<(), Fault> {
+    // A command's queue is its host, and the earlier command was not meant for the new host.
+    if schedule.spec.has_command_field
+        && schedule.spec.template.payload != former.spec.template.payload
+    {
+        return Ok(());
+    }
     for id in &status.open {
         if context.state.lease(schedule.tenant, id).is_some() {
             continue;

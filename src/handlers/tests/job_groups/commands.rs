@@ -144,3 +144,20 @@ async fn saving_names_a_selected_host_that_cannot_run_the_command() {
         json!([])
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_run_follows_its_schedule_to_another_host_only_if_the_command_stays() {
+    let site = ClusterFixture::new(3409).await;
+    let command =
+        |shell: &str, host: &str| yearly(json!({"shell": shell, "host": host, "user": "ann"}));
+    for (shell, moved) in [("old", 1), ("new", 0)] {
+        site.put(shell, command("old", "db1")).await;
+        site.post(&format!("schedules/{shell}:trigger"), json!({}))
+            .await;
+        site.put(shell, command(shell, "db2")).await;
+        assert_eq!(
+            claim(&site, "cron-db2", json!({"user": "*"})).await.len(),
+            moved
+        );
+    }
+}
