@@ -412,6 +412,7 @@ impl Model {
                 .flat_map(|kept| [kept.succeeded, kept.other, kept.dead_lettered])
                 .flatten();
             let in_use = in_use || own.any(|keep| key[0] == class_keeping(keep.0));
+            let in_use = in_use || (key[0] > DAYS_3 && self.cluster.has(feature::LONG_HISTORY));
             assert!(usize::from(key[0]) < CLASS_HOURS.len());
             if bucket < yesterday || !in_use {
                 return None;
