@@ -326,7 +326,7 @@ class Delivery(unittest.TestCase):
         for shown in (node.run("status").stdout, node.run("channel list").stdout, page("/t/default/channels"), page("/")):
             self.assertIn("no_service", shown)
             self.assertNotIn("XXXXsecretXXXX", shown)
-        self.assertIn("punctual channel get old", node.run("status").stdout)
+        self.assertIn("punctual channel test old", node.run("status").stdout)
         node.run(f"channel put old --type slack --url {web.url}/slack/fixed")
         self.assertIn("The test message was delivered.", page(button, b""))
         self.assertNotIn("default/old", node.run("status").stdout)
