@@ -35,7 +35,7 @@ pub enum Unavailable {
     TooLarge(String),
     /// A command uses something that a node of the cluster cannot read yet.
     #[error(
-        "this needs all nodes to run version {} or later; `punctual cluster status` shows what each node supports",
+        "this needs all nodes to run version {} or later, without a lower feature_level_max; `punctual cluster status` shows what each node supports",
         env!("CARGO_PKG_VERSION")
     )]
     TooNew,

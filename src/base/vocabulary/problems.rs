@@ -73,5 +73,9 @@ words! {
         Away: "away",
         /// A node lacks many log entries.
         Behind: "behind",
+        /// The cluster has no address at which other machines can reach a member.
+        Address: "address",
+        /// The active time zone data is older than the leader's bundled data.
+        Tzdata: "tzdata",
     }
 }
