@@ -156,3 +156,5 @@ pub const HOURLY_ACTIVITY: Feature = Feature(5);
 pub const REPLACED_WORKERS: Feature = Feature(5);
 /// A time that a clock change drops is also recorded as skipped by the schedules that are chained after it.
 pub const CHAINED_DST_GAPS: Feature = Feature(5);
+/// After a failover, a finished job can be reported for a short time past its timeout.
+pub const REPORT_GRACE: Feature = Feature(5);
