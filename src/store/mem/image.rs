@@ -93,6 +93,10 @@ impl View for StoreImage {
     }
 
     fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        // RocksDB relies on this order without checking it.
+        if !keys.is_sorted() {
+            return Err(Fault::invariant("multi_get needs sorted keys"));
+        }
         let rows = self.rows.get(family);
         let found = keys.iter().map(|key| rows.get(*key).map(|v| v.to_vec()));
         Ok(found.collect())

@@ -150,3 +150,10 @@ fn equal_histories_give_equal_checkpoint_bytes() {
     };
     assert_eq!(bytes(), bytes());
 }
+
+#[test]
+fn multi_get_rejects_unsorted_keys() {
+    let store = MemStore::new();
+    assert!(store.multi_get(Family::Live, &[b"a", b"b"]).is_ok());
+    assert!(store.multi_get(Family::Live, &[b"b", b"a"]).is_err());
+}

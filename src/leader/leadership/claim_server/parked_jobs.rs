@@ -234,9 +234,14 @@ fn search(
             rows.extend(id.map(|id| keys::execution(*tenant, &id)));
             ControlFlow::Continue(())
         })?;
-        let wanted: Vec<&[u8]> = rows.iter().map(Vec::as_slice).collect();
+        // The store reads in key order, but the jobs start in the order of the scan.
+        let mut sorted: Vec<(&[u8], usize)> = rows.iter().map(Vec::as_slice).zip(0..).collect();
+        sorted.sort_unstable();
+        let (wanted, places): (Vec<_>, Vec<_>) = sorted.into_iter().unzip();
+        let values = view.multi_get(Family::Live, &wanted)?;
+        let values: BTreeMap<_, _> = places.into_iter().zip(values).collect();
         let mut taken = Vec::new();
-        for bytes in view.multi_get(Family::Live, &wanted)?.into_iter().flatten() {
+        for bytes in values.into_values().flatten() {
             let execution: Execution = value::decode(&bytes)?;
             let mut filters = takers.get(&execution.queue).into_iter().flatten();
             let template = &execution.template;
