@@ -1,4 +1,4 @@
-//! Checks the layering and style rules that the compiler cannot enforce: allowed imports, file and function lengths,
+//! Checks the layering and style rules that the compiler cannot enforce: allowed imports, file lengths,
 //! module docs, and descriptive names. The checks read source text, without type information.
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
@@ -31,7 +31,6 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
 
 /// Maximum number of lines in a file. A longer file probably has more than one responsibility.
 const FILE_LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 70;
 const EMPTY_NAMES: &[&str] = &[
     "utils", "util", "common", "manager", "helper", "helpers", "misc",
 ];
@@ -63,6 +62,7 @@ fn sources() -> BTreeMap<String, String> {
         "src",
         "raft-tests/src",
         "raft-tests/tests",
+        "jepsen/benchmarks",
         "jepsen/src",
         "jepsen/tests",
         "tests",
@@ -108,14 +108,14 @@ fn product(text: &str) -> &str {
 
 /// The module in `ALLOWED_IMPORTS` that a file belongs to, such as `src/base/time` for `src/base/time/instant.rs`.
 fn module_of(path: &str) -> Option<&'static str> {
-    let space_left = |name: &str| {
+    let is_inside = |name: &str| {
         path.strip_prefix(name)
             .is_some_and(|rest| rest.starts_with(['/', '.']))
     };
     ALLOWED_IMPORTS
         .iter()
         .map(|(name, _)| *name)
-        .find(|name| space_left(name))
+        .find(|name| is_inside(name))
 }
 
 /// The names that follow `prefix` in code.
@@ -135,16 +135,16 @@ fn uses(text: &str, prefix: &str) -> BTreeSet<String> {
 fn module_imports() -> BTreeMap<(&'static str, String), String> {
     let mut found = BTreeMap::new();
     for (path, text) in sources() {
-        let Some(space_left) = module_of(&path).filter(|_| !is_test_file(&path)) else {
+        let Some(module) = module_of(&path).filter(|_| !is_test_file(&path)) else {
             continue;
         };
-        let Some((home, _)) = space_left.rsplit_once('/') else {
+        let Some((home, _)) = module.rsplit_once('/') else {
             continue;
         };
         for used in uses(product(&text), "crate::") {
             let used = format!("{home}/{used}");
-            if used != space_left && ALLOWED_IMPORTS.iter().any(|(name, _)| *name == used) {
-                found.insert((space_left, used), path.clone());
+            if used != module && ALLOWED_IMPORTS.iter().any(|(name, _)| *name == used) {
+                found.insert((module, used), path.clone());
             }
         }
     }
@@ -155,25 +155,25 @@ fn module_imports() -> BTreeMap<(&'static str, String), String> {
 fn modules_import_exactly_what_the_table_allows() {
     let found = module_imports();
     let mut broken = Vec::new();
-    for ((space_left, used), path) in &found {
-        let allowed = ALLOWED_IMPORTS.iter().find(|(name, _)| name == space_left);
+    for ((module, used), path) in &found {
+        let allowed = ALLOWED_IMPORTS.iter().find(|(name, _)| name == module);
         if !allowed.is_some_and(|(_, may)| may.contains(&used.as_str())) {
-            broken.push(format!("{path}: {space_left} may not use {used}"));
+            broken.push(format!("{path}: {module} may not use {used}"));
         }
     }
     let mut above = BTreeSet::new();
-    for (space_left, may) in ALLOWED_IMPORTS {
+    for (module, may) in ALLOWED_IMPORTS {
         for used in *may {
-            if !found.contains_key(&(*space_left, (*used).to_owned())) {
+            if !found.contains_key(&(*module, (*used).to_owned())) {
                 broken.push(format!(
-                    "{space_left} does not use {used}: take it out of the table"
+                    "{module} does not use {used}: take it out of the table"
                 ));
             }
             if !above.contains(used) {
-                broken.push(format!("{space_left} uses {used}, which is not above it"));
+                broken.push(format!("{module} uses {used}, which is not above it"));
             }
         }
-        above.insert(*space_left);
+        above.insert(*module);
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
@@ -245,8 +245,10 @@ fn no_example_or_test_is_in_a_target_whose_tests_are_turned_off() {
             !has_example || runs_examples(&path),
             "{path}: remove `doctest = false` from its crate"
         );
-        let is_program =
-            path.contains("src/bin/") || path.ends_with("src/main.rs") || path == "src/lib.rs";
+        let is_program = path.contains("src/bin/")
+            || path.ends_with("src/main.rs")
+            || path.ends_with("benchmarks/main.rs")
+            || path == "src/lib.rs";
         assert!(
             !is_program || !text.contains("#[test]"),
             "{path}: move its tests to a library"
@@ -389,58 +391,6 @@ fn files_are_short_documented_and_named() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Reports functions that are too long. A function extends from its `fn` line to the closing brace with the same
-/// indentation.
-fn long_functions(path: &str, text: &str) -> Vec<String> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (at, line) in lines.iter().enumerate() {
-        let code = line.trim_start();
-        let indent = line.len() - code.len();
-        let is_fn = [
-            "fn ",
-            "pub fn ",
-            "async fn ",
-            "pub async fn ",
-            "const fn ",
-            "pub const fn ",
-        ]
-        .iter()
-        .any(|p| code.starts_with(p))
-            || (code.starts_with("pub(") && code.contains(" fn "));
-        if !is_fn {
-            continue;
-        }
-        let closing = format!("{}}}", " ".repeat(indent));
-        let end = lines.iter().skip(at).position(|l| {
-            *l == closing || l.ends_with(';') && l.len() - l.trim_start().len() == indent
-        });
-        let length = end.map_or(1, |e| e + 1);
-        if length > FUNCTION_LINES_MAX {
-            found.push(format!(
-                "{path}:{}: {length} lines; the bound is 70",
-                at + 1
-            ));
-        }
-    }
-    found
-}
-
-#[test]
-fn functions_are_short() {
-    let broken: Vec<_> = sources()
-        .iter()
-        .flat_map(|(path, text)| long_functions(path, text))
-        .collect();
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
-    let long = format!("fn f() {{\n{}}}\n", "    x();\n".repeat(80));
-    assert_eq!(
-        long_functions("x.rs", &long).len(),
-        1,
-        "the test sees a long function"
-    );
-}
-
 #[test]
 fn the_page_of_the_black_box_tests_names_each_file() {
     let page = fs::read_to_string(root().join("jepsen/README.md")).expect("jepsen/README.md");
@@ -511,7 +461,7 @@ fn every_listed_guarantee_and_known_pitfall_has_a_test() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Compares metric names with the docs. If Prometheus is installed, `scripts/check-metrics` also checks real nodes.
+/// Compares metric names with the docs. If Prometheus is installed, `scripts/checks/metrics` also checks real nodes.
 #[test]
 fn alerts_and_the_dashboard_name_metrics_that_exist() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);

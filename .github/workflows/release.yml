@@ -1,6 +1,6 @@
 # For a tag vVERSION: builds and tests the release on x86-64 and arm64, attaches it to a draft release, and publishes it to
-# each registry whose secret is set. `scripts/check-release --workflow` runs these commands locally, except the "Set up" steps
-# and the tests that scripts/check-binary starts.
+# each registry whose secret is set. `scripts/checks/release --workflow` runs these commands locally, except the "Set up" steps
+# and the tests that scripts/checks/binary starts.
 name: release
 
 on:
@@ -40,8 +40,8 @@ jobs:
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install stable --no-self-update
       - run: scripts/release --out target/files
-      - run: scripts/check-release target/files
-      - run: scripts/check-binary target/files
+      - run: scripts/checks/release target/files
+      - run: scripts/checks/binary target/files
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: build-${{ matrix.runner }}
@@ -62,13 +62,13 @@ jobs:
         with:
           pattern: build-*
           path: target/built
-      - run: scripts/merge-release target/files target/built/*
+      - run: scripts/packaging/merge-release target/files target/built/*
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: release
           path: target/files
           overwrite: true
-      - run: scripts/publish github target/files
+      - run: scripts/packaging/publish github target/files
         env:
           PUBLISH_TOKEN: ${{ github.token }}
 
@@ -98,7 +98,7 @@ jobs:
           path: target/files
       - name: Set up uv
         if: matrix.target == 'pypi'
-        run: pipx install "$(grep '^uv==' config/release/tests/requirements.txt)"
-      - run: scripts/publish ${{ matrix.target }} target/files
+        run: pipx install "$(grep '^uv==' scripts/packaging/tests/requirements.txt)"
+      - run: scripts/packaging/publish ${{ matrix.target }} target/files
         env:
           PUBLISH_TOKEN: ${{ secrets[matrix.secret] }}

@@ -1,6 +1,6 @@
 """The clients against three real nodes: kills, cancels and drains.
 
-Run by scripts/check-clients. PUNCTUAL_BIN is the server; CLIENTS names the languages that this machine can run.
+Run by scripts/checks/clients. PUNCTUAL_BIN is the server; CLIENTS names the languages that this machine can run.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ box: tempfile.TemporaryDirectory[str]
 def setUpModule() -> None:
     global cluster, box
     if "PUNCTUAL_BIN" not in os.environ:
-        sys.exit("set PUNCTUAL_BIN, or run scripts/check-clients")
+        sys.exit("set PUNCTUAL_BIN, or run scripts/checks/clients")
     box = tempfile.TemporaryDirectory(prefix="punctual-clients-")
     cluster = Cluster(Path(box.name) / "cluster")
 

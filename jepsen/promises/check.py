@@ -1,4 +1,4 @@
-"""Uses Punctual at random and checks its promises. `scripts/check-promises` runs this; jepsen/README.md describes it."""
+"""Uses Punctual at random and checks its promises. `scripts/checks/promises` runs this; jepsen/README.md describes it."""
 
 import argparse
 import ast
@@ -88,7 +88,7 @@ def interrupt(*_: object) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/check-promises", description="Without options, it runs fixed seeds.")
+    parser = argparse.ArgumentParser(prog="scripts/checks/promises", description="Without options, it runs fixed seeds.")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--minutes", type=float, help="try new seeds for this long")
     mode.add_argument("--seed", type=int, nargs="+", help="run these seeds")

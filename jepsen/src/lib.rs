@@ -7,6 +7,7 @@
 //! 2. Every process is killed when its [`cluster::Cluster`] is dropped.
 
 pub mod api_requests;
+#[path = "../benchmarks/load/mod.rs"]
 pub mod bench;
 pub mod chaos;
 pub mod cluster;

@@ -169,7 +169,7 @@ fn chains_batches_and_hosts_keep_their_invariants() {
     }
 }
 
-/// Prints the first seed that detects a deliberately inserted bug. `scripts/canaries` builds its table from this
+/// Prints the first seed that detects a deliberately inserted bug. `scripts/checks/canaries` builds its table from this
 /// output.
 #[test]
 #[ignore = "prints the first run that the planted bug in PUNCTUAL_CANARY breaks"]

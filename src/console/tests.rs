@@ -1,5 +1,5 @@
 //! Tests the building blocks of pages. Whole pages are tested against a real node (`tests/console.rs`) and in a browser
-//! (`scripts/check-console`).
+//! (`scripts/checks/console`).
 
 use punctual_api::routes::Routes;
 use punctual_base::time::{Millis, Timestamp};

@@ -1,5 +1,5 @@
 // The console in a real browser: what people do, in how few clicks, with and without scripts, on a phone, and for readers of
-// screens. `scripts/check-console` prepares three nodes. Arguments: the first one's address, and a directory for pictures.
+// screens. `scripts/checks/console` prepares three nodes. Arguments: the first one's address, and a directory for pictures.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { createServer } from 'node:http';

@@ -1,4 +1,4 @@
-// Lints the console's scripts and its browser tests. scripts/check-console runs it from the repository's root.
+// Lints the console's scripts and its browser tests. scripts/checks/console runs it from the repository's root.
 import js from '@eslint/js';
 import globals from 'globals';
 

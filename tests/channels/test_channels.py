@@ -1,4 +1,4 @@
-"""Channels, used through the command line of a real node. Run with scripts/check-channels."""
+"""Channels, used through the command line of a real node. Run with scripts/checks/channels."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-// Single sign-on as people and machines use it, and with every response that must be rejected. Run it with scripts/check-sso.
+// Single sign-on as people and machines use it, and with every response that must be rejected. Run it with scripts/checks/sso.
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
 import { readFileSync, readdirSync, renameSync, statSync } from 'node:fs';

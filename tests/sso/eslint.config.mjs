@@ -1,4 +1,4 @@
-// Lints the single sign-on test. scripts/check-sso runs it.
+// Lints the single sign-on test. scripts/checks/sso runs it.
 import js from '@eslint/js';
 import globals from 'globals';
 

@@ -1,5 +1,5 @@
 // Runs the recipes of the single sign-on guide against a stand-in that sends each provider's documented claims.
-// Only the issuer's host differs from the guide. Run it with scripts/check-sso.
+// Only the issuer's host differs from the guide. Run it with scripts/checks/sso.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';

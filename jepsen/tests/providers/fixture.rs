@@ -115,10 +115,10 @@ impl Process {
         self.1 = Signal::SIGTERM;
     }
 
-    /// Starts a real provider with `scripts/dev-provider`. Returns `None` if the script reports that this machine
+    /// Starts a real provider with `scripts/lib/dev-provider`. Returns `None` if the script reports that this machine
     /// cannot run it.
     pub(super) async fn real(what: &str, dir: &Path, port: Option<u16>) -> Option<Self> {
-        let child = Command::new("../scripts/dev-provider")
+        let child = Command::new("../scripts/lib/dev-provider")
             .arg(what)
             .arg(dir)
             .args(port.map(|port| port.to_string()))
