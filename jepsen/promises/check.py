@@ -14,12 +14,12 @@ from history import Violation
 from machine import search
 from node import Node
 from shrink import shrink
-from trial import Step, Trial
+from trial import KINDS, Step, Trial
 
 FIXED_SEEDS = [4]
 EXAMPLES_PER_SEED = 20
-# Unusual but healthy use, which random steps rarely keep up for long.
-HEALTHY = Path(__file__).with_name("healthy.steps")
+# Random steps rarely keep up healthy use for long, and a few examples do not reach every kind of step.
+SCRIPTS = [Path(__file__).with_name(name) for name in ("healthy.steps", "every-kind.steps")]
 # How often to look again before something counts as missing. Only a finding uses these rounds up.
 PATIENCE = 30
 # The same while shrinking, and for a promise that is already known to be broken.
@@ -30,12 +30,14 @@ class Checker:
     def __init__(self, node: Node, ignored: list[str]) -> None:
         self.node, self.ignored = node, ignored
         self.found: set[str] = set()
+        self.kinds_run: set[str] = set()
         self.seed = self.examples = self.steps = 0
 
     def run(self, steps: list[Step], patience: int, drain: bool = True) -> Violation | None:
         trial = Trial(self.node, lambda _: patience)
         for step in steps:
             trial.take(step)
+        self.kinds_run |= trial.kinds_run
         return trial.finish(drain)
 
     def search(self, seed: int) -> None:
@@ -51,6 +53,7 @@ class Checker:
     def _end(self, trial: Trial) -> None:
         self.examples += 1
         self.steps += len(trial.steps)
+        self.kinds_run |= trial.kinds_run
         needs_drain = trial.violation is None
         violation = trial.finish(drain=True)
         if violation and self._is_new(violation.promise):
@@ -105,9 +108,10 @@ def main() -> int:
             violation = checker.run(read_steps(options.replay), PATIENCE)
             print(f"BROKEN: promise {violation.promise}: {violation.detail}" if violation else "No promise was broken.")
             return int(violation is not None)
-        if violation := checker.run(read_steps(HEALTHY), PATIENCE):
-            print(f"BROKEN by {HEALTHY.name}: promise {violation.promise}: {violation.detail}")
-            return 1
+        for script in SCRIPTS:
+            if violation := checker.run(read_steps(script), PATIENCE):
+                print(f"BROKEN by {script.name}: promise {violation.promise}: {violation.detail}")
+                return 1
         if options.minutes:
             while time.monotonic() - started < options.minutes * 60:
                 checker.search(secrets.randbits(32))
@@ -116,7 +120,9 @@ def main() -> int:
                 checker.search(seed)
     seconds = time.monotonic() - started
     print(f"{checker.examples} examples, {checker.steps} steps, {len(checker.found)} findings, {seconds:.0f} s")
-    return int(bool(checker.found))
+    if missing := sorted(KINDS - checker.kinds_run):
+        print(f"These kinds of step never ran: {', '.join(missing)}. Make every-kind.steps reach them.")
+    return int(bool(checker.found or missing))
 
 
 if __name__ == "__main__":

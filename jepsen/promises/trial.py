@@ -14,7 +14,7 @@ import problems
 from history import ENDED, Snapshot, Violation, describe
 from node import PATIENCE, Json, Node, NodeError
 from times import HOUR, MINUTE, SECOND, before_clock_change
-from user import User
+from user import BATCH_VERBS, User
 
 # Some work is paced by the manual clock: catch-up runs, operations, and whatever a quota has blocked.
 NUDGES = [SECOND, 2 * SECOND, 10 * SECOND, MINUTE]
@@ -26,11 +26,19 @@ REAL_TICK = 0.1
 CHAIN_LENGTH = 4
 # Delivering an alert moves the clock by a millisecond, in which another problem can become due.
 ALERT_ROUNDS = 3
+NODE_STEPS = ("kill", "back_up", "restore")
+# A new method of `User` is a new kind of step. Each action on a batch counts by itself.
+USER_STEPS = {name for name in vars(User) if not name.startswith("_")} - {"batch", "declare_healthy", "leave"}
+KINDS = {*NODE_STEPS, *USER_STEPS, *(f"batch {verb}" for verb in BATCH_VERBS)}
 
 
 class Step(NamedTuple):
     action: str
     arguments: Json
+
+    @property
+    def kind(self) -> str:
+        return f"batch {self.arguments['verb']}" if self.action == "batch" else self.action
 
     def __str__(self) -> str:
         return f"{self.action}({', '.join(f'{name}={value!r}' for name, value in self.arguments.items())})"
@@ -47,6 +55,8 @@ class Trial:
         """`patience` says for a promise how often to look again for something that is still missing after the nudges."""
         self.node, self.patience = node, patience
         self.steps: list[Step] = []
+        # A step that finds no object, or that the node rejects, has not run.
+        self.kinds_run: set[str] = set()
         self.owed_since: dict[Violation, int] = {}
         self.latest = Snapshot(0, [], {}, [], [])
         self.backup: Json | None = None
@@ -84,7 +94,9 @@ class Trial:
         self.steps.append(step)
         writes = self.node.writes
         if step.action != "begin":
-            getattr(self if step.action in ("kill", "back_up", "restore") else self.user, step.action)(**step.arguments)
+            getattr(self if step.action in NODE_STEPS else self.user, step.action)(**step.arguments)
+        if self.node.writes != writes or step.action == "back_up":
+            self.kinds_run.add(step.kind)
         if self.node.writes != writes:
             self.observe()
         overdue = {violation for violation, since in self.owed_since.items() if self.node.now - since >= MINUTE}

@@ -15,6 +15,8 @@ from times import DAY, HOUR, SECOND, duration, make_rule, text, times_of
 
 HOSTS = ["h1", "h2", "h3"]
 REJECTED = (404, 409, 422, 429)
+# The states in which a batch accepts each action.
+BATCH_VERBS = {"seal": ["open"], "cancel": ["open", "running"], "retry": ["failed"]}
 LIMITS = {
     "tenant": ("tenant", "max_leased"),
     "open": ("tenant", "open_executions_max"),
@@ -197,7 +199,7 @@ class User:
 
     def batch(self, verb: str, position: int = 0) -> None:
         """Seals, cancels or retries a batch. A run on every host is a batch too."""
-        states = {"seal": ["open"], "cancel": ["open", "running"], "retry": ["failed"]}[verb]
+        states = BATCH_VERBS[verb]
         if found := [key for key, batch in self.history.batches.items() if batch["state"] in states]:
             key = found[-1 - position % len(found)]
             if self._try("POST", f"{self.tenant}/batches/{key}:{verb}") and verb == "seal":
