@@ -203,7 +203,7 @@ async fn run(options: &Options) -> Result<(), String> {
         match workload.as_str() {
             "mission" => measure_mission(options, print).await?,
             "submit" | "claim" | "batches" => {
-                let cluster = Cluster::start(options.nodes, &options.node_settings()).await?;
+                let cluster = Cluster::start_exact(options.nodes, &options.node_settings()).await?;
                 let jobs = 50_000 / options.scale();
                 print(job_cost::run(&cluster, workload, jobs, options.seconds).await?);
             }
@@ -225,7 +225,7 @@ async fn measure(
     mut print: impl FnMut((String, Value)),
 ) -> Result<(), String> {
     let (scale, settings) = (options.scale(), options.node_settings());
-    let fresh = || Cluster::start(options.nodes, &settings);
+    let fresh = || Cluster::start_exact(options.nodes, &settings);
     let sizes = |usual: usize, full: usize| {
         [usual / scale]
             .into_iter()
@@ -309,7 +309,7 @@ async fn measure_mission(
         "memory_limit = \"{MEMORY_LIMIT_MIB}MiB\"\n{}",
         options.settings
     );
-    let cluster = Cluster::start(options.nodes, &settings).await?;
+    let cluster = Cluster::start_exact(options.nodes, &settings).await?;
     let mut missed = None;
     full_scale::run(cluster, plan, |(name, metrics)| {
         let reused = metrics["reused_percent"].as_u64().unwrap_or(0);

@@ -35,6 +35,9 @@ pub fn binary() -> PathBuf {
 /// The admin token of all test clusters. It is not a secret, because it protects only tests on loopback.
 pub const TOKEN: &str = "punctual_7e57000000000000000000000000000000000000000000000000000000007e57";
 
+/// Test clusters have the Helm chart's memory limit, because a limit turns on pacing and the splitting of log entries.
+const MEMORY_LIMIT: &str = "memory_limit = \"1GiB\"\n";
+
 /// Returns a command for the binary under test, with the admin token in its environment.
 #[must_use]
 pub fn command() -> Command {
@@ -57,6 +60,8 @@ struct Node {
 pub struct Cluster {
     nodes: Vec<Node>,
     links: Option<PeerProxies>,
+    /// The setting that each node gets unless the test sets its own memory limit.
+    limit: &'static str,
     // Declared last, so that the directory is deleted after the processes are killed.
     dir: TempDir,
 }
@@ -67,7 +72,15 @@ impl Cluster {
     /// # Errors
     /// Returns the cause of the failure, with the last lines of the node's log.
     pub async fn start(size: usize, extra: &str) -> Result<Self, String> {
-        Self::bootstrap(size, extra, None, &[]).await
+        Self::bootstrap(size, MEMORY_LIMIT, extra, None, &[]).await
+    }
+
+    /// Like [`Self::start`], but adds no memory limit, so that a benchmark runs with exactly the settings that it reports.
+    ///
+    /// # Errors
+    /// See [`Self::start`].
+    pub async fn start_exact(size: usize, extra: &str) -> Result<Self, String> {
+        Self::bootstrap(size, "", extra, None, &[]).await
     }
 
     /// Like [`Self::start`], but passes extra `serve` flags at each node's first start.
@@ -75,7 +88,7 @@ impl Cluster {
     /// # Errors
     /// See [`Self::start`].
     pub async fn start_with(size: usize, flags: &[&str]) -> Result<Self, String> {
-        Self::bootstrap(size, "", None, flags).await
+        Self::bootstrap(size, MEMORY_LIMIT, "", None, flags).await
     }
 
     /// Like [`Self::start`], but routes peer traffic through proxies that the test controls with [`Self::links`].
@@ -83,11 +96,12 @@ impl Cluster {
     /// # Errors
     /// See [`Self::start`].
     pub async fn linked(size: usize, extra: &str) -> Result<Self, String> {
-        Self::bootstrap(size, extra, Some(PeerProxies::default()), &[]).await
+        Self::bootstrap(size, MEMORY_LIMIT, extra, Some(PeerProxies::default()), &[]).await
     }
 
     async fn bootstrap(
         size: usize,
+        limit: &'static str,
         extra: &str,
         links: Option<PeerProxies>,
         flags: &[&str],
@@ -102,9 +116,14 @@ impl Cluster {
         }
         let mut nodes = Vec::new();
         for own in &places {
-            nodes.push(prepare(dir.path(), own, &places, extra)?);
+            nodes.push(prepare(dir.path(), own, &places, limit, extra)?);
         }
-        let mut cluster = Self { nodes, links, dir };
+        let mut cluster = Self {
+            nodes,
+            links,
+            limit,
+            dir,
+        };
         for i in 0..size {
             cluster.spawn_with(i, flags)?;
         }
@@ -185,7 +204,7 @@ impl Cluster {
     pub async fn prepare_joining(&mut self, id: u64, extra: &str) -> Result<usize, String> {
         let own = NodeAddresses::find(id, self.links.as_ref()).await?;
         let extra = format!("join = true\n{extra}");
-        let node = prepare(self.dir.path(), &own, &[], &extra)?;
+        let node = prepare(self.dir.path(), &own, &[], self.limit, &extra)?;
         self.nodes.push(node);
         Ok(self.nodes.len() - 1)
     }
@@ -462,6 +481,7 @@ fn prepare(
     dir: &Path,
     own: &NodeAddresses,
     founders: &[NodeAddresses],
+    limit: &str,
     extra: &str,
 ) -> Result<Node, String> {
     let home = dir.join(format!("node-{}", own.id));
@@ -475,6 +495,9 @@ fn prepare(
     );
     if founders.len() != 1 {
         text.push_str(&format!("peer_listen = \"{}\"\n", own.listens));
+    }
+    if !extra.contains("memory_limit") {
+        text.push_str(limit);
     }
     text.push_str(extra);
     if founders.len() > 1 {

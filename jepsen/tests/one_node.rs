@@ -114,7 +114,7 @@ async fn a_node_survives_more_idle_connections_than_its_file_limit() {
         let path = format!("{EXECUTIONS}/{id}");
         assert!(api.get(&path).await.expect("an answer").ok(), "{id}");
     }
-    assert!(cluster.log_has(0, "connections_max = 20000 is lowered to"));
+    assert!(cluster.log_has(0, "connections_max = 16384 is lowered to"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -45,7 +45,7 @@ pub async fn costs_by_size(
 ) -> Result<Vec<(String, Value)>, String> {
     let mut clusters = Vec::new();
     for size in [100, 1_000, 10_000, 100_000, 1_000_000].map(|size| size / scale) {
-        let cluster = Cluster::start(nodes, settings).await?;
+        let cluster = Cluster::start_exact(nodes, settings).await?;
         fill(&cluster, size).await?;
         clusters.push((cluster, size));
     }

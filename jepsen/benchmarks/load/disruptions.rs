@@ -40,7 +40,7 @@ const LOADS: [(&str, usize, usize); 3] = [
 /// Fails if a request fails.
 pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), String> {
     let settings = format!("{settings}\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
-    let mut cluster = Cluster::start(3, &settings).await?;
+    let mut cluster = Cluster::start_exact(3, &settings).await?;
     let (api, mut metrics) = (cluster.api()?, json!({"nodes": 3}));
     create_dead_letters(&api, "dead", count).await?;
     let mut killed = 0;
@@ -132,7 +132,7 @@ pub(super) async fn create_dead_letters(
 /// Fails if a request fails.
 pub async fn full_load(minutes: usize, settings: &str) -> Result<(String, Value), String> {
     const ROUND: usize = 10_000;
-    let cluster = Cluster::start(3, settings).await?;
+    let cluster = Cluster::start_exact(3, settings).await?;
     let api = cluster.api()?;
     let term = async || status_field(&api, 0, "term").await.ok_or("no term");
     let (before, began, mut executions) = (term().await?, Instant::now(), 0);

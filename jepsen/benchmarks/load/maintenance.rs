@@ -29,7 +29,7 @@ const FAR_MS: u64 = 30 * 86_400_000;
 const TICKS: usize = 50;
 
 async fn ticking(settings: &str) -> Result<(Cluster, Api), String> {
-    let cluster = Cluster::start(3, settings).await?;
+    let cluster = Cluster::start_exact(3, settings).await?;
     let api = cluster.api()?;
     let rule = |i| json!({"every": "1s", "anchor": format!("2026-01-01T00:00:00.{:03}Z", i * 1_000 / TICKS)});
     put_schedules(&api, "ticks", TICKS, rule).await?;
@@ -193,7 +193,7 @@ pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
     let port = Port::reserve()?;
     let address = port.address;
     let settings = format!("peer_listen = \"{address}\"\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
-    let mut cluster = Cluster::start(1, &settings).await?;
+    let mut cluster = Cluster::start_exact(1, &settings).await?;
     fill(&cluster, bytes).await?;
     let api = cluster.api()?;
     api.at(0, Method::POST, "/v1/cluster:snapshot", None)
@@ -247,7 +247,7 @@ pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
 /// # Errors
 /// Fails if [`run_bulk_operations`] fails.
 pub async fn cancel(count: usize) -> Result<(String, Value), String> {
-    let mut cluster = Cluster::start(3, "").await?;
+    let mut cluster = Cluster::start_exact(3, "").await?;
     let due = wall_ms() + FAR_MS;
     submit_batches(&cluster.api()?, "bulk", count, move |_| Some(due)).await?;
     run_bulk_operations(&mut cluster, "cancel", count).await
@@ -259,7 +259,7 @@ pub async fn cancel(count: usize) -> Result<(String, Value), String> {
 /// # Errors
 /// Fails if [`run_bulk_operations`] fails, or a dead letter does not run exactly once.
 pub async fn replay(count: usize) -> Result<(String, Value), String> {
-    let mut cluster = Cluster::start(3, "").await?;
+    let mut cluster = Cluster::start_exact(3, "").await?;
     let api = cluster.api()?;
     super::disruptions::create_dead_letters(&api, "bulk", count).await?;
     let ((name, mut metrics), (seen, _)) = tokio::try_join!(

@@ -25,8 +25,9 @@ use crate::process::NodeProcess;
 /// The largest clock jump that a leader accepts on its own (`max_clock_leap`). It is below the default, so that a
 /// one-minute run can detect a violation.
 pub(super) const CLOCK_LEAP_MS: i64 = 10_000;
-/// Node settings that keep the log short, so that snapshots happen.
-const SETTINGS: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"20s\"\nlog_tail_bytes = \"1MiB\"\n\
+/// Node settings that limit memory, as deployments do, and keep the log short, so that snapshots happen.
+const SETTINGS: &str = "memory_limit = \"512MiB\"\n\
+    [snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"20s\"\nlog_tail_bytes = \"1MiB\"\n\
     [store]\ncache_bytes = \"16MiB\"\nwrite_buffer_bytes = \"8MiB\"\n";
 /// Longer Raft timeouts, which avoid needless elections on a busy machine.
 const SLOW_RAFT: &str =
